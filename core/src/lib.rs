@@ -95,6 +95,7 @@ pub use collection::CollectionOptions;
 pub use collection::descriptor::Tombstone;
 pub use collection::query::{Aggregate, Aggregation, Period};
 pub use database::archive::ArchiveInfo;
+pub use database::archive::unused::{ArchiveOptions, ArchiveReport, UnusedObjects};
 pub use database::backup::BackupReport;
 pub use database::backup::keep::Keep;
 pub use database::backup::restore::{RestoreReport, RestoredCollection, restore, restore_at};

@@ -9,6 +9,7 @@ use crate::api::operation::erasure::{
 use crate::api::operation::expiry::Expire;
 use crate::api::operation::{self, Control};
 use crate::api::place::LogBound;
+use crate::database::archive::unused::{ArchiveOptions, ArchiveReport};
 use crate::database::erasure::expire::ExpiryReport;
 use crate::database::erasure::records::EraseOptions;
 use crate::document::Document;
@@ -120,5 +121,15 @@ impl Db {
     /// erased now.
     pub fn expire(&self, confirm: bool) -> Result<ExpiryReport> {
         operation::perform(&*self.engine, &Expire { confirm }, &Control::default())
+    }
+
+    /// Takes the ownership of the archive, or finds the objects that nothing uses and deletes them after a confirmation. In a cluster,
+    /// all nodes must run.
+    pub fn archive(&self, options: &ArchiveOptions) -> Result<ArchiveReport> {
+        operation::perform(
+            &*self.engine,
+            &operation::archive::Archive(options.clone()),
+            &Control::default(),
+        )
     }
 }

@@ -1,5 +1,7 @@
 //! The archive of a database, as callers see it. `shard/archive` does the work.
 
+pub mod unused;
+
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,10 +10,11 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::database::{Database, Options};
-use crate::disk::archive::{Archive, ArchiveSettings, SETTINGS_FILE, Stores};
+use crate::disk::archive::{Archive, ArchiveSettings, Identity, SETTINGS_FILE, Stores};
 use crate::document::Timestamp;
 use crate::error::{Code, Error, Result};
 use crate::host::Background;
+use crate::shard::Shard;
 use crate::shard::archive::Round;
 use crate::shard::state::View;
 
@@ -109,24 +112,49 @@ pub(super) fn unreachable(archive: &Archive) -> Option<String> {
 
 impl Database {
     /// Tells the archive which copy of the database this is. Only group 0 knows it.
-    pub(super) fn note_lineage(&self) {
-        let state = self.shard.snapshot();
-        if self.parent.is_none() {
-            self.shard
-                .env
-                .archive
-                .set_lineage(state.collections[&state.system].descriptor.lineage());
+    pub(super) fn note_identity(&self) {
+        let (state, env) = (self.shard.snapshot(), &self.shard.env);
+        if self.parent.is_some() {
+            return;
         }
+        let system = &state.collections[&state.system];
+        let (lineage, incarnation) = (system.descriptor.lineage(), system.descriptor.incarnation());
+        let created_us = match lineage {
+            // If the leaf is damaged, the age of the folder proves nothing.
+            1 => self
+                .uses_archive()
+                .then(|| system.core.read(0).ok())
+                .flatten()
+                .map(|leaf| leaf.time_us),
+            restored_ms => Some(restored_ms as i64 * 1000),
+        };
+        let (database, is_replica) = (env.root_id.to_string(), self.shard.is_replica());
+        let can_be_late = is_replica || env.beside_writer;
+        env.archive.set_identity(Identity {
+            database,
+            lineage,
+            incarnation,
+            created_us,
+            is_replica,
+            can_be_late,
+        });
+    }
+
+    /// The shards of this group and, for group 0, of the other groups on this machine.
+    pub(super) fn all_shards(&self) -> Vec<Arc<Shard>> {
+        [self.shard.clone()].into_iter().chain(self.groups.shards()).collect()
     }
 
     /// Whether a thread has to work on the archive.
     pub(super) fn uses_archive(&self) -> bool {
         let archive = &self.shard.env.archive;
         archive.has_stores()
-            && (*archive.settings() != ArchiveSettings::default() || self.shard.has_archived())
+            && (*archive.settings() != ArchiveSettings::default()
+                || archive.has_places()
+                || self.shard.has_archived())
     }
 
-    /// Moves all segments that are due to the archive, or back from it, and completes purges there. An open database does the same
+    /// Moves all segments that are due to the archive, or back from it, and completes purges and encryptions there. An open database does the same
     /// in the background. `progress` is called after each segment.
     pub fn archive_due(&self, progress: &mut dyn FnMut()) -> Result<()> {
         self.check_writable()?;
@@ -154,17 +182,5 @@ impl Database {
                 }
             }
         }
-    }
-
-    /// Refuses to encrypt a database without a master key, and a plain one with an archive. Its objects would stay readable.
-    pub(super) fn check_may_encrypt(&self) -> Result<()> {
-        let env = &self.shard.env;
-        let is_plain = self.encryption_layer()?.keys(&env.dir)?.is_none();
-        if !is_plain || !env.archive.settings().moves_segments() && !self.shard.has_archived() {
-            return Ok(());
-        }
-        let detail = "the archive of this database would stay unencrypted; bring it back, encrypt the database, make a backup, \
-                      delete the old objects, and then archive again";
-        Err(Error::new(Code::PreconditionFailed, detail))
     }
 }

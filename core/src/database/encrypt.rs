@@ -10,6 +10,7 @@ use crate::document::Timestamp;
 use crate::error::{Code, Error, Result};
 use crate::host::Background;
 use crate::shard::Shard;
+use crate::shard::archive::Round;
 
 /// Whether the files of a database are encrypted. Each node of a cluster has its own files and its own master key.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -19,7 +20,7 @@ pub struct EncryptionStatus {
     pub is_encrypted: bool,
     /// The id of the master key. Null if the database is not encrypted.
     pub master_key: Option<String>,
-    /// Files that are not encrypted yet, or that an earlier master key can still open.
+    /// Files and archived segments that are not encrypted yet, or that an earlier master key can still open.
     pub files_left: u64,
     /// Their length in bytes.
     pub bytes_left: u64,
@@ -30,6 +31,7 @@ pub(super) fn encrypt(shard: &Shard, progress: &mut dyn FnMut(Progress)) -> Resu
     let env = &shard.env;
     let Some(encryption) = env.host.vfs.encryption() else { return Ok(()) };
     encryption.begin(&env.dir, true)?;
+    shard.request_archive_encryption()?;
     let mut proceed = |left| {
         progress(left);
         env.workers.advance();
@@ -108,11 +110,16 @@ impl Database {
         else {
             return Ok(EncryptionStatus::default());
         };
+        let Progress { mut files_left, mut bytes_left } = progress;
+        for shard in self.all_shards() {
+            let (segments, bytes) = shard.unencrypted_segments()?;
+            (files_left, bytes_left) = (files_left + segments, bytes_left + bytes);
+        }
         Ok(EncryptionStatus {
             is_encrypted: true,
             master_key: Some(keys.master.clone()),
-            files_left: progress.files_left,
-            bytes_left: progress.bytes_left,
+            files_left,
+            bytes_left,
         })
     }
 
@@ -144,25 +151,33 @@ impl Database {
     /// A node of a cluster keeps unencrypted segments of its log as long as other nodes need them.
     ///
     /// After a change of the master key, this replaces the files that the earlier one can open, and drops their folder keys.
+    /// The objects of an archive come last.
     pub fn encrypt(&self, progress: &mut dyn FnMut(Progress)) -> Result<EncryptionStatus> {
-        self.check_may_encrypt()?;
+        self.encryption_layer()?;
         self.check_master_key()?;
         self.prepare_groups()?;
         let encrypted = encrypt(&self.shard, progress);
         encrypted.inspect_err(|error| note_failure(&self.shard, error))?;
+        for shard in self.all_shards() {
+            // A follower returns at once, and takes the objects of its leader later.
+            while shard.unencrypted_segments()?.0 > 0
+                && shard.archive_round(&|| self.check_open())? == Round::Moved
+            {}
+        }
         self.encryption()
     }
 
     /// Begins to encrypt the database, and returns. New files are encrypted from now on. The others follow in the background.
     /// If the database is closed before that, the next opening continues.
     pub fn begin_encryption(&self) -> Result<EncryptionStatus> {
-        self.check_may_encrypt()?;
+        self.encryption_layer()?;
         self.check_master_key()?;
         let env = &self.shard.env;
         self.prepare_groups()?;
         let begun = self.encryption_layer()?.begin(&env.dir, true);
         // If it is unknown whether the keys are durable, no file may be encrypted with them.
         begun.inspect_err(|error| note_failure(&self.shard, error))?;
+        self.shard.request_archive_encryption()?;
         if awaited_key(&self.shard)?.is_some() {
             match env.host.background {
                 Background::Threads => self.workers.lock().encrypt()?,

@@ -146,10 +146,14 @@ impl Groups {
         self.open.lock().values().cloned().collect()
     }
 
+    /// The shards of the other groups on this machine.
+    pub fn shards(&self) -> Vec<Arc<Shard>> {
+        self.shards.lock().iter().filter_map(Weak::upgrade).collect()
+    }
+
     /// Lets the other groups replace all segments of their logs, in the background.
     pub fn renew_logs(&self) {
-        let shards: Vec<_> = self.shards.lock().iter().filter_map(Weak::upgrade).collect();
-        for shard in shards {
+        for shard in self.shards() {
             shard.erasure.note_due();
             shard.env.work.notify();
         }

@@ -145,7 +145,7 @@ impl Database {
         if let Some(parent) = &options.parent {
             parent.note_shard(&database.shard);
         }
-        database.note_lineage();
+        database.note_identity();
         if !options.read_only && !options.member {
             database.begin_work(options)?;
         }
@@ -234,7 +234,7 @@ impl Database {
     /// Starts normal operation after the log has been replayed.
     fn begin_work(&self, options: &Options) -> Result<()> {
         begin_incarnation(&self.shard)?;
-        self.note_lineage();
+        self.note_identity();
         self.shard.rendering.render_at_opening(self.shard.context())?;
         // This looks for lost notes. A purge makes a restart point, after which all notes count as durable.
         self.shard.signing.note_all_unsigned(&self.shard);
@@ -254,7 +254,7 @@ impl Database {
         }
         if options.host.background == Background::Threads {
             if options.encrypts {
-                self.check_may_encrypt()?;
+                self.encryption_layer()?;
             }
             if options.is_in_memory && options.crew.is_none() {
                 Workers::start_later(&self.workers, &self.shard, options.durability);

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use crate::collection::CollectionId;
 use crate::collection::descriptor::Tombstone;
 use crate::database::Database;
+use crate::database::archive::unused::Uses;
 use crate::database::backup::BackupReport;
 use crate::database::backup::direct::{Attempt, Sent};
 use crate::database::backup::keep::Keep;
@@ -57,6 +58,10 @@ pub trait OtherGroups: Debug + Send + Sync {
     /// `applied`. Waits for some seconds. Returns the nodes that have not confirmed it.
     fn unconfirmed_nodes(&self, group: u32, applied: u64, ids: &[CollectionId])
     -> Result<Vec<u64>>;
+
+    /// Asks all nodes which shelves of the archive they use or can use. With `checks`, the leader of each group instead reads the objects
+    /// of its stubs. Fails if a node or a replica does not answer.
+    fn archive_uses(&self, checks: bool) -> Result<Uses>;
 }
 
 impl Database {

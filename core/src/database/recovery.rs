@@ -91,7 +91,11 @@ pub(super) fn open(dir: &Path, options: &Options) -> Result<Opened> {
     }
     let repair = match restart.copied {
         None => options.repair.clone(),
-        Some(copied) => Some(made_of_copy(dir, copied, options.read_only)?),
+        Some(copied) => {
+            // The restore of a damaged backup asks for a repair, which keeps what is readable.
+            let restored = made_of_copy(dir, copied, options.read_only)?;
+            Some(options.repair.clone().filter(|it| *it == RepairScope::All).unwrap_or(restored))
+        }
     };
     let is_closed = !beside_writer && log::ends_at(vfs, &dir.join("log"), restart.log_synced)?;
     // The first node of a cluster keeps the restart point of its last close as a single database while it writes.

@@ -51,6 +51,15 @@ pub struct DirEntry {
     pub is_dir: bool,
 }
 
+/// What tells a folder from a copy of it under the same path.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Birth {
+    /// A text that stays the same as long as the folder exists on this machine.
+    pub id: String,
+    /// When the folder was created, in microseconds since the epoch. `None` if the system does not report it.
+    pub time_us: Option<i64>,
+}
+
 /// A file system. Paths are used as the caller passes them: absolute, or relative to the working
 /// directory of the process.
 pub trait Vfs: Send + Sync + Debug {
@@ -92,6 +101,10 @@ pub trait Vfs: Send + Sync + Debug {
     /// caller can have another folder with the same path.
     fn identity(&self, _folder: &Path) -> Option<PathBuf> {
         None
+    }
+    /// What tells an existing folder from its copies.
+    fn birth(&self, _folder: &Path) -> io::Result<Birth> {
+        Ok(Birth::default())
     }
     /// Whether only its owner can read or write a file, or `None` if the system does not report
     /// this.

@@ -60,7 +60,10 @@ use crate::limits::LEDGER_SEGMENT_BYTES;
 use crate::proof::{BlockHeader, Hash, Positions};
 use crate::table::cache::{BlockCache, CacheKey};
 
-pub use archive::{ArchivedPart, Destination, Followed, OldestLocal, Reference, Sending};
+pub use archive::{
+    ArchivedPart, ArchivedSource, Change, Depth, Destination, Followed, OldestLocal, Reference,
+    Sending, UsedShelf, WholeObject, outdated_names,
+};
 pub use format::leaf::{BorrowedBody, BorrowedLeaf, PendingLeaf, Slot, StoredLeaf};
 pub use position::LedgerPosition;
 pub use read::iter::LedgerIter;

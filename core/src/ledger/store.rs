@@ -323,6 +323,9 @@ impl Store {
         if !matches!(error.code(), Code::Corrupt | Code::Unavailable) || quick::has_failed() {
             return false;
         }
+        if error.code() == Code::Unavailable && self.follow_replaced() {
+            return true;
+        }
         drop(self.replacing.lock());
         self.current().epoch != epoch
     }

@@ -187,12 +187,13 @@ fn record_lost_ends(act: &Act<'_>) -> Result<()> {
     Ok(())
 }
 
-/// Logs the purges of collections that were purged after the restored state. Their documents are missing in the backup.
-fn record_lost_purges(act: &Act<'_>, views: &[&View]) -> Result<()> {
+/// Logs the purges of collections that were purged after the restored or recovered state. Their documents are missing.
+pub(in crate::shard) fn record_lost_purges(act: &Act<'_>, views: &[&View]) -> Result<()> {
     let mut batch = BatchBuilder::new(act.permit, None);
     batch.part(act.shard.env.database_id);
     for view in views {
-        let mut descriptor = Descriptor::clone(&view.descriptor);
+        let mut descriptor =
+            Descriptor { status: Status::Purged, ..Descriptor::clone(&view.descriptor) };
         if descriptor.tombstone.is_none() {
             let (dropped_us, size) = (act.shard.env.times.now_us(), view.end_seq);
             let root = proof::root_at(&view.core.ledger.tiles(), size)?;

@@ -4,10 +4,11 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use blockdb::disk::archive::{ObjectStore, Stores};
+use blockdb::disk::archive::{ObjectStore, Stores, test_store};
 use blockdb::{ArchiveSettings, Options, Result};
 use bytes::Bytes;
 
+use crate::backup::random_id;
 use crate::runtime::OwnRuntime;
 use crate::{Kind, Place, PlaceOptions};
 
@@ -44,12 +45,12 @@ pub fn check_archive(settings: &ArchiveSettings) -> Result<()> {
     }
 }
 
-/// Like [`check_archive`]. Then creates the folder of the place, or asks its bucket for a list.
+/// Like [`check_archive`]. Then creates the folder of the place, and tests that it can do what an archive relies on.
 pub fn reach_archive(settings: &ArchiveSettings) -> Result<()> {
     settings.check()?;
     let store = Places(PlaceOptions::default()).open(&settings.place, settings)?;
     store.prepare()?;
-    store.list("none").map(drop)
+    test_store(&*store, "blockdb-test", &random_id()?)
 }
 
 #[derive(Debug)]
@@ -109,8 +110,16 @@ impl ObjectStore for ArchivePlace {
         self.wait(|| self.place.put_new(name, bytes)).map(drop)
     }
 
-    fn list(&self, folder: &str) -> Result<Vec<String>> {
-        Ok(self.wait(|| self.place.list(folder))?.into_iter().map(|item| item.name).collect())
+    fn list(&self, folder: &str) -> Result<Vec<(String, u64)>> {
+        Ok(self.wait(|| self.place.list(folder))?.into_iter().map(|it| (it.name, it.bytes)).collect())
+    }
+
+    fn folders(&self, folder: &str) -> Result<Vec<String>> {
+        self.wait(|| self.place.folders(folder))
+    }
+
+    fn remains(&self, folder: &str) -> Result<Vec<String>> {
+        self.wait(|| self.place.remains(folder))
     }
 
     fn delete(&self, name: &str) -> Result<()> {

@@ -50,6 +50,8 @@ const LOOKS_MAX: usize = 5;
 const FORMAT: u32 = 1;
 /// The version of the list of a direct backup.
 const FORMAT_DIRECT: u32 = 2;
+/// The same for one with copies of objects of the archive.
+const FORMAT_COPIES: u32 = 3;
 
 /// The list of all files of a backup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -77,7 +79,7 @@ pub struct List {
 impl List {
     /// Whether the backup was sent without a local copy.
     pub fn is_direct(&self) -> bool {
-        self.format == FORMAT_DIRECT
+        self.format >= FORMAT_DIRECT
     }
 
     /// Fails unless the backup in `place` is of the kind that `is_direct` names. One kind cannot continue the other.
@@ -120,10 +122,10 @@ pub async fn newest(place: &Place) -> Result<Option<(u64, List)>> {
         let list: List = serde_json::from_slice(&bytes)
             .map_err(|error| damaged(place, &name, &format!("the list is malformed: {error}")))?;
         return match list.format {
-            FORMAT | FORMAT_DIRECT if list.is_direct() != list.direct.is_some() => {
+            FORMAT..=FORMAT_COPIES if list.is_direct() != list.direct.is_some() => {
                 Err(damaged(place, &name, "the list does not fit its format"))
             }
-            FORMAT | FORMAT_DIRECT => Ok(Some((*number, list))),
+            FORMAT..=FORMAT_COPIES => Ok(Some((*number, list))),
             found => {
                 let detail = format!("{place}: the backup has format {found}; use a newer BlockDB");
                 Err(Error::new(Code::Unsupported, detail))
@@ -263,7 +265,7 @@ fn to_json(value: &impl Serialize) -> Result<Bytes> {
 }
 
 /// A random text for names.
-pub fn random_id() -> Result<String> {
+pub pub(crate) fn random_id() -> Result<String> {
     let mut bytes = [0; 8];
     let filled = SystemRandom::new().fill(&mut bytes);
     filled.map_err(|_| Error::new(Code::Internal, "the system has no random numbers"))?;

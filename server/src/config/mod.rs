@@ -232,6 +232,9 @@ settings! {
         start local_mb: u32 = 0;
         /// Whether archived segments return to the local disk. Then no segment moves to the archive.
         start bring_back: bool = false;
+        /// What backups have of archived segments: `copies`, or `references`, with which a restore needs the archive. If it is empty,
+        /// they have copies, but a backup with references keeps these unless the copies are known to fit.
+        start backups: String = String::new();
     }
     /// An authority that confirms when checkpoints existed (RFC 3161). See `docs/audit/published.md`.
     timestamp: TimestampSettings {
@@ -369,8 +372,10 @@ impl Limits {
 impl ArchiveTable {
     /// The settings for the database. `None` if this table sets nothing.
     pub fn for_engine(&self) -> Option<ArchiveSettings> {
-        let ArchiveTable { place, endpoint, region, after, local_mb, bring_back } = self.clone();
-        let settings = ArchiveSettings { place, endpoint, region, after, local_mb, bring_back };
+        let ArchiveTable { place, endpoint, region, after, local_mb, bring_back, backups } =
+            self.clone();
+        let settings =
+            ArchiveSettings { place, endpoint, region, after, local_mb, bring_back, backups };
         (settings != ArchiveSettings::default()).then_some(settings)
     }
 }

@@ -82,6 +82,12 @@ impl Erase {
             );
             note(output.format(), &sentence);
         }
+        if erased.records > 0 {
+            note(
+                output.format(),
+                "each backup keeps the documents until its next run, also archived ones",
+            );
+        }
         Ok(output.object(&json!({
             "collection": name,
             "records": erased.records,

@@ -1,11 +1,12 @@
-//! `archive`: sets where the closed segments of a folder move, moves those that are due, and shows what is where.
+//! `archive`: sets where the closed segments of a folder move, moves those that are due, and shows what is where. It also takes
+//! the ownership of objects, and deletes unused ones.
 
 use std::path::Path;
 use std::time::Duration;
 
 use blockdb::disk::archive::SETTINGS_FILE;
 use blockdb::disk::real::RealVfs;
-use blockdb::{ArchiveInfo, ArchiveSettings, Db, Error, Options};
+use blockdb::{ArchiveInfo, ArchiveOptions, ArchiveSettings, Db, Error, Options};
 use clap::Args;
 use serde::Serialize;
 
@@ -26,13 +27,15 @@ Example:
   blockdb archive --to /mnt/slow/shop --local-mb 2000
   blockdb archive
   blockdb archive --back
+  blockdb archive --clean
 
-The flags change the file archive.toml in the folder of the database. From then on, each program
+The settings go into the file archive.toml in the folder of the database. From then on, each program
 that has the database open moves due segments in the background, and this command moves them at
 once. All records stay readable, and all proofs valid. A server uses the table [archive] of its
 settings instead. The credentials of a bucket are in AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
 
-A backup only refers to archived segments, so protect the archive like a backup.")]
+Only the folder that has written the objects replaces or deletes them. A copy of it, or a folder that
+was moved, only reads them until --take-over.")]
 pub struct Archive {
     /// Folder or s3://bucket/prefix for the segments
     #[arg(long, value_name = "PLACE")]
@@ -52,6 +55,18 @@ pub struct Archive {
     /// Bring all segments back to the local disk, and move no more
     #[arg(long, conflicts_with_all = ["after", "local_mb"])]
     back: bool,
+    /// What backups have of archived segments; a restore from references needs the archive
+    #[arg(long, value_name = "FORM", value_parser = ["copies", "references"])]
+    backups: Option<String>,
+    /// Become the owner of the objects. With FOLDER, of those of a copy that was given up
+    #[arg(long, value_name = "FOLDER")]
+    take_over: Option<Option<String>>,
+    /// Show the objects that nothing uses, and check all others
+    #[arg(long)]
+    clean: bool,
+    /// Delete the objects that --clean shows
+    #[arg(long, requires = "clean")]
+    yes: bool,
 }
 
 /// A row of the output.
@@ -74,8 +89,8 @@ impl Archive {
         if has_flags {
             if let Some(former) = self.store(cli.folder()?, cli.has_database())? {
                 let text = format!(
-                    "erasures no longer reach the objects in {former}, unless their segments are still read there. When this \
-                     command lists only the new place, make a backup, and delete them"
+                    "the objects in {former} stay there, and erasures still reach them. `blockdb archive --clean` deletes those that \
+                     are not used any more"
                 );
                 note(cli.output, &text);
             }
@@ -85,7 +100,13 @@ impl Archive {
                 return Ok(());
             }
         }
+        if self.clean {
+            return self.clean(cli, output);
+        }
         let rows = cli.write(|db| {
+            if self.take_over.is_some() {
+                db.archive(&self.options())?.notes.iter().for_each(|text| note(cli.output, text));
+            }
             if db.is_embedded() {
                 move_due(cli, db)?;
             } else if has_flags {
@@ -99,8 +120,7 @@ impl Archive {
         if rows.is_empty() {
             let text = match self.back {
                 true => {
-                    "all segments are local. Their objects stay in the archive, because earlier backups refer to them: make a \
-                         backup, and then delete them"
+                    "all segments are local. Their objects stay in the archive until `blockdb archive --clean` deletes them"
                 }
                 false => {
                     "no live collection has an archived segment. A segment closes at 8 MiB or more, and the last one always stays local"
@@ -122,6 +142,40 @@ impl Archive {
         })?)
     }
 
+    fn options(&self) -> ArchiveOptions {
+        let (take_over, folder) = (self.take_over.is_some(), self.take_over.clone().flatten());
+        ArchiveOptions { take_over, folder, clean: self.clean, confirm: self.yes }
+    }
+
+    fn clean(&self, cli: &Cli, output: &mut Output) -> Outcome {
+        let report = cli.write(|db| {
+            // A take-over must come first, and it moves nothing.
+            if db.is_embedded() && (self.back || self.to.is_some()) && self.take_over.is_none() {
+                move_due(cli, db)?;
+            }
+            Ok(db.archive(&self.options())?)
+        })?;
+        report.notes.iter().for_each(|text| note(cli.output, text));
+        let (checked, unused) =
+            (report.checked, report.unused.iter().map(|it| it.objects).sum::<u64>());
+        let end = match (unused, report.is_deleted) {
+            (0, _) => String::new(),
+            (_, true) => "; they were deleted".to_owned(),
+            (_, false) => {
+                "; nothing was changed. To delete them, repeat the command with --yes".to_owned()
+            }
+        };
+        note(
+            cli.output,
+            &format!(
+                "used objects that were read and are intact: {checked}. Unused objects: {unused}{end}"
+            ),
+        );
+        Ok(output.list(&report.unused, &["folder", "unused objects", "bytes"], |it| {
+            vec![it.folder.clone(), it.objects.to_string(), it.bytes.to_string()]
+        })?)
+    }
+
     /// `settings` with the values of the flags.
     fn changed(&self, settings: ArchiveSettings) -> Outcome<ArchiveSettings> {
         let place = match &self.to {
@@ -136,6 +190,7 @@ impl Archive {
             after: self.after.clone().unwrap_or(settings.after),
             local_mb: self.local_mb.unwrap_or(settings.local_mb),
             bring_back: self.back || settings.bring_back && !is_moving,
+            backups: self.backups.clone().unwrap_or(settings.backups),
         })
     }
 
@@ -159,7 +214,10 @@ impl Archive {
             )
             .into());
         }
-        if !settings.place.is_empty() {
+        // The database tests a place that it already uses. Creating its folder here would hide a missing mount.
+        if !settings.place.is_empty()
+            && (&settings.place, &settings.endpoint) != (&before.place, &before.endpoint)
+        {
             blockdb_storage::reach_archive(&settings)?;
         }
         if !has_database {

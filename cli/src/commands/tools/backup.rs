@@ -18,9 +18,9 @@ Example:
   blockdb --db shop-again restore /mnt/backup/shop
   blockdb --db http://127.0.0.1:7420 backup --now
 
-Only blocks that are missing in the folder are copied. Each copy is read back and hashed. If a
-backup is interrupted, the previous backup stays intact. The signing keys are not copied: store them
-separately from the backup.
+Only blocks that are missing in the folder are copied, also archived ones. Each copy is read back and
+hashed. If a backup is interrupted, the previous backup stays intact. The signing keys are not copied:
+store them separately from the backup.
 
 A server that has the database open continues to run during the backup. With a URL in --db, DIR is
 an absolute path on the machine of the server. Only the scheduled backups of a server can be stored
@@ -52,6 +52,7 @@ impl Backup {
             }
             Ok(report)
         })?;
+        report.warning().iter().for_each(|text| note(cli.output, text));
         if let Some(keys) = cli.own_keys() {
             let keys = keys.display();
             note(

@@ -21,7 +21,9 @@ Example:
 --db names a new or empty folder. Every block is hashed again and compared with the
 hashes recorded in the backup. Existing receipts remain valid. The logs continue under new origins:
 a client that has seen the restored database rejects the old one from then on. A backup does not
-contain the signing keys. Nothing is signed until you have put them back.")]
+contain the signing keys. Nothing is signed until you have put them back.
+
+If parts of the backup are lost, the rest is restored. The command then lists what is missing, and fails.")]
 pub struct Restore {
     /// Backup folder, or s3://bucket/prefix
     dir: PathBuf,
@@ -34,7 +36,7 @@ pub struct Restore {
     /// File from `blockdb erasures`; the records that it lists are erased again
     #[arg(long, value_name = "FILE")]
     erasures: Option<PathBuf>,
-    /// Accept a state that lacks the collections of lost groups
+    /// Accept a state that lacks lost groups, or what a backup with references has lost in the archive
     #[arg(long)]
     partial: bool,
     /// Restore only group 0 here. A new cluster restores the other groups when it has N nodes

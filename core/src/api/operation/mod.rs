@@ -22,6 +22,7 @@
 pub mod access;
 pub mod aggregation;
 pub mod answers;
+pub mod archive;
 pub mod collections;
 pub mod database;
 pub mod encryption;

@@ -119,6 +119,7 @@ const FAMILIES: &[&[Offer]] = &[
     super::erased::OPERATIONS,
     super::erasure::OPERATIONS,
     super::expiry::OPERATIONS,
+    super::archive::OPERATIONS,
     records::OPERATIONS,
     aggregation::OPERATIONS,
     proofs::OPERATIONS,

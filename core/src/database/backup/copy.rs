@@ -15,7 +15,7 @@ use crate::disk::replace::replace_file;
 use crate::disk::{Vfs, VfsLock};
 use crate::error::{Error, Result, Storage};
 use crate::host::Host;
-use crate::ledger::{Destination, Ledger, LedgerOptions, LedgerPosition, Sending};
+use crate::ledger::{Destination, Ledger, LedgerOptions, LedgerPosition, OldestLocal, Sending};
 use crate::limits::NOTE_BYTES_MAX;
 use crate::maps;
 use crate::proof::Positions;
@@ -37,12 +37,12 @@ pub(crate) struct Copy {
 }
 
 /// What a copy gets of the archived segments of its source.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy)]
 pub(crate) enum Archived<'a> {
     /// Their stubs.
     Referred,
-    /// Their blocks, which it moves to an archive of its own as they arrive.
-    Sent(&'a Destination),
+    /// Their blocks. It moves each segment to an archive of its own as soon as this is due.
+    Sent(&'a Destination, &'a dyn Fn(&OldestLocal) -> Result<bool>),
     /// Their blocks.
     Copied,
 }
@@ -69,6 +69,11 @@ impl Copy {
     pub fn with_archive(self, archive: &Arc<Archive>) -> Self {
         self.pool.set_archive(archive);
         self
+    }
+
+    /// The free space of its disk, if the system reports it.
+    pub fn free_bytes(&self) -> Result<Option<u64>> {
+        self.vfs.free_bytes(&self.dir).during("check the space of", &self.dir)
     }
 
     /// The runs that an audit keeps in the folder of a collection.
@@ -118,7 +123,7 @@ impl Copy {
         ledger.cut()?;
         let (first_bytes, checked_seq) = match archived {
             Archived::Referred => refer(&ledger, source, end_seq)?,
-            Archived::Sent(to) => pass_on(&ledger, source, end_seq, to)?,
+            Archived::Sent(to, is_due) => pass_on(&ledger, source, end_seq, to, is_due)?,
             Archived::Copied => (0, 0),
         };
         let bytes = first_bytes + ledger.copy_blocks(source, end_seq)?;
@@ -135,6 +140,16 @@ impl Copy {
             ));
         }
         Ok(Copied { end, blocks: end.blocks - start.blocks, bytes })
+    }
+
+    /// Replaces the ledger of `id` by a copy of the files of `source`, of which parts are lost. See [`Ledger::salvage`].
+    pub fn salvage(
+        &self,
+        id: CollectionId,
+        source: &Ledger,
+        is_lost: &dyn Fn(&Error) -> bool,
+    ) -> Result<Positions> {
+        self.begin(id, LedgerPosition::default())?.salvage(source, is_lost)
     }
 
     /// Reads and hashes the local segments of a ledger that ends at `end`, and compares its head and root with the
@@ -230,15 +245,29 @@ fn refer(ledger: &Ledger, source: &Ledger, end_seq: u64) -> Result<(u64, u64)> {
     Ok((bytes, referred_seq))
 }
 
-/// Copies the archived blocks of `source` before `end_seq`, and moves each full segment to `to`. So the disk needs space for only
-/// a few. Returns the length of the blocks, and the end of those that were moved.
-fn pass_on(ledger: &Ledger, source: &Ledger, end_seq: u64, to: &Destination) -> Result<(u64, u64)> {
-    let sending = Sending { to, creates: true, awaits_erasures: false, proceed: &|| Ok(()) };
-    let (mut bytes, last_seq) = (0, source.archived_end()?.min(end_seq));
-    while ledger.position().end_seq < last_seq {
+/// Copies the blocks of `source` before `end_seq`, and moves each full segment to `to` if it `is_due`. So the disk needs no more space
+/// than that of the original. Returns the length of the blocks, and the end of those that were moved.
+fn pass_on(
+    ledger: &Ledger,
+    source: &Ledger,
+    end_seq: u64,
+    to: &Destination,
+    is_due: &dyn Fn(&OldestLocal) -> Result<bool>,
+) -> Result<(u64, u64)> {
+    let sending = Sending {
+        to,
+        creates: true,
+        awaits_erasures: false,
+        renews_keys: true,
+        proceed: &|| Ok(()),
+    };
+    let mut bytes = 0;
+    while ledger.position().end_seq < end_seq {
         // This ends after one block.
         bytes += ledger.copy_blocks(source, ledger.position().end_seq + 1)?;
-        if let Some(oldest) = ledger.oldest_local()? {
+        if let Some(oldest) = ledger.oldest_local()?
+            && is_due(&oldest)?
+        {
             ledger.sync()?;
             ledger.send_segment(oldest.number, &sending)?;
         }

@@ -19,16 +19,17 @@ use crate::collection::{CollectionId, Descriptor, Status};
 use crate::database::backup::copy::{Copy, take_folder};
 use crate::database::backup::keep::Keep;
 use crate::database::backup::original::{Original, Originals};
+use crate::database::backup::references::Aligned;
 use crate::database::backup::restore::{descriptors, erasures_from};
 use crate::database::backup::states;
-use crate::database::backup::{BackupReport, check_own, needs_objects, newer};
+use crate::database::backup::{BackupReport, check_own, newer};
 use crate::database::{Database, Options};
 use crate::disk::VfsLock;
 use crate::disk::archive::Archive;
 use crate::document::Document;
 use crate::error::{Code, Error, Result};
 use crate::host::Host;
-use crate::ledger::{Ledger, LedgerPosition, Reference, Slot, StoredLeaf};
+use crate::ledger::{ArchivedSource, Ledger, LedgerPosition, Reference, Slot, StoredLeaf};
 use crate::maps::audit::{Audit, Finding};
 use crate::proof::answer::Statement;
 use crate::proof::{Erasure, Leaf, LeafKind, Positions, hash_leaf};
@@ -46,14 +47,6 @@ pub struct Mirror {
     /// The system collections of further groups that were copied.
     of_groups: BTreeSet<CollectionId>,
     _lock: Box<dyn VfsLock>,
-}
-
-/// The archived part of a log that a backup copies.
-pub struct ArchivedSource<'a> {
-    /// See [`Ledger::referable_end`].
-    pub end_seq: u64,
-    /// See [`Ledger::reference_at`].
-    pub reference_at: Box<dyn Fn(u64) -> Result<Option<Reference>> + 'a>,
 }
 
 /// The copy of one log.
@@ -129,6 +122,21 @@ impl Mirror {
             of_groups: BTreeSet::new(),
             _lock: lock,
         })
+    }
+
+    /// Whether this run of the backup refers to archived segments.
+    pub fn refers(&self, archive: &Archive) -> Result<bool> {
+        self.copy.refers(archive, &self.restart)
+    }
+
+    /// The ledger of the log `id`.
+    pub(super) fn ledger(&mut self, id: CollectionId) -> Result<&Ledger> {
+        Ok(&self.growing(id)?.ledger)
+    }
+
+    /// The new records of the log `id` without a document, for which it has no erasure.
+    pub(super) fn unexplained(&self, id: CollectionId) -> Positions {
+        self.growing.get(&id).map(|growing| growing.unexplained.clone()).unwrap_or_default()
     }
 
     /// The number of leaves that the folder has of a log.
@@ -265,7 +273,7 @@ impl Mirror {
         self.growing.retain(|_, growing| growing.unexplained.is_empty());
         let report = self.sync()?;
         self.describe_groups()?;
-        self.store(&BTreeMap::new())?;
+        self.store(&BTreeMap::new())?.outcome?;
         self.finish_encryption()?;
         Ok(report)
     }
@@ -305,12 +313,13 @@ impl Mirror {
     }
 
     /// Like [`Mirror::finish`], for a backup of `state`. Keeps the earlier states that `keep` includes. `sources` are the logs of `state`.
+    /// Also returns whether blocks were fetched for references.
     pub fn finish_backup(
         mut self,
         state: &Originals,
         keep: &Keep,
         sources: &BTreeMap<CollectionId, ArchivedSource<'_>>,
-    ) -> Result<BackupReport> {
+    ) -> Result<(BackupReport, bool)> {
         let (vfs, before) = (self.host.vfs.clone(), self.restart.clone());
         let mut report = self.sync()?;
         let others = self.compare(state.collections.iter().map(|(_, original)| original))?;
@@ -333,10 +342,10 @@ impl Mirror {
             // The groups that were left out may have had the latest time.
             self.restart.last_time_us = state.time_us.max(before.last_time_us + 1);
         }
-        self.store(sources)?;
+        let Aligned { referred, has_fetched, outcome } = self.store(sources)?;
         states::add(&*vfs, &self.dir, self.database_id, &self.restart, keep)?;
         self.finish_encryption()?;
-        Ok(report)
+        outcome.map(|()| (BackupReport { referred, ..report }, has_fetched))
     }
 
     /// Like [`Mirror::finish`], for a folder that must end with `originals`. `described` are the newest descriptors.
@@ -348,7 +357,7 @@ impl Mirror {
         self.sync()?;
         self.compare(originals)?;
         self.restart.described = described;
-        self.store(&BTreeMap::new())?;
+        self.store(&BTreeMap::new())?.outcome?;
         self.finish_encryption()
     }
 
@@ -409,23 +418,10 @@ impl Mirror {
     }
 
     /// Stores the restart point, archives the same segments as `sources`, and removes the documents that were erased or purged.
-    fn store(&mut self, sources: &BTreeMap<CollectionId, ArchivedSource<'_>>) -> Result<()> {
-        let ledgers = sources.iter().filter_map(|(id, source)| {
-            Some((*id, self.copy.ledger(*id, *self.restart.collections.get(id)?), source))
-        });
-        let ledgers: Vec<_> = ledgers.collect();
-        for (id, ledger, source) in &ledgers {
-            if ledger.archived_end()? > source.end_seq {
-                // The blocks that come back may have documents that were erased since.
-                self.restart.removed.insert(*id, 0);
-            }
-        }
-        self.copy.store(&self.restart, self.database_id)?;
-        for (_, ledger, source) in ledgers {
-            ledger.align_archive(source.end_seq, &*source.reference_at).map_err(needs_objects)?;
-        }
+    fn store(&mut self, sources: &BTreeMap<CollectionId, ArchivedSource<'_>>) -> Result<Aligned> {
+        let aligned = self.copy.align(&mut self.restart, self.database_id, sources)?;
         self.erase()?;
-        self.purge()
+        self.purge().map(|()| aligned)
     }
 
     fn finish_encryption(&self) -> Result<()> {

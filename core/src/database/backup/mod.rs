@@ -10,7 +10,7 @@
 //! Only the ledgers are copied, because everything else can be rebuilt from them. Tables, indexes,
 //! the log and the secret signing keys are left out. The restart point is replaced last, so an
 //! interrupted backup leaves the previous one valid. The backup of an encrypted database has the same keys.
-//! `states.rs` keeps earlier states. Of an archived segment, a backup has only the stub.
+//! `states.rs` keeps earlier states. `references.rs` decides whether archived segments are copied.
 //!
 //! This folder also has the restore (`restore.rs`, `spread.rs`), the earlier states in a backup (`states.rs`, `keep.rs`,
 //! `partial.rs`), backups that are made from the leaves of a server (`mirror.rs`), and those that go to a bucket without a
@@ -18,33 +18,31 @@
 
 pub(crate) mod copy;
 pub mod direct;
+mod folder;
 pub mod keep;
 pub mod mirror;
 pub mod original;
 pub(super) mod outside;
 pub mod partial;
+pub(crate) mod references;
 pub mod restore;
 pub mod schedule;
 pub(crate) mod spread;
 pub mod states;
 pub mod succession;
 
-use std::collections::BTreeMap;
 use std::path::Path;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::collection::{CollectionId, Status};
+use crate::collection::CollectionId;
 use crate::database::Database;
-use crate::database::backup::copy::{Archived, Copy, take_folder};
+use crate::database::backup::folder::FolderBackup;
 use crate::database::backup::keep::Keep;
+use crate::database::backup::references::in_passes;
 use crate::error::{Code, Error, Result};
-use crate::host::bugs::bug;
-use crate::ledger::LedgerPosition;
-use crate::proof::Positions;
 use crate::shard::background::restart::{Copied, RestartPoint};
-use crate::shard::incarnation::Cut;
 
 /// How many cuts one backup takes at most.
 pub(crate) const CUTS_MAX: usize = 8;
@@ -60,6 +58,22 @@ pub struct BackupReport {
     pub blocks: u64,
     /// Bytes of the copied blocks.
     pub bytes: u64,
+    /// Records that are not in the backup, because it only refers to them in the archive. A restore then needs the archive.
+    #[serde(default)]
+    pub referred: u64,
+}
+
+impl BackupReport {
+    /// The warning for a backup that cannot be restored alone.
+    pub fn warning(&self) -> Option<String> {
+        (self.referred > 0).then(|| {
+            format!(
+                "this backup only refers to {} archived records, so a restore needs the archive. If the backup has space for them, set \
+                 archive.backups to \"copies\"",
+                self.referred
+            )
+        })
+    }
 }
 
 impl Database {
@@ -99,163 +113,8 @@ impl Database {
         }
         without.first().map_or(Ok(()), |group| Err(partial::not_further(*group)))?;
         self.check_one_group("backed up")?;
-        let env = &self.shard.env;
-        let check = |found| check_own(found, env.database_id, dir);
-        let encryption = env.host.vfs.encryption();
-        if let Some(encryption) = encryption {
-            encryption.share_keys(&env.dir, dir)?;
-        }
-        let (_lock, before) = take_folder(&*env.host.vfs, dir, check)?;
-        if let Some(encryption) = encryption {
-            encryption.inherit_keys(&env.dir, dir)?;
-        }
-        let copy =
-            Copy::new(&env.host, dir, env.tuning.ledger_segment_bytes).with_archive(&env.archive);
-        copy.begin_backup(&before, env.database_id)?;
-        let mut report = BackupReport::default();
-        let (cut, collections) = self.copy_one_state(dir, &copy, &before, &mut report)?;
-        let mut next = RestartPoint {
-            collections,
-            last_time_us: cut.time_us,
-            clock: env.clock_mark(cut.time_us),
-            clean: true,
-            copied: Some(Copied::Backup),
-            ..RestartPoint::default()
-        };
-        for (id, end) in &next.collections {
-            let view = &cut.state.collections[id];
-            // The leaves of a purged collection have no bodies, and its copy is purged below.
-            let is_purged = view.descriptor.status == Status::Purged;
-            if !is_purged && !view.core.erasures.load().leaves.is_empty() {
-                // If this run is interrupted, the next one erases the documents.
-                next.removed.insert(*id, before.removed.get(id).copied().unwrap_or(0));
-            }
-            report.collections += 1;
-            report.records += end.records;
-            // The log of a dropped collection does not grow, so its last checkpoint stays valid.
-            if let Some(signed) = view.signed.filter(|_| view.descriptor.status != Status::Live) {
-                next.signed.insert(*id, signed);
-                if before.signed.get(id) != Some(&signed) {
-                    copy.take_note(*id, &view.core.dir)?;
-                }
-            }
-        }
-        copy.store(&next, env.database_id)?;
-        for (id, end) in next.collections.clone() {
-            let source = &cut.state.collections[&id].core.ledger;
-            let (ledger, archived_end) = (copy.ledger(id, end), source.referable_end()?);
-            if ledger.archived_end()? > archived_end && next.removed.contains_key(&id) {
-                // The blocks that come back may have documents that were erased since.
-                next.removed.insert(id, 0);
-                copy.store(&next, env.database_id)?;
-            }
-            let aligned = ledger.align_archive(archived_end, &|seq| source.reference_at(seq));
-            aligned.map_err(needs_objects)?;
-        }
-        self.erase_in_copy(&cut, &copy, &mut next)?;
-        // Purge only after the restart point is stored. The previous backup may end within a
-        // segment, and a purge completes that segment.
-        for (id, end) in &next.collections {
-            if cut.state.collections[id].descriptor.status == Status::Purged {
-                copy.purge(*id, *end)?;
-            }
-        }
-        states::add(&*env.host.vfs, dir, env.database_id, &next, keep)?;
-        if let Some(encryption) = encryption.filter(|_| !bug!("backup_stays_plain")) {
-            // An earlier backup may have begun the folder before the database was encrypted.
-            encryption.encrypt_files(dir, &mut |_| env.check_not_stopping())?;
-            encryption.finish(dir)?;
-        }
-        Ok(report)
-    }
-
-    /// Copies the blocks of one state that the backup lacks, and counts them in `report`. Returns this state, and the ends of
-    /// the copied ledgers.
-    ///
-    /// Documents that are erased meanwhile are missing in the copy. It then needs a later state, because a restored
-    /// database must have the erasure of each missing document.
-    fn copy_one_state(
-        &self,
-        dir: &Path,
-        copy: &Copy,
-        before: &RestartPoint,
-        report: &mut BackupReport,
-    ) -> Result<(Cut, BTreeMap<CollectionId, LedgerPosition>)> {
-        let mut ends = before.collections.clone();
-        for _ in 0..CUTS_MAX {
-            let cut = self.cut_for_backup()?;
-            if let Some(id) = ends.keys().find(|id| !cut.ends.contains_key(id)) {
-                return Err(newer(dir, format!("collection {id} is missing")));
-            }
-            let mut lacks_documents = false;
-            for (id, end_seq) in &cut.ends {
-                let view = &cut.state.collections[id];
-                let start = ends.get(id).copied().unwrap_or_default();
-                let copied = copy.grow(*id, start, &view.core.ledger, *end_seq, Archived::Referred);
-                let copied = copied.map_err(|error| match error.code() {
-                    Code::IntegrityViolation => {
-                        newer(dir, format!("{}: {}", view.descriptor.name, error.detail()))
-                    }
-                    _ => error,
-                })?;
-                ends.insert(*id, copied.end);
-                report.blocks += copied.blocks;
-                report.bytes += copied.bytes;
-                lacks_documents |= view.core.is_erased_later(start.end_seq..*end_seq)
-                    || self.is_purged_after(&cut, *id)?;
-            }
-            if !lacks_documents {
-                return Ok((cut, ends));
-            }
-        }
-        Err(erased_too_fast())
-    }
-
-    fn cut_for_backup(&self) -> Result<Cut> {
-        let cut = match self.other_leader() {
-            None => Cut::everywhere(&self.shard)?,
-            Some(leader) => Cut::at(&self.shard, leader.end_blocks()?)?,
-        };
-        if cut.state.groups().is_some() {
-            let detail = "the cluster has got further groups; try again";
-            return Err(Error::new(Code::Unavailable, detail));
-        }
-        Ok(cut)
-    }
-
-    /// Whether a collection is purged now, and `cut` may lack the record that says so.
-    fn is_purged_after(&self, cut: &Cut, id: CollectionId) -> Result<bool> {
-        let state = self.shard.snapshot();
-        let view = state.collections.get(&id);
-        let Some(view) = view.filter(|view| view.descriptor.status == Status::Purged) else {
-            return Ok(false);
-        };
-        let system = &state.collections[&state.system];
-        let newest = system.core.newest(view.descriptor.key().as_bytes(), system.end_seq)?;
-        Ok(newest.is_some_and(|hit| hit.seq >= cut.ends[&state.system]))
-    }
-
-    /// Removes the documents of records from a copy that earlier backups have added, and that were erased since.
-    fn erase_in_copy(&self, cut: &Cut, copy: &Copy, next: &mut RestartPoint) -> Result<()> {
-        let mut is_changed = false;
-        for (id, removed_seq) in &mut next.removed {
-            let (core, Some(end)) = (&cut.state.collections[id].core, next.collections.get_mut(id))
-            else {
-                continue;
-            };
-            let erasures = core.erasures.load_full();
-            let is_due = |seq: u64| seq >= *removed_seq && seq < end.end_seq;
-            let mut due = Positions::default();
-            for leaf in erasures.leaves.iter().filter(|leaf| is_due(leaf.seq)) {
-                due.add(&core.erasure_at(leaf.seq)?.positions);
-            }
-            if !due.is_empty() && !bug!("backup_keeps_erased") {
-                *end = copy.erase(*id, *end, &due)?;
-                *removed_seq = end.end_seq;
-                is_changed = true;
-            }
-        }
-        if is_changed { copy.store(next, self.shard.env.database_id) } else { Ok(()) }
+        let leader = self.other_leader();
+        in_passes(|| FolderBackup::begin(&self.shard, leader.as_deref(), dir)?.run(keep))
     }
 }
 
@@ -284,15 +143,6 @@ pub(super) fn newer(dir: &Path, what: String) -> Error {
         dir.display()
     );
     Error::new(Code::IntegrityViolation, detail)
-}
-
-/// Explains why a backup cannot take over the segments that the database has brought back.
-pub(super) fn needs_objects(error: Error) -> Error {
-    let is_of_archive = |(path, _): (&Path, _)| path.extension().is_some_and(|it| it != "dat");
-    match error.code() == Code::Corrupt && error.place().is_some_and(is_of_archive) {
-        true => error.note("this backup refers to it; if it was deleted, back up to a new place"),
-        false => error,
-    }
 }
 
 /// The error of a backup that lacked documents after each of its cuts.

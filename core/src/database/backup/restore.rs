@@ -9,6 +9,8 @@
 //! folder of an interrupted restore, which is right at every step.
 
 mod ledgers;
+mod losses;
+mod one;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -43,7 +45,7 @@ pub struct RestoreReport {
     /// The effect of [`Options::apply_erasures`]. `None` without a file of erasures.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub erasures: Option<AppliedErasures>,
-    /// The groups and collections that the state lacks, after [`Options::accept_partial`]. `None` if it is complete.
+    /// The groups, collections and documents that the state lacks, after [`Options::accept_partial`]. `None` if it is complete.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lacks: Option<String>,
 }
@@ -58,6 +60,15 @@ pub(super) struct Source<'a> {
     pub promised: RestartPoint,
     /// The collections of the state that other groups restore.
     pub elsewhere: Vec<Original>,
+    /// The logs that the folder has only up to a lost part.
+    pub shortened: BTreeMap<CollectionId, Shortened>,
+}
+
+/// A log of which a later part is lost.
+pub(super) struct Shortened {
+    pub cause: Error,
+    /// The records without a document whose erasures are in that part.
+    pub unexplained: Positions,
 }
 
 /// What a restore creates.
@@ -97,7 +108,8 @@ pub struct RestoredCollection {
 /// - `not_found`: there is no backup in `backup`; `collection_not_found`: it has no collection of
 ///   that name;
 /// - `invalid_argument`: `dir` is not empty, or the collection has no such block;
-/// - `corrupt`: the backup is damaged; the error names the place.
+/// - `corrupt`: the backup is damaged; the error names the place. If it says so, `dir` has a database with all that is intact;
+/// - `precondition_failed`: the backup refers to an archive from which documents were erased since. `dir` has the database without them.
 ///
 /// ```
 /// # let dir = tempfile::tempdir().unwrap();
@@ -244,7 +256,8 @@ impl Options {
                 states::complete_until(vfs, backup, time_us)?,
             )?;
         }
-        let source = Source { dir: backup, database_id, whole, promised, elsewhere: Vec::new() };
+        let (elsewhere, shortened) = (Vec::new(), BTreeMap::new());
+        let source = Source { dir: backup, database_id, whole, promised, elsewhere, shortened };
         self.restore_source(source, dir, blocks, &Scope::Whole)
     }
 }

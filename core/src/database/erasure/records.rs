@@ -113,7 +113,7 @@ pub(in crate::database) fn describe_unconfirmed(nodes: &[u64]) -> String {
     let nodes: Vec<String> = nodes.iter().map(u64::to_string).collect();
     format!(
         "these nodes have not confirmed that erased documents have left their files: {}. See `blockdb cluster status`, and \
-         repeat the erasure later. Archived documents need 20 seconds",
+         repeat the erasure later",
         nodes.join(", ")
     )
 }

@@ -127,6 +127,7 @@ impl Database {
             "encryption.copy",
             "keys",
             "admin.token",
+            crate::disk::archive::CLAIMS_FILE,
             crate::disk::archive::SETTINGS_FILE,
             crate::disk::archive::SPARE_FILE,
         ];

@@ -1,13 +1,13 @@
 //! Places in memory, for tests. They count their requests, and can be away or fail at a chosen request.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
 
-use super::{ArchiveSettings, ObjectStore, Stores};
+use super::{ArchiveSettings, ObjectStore, Stores, is_object};
 use crate::error::{Code, Error, Result};
 
 /// All places. Clones share them.
@@ -23,10 +23,16 @@ pub struct Held {
     pub requests: u64,
     /// The bytes that reads have returned.
     pub read_bytes: u64,
-    /// The number of objects that were created.
+    /// The number of objects with blocks that were created.
     pub created: u64,
     /// The request with this number has its effect but fails, and all later ones fail without an effect.
     pub away_from: Option<u64>,
+    /// Content that is kept under addresses without an object: of interrupted writes, and versions of objects that others have deleted.
+    pub remains: BTreeMap<String, Bytes>,
+    /// Whether a new object replaces one of its name, as in a service without conditional writes.
+    pub overwrites: bool,
+    /// Whether deletions fail, as with object lock.
+    pub is_locked: bool,
 }
 
 #[derive(Debug)]
@@ -46,6 +52,13 @@ impl Stores for MemoryStores {
 }
 
 impl MemoryStore {
+    /// The names and lengths of the entries below the folder at `address`.
+    fn below(&self, all: &BTreeMap<String, Bytes>, address: &str) -> Vec<(String, u64)> {
+        let prefix = format!("{}/", address.trim_end_matches('/'));
+        let below = all.iter().filter(|(known, _)| known.starts_with(&prefix));
+        below.map(|(known, it)| (known[self.1.len() + 1..].to_owned(), it.len() as u64)).collect()
+    }
+
     fn request<T>(&self, name: &str, act: impl FnOnce(&mut Held, String) -> T) -> Result<T> {
         let away = || Error::new(Code::Unavailable, "no connection");
         let mut held = self.0.held();
@@ -76,19 +89,38 @@ impl ObjectStore for MemoryStore {
 
     fn create(&self, name: &str, bytes: Bytes) -> Result<()> {
         self.request(name, |held, address| {
-            held.created += u64::from(!held.objects.contains_key(&address));
-            held.objects.entry(address).or_insert(bytes);
+            if held.overwrites || !held.objects.contains_key(&address) {
+                held.created += u64::from(is_object(address.as_ref()));
+                held.objects.insert(address, bytes);
+            }
         })
     }
 
-    fn list(&self, folder: &str) -> Result<Vec<String>> {
-        self.request(&format!("{folder}/"), |held, address| {
-            let below = held.objects.keys().filter(|known| known.starts_with(&address));
-            below.map(|known| known[self.1.len() + 1..].to_owned()).collect()
-        })
+    fn list(&self, folder: &str) -> Result<Vec<(String, u64)>> {
+        self.request(folder, |held, address| self.below(&held.objects, &address))
+    }
+
+    fn folders(&self, folder: &str) -> Result<Vec<String>> {
+        let start = if folder.is_empty() { 0 } else { folder.len() + 1 };
+        let first =
+            |(name, _): (String, u64)| Some(name[..start + name[start..].find('/')?].to_owned());
+        let folders: BTreeSet<String> = self.list(folder)?.into_iter().filter_map(first).collect();
+        Ok(folders.into_iter().collect())
+    }
+
+    fn remains(&self, folder: &str) -> Result<Vec<String>> {
+        let found = self.request(folder, |held, address| self.below(&held.remains, &address))?;
+        Ok(found.into_iter().map(|(name, _)| name).collect())
     }
 
     fn delete(&self, name: &str) -> Result<()> {
-        self.request(name, |held, address| drop(held.objects.remove(&address)))
+        self.request(name, |held, address| {
+            if held.is_locked {
+                return Err(Error::new(Code::PermissionDenied, "the object is locked"));
+            }
+            held.objects.remove(&address);
+            held.remains.remove(&address);
+            Ok(())
+        })?
     }
 }

@@ -1,11 +1,16 @@
 //! The places to which closed segments move: buckets and folders. The engine gets them from outside ([`Stores`]), so it needs no
 //! runtime and no HTTP client. `ledger/archive` decides what is in the objects, and `shard/archive` when segments move.
+//! `owner.rs` keeps copies of a database from changing its objects.
 
 mod cache;
+mod claims;
+mod marker;
 #[cfg(any(test, feature = "simulated"))]
 pub mod memory;
+mod owner;
 mod place;
 mod settings;
+mod standing;
 
 use std::collections::BTreeMap;
 use std::fmt::{Debug, Display};
@@ -23,6 +28,12 @@ use crate::host::sync::atomic::{AtomicU64, Ordering};
 use crate::host::{Clock, Host, Random, quick};
 
 pub(crate) use cache::ChunkCache;
+pub use claims::CLAIMS_FILE;
+use claims::Claims;
+pub use marker::{OWNER_FOLDER, test_store};
+pub(crate) use owner::Identity;
+use owner::Ownership;
+pub use owner::{NodeReport, Peers};
 pub use place::{Place, Traffic};
 pub use settings::{ArchiveSettings, SETTINGS_FILE};
 
@@ -44,8 +55,15 @@ pub trait ObjectStore: Send + Sync + Debug {
     /// Stores an object durably, unless one of this name exists. If two callers do this at once, one of the contents is stored.
     fn create(&self, name: &str, bytes: Bytes) -> Result<()>;
 
-    /// The names of all objects below `folder`, including those that were created a moment ago.
-    fn list(&self, folder: &str) -> Result<Vec<String>>;
+    /// The names and lengths of all objects below `folder`, including those that were created a moment ago.
+    fn list(&self, folder: &str) -> Result<Vec<(String, u64)>>;
+
+    /// The names of the folders directly below `folder`, which is empty for the whole place. They begin with `folder`.
+    fn folders(&self, folder: &str) -> Result<Vec<String>>;
+
+    /// The names below `folder` that are not listed, and under which content is kept: that of interrupted writes, and versions of
+    /// deleted objects. [`ObjectStore::delete`] removes them.
+    fn remains(&self, folder: &str) -> Result<Vec<String>>;
 
     /// Deletes an object with all its versions. This succeeds if it does not exist.
     fn delete(&self, name: &str) -> Result<()>;
@@ -73,10 +91,15 @@ pub struct Archive {
     random: Arc<dyn Random>,
     places: Mutex<BTreeMap<String, Arc<Place>>>,
     cache: ChunkCache,
-    /// The path of [`SPARE_FILE`]. It is locked while the file changes.
-    spare: Mutex<PathBuf>,
-    /// The incarnation with which the database was created or restored.
-    lineage: AtomicU64,
+    vfs: Arc<dyn Vfs>,
+    /// The folder of the database.
+    dir: PathBuf,
+    /// Locked while [`SPARE_FILE`] changes.
+    spare: Mutex<()>,
+    identity: Mutex<Identity>,
+    /// `None` until the file is read.
+    claims: Mutex<Option<Claims>>,
+    ownership: Ownership,
     /// Until when background work rests, in monotonic microseconds. 0 if it does not.
     rest_us: AtomicU64,
 }
@@ -97,8 +120,12 @@ impl Archive {
             random: host.random.clone(),
             places: Mutex::default(),
             cache: ChunkCache::for_memory(memory_bytes),
-            spare: Mutex::new(dir.join(SPARE_FILE)),
-            lineage: AtomicU64::new(1),
+            vfs: host.vfs.clone(),
+            dir: dir.to_owned(),
+            spare: Mutex::default(),
+            identity: Mutex::default(),
+            claims: Mutex::default(),
+            ownership: Ownership::default(),
             rest_us: AtomicU64::new(0),
         }
     }
@@ -108,15 +135,29 @@ impl Archive {
         &self.settings
     }
 
-    /// Notes the incarnation with which group 0 was created or restored.
-    pub(crate) fn set_lineage(&self, lineage: u64) {
-        self.lineage.store(lineage, Ordering::Release);
+    /// Notes which copy of the database this is. Only group 0 knows it.
+    pub(crate) fn set_identity(&self, identity: Identity) {
+        *self.identity.lock() = identity;
     }
 
-    /// The folder in a place for the objects of a collection. A restored database has another one than its original, so it cannot
-    /// erase the documents of the original.
-    pub(crate) fn folder(&self, database: impl Display, collection: impl Display) -> String {
-        format!("{database}-{}/{collection}", self.lineage.load(Ordering::Acquire))
+    pub(crate) fn identity(&self) -> Identity {
+        self.identity.lock().clone()
+    }
+
+    /// Connects it with the other nodes of its cluster.
+    pub fn set_peers(&self, peers: Arc<dyn Peers>) {
+        *self.ownership.peers.lock() = Some(peers);
+    }
+
+    /// The folder of this database in each place. A restored database has another one than its original.
+    pub(crate) fn own_folder(&self) -> String {
+        let identity = self.identity.lock();
+        format!("{}-{}", identity.database, identity.lineage)
+    }
+
+    /// The folder in each place for the objects of a collection.
+    pub(crate) fn folder(&self, collection: impl Display) -> String {
+        format!("{}/{collection}", self.own_folder())
     }
 
     /// Whether this program can open places.
@@ -129,35 +170,72 @@ impl Archive {
         (!self.settings.place.is_empty()).then(|| self.place(&self.settings.place))
     }
 
+    /// The folders that this database has claimed, with their places, and its folder in the place of the settings.
+    pub(crate) fn claimed(&self) -> Result<Vec<(Arc<Place>, String)>> {
+        let mut all: Vec<_> =
+            self.own_place().map(|it| (it, self.own_folder())).into_iter().collect();
+        for claim in self.claims()?.claims.into_iter().filter(|claim| claim.term > 0) {
+            if !all
+                .iter()
+                .any(|(place, it)| place.address() == claim.address && *it == claim.folder)
+            {
+                all.push((self.place(&claim.address), claim.folder));
+            }
+        }
+        Ok(all)
+    }
+
+    /// Creates the folder of `place`, unless this database has used it. Then a missing folder is a disk that is not mounted.
+    pub(crate) fn prepare(&self, place: &Place) -> Result<()> {
+        if self.has_claim(place)? { Ok(()) } else { place.prepare() }
+    }
+
+    /// Whether this database has had a place. If its file cannot be read, the work on the archive reports this.
+    pub(crate) fn has_places(&self) -> bool {
+        self.claimed().map_or(true, |all| !all.is_empty())
+    }
+
+    /// Whether this database has written a marker to `place`.
+    pub(crate) fn has_claim(&self, place: &Place) -> Result<bool> {
+        Ok(self.claims()?.claims.iter().any(|it| it.address == place.address() && it.term > 0))
+    }
+
     /// The place that has the objects below `folder`, which were sent to `address`. If the settings name another place, and
     /// this has them, the operator has moved them there.
     pub fn place_of(&self, address: &str, folder: &str) -> Result<Arc<Place>> {
         let Some(own) = self.own_place().filter(|own| own.address() != address) else {
             return Ok(self.place(address));
         };
-        own.prepare()?;
+        self.prepare(&own)?;
         Ok(if own.list(folder)?.is_empty() { self.place(address) } else { own })
     }
 
-    fn place(&self, address: &str) -> Arc<Place> {
+    /// The place at `address`. One that the settings named earlier is reached as it was then.
+    pub(crate) fn place(&self, address: &str) -> Arc<Place> {
         let open = || {
-            let store = match &self.stores {
-                Some(stores) => stores.open(address, &self.settings),
+            let mut settings = self.settings.clone();
+            let claims = (settings.place != address).then(|| self.claims()).transpose();
+            let mut all = claims.iter().flatten().flat_map(|it| &it.claims);
+            if let Some(claim) = all.find(|it| it.address == address) {
+                (settings.endpoint, settings.region) =
+                    (claim.endpoint.clone(), claim.region.clone());
+            }
+            let store = claims.and_then(|_| match &self.stores {
+                Some(stores) => stores.open(address, &settings),
                 None => Err(Error::new(
                     Code::Unsupported,
                     "this program cannot open archives; connect to a server, or in Rust use `blockdb_storage::options`",
                 )),
-            };
-            Arc::new(Place::new(address, store, self.clock.clone()))
+            });
+            Arc::new(Place::new(address, settings, store, self.clock.clone()))
         };
         self.places.lock().entry(address.to_owned()).or_insert_with(open).clone()
     }
 
-    /// Asks each place again whose last request has failed. So an outage that a reader has met is known until it ends.
+    /// Asks each place again whose last request has failed. So a failure that a reader has met is known until it ends.
     pub(crate) fn probe(&self) -> Result<()> {
         let places: Vec<Arc<Place>> = self.places.lock().values().cloned().collect();
-        let mut away = places.iter().filter(|place| place.is_away());
-        away.try_for_each(|place| place.list("probe").map(drop))
+        places.iter().try_for_each(|place| place.probe())
     }
 
     pub(crate) fn cache(&self) -> &ChunkCache {
@@ -190,8 +268,8 @@ impl Archive {
     }
 
     /// Creates [`SPARE_FILE`] if it is missing and the disk has space for it.
-    pub(crate) fn keep_spare(&self, vfs: &dyn Vfs) -> Result<()> {
-        let path = self.spare.lock();
+    pub(crate) fn keep_spare(&self) -> Result<()> {
+        let (_turn, vfs, path) = (self.spare.lock(), &*self.vfs, self.dir.join(SPARE_FILE));
         if found(vfs.open(&path, super::Access::Read)).during("open", &path)?.is_some() {
             return Ok(());
         }
@@ -203,7 +281,18 @@ impl Archive {
     }
 
     /// Deletes [`SPARE_FILE`].
-    pub(crate) fn use_spare(&self, vfs: &dyn Vfs) -> Result<()> {
-        remove_found(vfs, &self.spare.lock())
+    pub(crate) fn use_spare(&self) -> Result<()> {
+        let _turn = self.spare.lock();
+        remove_found(&*self.vfs, &self.dir.join(SPARE_FILE))
+    }
+
+    /// Runs `write`. If the disk is full, deletes [`SPARE_FILE`] and runs it again.
+    pub(crate) fn despite_full_disk(&self, write: impl Fn() -> Result<()>) -> Result<()> {
+        match write() {
+            Err(error) if error.code() == Code::StorageFull => {
+                self.use_spare().and_then(|()| write())
+            }
+            written => written,
+        }
     }
 }

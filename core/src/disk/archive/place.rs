@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::ObjectStore;
+use super::{ArchiveSettings, ObjectStore, test_store};
 use crate::error::{Code, Error, Reason, Result};
 use crate::host::sync::Mutex;
 use crate::host::sync::atomic::{AtomicBool, Ordering};
@@ -49,27 +49,43 @@ impl Traffic {
 #[derive(Debug)]
 pub struct Place {
     address: String,
+    /// They say how it is reached.
+    settings: ArchiveSettings,
     /// An error if it cannot be opened, for example without credentials.
     store: Result<Arc<dyn ObjectStore>>,
     clock: Arc<dyn Clock>,
     is_prepared: AtomicBool,
     /// The cause of an outage, and the time of the next attempt in monotonic microseconds.
     outage: Mutex<Option<(String, u64)>>,
+    /// The last object whose read has failed. The place may answer all other requests, for example if this one is in cold storage.
+    refused: Mutex<Option<String>>,
 }
 
 impl Place {
     pub(super) fn new(
         address: &str,
+        settings: ArchiveSettings,
         store: Result<Arc<dyn ObjectStore>>,
         clock: Arc<dyn Clock>,
     ) -> Place {
         let (is_prepared, outage) = (AtomicBool::new(false), Mutex::default());
-        Place { address: address.to_owned(), store, clock, is_prepared, outage }
+        let (address, refused) = (address.to_owned(), Mutex::default());
+        Place { address, settings, store, clock, is_prepared, outage, refused }
     }
 
     /// Its address.
     pub fn address(&self) -> &str {
         &self.address
+    }
+
+    /// The URL of its service. Empty for the default.
+    pub fn endpoint(&self) -> &str {
+        &self.settings.endpoint
+    }
+
+    /// The region of its bucket. Empty for the default.
+    pub fn region(&self) -> &str {
+        &self.settings.region
     }
 
     /// The address of an object, for errors.
@@ -80,6 +96,21 @@ impl Place {
     /// Whether its last request got no answer.
     pub fn is_away(&self) -> bool {
         self.outage.lock().is_some()
+    }
+
+    /// Repeats the kind of request that has last failed, if one has.
+    pub(super) fn probe(&self) -> Result<()> {
+        let refused = self.refused.lock().take();
+        match refused {
+            Some(name) => self.read(&name, Some(0..1)).map(drop),
+            None if self.is_away() => self.list("probe").map(drop),
+            None => Ok(()),
+        }
+    }
+
+    /// See [`test_store`].
+    pub(super) fn test(&self, folder: &str, probe: &str) -> Result<()> {
+        self.ask(|store| test_store(store, folder, probe))
     }
 
     /// See [`ObjectStore::prepare`].
@@ -93,7 +124,12 @@ impl Place {
 
     /// See [`ObjectStore::read`].
     pub fn read(&self, name: &str, range: Option<Range<u64>>) -> Result<Option<(Bytes, u64)>> {
-        let found = self.ask(|store| store.read(name, range))?;
+        let note = |_: &Error| {
+            if !quick::has_failed() {
+                *self.refused.lock() = Some(name.to_owned());
+            }
+        };
+        let found = self.ask(|store| store.read(name, range)).inspect_err(note)?;
         let Traffic { requests, bytes } = TRAFFIC.get();
         let read = found.as_ref().map_or(0, |(read, _)| read.len() as u64);
         TRAFFIC.set(Traffic { requests: requests + 1, bytes: bytes + read });
@@ -106,8 +142,18 @@ impl Place {
     }
 
     /// See [`ObjectStore::list`].
-    pub fn list(&self, folder: &str) -> Result<Vec<String>> {
+    pub fn list(&self, folder: &str) -> Result<Vec<(String, u64)>> {
         self.ask(|store| store.list(folder))
+    }
+
+    /// See [`ObjectStore::folders`].
+    pub fn folders(&self, folder: &str) -> Result<Vec<String>> {
+        self.ask(|store| store.folders(folder))
+    }
+
+    /// See [`ObjectStore::remains`].
+    pub fn remains(&self, folder: &str) -> Result<Vec<String>> {
+        self.ask(|store| store.remains(folder))
     }
 
     /// See [`ObjectStore::delete`].

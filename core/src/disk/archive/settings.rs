@@ -33,6 +33,10 @@ pub struct ArchiveSettings {
     pub local_mb: u32,
     /// Whether archived segments return to the local disk. Then no segment moves to the archive.
     pub bring_back: bool,
+    /// What backups have of archived segments: `copies`, or `references` to the archive. If it is empty, they have copies, but a
+    /// backup with references keeps these unless the copies are known to fit.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub backups: String,
 }
 
 #[derive(Deserialize, Serialize)]
@@ -47,6 +51,9 @@ impl ArchiveSettings {
         let has_rule = self.age()?.is_some() || self.local_mb > 0;
         let is_address = self.place.contains("://") || Path::new(&self.place).is_absolute();
         let fault = match (self.place.is_empty(), has_rule) {
+            _ if !["", "copies", "references"].contains(&self.backups.as_str()) => {
+                "archive.backups must be \"copies\" or \"references\""
+            }
             (true, true) => "archive.place is missing: name a folder, or s3://bucket/prefix",
             (false, _) if !is_address => {
                 "archive.place must be the absolute path of a folder, or s3://bucket/prefix"
@@ -75,6 +82,12 @@ impl ArchiveSettings {
     /// Whether segments move to the archive.
     pub fn moves_segments(&self) -> bool {
         !self.place.is_empty() && !self.bring_back
+    }
+
+    /// Whether a backup refers to archived segments instead of copying them. `lacks_room` says that it has references, and that
+    /// their copies are not known to fit.
+    pub(crate) fn refers(&self, lacks_room: bool) -> bool {
+        self.backups == "references" || self.backups.is_empty() && lacks_room
     }
 
     /// Reads the file in the folder `dir`. Without a file, the settings are empty.

@@ -87,6 +87,11 @@ impl FolderKeys {
         self.has_plain_files || self.has_earlier_keys()
     }
 
+    /// Whether the folder has had another master key.
+    pub fn has_former_masters(&self) -> bool {
+        !self.former.is_empty()
+    }
+
     /// Whether there are other keys than the newest one.
     pub fn has_earlier_keys(&self) -> bool {
         self.keys.len() > 1

@@ -112,6 +112,10 @@ impl Vfs for EncryptedVfs {
         self.shared.files.identity(folder)
     }
 
+    fn birth(&self, folder: &Path) -> io::Result<crate::disk::Birth> {
+        self.shared.files.birth(folder)
+    }
+
     fn is_private(&self, path: &Path) -> io::Result<Option<bool>> {
         self.shared.files.is_private(path)
     }

@@ -75,6 +75,8 @@ struct State {
     gate: Gate,
     locks: BTreeSet<NodeId>,
     free_bytes: Option<u64>,
+    /// Tells its folders from those of its copies.
+    volume: u64,
 }
 
 impl fmt::Debug for SimDisk {
@@ -93,11 +95,12 @@ impl Default for SimDisk {
 impl SimDisk {
     /// Creates a disk that has only the root folder.
     pub fn new() -> Self {
-        Self::with_tree(Tree::new())
+        Self::with_tree(Tree::new(), 0)
     }
 
-    fn with_tree(tree: Tree) -> Self {
-        let state = State { tree, gate: Gate::default(), locks: BTreeSet::new(), free_bytes: None };
+    fn with_tree(tree: Tree, volume: u64) -> Self {
+        let state =
+            State { tree, gate: Gate::default(), locks: BTreeSet::new(), free_bytes: None, volume };
         let shared = Shared { state: Mutex::new(state), observer: Mutex::new(None) };
         SimDisk { shared: Arc::new(shared) }
     }
@@ -161,15 +164,23 @@ impl SimDisk {
     /// Creates a new disk as this one may look after a power loss at this moment. The new disk has
     /// no locks, no pending changes and no faults.
     pub fn crash_image(&self, mode: CrashMode, seed: u64) -> SimDisk {
-        Self::with_tree(crash::image(&self.shared.state.lock().tree, mode, seed))
+        let state = self.shared.state.lock();
+        Self::with_tree(crash::image(&state.tree, mode, seed), state.volume)
     }
 
     /// Creates a new disk as this one looks after its processes were killed. All written data is
     /// visible, and unsynced data can still be lost in a power loss. There are no locks.
     pub fn process_crash_image(&self) -> SimDisk {
-        let mut tree = self.shared.state.lock().tree.clone();
+        let state = self.shared.state.lock();
+        let mut tree = state.tree.clone();
         tree.files.values_mut().for_each(|file| file.handles = 0);
-        Self::with_tree(tree)
+        Self::with_tree(tree, state.volume)
+    }
+
+    /// Makes its folders differ from those of disks with another number, as copied folders do. Images keep the number, which is 0 at
+    /// first.
+    pub fn set_volume(&self, volume: u64) {
+        self.shared.state.lock().volume = volume;
     }
 
     /// Starts a new trace, or stops tracing.

@@ -84,6 +84,10 @@ fn input_output_error() -> io::Error {
 }
 
 impl Vfs for SimDisk {
+    fn birth(&self, _: &Path) -> io::Result<crate::disk::Birth> {
+        Ok(crate::disk::Birth { id: self.shared.state.lock().volume.to_string(), time_us: None })
+    }
+
     fn create_dir(&self, path: &Path) -> io::Result<()> {
         let op = operation(OpKind::CreateDir, path, 0, 0);
         self.mutate(op, None, |tree, _| tree.create_dir(path))

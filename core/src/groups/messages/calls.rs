@@ -15,7 +15,8 @@ use crate::groups::placement::{mover, places, survey};
 use crate::groups::recovery::{adopting, loss, reconciling};
 use crate::groups::transactions::{branch_calls, cut, outcome, settling};
 use crate::groups::whole::{
-    administrator, backup, feed, gathering, purging, removed, restoring, sending, timestamps, usage,
+    administrator, archive, backup, feed, gathering, purging, removed, restoring, sending,
+    timestamps, usage,
 };
 use crate::shard::Shard;
 use crate::shard::replica::epoch::Permit;
@@ -162,6 +163,7 @@ impl Hub {
         one_of! {
             administrator { CreateAdministrator }
             adopting { Enlist Copies Abandon }
+            archive { DescribeArchive UsedShelves CheckObjects }
             backup { EndBlocks Refer }
             branch_calls { Write Read Search Count More Check Prepare Confirm Commit End Keep }
             cut { Hold Snap Release }
@@ -176,7 +178,7 @@ impl Hub {
             places { Version Locate Reach IsDropped }
             removed { HasRemoved }
             restoring { Restored }
-            sending { CompareLogs SendPieces }
+            sending { CompareLogs SendPieces SendCopies }
             settling { Decide Resolve }
             survey { Report HandOver }
             timestamps { RecordTimestamp }

@@ -80,6 +80,7 @@ impl Hub {
             is_stopping: AtomicBool::new(false),
         });
         root.set_other_groups(Arc::new(Arc::downgrade(&hub)));
+        root.shard.env.archive.set_peers(Arc::new(Arc::downgrade(&hub)));
         hub.add_replica(0, node, root, lead);
         hub
     }

@@ -10,12 +10,14 @@ use std::sync::{Arc, Weak};
 use super::timestamps::RecordTimestamp;
 use crate::collection::descriptor::Tombstone;
 use crate::collection::{CollectionId, Descriptor};
+use crate::database::archive::unused::Uses;
 use crate::database::backup::direct::run::send_with;
 use crate::database::backup::direct::{Attempt, Sent};
 use crate::database::backup::keep::Keep;
-use crate::database::backup::mirror::{ArchivedSource, Mirror};
+use crate::database::backup::mirror::Mirror;
 use crate::database::backup::original::{Original, Originals};
 use crate::database::backup::partial::not_further;
+use crate::database::backup::references::in_passes;
 use crate::database::backup::{BackupReport, CUTS_MAX, erased_too_fast};
 use crate::database::others::{OtherGroups, Usage};
 use crate::database::proofs::timestamps::KeptStamp;
@@ -24,7 +26,7 @@ use crate::groups::messages::calls::{At, Call, messages};
 use crate::groups::messages::hub::Hub;
 use crate::groups::placement::mover::Leaves;
 use crate::host::supervision;
-use crate::ledger::Reference;
+use crate::ledger::{ArchivedSource, Reference};
 use crate::proof::LeafKind;
 use crate::shard::background::restart::Partial;
 use crate::shard::commit::entry::Actor;
@@ -84,19 +86,30 @@ impl Hub {
     }
 
     fn backup(self: &Arc<Self>, dir: &Path, keep: &Keep, without: &[u32]) -> Result<BackupReport> {
+        in_passes(|| self.backup_once(dir, keep, without))
+    }
+
+    /// Also returns whether blocks were fetched for references.
+    fn backup_once(
+        self: &Arc<Self>,
+        dir: &Path,
+        keep: &Keep,
+        without: &[u32],
+    ) -> Result<(BackupReport, bool)> {
         let mut mirror = Mirror::of_database(&self.root, dir)?;
+        let refers = mirror.refers(&self.root.shard.env.archive)?;
         for _ in 0..CUTS_MAX {
             let (state, mut lacks_documents) = (self.end_blocks(without)?, false);
             for (group, original) in &state.collections {
-                lacks_documents |= self.fetch(&mut mirror, *group, original)?;
+                lacks_documents |= self.fetch(&mut mirror, *group, original, refers)?;
             }
             // They may have been erased after the cut. The next cut contains the leaves that say so.
             if !lacks_documents {
                 let mut sources = BTreeMap::new();
                 for (group, original) in &state.collections {
                     let refer = |seq| self.refer(*group, &original.descriptor, seq);
-                    let (end_seq, reference_at) =
-                        (refer(u64::MAX)?.0, Box::new(move |seq| Ok(refer(seq)?.1)));
+                    let end_seq = if refers { refer(u64::MAX)?.0 } else { 0 };
+                    let reference_at = Box::new(move |seq| Ok(refer(seq)?.1));
                     sources
                         .insert(original.descriptor.id, ArchivedSource { end_seq, reference_at });
                 }
@@ -132,10 +145,11 @@ impl Hub {
         mirror: &mut Mirror,
         group: u32,
         original: &Original,
+        refers: bool,
     ) -> Result<bool> {
         let Descriptor { id, name, .. } = &original.descriptor;
         // The end of the archived segment whose leaves are being copied. `None` after the last such segment.
-        let (mut lacks_documents, mut segment_end) = (false, Some(0));
+        let (mut lacks_documents, mut segment_end) = (false, refers.then_some(0));
         while mirror.size(*id) < original.end_seq {
             supervision::check_rights()?;
             let call = Leaves { id: *id, first_seq: mirror.size(*id) };
@@ -196,6 +210,11 @@ impl OtherGroups for Weak<Hub> {
         let hub = self.upgrade().ok_or_else(|| Error::new(Code::Closed, "the node has stopped"))?;
         let KeptStamp { text, authority, token } = stamp;
         hub.call(0, &RecordTimestamp { id, text, authority, token: token.into() })
+    }
+
+    fn archive_uses(&self, checks: bool) -> Result<Uses> {
+        let hub = self.upgrade().ok_or_else(|| Error::new(Code::Closed, "the node has stopped"))?;
+        hub.archive_uses(checks)
     }
 
     fn usage(&self, tenant: &str, except: Option<u32>) -> Usage {

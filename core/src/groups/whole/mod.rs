@@ -1,6 +1,7 @@
 //! Operations on the whole database. Each group answers for its own collections, and the answers are combined.
 
 pub(super) mod administrator;
+pub(super) mod archive;
 pub(super) mod backup;
 pub(super) mod engine;
 pub(super) mod feed;

@@ -19,6 +19,8 @@ messages! {
     /// Stores pieces for the first gaps in the bucket at `address`. Also returns why the bucket did not answer. As an error, this
     /// would look like a lost leader.
     struct SendPieces { address: String, packer: Packer, gaps: Vec<Gap>, }
+    /// The same with copies of archived segments instead of references.
+    struct SendCopies { pieces: SendPieces, }
 }
 
 impl Call for CompareLogs {
@@ -35,10 +37,29 @@ impl Call for SendPieces {
     const WITHIN: Duration = Duration::from_secs(600);
 
     fn answer(&self, at: &At<'_>) -> Result<Self::Reply> {
-        let (delivery, objects) = part::pack(at.shard(), &self.packer, &self.gaps)?;
-        let stored = at.hub.links.open_bucket(&self.address).and_then(|it| it.put(objects));
-        match stored.map_err(|error| error.note(format!("on node {}", at.hub.node))) {
-            Ok(()) => Ok((delivery, None)),
+        self.send(at, false)
+    }
+}
+
+impl Call for SendCopies {
+    type Reply = <SendPieces as Call>::Reply;
+    const WITHIN: Duration = SendPieces::WITHIN;
+
+    fn answer(&self, at: &At<'_>) -> Result<Self::Reply> {
+        self.pieces.send(at, true)
+    }
+}
+
+impl SendPieces {
+    fn send(&self, at: &At<'_>, copies: bool) -> Result<<Self as Call>::Reply> {
+        let on_node = |error: Error| error.note(format!("on node {}", at.hub.node));
+        let stored = at.hub.links.open_bucket(&self.address).map_err(on_node).and_then(|bucket| {
+            let (delivery, objects) =
+                part::pack(at.shard(), &self.packer, &self.gaps, copies.then_some(&*bucket))?;
+            bucket.put(objects).map(|()| delivery).map_err(on_node)
+        });
+        match stored {
+            Ok(delivery) => Ok((delivery, None)),
             Err(error) if is_unknown(&error) => {
                 Ok((Delivery::default(), Some(error.detail().to_owned())))
             }
@@ -70,6 +91,7 @@ impl Leaders for Arc<Hub> {
         &self,
         bucket: &dyn Bucket,
         packer: &Packer,
+        refers: bool,
         gaps: Vec<(u32, Vec<Gap>)>,
     ) -> Vec<Result<Delivery>> {
         let groups: Vec<u32> = gaps.iter().map(|(group, _)| *group).collect();
@@ -77,7 +99,14 @@ impl Leaders for Arc<Hub> {
             let address = bucket.address().to_owned();
             (group, SendPieces { address, packer: packer.clone(), gaps })
         });
-        let answers = self.call_each(calls.collect(), LEADER_WITHIN).into_iter().zip(groups);
+        let answers = match refers {
+            true => self.call_each(calls.collect(), LEADER_WITHIN),
+            false => self.call_each(
+                calls.map(|(group, pieces)| (group, SendCopies { pieces })).collect(),
+                LEADER_WITHIN,
+            ),
+        };
+        let answers = answers.into_iter().zip(groups);
         let delivery = |(answer, group): (Result<(Delivery, Option<String>)>, u32)| match answer {
             Ok((delivery, None)) => Ok(delivery),
             Ok((_, Some(outage))) => Err(Error::new(Code::Unavailable, outage)),

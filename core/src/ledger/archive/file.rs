@@ -7,6 +7,8 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 
+use super::checking::CHANGED;
+use super::following::Replaced;
 use super::object::{Chunk, Object, copy_from};
 use super::shelf::Shelf;
 use super::stub::{Outline, Stub};
@@ -14,23 +16,24 @@ use crate::disk::VfsFile;
 use crate::disk::archive::Archive;
 use crate::disk::header::HEADER_BYTES;
 use crate::error::{Code, Error, Result, Storage};
+use crate::host::sync::Mutex;
 use crate::host::sync::atomic::{AtomicU64, Ordering};
 use crate::ledger::format::footer::{TRAILER_BYTES, Trailer};
 use crate::ledger::store::Store;
 use crate::ledger::write::recover::segment_number;
-
-const CHANGED: &str =
-    "the object in the archive differs from the one that was sent; put it back from a copy";
 
 /// An open archived segment.
 #[derive(Debug)]
 struct ArchivedFile {
     /// The stub on disk.
     local: Arc<dyn VfsFile>,
+    number: u32,
     path: PathBuf,
     header: [u8; HEADER_BYTES],
     trailer: Trailer,
     archive: Option<Arc<Archive>>,
+    /// Where it reports that its objects were replaced.
+    replaced: Arc<Mutex<Replaced>>,
     /// A search among the segments needs only their trailers. So the rest is read when it is needed.
     layout: OnceLock<Layout>,
     shelf: OnceLock<Shelf>,
@@ -123,10 +126,12 @@ impl Store {
         };
         Ok(Arc::new(ArchivedFile {
             local,
+            number,
             path,
             header,
             trailer,
             archive: self.pool().archive().cloned(),
+            replaced: self.stubs.replaced.clone(),
             layout: stub.map(Layout::new).map_or_else(OnceLock::new, OnceLock::from),
             shelf: OnceLock::new(),
             fetched_end: AtomicU64::new(0),
@@ -191,7 +196,13 @@ impl ArchivedFile {
         let sum =
             |bytes: fn(&Chunk) -> u32| chunks.iter().map(|it| u64::from(bytes(it))).sum::<u64>();
         let range = at.stored_offset..at.stored_offset + sum(|chunk| chunk.stored_bytes);
-        let (stored, object_bytes) = shelf.read_range(object, range)?;
+        let replaced = || {
+            let mut replaced = self.replaced.lock();
+            replaced.failure.take().map_or(Ok(()), Err)?;
+            replaced.numbers.insert(self.number);
+            Ok(())
+        };
+        let (stored, object_bytes) = shelf.read_range(object, range, &replaced)?;
         let changed = |offset| Error::corrupt(&shelf.path(object), offset, CHANGED);
         if object_bytes != object.bytes() {
             return Err(changed(object_bytes.min(object.bytes())));

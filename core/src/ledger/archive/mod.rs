@@ -10,23 +10,28 @@
 //! |---|---|
 //! | object | whole blocks with about 8 MiB before compression. An erasure writes one again |
 //! | chunk | whole blocks of an object with at least 128 KiB. A read fetches one, and compares it with its hash in the stub |
-//! | generation | the number of an object among those with the same leaves. The next one lacks more documents |
+//! | generation | the number of an object among those with the same leaves. The next one lacks more documents, or has another key |
 //! | shelf | the objects of one segment. Its name follows from the log, so all replicas find it without asking each other |
 //!
 //! Invariants:
 //! - A stub names only objects that this process has read back and compared with the tree.
 //! - An object never changes. It is deleted only after a later generation was read back in the same way.
+//! - Only the owner of the archive creates and deletes objects (`disk/archive/owner.rs`).
 //! - The archived segments of a database are its first ones, and its last segment is never among them.
 //!
 //! `docs/internals/format/archive.md` has the bytes.
 
+mod checking;
 mod file;
+mod following;
 mod moving;
 mod object;
 mod reference;
 mod removal;
+mod salvage;
 mod shelf;
 mod stub;
+mod whole;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -41,19 +46,25 @@ use crate::error::{Code, Error, Result};
 use crate::host::sync::Mutex;
 use crate::proof::Hash;
 
+pub use checking::{Depth, UsedShelf};
+pub use following::Followed;
+pub(super) use following::REPLACED;
 pub use moving::Sending;
-pub use reference::Reference;
-pub use removal::Followed;
-pub(super) use removal::REPLACED;
+pub use reference::{ArchivedSource, Reference};
+pub use removal::Change;
+pub use shelf::outdated_names;
 pub(super) use stub::Summary;
+pub use whole::WholeObject;
 
 /// The state of a ledger's archived segments in memory.
 #[derive(Debug, Default)]
 pub(super) struct Stubs {
     /// Locked while objects or stubs change. Lock it before `rewriting`.
     turn: Mutex<()>,
-    /// The stubs that replace those in the files, after [`Ledger::follow_archive`].
+    /// The stubs that replace those in the files (`following.rs`).
     followed: Mutex<BTreeMap<u32, Arc<stub::Stub>>>,
+    /// Locked while objects are followed for readers. Lock it before the appender.
+    replaced: Arc<Mutex<following::Replaced>>,
 }
 
 /// Where the segments of one ledger move.
@@ -131,6 +142,13 @@ impl Ledger {
             }
             Ok(Some(part))
         })
+    }
+
+    /// The number of records in archived segments.
+    pub fn archived_records(&self) -> Result<u64> {
+        let store = &*self.store;
+        let last = store.last_archived(&store.current())?.map_or(0, |last| last.number);
+        (1..=last).map(|number| Ok(store.outline(number)?.tally.records)).sum()
     }
 
     /// Corrects the stubs with a damaged half. No read fails for them, because it uses the other half.

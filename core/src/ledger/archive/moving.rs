@@ -13,8 +13,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::Destination;
+use super::checking::Depth;
 use super::object::{Block, Facts, Header, Object};
-use super::shelf::{Demand, Listing, Shelf, newest};
+use super::shelf::{Demand, Listing, Settled, Shelf, newest, older};
 use super::stub::{Outline, Stub, first_kept_hash};
 use crate::disk::Access;
 use crate::disk::archive::Place;
@@ -37,6 +38,8 @@ pub struct Sending<'a> {
     pub creates: bool,
     /// Whether objects may lack documents whose erasures this ledger does not have yet.
     pub awaits_erasures: bool,
+    /// Whether it replaces objects of an earlier move that lack the master key of the folder.
+    pub renews_keys: bool,
     /// Called between the steps. An error ends the move.
     pub proceed: &'a dyn Fn() -> Result<()>,
 }
@@ -66,9 +69,7 @@ impl Ledger {
         let store = &*self.store;
         let segment = store.segment(&*store.loaded()?, number as usize - 1)?.clone();
         let trailer = segment.trailer;
-        if number == 1 {
-            sending.to.place.prepare()?;
-        }
+        store.archive()?.prepare(&sending.to.place)?;
         let shelf = Shelf::new(sending.to, &trailer);
         let listing = shelf.list()?;
         if !sending.creates && !listing.keys().any(|(_, end_seq)| *end_seq == trailer.end_seq) {
@@ -79,7 +80,7 @@ impl Ledger {
             sending,
             shelf,
             listing,
-            header: store.new_header(number)?,
+            header: store.new_header()?,
             window: store.window(number, STREAM_BYTES)?,
             offset: HEADER_BYTES as u64,
             tree: store.frontier(trailer.first_seq)?,
@@ -100,11 +101,13 @@ impl Ledger {
         let _turn = store.stubs.turn.lock();
         let view = store.current();
         let Some(last) = store.last_archived(&view)? else { return Ok(false) };
-        store.bring_back(last.number, store.stub(last.number)?, proceed)
+        let (_, _, stub) = store.follow_segment(last.number)?;
+        store.check_not_lost(last.trailer.first_seq, last.trailer.end_seq)?;
+        store.bring_back(last.number, stub, proceed)
     }
 
-    /// Names `place` in the stubs of the segments whose objects the operator has copied there. The first stub changes last, so an
-    /// interrupted call continues.
+    /// Names `place` in the stubs of the segments whose objects the operator has copied there, after it has compared these with
+    /// their hashes. The first stub changes last, so an interrupted call continues.
     pub fn readdress(&self, place: &Arc<Place>, proceed: &dyn Fn() -> Result<()>) -> Result<()> {
         let store = &*self.store;
         let Some(last) = store.last_archived(&store.current())?.map(|last| last.number) else {
@@ -113,18 +116,24 @@ impl Ledger {
         if store.outline(1)?.place == place.address() {
             return Ok(());
         }
-        place.prepare()?;
+        store.archive()?.prepare(place)?;
         for number in (1..=last).rev() {
             proceed()?;
             let _turn = store.stubs.turn.lock();
-            let Stub { mut outline, objects } = store.stub(number)?;
+            let outline = store.outline(number)?;
             if outline.place == place.address() {
                 continue;
             }
-            let listing = Shelf { place: place.clone(), folder: outline.shelf.clone() }.list()?;
-            if objects.iter().any(|it| newest(&listing, &it.seqs()) < Some(it.generation)) {
+            if place.list(&outline.shelf)?.is_empty() {
                 break;
             }
+            let (shelf, _, stub) = store.follow_segment(number)?;
+            store.check_not_lost(outline.trailer.first_seq, outline.trailer.end_seq)?;
+            shelf.check(&stub, Depth::Content).map_err(|error| match error.code() {
+                Code::Corrupt => error.note(format!("copy it again from {}", outline.place)),
+                _ => error,
+            })?;
+            let Stub { mut outline, objects } = Stub::clone(&stub);
             place.address().clone_into(&mut outline.place);
             let _rewriting = store.rewriting.lock();
             store.put_stub(number, &Stub::new(outline, objects))?;
@@ -147,7 +156,8 @@ impl Move<'_> {
             if !self.may_continue()? {
                 return Ok(false);
             }
-            objects.push(self.send(&blocks, &facts)?);
+            let Some(object) = self.send(&blocks, &facts)? else { return Ok(false) };
+            objects.push(object);
         }
         let first = first_kept_hash(trailer.first_seq..trailer.end_seq);
         let outline = Outline {
@@ -202,13 +212,14 @@ impl Move<'_> {
         Ok((blocks, facts))
     }
 
-    /// Makes sure that the archive has an object with these blocks, and returns its entry.
-    fn send(&mut self, blocks: &[Block], facts: &Facts) -> Result<Object> {
+    /// Makes sure that the archive has an object with these blocks, and returns its entry. `None` if another replica has to
+    /// change it first.
+    fn send(&mut self, blocks: &[Block], facts: &Facts) -> Result<Option<Object>> {
         let (store, shelf) = (self.store, &self.shelf);
         let seqs = blocks[0].head.first_seq()..blocks[blocks.len() - 1].head.end_seq();
         let is_new = newest(&self.listing, &seqs).is_none();
         if is_new {
-            shelf.create_first(&seqs, store.pack(&self.header, blocks)?)?;
+            store.create_object(shelf, &seqs, 1, store.pack(&self.header, blocks)?)?;
             // Another replica may have sent it and erased from it since the list was made.
             self.listing = shelf.list()?;
         }
@@ -224,29 +235,37 @@ impl Move<'_> {
             due: &facts.erased,
             may_lack: &may_lack,
             expected: Some((blocks, facts)),
+            renews_key: self.sending.renews_keys,
+            may_write: self.sending.creates,
         };
-        let object =
-            store.settle_object(shelf, &mut self.listing, &demand).map_err(|error| match error
-                .code()
-            {
-                Code::Corrupt => error.note(
-                    "this node still has its blocks: delete the object, and they are sent again",
-                ),
-                _ => error,
-            })?;
+        let settled = store.settle_object(shelf, &mut self.listing, &demand);
+        let settled = settled.map_err(|error| match error.code() {
+            Code::Corrupt => error.note(
+                "this node still has its blocks; if no other node uses the object, `blockdb archive --clean` deletes it, and they \
+                 are sent again",
+            ),
+            _ => error,
+        })?;
+        let Some(Settled { object, .. }) = settled else { return Ok(None) };
         if object.key.is_some() != self.header.key.is_some() {
             let detail = format!(
-                "{} and this database differ in whether they are encrypted; delete the objects from before the encryption, \
-                 or give all nodes the same master keys",
+                "{} and this database differ in whether they are encrypted; give all nodes the same master keys, and run \
+                 `blockdb encrypt` on each",
                 shelf.path(&object).display()
             );
             return Err(Error::new(Code::PreconditionFailed, detail));
         }
         // This replica may have completed an erasure before it had an archive. Then the older objects would stay.
-        if !self.sending.awaits_erasures {
-            shelf.delete_older(&self.listing, &object)?;
+        if !self.sending.awaits_erasures && older(&self.listing, &object).next().is_some() {
+            store.tidy(
+                shelf,
+                &self.listing,
+                std::slice::from_ref(&object),
+                &|_, _| false,
+                self.sending.creates,
+            )?;
         }
-        Ok(object)
+        Ok(Some(object))
     }
 }
 
@@ -255,7 +274,7 @@ impl Store {
     pub(super) fn bring_back(
         &self,
         number: u32,
-        stub: Stub,
+        stub: Arc<Stub>,
         proceed: &dyn Fn() -> Result<()>,
     ) -> Result<bool> {
         let (trailer, path) = (stub.outline.trailer, self.segment_path(number));
@@ -264,7 +283,7 @@ impl Store {
             return Ok(false);
         }
         let local = self.pool().vfs().open(&path, Access::Read).during("open", &path)?;
-        let file = self.archived_file(number, local, Some(Arc::new(stub)))?;
+        let file = self.archived_file(number, local, Some(stub))?;
         let window = Window::new(file, path, STREAM_BYTES)?;
         // An erasure or a purge that has passed over the stub must find it again, with the objects.
         let mut rewriting = None;
@@ -284,7 +303,7 @@ impl Store {
     }
 
     /// Writes and syncs the blocks of the archived segment in `window` as the file `path`.
-    fn write_blocks(
+    pub(super) fn write_blocks(
         &self,
         number: u32,
         mut window: Window,

@@ -20,6 +20,8 @@ use crate::ledger::store::Store;
 use crate::proof::{Hash, Positions};
 
 const MAGIC: [u8; 8] = *b"BDBARCH1";
+/// The magic and a wrapped key are shorter.
+pub(super) const HEADER_BYTES_MAX: u64 = 512;
 /// An object ends with the block that gives it this size before compression. It is in memory while it is sent or erased.
 const OBJECT_BYTES: u64 = 8 << 20;
 /// A full object has at most so many chunks.
@@ -33,7 +35,7 @@ pub(super) struct Object {
     pub first_seq: u64,
     pub end_seq: u64,
     pub generation: u32,
-    /// `None` if it is not encrypted. All generations have the same key.
+    /// `None` if it is not encrypted.
     pub key: Option<BackupKey>,
     /// See [`Facts::digest`].
     pub digest: Hash,
@@ -109,6 +111,16 @@ impl Object {
         self.generation == PURGED
     }
 
+    /// Whether `bytes` are those that its hashes name.
+    pub fn has_bytes(&self, mut bytes: &[u8]) -> bool {
+        let is_next = |chunk: &Chunk| {
+            bytes
+                .split_off(..chunk.stored_bytes as usize)
+                .is_some_and(|it| Sha256::digest(it)[..] == chunk.hash)
+        };
+        self.chunks.iter().all(is_next) && bytes.is_empty()
+    }
+
     /// The blocks in the `stored` bytes of one of its chunks. `None` if these differ from the hash.
     pub fn blocks_of(&self, chunk: &Chunk, stored: &[u8]) -> Option<Bytes> {
         if Sha256::digest(stored)[..] != chunk.hash {
@@ -121,6 +133,22 @@ impl Object {
             // A part would keep the memory of all chunks that were fetched with it.
             None => Some(Bytes::copy_from_slice(payload)),
         }
+    }
+}
+
+impl Header {
+    fn new(keys: Option<(BackupKey, WrappedKey)>) -> Header {
+        let ((key, wrapped), mut bytes) = (keys.unzip(), Vec::new());
+        (MAGIC, wrapped).put(&mut bytes);
+        Header { bytes: bytes.into(), key }
+    }
+}
+
+/// Removes the header from the front of the object at `path`, and returns its key.
+fn take_header(object: &mut &[u8], path: &Path) -> Result<Option<WrappedKey>> {
+    match <([u8; 8], Option<WrappedKey>)>::take(object) {
+        Some((MAGIC, wrapped)) => Ok(wrapped),
+        _ => Err(Error::corrupt(path, 0, "the object is malformed")),
     }
 }
 
@@ -159,14 +187,20 @@ impl Store {
         self.options().segment_bytes.min(OBJECT_BYTES)
     }
 
-    /// The header of a new object of segment `number`. It has a new key if the segment is encrypted.
-    pub(super) fn new_header(&self, number: u32) -> Result<Header> {
-        let (encryption, path) = (self.pool().vfs().encryption(), self.segment_path(number));
-        let keys = encryption.map(|it| it.next_backup_key(&path, None)).transpose()?.flatten();
-        let (key, wrapped) = keys.unzip();
-        let mut bytes = Vec::new();
-        (MAGIC, wrapped).put(&mut bytes);
-        Ok(Header { bytes: bytes.into(), key })
+    /// The header of a new object. It has a new key if the folder is encrypted.
+    pub(super) fn new_header(&self) -> Result<Header> {
+        Ok(Header::new(self.next_key(None)?))
+    }
+
+    /// A header with a new key, if the object at `path` that begins with `start` lacks the master key of the folder.
+    pub(super) fn renewed_header(&self, mut start: &[u8], path: &Path) -> Result<Option<Header>> {
+        let keys = self.next_key(take_header(&mut start, path)?.as_ref())?;
+        Ok(keys.map(|keys| Header::new(Some(keys))))
+    }
+
+    fn next_key(&self, current: Option<&WrappedKey>) -> Result<Option<(BackupKey, WrappedKey)>> {
+        let (encryption, path) = (self.pool().vfs().encryption(), self.segment_path(1));
+        Ok(encryption.map(|it| it.next_backup_key(&path, current)).transpose()?.flatten())
     }
 
     /// The object with these blocks.
@@ -188,7 +222,7 @@ impl Store {
         Ok(object.into())
     }
 
-    /// Takes the object at `path` apart. `known` is its key, if a stub has it. Otherwise a master key opens it.
+    /// Takes the object at `path` apart. `known` is the key of a generation in a stub. If this one has another, a master key opens it.
     pub(super) fn unpack(
         &self,
         object: &Bytes,
@@ -197,10 +231,9 @@ impl Store {
     ) -> Result<Unpacked> {
         let mut rest = &object[..];
         let malformed = |at: usize| Error::corrupt(path, at as u64, "the object is malformed");
-        let header = <([u8; 8], Option<WrappedKey>)>::take(&mut rest);
-        let (_, wrapped) =
-            header.filter(|(magic, _)| *magic == MAGIC).ok_or_else(|| malformed(0))?;
-        let key = match (wrapped, known) {
+        let wrapped = take_header(&mut rest, path)?;
+        let first = <Bytes as Field>::take(&mut &rest[..]).unwrap_or_default();
+        let key = match (wrapped, known.filter(|key| key.decrypt(&first).is_some())) {
             (None, _) => None,
             (Some(_), Some(known)) => Some(known.clone()),
             (Some(wrapped), None) => Some(self.open_key(&wrapped, path)?),
@@ -249,9 +282,14 @@ impl Store {
     pub(super) fn examine(&self, blocks: &[Block], path: &Path) -> Result<Facts> {
         let mut facts = Facts::default();
         for block in blocks {
-            facts.add(&block.head, &self.inspected(block, &mut window_of(&block.bytes, path)?)?);
+            facts.add(&block.head, &self.inspect_block(block, path)?);
         }
         Ok(facts)
+    }
+
+    /// Reads and hashes one block of the object at `path`.
+    pub(super) fn inspect_block(&self, block: &Block, path: &Path) -> Result<Inspection> {
+        self.inspected(block, &mut window_of(&block.bytes, path)?)
     }
 
     fn inspected(&self, Block { head, .. }: &Block, window: &mut Window) -> Result<Inspection> {

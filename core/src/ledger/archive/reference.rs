@@ -1,9 +1,15 @@
-//! What a backup has of an archived segment instead of its blocks: the stub, and the tile hashes that the segment has added. The
+//! What a backup with references has of an archived segment instead of its blocks: the stub, and the tile hashes that the segment has added. The
 //! ledger of a backup never changes an object.
 
+use std::sync::Arc;
+
+use super::checking::Depth;
+use super::shelf::Shelf;
 use super::stub::Stub;
-use crate::disk::fields::fields;
+use crate::disk::archive::Archive;
+use crate::disk::fields::{Field, fields};
 use crate::error::{Code, Error, Result};
+use crate::host::supervision;
 use crate::ledger::Ledger;
 use crate::ledger::tree::tiles::{LEVELS_MAX, hashes_at};
 use crate::ledger::view::{Segment, View};
@@ -19,7 +25,38 @@ pub struct Reference {
 
 fields!(Reference { stub, levels });
 
+/// The archived part of a log that a backup copies.
+pub struct ArchivedSource<'a> {
+    /// See [`Ledger::referable_end`]. 0 if the backup must have no references.
+    pub end_seq: u64,
+    /// See [`Ledger::reference_at`].
+    pub reference_at: Box<dyn Fn(u64) -> Result<Option<Reference>> + 'a>,
+}
+
+impl ArchivedSource<'_> {
+    /// The stub of the source for the same blocks as `segment`.
+    fn stub_like(&self, segment: &Segment) -> Result<Option<Stub>> {
+        let own = &segment.trailer;
+        let is_same = |it: &Stub| {
+            (it.outline.trailer.first_seq, it.outline.trailer.head) == (own.first_seq, own.head)
+        };
+        Ok((self.reference_at)(own.first_seq)?.map(|it| it.stub).filter(is_same))
+    }
+}
+
 impl Reference {
+    /// Returns `corrupt` unless its objects exist.
+    pub fn check(&self, archive: &Archive, depth: Depth) -> Result<()> {
+        Shelf::of_stub(archive, &self.stub.outline)?.check(&self.stub, depth)
+    }
+
+    /// Whether it names objects of this database, in the place where they are now.
+    pub fn is_current(&self, archive: &Archive) -> Result<bool> {
+        let outline = &self.stub.outline;
+        Ok(outline.shelf.split('/').next() == Some(&archive.own_folder())
+            && Shelf::of_stub(archive, outline)?.place.address() == outline.place)
+    }
+
     /// The position of its first leaf.
     pub fn first_seq(&self) -> u64 {
         self.stub.outline.trailer.first_seq
@@ -101,62 +138,52 @@ impl Ledger {
         Ok(())
     }
 
-    /// Makes the finished segments of a backup like those of its source, which has archived its first `archived_end` leaves.
-    /// `reference_at` is [`Ledger::reference_at`] of the source. Blocks that the source has brought back are fetched from the archive.
-    pub fn align_archive(
-        &self,
-        archived_end: u64,
-        reference_at: &dyn Fn(u64) -> Result<Option<Reference>>,
-    ) -> Result<()> {
+    /// Gives the ledger of a backup the references of its source, and checks their objects. Where the source has none for the same
+    /// blocks, these are fetched from the archive. Returns whether this was done.
+    pub fn align_archive(&self, source: &ArchivedSource<'_>) -> Result<bool> {
         let store = &*self.store;
-        if archived_end == 0 && self.archived_end()? == 0 {
-            return Ok(());
+        if source.end_seq == 0 && self.archived_end()? == 0 {
+            return Ok(false);
         }
-        let _turn = store.stubs.turn.lock();
-        let count = self.position().segment.saturating_sub(1) as usize;
-        let segment = |place| store.segment(&store.current(), place).cloned();
-        for place in (0..count).rev() {
-            let segment = segment(place)?;
-            if segment.archived.is_some() && segment.trailer.end_seq > archived_end {
-                let stub = store.stub(segment.number)?;
-                let stub = store.newer_stub(&stub)?.unwrap_or(stub);
-                store.bring_back(segment.number, stub, &|| Ok(()))?;
+        let (archive, _turn) = (store.archive()?, store.stubs.turn.lock());
+        let count = self.position().segment.saturating_sub(1);
+        let segment = |number: u32| store.segment(&store.current(), number as usize - 1).cloned();
+
+        // The stubs are the first segments, so they end where the two ledgers first differ.
+        let mut referred = 0;
+        while referred < count {
+            let segment = segment(referred + 1)?;
+            let stub =
+                (segment.trailer.end_seq <= source.end_seq).then(|| source.stub_like(&segment));
+            let Some(stub) = stub.transpose()?.flatten() else { break };
+            let is_copy = segment.archived.is_none();
+            // The copy may be the last one.
+            let depth = if is_copy { Depth::Content } else { Depth::Length };
+            Shelf::of_stub(archive, &stub.outline)?.check(&stub, depth)?;
+            if is_copy || encoded(&store.stub(segment.number)?) != encoded(&stub) {
+                store.put_stub(segment.number, &stub)?;
             }
+            referred += 1;
         }
-        // The source has moved its objects to another place. The first stub changes last.
-        let readdressed = |segment: &Segment| -> Result<Option<Stub>> {
-            let (own, is_archived) = (&segment.trailer, segment.archived.is_some());
-            let found = is_archived.then(|| reference_at(own.first_seq)).transpose()?.flatten();
-            let Some(Reference { stub, .. }) = found else { return Ok(None) };
-            let Stub { mut outline, objects } = store.stub(segment.number)?;
-            if outline.shelf != stub.outline.shelf || outline.place == stub.outline.place {
-                return Ok(None);
-            }
-            outline.place = stub.outline.place;
-            Ok(Some(Stub::new(outline, objects)))
-        };
-        if count > 0 && readdressed(&*segment(0)?)?.is_some() {
-            for place in (0..count).rev() {
-                if let Some(stub) = readdressed(&*segment(place)?)? {
-                    store.put_stub(place as u32 + 1, &stub)?;
-                }
-            }
-        }
-        for place in 0..count {
-            let segment = segment(place)?;
-            let own = &segment.trailer;
+
+        let mut has_fetched = false;
+        for number in (referred + 1..=count).rev() {
+            let segment = segment(number)?;
             if segment.archived.is_some() {
-                continue;
+                let stub = match source.stub_like(&segment)? {
+                    Some(stub) => Arc::new(stub),
+                    None => store.follow_segment(number)?.2,
+                };
+                store.bring_back(number, stub, &supervision::check_rights)?;
+                has_fetched = true;
             }
-            let found = (own.end_seq <= archived_end).then(|| reference_at(own.first_seq));
-            let is_same = |found: &Reference| {
-                let trailer = &found.stub.outline.trailer;
-                (trailer.first_seq, trailer.head) == (own.first_seq, own.head)
-            };
-            // If the segments of the two ledgers end at other blocks, the backup keeps its copies.
-            let Some(reference) = found.transpose()?.flatten().filter(is_same) else { break };
-            store.put_stub(segment.number, &reference.stub)?;
         }
-        Ok(())
+        Ok(has_fetched)
     }
+}
+
+fn encoded(stub: &Stub) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    stub.put(&mut bytes);
+    bytes
 }

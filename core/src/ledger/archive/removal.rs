@@ -1,61 +1,79 @@
-//! Removes documents from objects, and lets a backup follow such removals. `erasure/` does the same for local files.
+//! Replaces objects by their next generation: without erased documents, or with a new key. `erasure/` does the same for local files.
 //!
-//! A segment that is still local can have objects too: those of another replica, of a move that was given up, or from before
-//! it was brought back. They lose their documents in the same way.
+//! This reaches all objects in the folder of the collection, also those that no stub names: of another replica, of a move that was
+//! given up, and of segments that were brought back.
 
-use std::path::PathBuf;
-use std::sync::Arc;
+use std::collections::BTreeSet;
 
 use super::Destination;
 use super::object::Object;
-use super::shelf::{Demand, Listing, Shelf, newest, older};
+use super::shelf::{Demand, Listing, Shelf, newest, older, shelf_name};
 use super::stub::Stub;
 use crate::error::{Code, Result};
 use crate::ledger::Ledger;
 use crate::ledger::store::Store;
-use crate::ledger::view::Segment;
 use crate::proof::Positions;
 
-pub(in crate::ledger) const REPLACED: &str =
-    "an erasure has replaced this object, and it has the erased documents; delete it";
+/// What has to change in the objects of a ledger.
+pub struct Change<'a> {
+    /// The documents that must go: hidden records, or all leaves for a purge.
+    pub due: &'a Positions,
+    /// Whether objects without the master key of the folder must get a new key.
+    pub renews_keys: bool,
+    /// Where the ledger can have objects, besides the places in its stubs.
+    pub places: &'a [Destination],
+    /// Whether this replica creates and deletes objects. Otherwise it only takes those that another one has made.
+    pub may_write: bool,
+    /// Called after each segment. An error ends the work.
+    pub proceed: &'a dyn Fn() -> Result<()>,
+}
 
-/// What the newest objects of a ledger lack.
-#[derive(Clone, Debug, Default)]
-pub struct Followed {
-    /// The leaves without a document.
-    pub missing: Positions,
-    /// Those of them that had one in the objects which the stubs name.
-    pub missing_since: Positions,
-    /// Whether the collection was purged.
-    pub is_purged: bool,
+impl Change<'_> {
+    fn meets(&self, first_seq: u64, end_seq: u64) -> bool {
+        self.renews_keys || self.due.meets(first_seq, end_seq)
+    }
 }
 
 impl Ledger {
-    /// Creates objects without the documents `due`, and names them in the stubs. `due` are hidden records, or all leaves for a purge.
-    /// `to` is where local segments would move. Returns whether older objects remain, which only happens without `deletes`.
-    /// `finished` is called after each segment.
+    /// Makes `change`, and names the new objects in the stubs. Returns false if something is left for a replica that may write.
     ///
     /// Returns `corrupt` if a damaged object keeps its documents. The other objects lose theirs.
-    pub fn erase_archived(
-        &self,
-        due: &Positions,
-        to: Option<&Destination>,
-        deletes: bool,
-        finished: &dyn Fn() -> Result<()>,
-    ) -> Result<bool> {
+    pub fn change_objects(&self, change: &Change<'_>) -> Result<bool> {
         let store = &*self.store;
-        if to.is_none() && self.archived_end()? == 0 {
-            return Ok(false);
-        }
-        let (mut has_older, mut damage) = (false, Ok(()));
-        for place in 0..self.position().segment.saturating_sub(1) as usize {
-            match store.erase_objects(place, due, to, deletes) {
-                Err(error) if error.code() == Code::Corrupt => damage = damage.and(Err(error)),
-                erased => has_older |= store.archive()?.noting(erased)?,
+        let (mut is_done, mut damage, mut own) = (true, Ok(()), BTreeSet::new());
+        let mut note = |changed: Result<bool>| {
+            match changed {
+                Err(error) if error.code() == Code::Corrupt && damage.is_ok() => {
+                    damage = Err(error)
+                }
+                Err(error) if error.code() == Code::Corrupt => {}
+                changed => is_done &= store.archive()?.noting(changed)?,
             }
-            finished()?;
+            (change.proceed)()
+        };
+        for place in 0..self.position().segment.saturating_sub(1) as usize {
+            note(store.change_segment(place, change, &mut own))?;
         }
-        damage.map(|()| has_older)
+        // The segments of other replicas can end at other blocks.
+        for to in change.places {
+            store.archive()?.noting(store.archive()?.prepare(&to.place))?;
+            for shelf in store.archive()?.noting(Shelf::all(to))? {
+                if !own.contains(shelf.name()) && change.meets(shelf.first_seq(), u64::MAX) {
+                    let _turn = store.stubs.turn.lock();
+                    note(store.change_unused(&shelf, change))?;
+                }
+            }
+        }
+        damage.map(|()| is_done)
+    }
+
+    /// The number of leaves in finished segments. Only these can have objects of this replica.
+    pub fn finished_end(&self) -> Result<u64> {
+        let store = &*self.store;
+        store.retrying_unloaded(|view| match view.finished.len().checked_sub(1) {
+            Some(last) => Ok(store.segment(view, last)?.trailer.end_seq),
+            None => Ok(0),
+        })
     }
 
     /// Returns `unavailable` if the place with the archived leaf `seq` does not answer.
@@ -65,175 +83,148 @@ impl Ledger {
         let (archive, outline) = (store.archive()?, store.outline(segment.number)?);
         archive.noting(Shelf::of_stub(archive, &outline).and_then(|shelf| shelf.list())).map(drop)
     }
-
-    /// Lets this handle read the newest objects, for a ledger in a backup or in a recovered replica. The database may have
-    /// replaced those in the stubs. No file changes.
-    pub fn follow_archive(&self) -> Result<Followed> {
-        let (store, mut followed) = (&*self.store, Followed::default());
-        let (view, mut is_changed) = (store.current(), false);
-        for number in 1..=view.finished.len() as u32 {
-            match store.is_archived(&view, number) {
-                Ok(true) => {}
-                // The damage only matters if the segment is read.
-                Err(error) if error.code() != Code::Corrupt => return Err(error),
-                _ => continue,
-            }
-            let stored = store.stub(number)?;
-            let newer = store.newer_stub(&stored)?;
-            let stub = newer.as_ref().unwrap_or(&stored);
-            followed.missing.add(&stub.missing());
-            followed.is_purged |= stub.objects.iter().any(Object::is_purged);
-            if let Some(newer) = newer {
-                let mut since = newer.missing();
-                since.remove(&stored.missing());
-                followed.missing_since.add(&since);
-                store.stubs.followed.lock().insert(number, Arc::new(newer));
-                store.pool().forget(&store.segment_path(number));
-                is_changed = true;
-            }
-        }
-        if is_changed {
-            store.restart(view.end, &mut store.lock());
-        }
-        Ok(followed)
-    }
 }
 
 impl Store {
-    /// Removes the documents `due` from the objects of the finished segment at `place`. Returns whether older ones remain.
-    fn erase_objects(
+    /// Changes the objects of the finished segment at `place`, and adds the name of its shelf to `own`.
+    fn change_segment(
         &self,
         place: usize,
-        due: &Positions,
-        to: Option<&Destination>,
-        deletes: bool,
+        change: &Change<'_>,
+        own: &mut BTreeSet<String>,
     ) -> Result<bool> {
         let segment = || self.segment(&self.current(), place).cloned();
         let trailer = segment()?.trailer;
-        if !due.meets(trailer.first_seq, trailer.end_seq) {
-            return Ok(false);
+        own.insert(shelf_name(&trailer));
+        if !change.meets(trailer.first_seq, trailer.end_seq) {
+            return Ok(true);
         }
         let _turn = self.stubs.turn.lock();
-        let segment = segment()?;
-        let (shelf, listing, objects) = match (segment.archived, to) {
-            (Some(_), _) => self.erase_stubbed(&segment, due)?,
-            (None, Some(to)) => self.erase_unused(&segment, due, to)?,
-            (None, None) => return Ok(false),
-        };
-        let mut changed = objects.iter().filter(|it| due.meets(it.first_seq, it.end_seq));
-        match deletes {
-            true => changed.try_for_each(|it| shelf.delete_older(&listing, it)).map(|()| false),
-            false => Ok(changed.any(|object| older(&listing, object).next().is_some())),
+        let (mut outcome, mut used) = (Ok(true), None);
+        if segment()?.archived.is_some() {
+            let stub = self.stub(place as u32 + 1)?;
+            let shelf = Shelf::of_stub(self.archive()?, &stub.outline)?;
+            outcome = self.change_stubbed(place as u32 + 1, stub, &shelf, change);
+            used = Some(shelf.place);
         }
+        let is_unused =
+            |to: &&Destination| used.as_ref().is_none_or(|it| it.address() != to.place.address());
+        for to in change.places.iter().filter(is_unused) {
+            self.archive()?.prepare(&to.place)?;
+            let is_done = self.change_unused(&Shelf::new(to, &trailer), change)?;
+            outcome = outcome.map(|others| others && is_done);
+        }
+        outcome
     }
 
-    fn erase_stubbed(
+    fn change_stubbed(
         &self,
-        segment: &Segment,
-        due: &Positions,
-    ) -> Result<(Shelf, Listing, Vec<Object>)> {
-        let Stub { outline, mut objects } = self.stub(segment.number)?;
-        let shelf = Shelf::of_stub(self.archive()?, &outline)?;
-        let (mut listing, mut is_changed, mut outcome) = (shelf.list()?, false, Ok(()));
-        for object in &mut objects {
-            let mut may_lack = Positions::from_runs(object.missing.iter().copied());
-            let mut left = due.within(object.first_seq, object.end_seq);
-            left.remove(&may_lack);
-            let is_done = if due.is_all() { object.is_purged() } else { left.is_empty() };
-            if is_done {
-                continue;
-            }
-            match due.is_all() {
-                true => may_lack = Positions::all(),
-                false => may_lack.add(&self.hidden.all()),
-            }
-            match self.settle_stubbed(&shelf, &mut listing, object, due, &may_lack) {
-                Ok(settled) => {
-                    is_changed |= settled.generation != object.generation;
-                    *object = settled;
+        number: u32,
+        stub: Stub,
+        shelf: &Shelf,
+        change: &Change<'_>,
+    ) -> Result<bool> {
+        let Stub { outline, mut objects } = stub;
+        let (mut listing, mut settled) = (shelf.list()?, Vec::new());
+        let (mut is_changed, mut outcome) = (false, Ok(true));
+        for object in objects.iter_mut().filter(|it| change.meets(it.first_seq, it.end_seq)) {
+            match self.change_object(shelf, &mut listing, object, change) {
+                Ok(Some(next)) => {
+                    is_changed |= next.generation != object.generation;
+                    *object = next;
+                    settled.push(object.clone());
                 }
+                Ok(None) => outcome = outcome.map(|_| false),
                 Err(error) if error.code() == Code::Corrupt => outcome = outcome.and(Err(error)),
                 Err(error) => return Err(error),
             }
         }
-        let stub = Stub::new(outline, objects);
+        // A version of a missing object may be its last copy, so only those of sound ones are deleted.
+        let is_sound = |first_seq, _| settled.iter().any(|it| it.first_seq == first_seq);
+        let tidied = self.tidy(shelf, &listing, &settled, &is_sound, change.may_write);
         if is_changed {
             let _rewriting = self.rewriting.lock();
-            self.put_stub(segment.number, &stub)?;
+            self.put_stub(number, &Stub::new(outline, objects))?;
             self.archive()?.cache().clear();
         }
-        outcome.map(|()| (shelf, listing, stub.objects))
+        let is_tidy = tidied?;
+        outcome.map(|is_done| is_done && is_tidy)
     }
 
-    /// The newest generation of an object in a stub, without the documents `due`.
-    fn settle_stubbed(
+    /// The generation of an object in a stub that has `change`. `None` if another replica has to create it.
+    fn change_object(
         &self,
         shelf: &Shelf,
         listing: &mut Listing,
         object: &Object,
-        due: &Positions,
-        may_lack: &Positions,
-    ) -> Result<Object> {
-        if newest(listing, &object.seqs()).is_none_or(|newest| newest < object.generation) {
-            // This names the missing object. An older generation must not take its place.
-            shelf.read_range(object, 0..1)?;
+        change: &Change<'_>,
+    ) -> Result<Option<Object>> {
+        let Change { due, renews_keys, may_write, .. } = *change;
+        let mut may_lack = Positions::from_runs(object.missing.iter().copied());
+        let mut left = due.within(object.first_seq, object.end_seq);
+        left.remove(&may_lack);
+        let has_due = if due.is_all() { !object.is_purged() } else { !left.is_empty() };
+        let is_newest = newest(listing, &object.seqs()) <= Some(object.generation);
+        let needs_key = renews_keys && (!is_newest || self.has_outdated_key(shelf, object)?);
+        if !has_due && !needs_key {
+            return Ok(Some(object.clone()));
         }
-        let (digest, key) = (Some(object.digest), object.key.as_ref());
-        let demand = Demand { seqs: object.seqs(), digest, key, due, may_lack, expected: None };
-        self.settle_object(shelf, listing, &demand)
+        if is_newest && !may_write {
+            return Ok(None);
+        }
+        match due.is_all() {
+            true => may_lack = Positions::all(),
+            false => may_lack.add(&self.hidden.all()),
+        }
+        let demand = Demand {
+            due,
+            may_lack: &may_lack,
+            renews_key: renews_keys,
+            may_write,
+            ..Demand::of(object)
+        };
+        Ok(self.settle_stubbed(shelf, listing, object, &demand)?.map(|it| it.object))
     }
 
-    /// Erases from the objects of a local segment, if it has any.
-    fn erase_unused(
-        &self,
-        segment: &Segment,
-        due: &Positions,
-        to: &Destination,
-    ) -> Result<(Shelf, Listing, Vec<Object>)> {
-        if self.last_archived(&self.current())?.is_none() {
-            to.place.prepare()?;
-        }
-        let (shelf, may_lack) = (Shelf::new(to, &segment.trailer), &Positions::all());
-        let (mut listing, mut objects) = (shelf.list()?, Vec::new());
+    /// Changes the objects on a shelf that no stub names.
+    fn change_unused(&self, shelf: &Shelf, change: &Change<'_>) -> Result<bool> {
+        let Change { due, renews_keys: renews_key, may_write, .. } = *change;
+        let (mut listing, mut settled, mut is_done) = (shelf.list()?, Vec::new(), true);
         for ((first_seq, end_seq), generations) in listing.clone() {
-            if due.meets(first_seq, end_seq) && generations != [super::object::PURGED] {
-                let seqs = first_seq..end_seq;
+            if change.meets(first_seq, end_seq) && generations != [super::object::PURGED] {
                 let demand =
-                    Demand { seqs, digest: None, key: None, due, may_lack, expected: None };
-                objects.push(self.settle_object(&shelf, &mut listing, &demand)?);
+                    Demand { due, renews_key, may_write, ..Demand::any(first_seq..end_seq) };
+                let found = self.settle_object(shelf, &mut listing, &demand).map_err(|error| match error.code() {
+                    Code::Corrupt => error.note("this node does not use it; `blockdb archive --clean` deletes such objects"),
+                    _ => error,
+                })?;
+                is_done &= found.is_some();
+                settled.extend(found.map(|it| it.object));
             }
         }
-        Ok((shelf, listing, objects))
+        let meets = |first_seq, end_seq| change.meets(first_seq, end_seq);
+        Ok(self.tidy(shelf, &listing, &settled, &meets, may_write)? && is_done)
     }
 
-    /// The objects of the archived segment `number` that completed erasures have deleted, and that are there again. Each opening
-    /// deletes those of a purge.
-    pub(in crate::ledger) fn replaced_objects(&self, number: u32) -> Result<Vec<PathBuf>> {
-        let Stub { outline, mut objects } = self.stub(number)?;
-        // In this order, because records are shown again after their older objects were deleted.
-        objects.retain(|it| {
-            it.generation > 1 && !it.is_purged() && !self.hidden.meets(it.first_seq, it.end_seq)
-        });
-        if objects.is_empty() {
-            return Ok(Vec::new());
+    /// Deletes the older generations of `objects`, the files of interrupted writes, and the versions of deleted objects whose leaves are
+    /// `wanted`. Returns false if there are some, and this replica may not.
+    pub(super) fn tidy(
+        &self,
+        shelf: &Shelf,
+        listing: &Listing,
+        objects: &[Object],
+        wanted: &dyn Fn(u64, u64) -> bool,
+        may_write: bool,
+    ) -> Result<bool> {
+        let mut names = shelf.place.remains(&shelf.folder)?;
+        names.retain(|name| shelf.parse(name).is_none_or(|(seqs, _)| wanted(seqs.start, seqs.end)));
+        for object in objects {
+            names.extend(older(listing, object).map(|it| shelf.object_name(&object.seqs(), it)));
         }
-        let archive = self.archive()?;
-        let shelf = archive.noting(Shelf::of_stub(archive, &outline))?;
-        let listing = archive.noting(shelf.list())?;
-        Ok(objects.iter().flat_map(|object| shelf.older_paths(&listing, object)).collect())
-    }
-
-    /// A stub that names the newest generations of the objects in `stub`. `None` if `stub` does.
-    pub(super) fn newer_stub(&self, stub: &Stub) -> Result<Option<Stub>> {
-        let shelf = Shelf::of_stub(self.archive()?, &stub.outline)?;
-        let (mut listing, mut objects) = (shelf.list()?, stub.objects.clone());
-        let (due, may_lack, mut is_changed) = (Positions::default(), Positions::all(), false);
-        for object in &mut objects {
-            if newest(&listing, &object.seqs()).is_some_and(|newest| newest > object.generation) {
-                *object = self.settle_stubbed(&shelf, &mut listing, object, &due, &may_lack)?;
-                is_changed = true;
-            }
+        if names.is_empty() || !may_write {
+            return Ok(names.is_empty());
         }
-        Ok(is_changed.then(|| Stub::new(stub.outline.clone(), objects)))
+        self.archive()?.check_owner(&shelf.place, &shelf.folder)?;
+        names.iter().try_for_each(|name| shelf.place.delete(name)).map(|()| true)
     }
 }

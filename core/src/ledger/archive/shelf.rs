@@ -1,18 +1,18 @@
 //! The objects of one segment in a place, and the step to their next generation.
 //!
-//! Replicas do not agree on objects through their log. Each one takes the newest generation, and creates the next one if it has
-//! to remove a document. An object is created only if its name is free. So one of two replicas wins, and the other one continues
-//! from the winner's object. No generation can bring back a document that an earlier one lacks.
+//! A writer takes the newest generation, and creates the next one only if its name is free. So if an earlier leader is still at work, one
+//! of the two wins, and the other one continues from the winner's object. No generation can bring back a document that an earlier one
+//! lacks.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::path::PathBuf;
-use std::sync::Arc;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
 
 use super::Destination;
-use super::object::{Block, Facts, Object, PURGED};
+use super::object::{Block, Facts, HEADER_BYTES_MAX, Object, PURGED};
 use super::stub::Outline;
 use crate::disk::archive::{Archive, Place};
 use crate::disk::encryption::BackupKey;
@@ -48,13 +48,89 @@ pub(super) struct Demand<'a> {
     pub may_lack: &'a Positions,
     /// Blocks that it probably has, with their facts. They are not hashed again.
     pub expected: Option<(&'a [Block], &'a Facts)>,
+    /// Whether it must have the master key of the folder.
+    pub renews_key: bool,
+    /// Whether this replica creates the next generation if the newest one does not meet the demand.
+    pub may_write: bool,
+}
+
+/// A generation that meets a demand.
+pub(super) struct Settled {
+    pub object: Object,
+    /// The leaves whose documents it lacks.
+    pub erased: Positions,
+}
+
+impl<'a> Demand<'a> {
+    /// Accepts each sound object with these leaves.
+    pub fn any(seqs: Range<u64>) -> Self {
+        static NONE: LazyLock<Positions> = LazyLock::new(Positions::default);
+        static ALL: LazyLock<Positions> = LazyLock::new(Positions::all);
+        Demand {
+            seqs,
+            digest: None,
+            key: None,
+            due: &NONE,
+            may_lack: &ALL,
+            expected: None,
+            renews_key: false,
+            may_write: false,
+        }
+    }
+
+    /// Accepts each generation of `object`.
+    pub fn of(object: &'a Object) -> Self {
+        Demand {
+            digest: Some(object.digest),
+            key: object.key.as_ref(),
+            ..Demand::any(object.seqs())
+        }
+    }
+}
+
+/// The last part of the folder with the objects of the segment with this trailer.
+pub(super) fn shelf_name(trailer: &Trailer) -> String {
+    format!("{:020}-{}", trailer.first_seq, hex(&trailer.head[..8]))
+}
+
+/// The leaves and the generation of the object with this name, if it has the form of one.
+fn parse(name: &str) -> Option<(Range<u64>, u32)> {
+    let (seqs, ending) = name.rsplit('/').next()?.split_once('.')?;
+    let (first, end) = seqs.split_once('-')?;
+    let generation = if ending == "purged" { PURGED } else { ending.parse().ok()? };
+    Some((first.parse().ok()?..end.parse().ok()?, generation))
+}
+
+/// Those of `names`, which are on one shelf, for which there is a later generation.
+pub fn outdated_names<'n>(names: &[&'n str]) -> Vec<&'n str> {
+    let is_later = |other: &&str, name: &str| {
+        parse(name)
+            .zip(parse(other))
+            .is_some_and(|(own, other)| own.0 == other.0 && own.1 < other.1)
+    };
+    names.iter().copied().filter(|name| names.iter().any(|other| is_later(other, name))).collect()
 }
 
 impl Shelf {
     /// The shelf of the segment with this trailer.
     pub fn new(to: &Destination, trailer: &Trailer) -> Shelf {
-        let folder = format!("{}/{:020}-{}", to.folder, trailer.first_seq, hex(&trailer.head[..8]));
-        Shelf { place: to.place.clone(), folder }
+        Shelf { place: to.place.clone(), folder: format!("{}/{}", to.folder, shelf_name(trailer)) }
+    }
+
+    /// All shelves that exist in `to`.
+    pub fn all(to: &Destination) -> Result<Vec<Shelf>> {
+        let folders = to.place.folders(&to.folder)?.into_iter();
+        Ok(folders.map(|folder| Shelf { place: to.place.clone(), folder }).collect())
+    }
+
+    /// See [`shelf_name`].
+    pub fn name(&self) -> &str {
+        self.folder.rsplit('/').next().unwrap_or_default()
+    }
+
+    /// The position of its first leaf. 0 if its name has another form.
+    pub fn first_seq(&self) -> u64 {
+        self.name().split('-').next().and_then(|it| it.parse().ok()).unwrap_or(0)
     }
 
     /// The shelf that a stub names.
@@ -63,7 +139,8 @@ impl Shelf {
         Ok(Shelf { place, folder: outline.shelf.clone() })
     }
 
-    fn name(&self, seqs: &Range<u64>, generation: u32) -> String {
+    /// The name of an object in the place.
+    pub fn object_name(&self, seqs: &Range<u64>, generation: u32) -> String {
         let ending =
             if generation == PURGED { "purged".to_owned() } else { generation.to_string() };
         format!("{}/{:020}-{:020}.{ending}", self.folder, seqs.start, seqs.end)
@@ -71,57 +148,53 @@ impl Shelf {
 
     /// The address of an object, for errors.
     pub fn path(&self, object: &Object) -> PathBuf {
-        self.place.path(&self.name(&object.seqs(), object.generation))
+        self.place.path(&self.object_name(&object.seqs(), object.generation))
     }
 
     /// The addresses of the generations in `listing` that are older than `object`.
     pub fn older_paths(&self, listing: &Listing, object: &Object) -> Vec<PathBuf> {
-        older(listing, object).map(|it| self.place.path(&self.name(&object.seqs(), it))).collect()
+        older(listing, object)
+            .map(|it| self.place.path(&self.object_name(&object.seqs(), it)))
+            .collect()
+    }
+
+    /// The leaves and the generation of the object `name`, if it is one of this shelf.
+    pub fn parse(&self, name: &str) -> Option<(Range<u64>, u32)> {
+        parse(name).filter(|(seqs, generation)| self.object_name(seqs, *generation) == name)
     }
 
     /// Lists the objects. Other names are ignored.
     pub fn list(&self) -> Result<Listing> {
-        let parse = |name: &str| {
-            let (seqs, ending) = name.rsplit('/').next()?.split_once('.')?;
-            let (first, end) = seqs.split_once('-')?;
-            let generation = if ending == "purged" { PURGED } else { ending.parse().ok()? };
-            let seqs = first.parse().ok()?..end.parse().ok()?;
-            (self.name(&seqs, generation) == name).then_some(((seqs.start, seqs.end), generation))
-        };
         let mut listing = Listing::new();
-        for (seqs, generation) in self.place.list(&self.folder)?.iter().filter_map(|it| parse(it)) {
-            listing.entry(seqs).or_default().push(generation);
+        for (seqs, generation) in
+            self.place.list(&self.folder)?.iter().filter_map(|it| self.parse(&it.0))
+        {
+            listing.entry((seqs.start, seqs.end)).or_default().push(generation);
         }
         listing.values_mut().for_each(|generations| generations.sort_unstable());
         Ok(listing)
     }
 
-    /// A part of an object, and the length of all of it.
-    pub fn read_range(&self, object: &Object, range: Range<u64>) -> Result<(Bytes, u64)> {
-        let name = self.name(&object.seqs(), object.generation);
+    /// A part of an object, and the length of all of it. If a later generation has replaced it, `replaced` is called before this fails.
+    pub fn read_range(
+        &self,
+        object: &Object,
+        range: Range<u64>,
+        replaced: &dyn Fn() -> Result<()>,
+    ) -> Result<(Bytes, u64)> {
+        let name = self.object_name(&object.seqs(), object.generation);
         if let Some(found) = self.place.read(&name, Some(range))? {
             return Ok(found);
         }
         let path = self.place.path(&name);
-        if newest(&self.list()?, &object.seqs()).is_none_or(|newest| newest <= object.generation) {
+        if newest(&self.list()?, &object.seqs()) <= Some(object.generation) {
             return Err(Error::corrupt(&path, 0, MISSING));
         }
-        let detail = format!(
-            "{} was replaced by an object with fewer documents; try again when this copy of the database has completed that \
-             erasure",
-            path.display()
-        );
-        Err(Error::new(Code::Unavailable, detail))
-    }
-
-    /// Creates the first generation of an object.
-    pub fn create_first(&self, seqs: &Range<u64>, bytes: Bytes) -> Result<()> {
-        self.place.create(&self.name(seqs, 1), bytes)
-    }
-
-    /// Deletes the generations in `listing` that are older than `object`.
-    pub fn delete_older(&self, listing: &Listing, object: &Object) -> Result<()> {
-        older(listing, object).try_for_each(|it| self.place.delete(&self.name(&object.seqs(), it)))
+        replaced()?;
+        Err(Error::new(
+            Code::Unavailable,
+            format!("{} was just replaced; try again", path.display()),
+        ))
     }
 }
 
@@ -137,21 +210,57 @@ pub(super) fn older(listing: &Listing, object: &Object) -> impl Iterator<Item = 
 }
 
 impl Store {
-    /// Reads the newest generation of an object, and checks it. While it has documents that are due, creates the next one and
-    /// reads this. `listing` is updated.
+    /// Creates a generation of an object, unless it exists.
+    pub(super) fn create_object(
+        &self,
+        shelf: &Shelf,
+        seqs: &Range<u64>,
+        generation: u32,
+        bytes: Bytes,
+    ) -> Result<()> {
+        self.archive()?.check_owner(&shelf.place, &shelf.folder)?;
+        shelf.place.create(&shelf.object_name(seqs, generation), bytes)
+    }
+
+    /// Whether an earlier master key opens `object`, or it is not encrypted although the folder is.
+    pub(super) fn has_outdated_key(&self, shelf: &Shelf, object: &Object) -> Result<bool> {
+        if object.is_purged() {
+            return Ok(false);
+        }
+        let (start, _) = shelf.read_range(object, 0..HEADER_BYTES_MAX, &|| Ok(()))?;
+        Ok(self.renewed_header(&start, &shelf.path(object))?.is_some())
+    }
+
+    /// [`Store::settle_object`] for an object in a stub.
+    pub(super) fn settle_stubbed(
+        &self,
+        shelf: &Shelf,
+        listing: &mut Listing,
+        object: &Object,
+        demand: &Demand<'_>,
+    ) -> Result<Option<Settled>> {
+        if newest(listing, &object.seqs()) < Some(object.generation) {
+            // An older generation must not take its place.
+            return Err(Error::corrupt(&shelf.path(object), 0, MISSING));
+        }
+        self.settle_object(shelf, listing, demand)
+    }
+
+    /// Reads the newest generation of an object, and checks it. While it does not meet `demand`, creates the next one and reads this.
+    /// Returns `None` if that is not allowed. `listing` is updated.
     pub(super) fn settle_object(
         &self,
         shelf: &Shelf,
         listing: &mut Listing,
         demand: &Demand<'_>,
-    ) -> Result<Object> {
+    ) -> Result<Option<Settled>> {
         let Demand { seqs, due, .. } = demand;
         for attempt in 0..ATTEMPTS_MAX {
             if attempt > 0 {
                 *listing = shelf.list()?;
             }
             let generation = newest(listing, seqs).unwrap_or(1);
-            let name = shelf.name(seqs, generation);
+            let name = shelf.object_name(seqs, generation);
             let path = shelf.place.path(&name);
             let Some((bytes, _)) = shelf.place.read(&name, None)? else {
                 // Another replica may have replaced it since it was listed.
@@ -162,23 +271,14 @@ impl Store {
                 }
             };
             let found = self.unpack(&bytes, &path, demand.key)?;
-            let is_expected = |(blocks, _): &(&[Block], _)| {
-                blocks.iter().map(|it| &it.bytes).eq(found.blocks.iter().map(|it| &it.bytes))
-            };
-            let facts = match demand.expected.filter(is_expected) {
-                Some((_, facts)) => facts.clone(),
-                None => self.examine(&found.blocks, &path)?,
-            };
-            let ends = found.blocks.first().zip(found.blocks.last());
-            if ends
-                .is_none_or(|(first, last)| (first.head.first_seq()..last.head.end_seq()) != *seqs)
-                || demand.digest.is_some_and(|digest| digest != facts.digest())
-            {
-                return Err(Error::corrupt(&path, 0, "the object has other leaves than the log"));
-            }
-            check_lacking(&facts, demand.may_lack, &path)?;
-            if !facts.has_any(due) && (generation == PURGED || !due.is_all()) {
-                return Ok(Object {
+            let facts = self.check_blocks(&found.blocks, &path, demand)?;
+
+            let has_due = facts.has_any(due) || due.is_all() && generation != PURGED;
+            let renews_key = demand.renews_key && generation != PURGED;
+            let header =
+                renews_key.then(|| self.renewed_header(&bytes, &path)).transpose()?.flatten();
+            if !has_due && header.is_none() {
+                let object = Object {
                     first_seq: seqs.start,
                     end_seq: seqs.end,
                     generation,
@@ -186,29 +286,50 @@ impl Store {
                     digest: facts.digest(),
                     missing: facts.missing.runs().to_vec(),
                     chunks: found.chunks,
-                });
+                };
+                return Ok(Some(Settled { object, erased: facts.erased }));
             }
             if generation == PURGED {
                 return Err(Error::corrupt(&path, 0, "the purged object has documents"));
             }
-            let next = shelf.name(seqs, if due.is_all() { PURGED } else { generation + 1 });
+            if !demand.may_write {
+                return Ok(None);
+            }
+            let next = if due.is_all() { PURGED } else { generation + 1 };
             let blocks = self.without(&found.blocks, &path, due)?;
-            shelf.place.create(&next, self.pack(&found.header, &blocks)?)?;
+            self.create_object(
+                shelf,
+                seqs,
+                next,
+                self.pack(&header.unwrap_or(found.header), &blocks)?,
+            )?;
         }
         let detail =
             format!("the objects in {} keep changing", shelf.place.path(&shelf.folder).display());
         Err(Error::new(Code::Unavailable, detail))
     }
-}
 
-/// Refuses an object that lacks a document without a reason. A replica that is late gets the reason with its next entries.
-fn check_lacking(facts: &Facts, may_lack: &Positions, path: &std::path::Path) -> Result<()> {
-    let mut unexplained = facts.erased.clone();
-    unexplained.remove(may_lack);
-    let Some(seq) = unexplained.first() else { return Ok(()) };
-    let detail = format!(
-        "{} lacks the document of record {seq}, and this copy of the database has no erasure of it",
-        path.display()
-    );
-    Err(Error::new(Code::Unavailable, detail))
+    /// Hashes the blocks of the object at `path`. Refuses other leaves than those of `demand`, and a document that is missing without
+    /// a reason.
+    fn check_blocks(&self, blocks: &[Block], path: &Path, demand: &Demand<'_>) -> Result<Facts> {
+        let is_expected = |(expected, _): &(&[Block], _)| {
+            expected.iter().map(|it| &it.bytes).eq(blocks.iter().map(|it| &it.bytes))
+        };
+        let facts = match demand.expected.filter(is_expected) {
+            Some((_, facts)) => facts.clone(),
+            None => self.examine(blocks, path)?,
+        };
+        let seqs = blocks
+            .first()
+            .zip(blocks.last())
+            .map(|(first, last)| first.head.first_seq()..last.head.end_seq());
+        if seqs.as_ref() != Some(&demand.seqs)
+            || demand.digest.is_some_and(|it| it != facts.digest())
+        {
+            return Err(Error::corrupt(path, 0, "the object has other leaves than the log"));
+        }
+        let mut unexplained = facts.erased.clone();
+        unexplained.remove(demand.may_lack);
+        unexplained.first().map_or(Ok(facts), |seq| Err(self.lacking(path, seq)))
+    }
 }

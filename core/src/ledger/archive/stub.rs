@@ -15,6 +15,7 @@ use crate::ledger::format::leaf::Tally;
 use crate::ledger::store::Store;
 use crate::ledger::tree::tiles::HALF_WIDTH;
 use crate::ledger::view::{Segment, View};
+use crate::ledger::write::append::Appender;
 use crate::ledger::write::recover::purge_name;
 use crate::proof::{Hash, Positions};
 use crate::table::cache::Kind;
@@ -247,21 +248,19 @@ impl Store {
     pub(super) fn write_stub(&self, path: &Path, number: u32, stub: &Stub) -> Result<Segment> {
         let bytes = stub.encode(&self.stub_header(number)?);
         let write = || self.new_file(path, &bytes)?.sync_data().during("write", path);
-        match (write(), self.pool().archive()) {
-            (Err(error), Some(archive)) if error.code() == Code::StorageFull => {
-                archive.use_spare(&**self.pool().vfs())?;
-                write()?;
-            }
-            (written, _) => written?,
-        }
+        self.pool().archive().map_or_else(write, |archive| archive.despite_full_disk(write))?;
+        Ok(self.segment_of(number, stub, bytes.len() as u64))
+    }
+
+    /// The segment `number` that readers see through `stub`.
+    pub(super) fn segment_of(&self, number: u32, stub: &Stub, stub_bytes: u64) -> Segment {
         let segment =
             Segment::new(number, self.cache().new_file_id(Kind::Frames), stub.outline.trailer);
-        Ok(Segment { archived: Some(stub.outline.summary(bytes.len() as u64)), ..segment })
+        Segment { archived: Some(stub.outline.summary(stub_bytes)), ..segment }
     }
 
     /// Replaces the file of the finished segment `number` by `stub`.
     pub(super) fn put_stub(&self, number: u32, stub: &Stub) -> Result<()> {
-        self.stubs.followed.lock().remove(&number);
         self.replace_finished(number, |temporary| self.write_stub(temporary, number, stub))
     }
 
@@ -277,18 +276,27 @@ impl Store {
             let _ = self.pool().vfs().unlink(&temporary);
         })?;
         let appender = &mut *self.lock();
-        let mut view = View::clone(&self.current());
-        let old = view.finished[number as usize - 1].get().map(|old| old.file_id);
-        let outdated: Vec<u64> = old.into_iter().chain([self.rows_id()]).collect();
         let _replacing = self.replacing.lock();
         self.rename_segment(&temporary, number)?;
+        if self.stubs.followed.lock().remove(&number).is_some() {
+            // A reader may have opened the new file through that stub.
+            self.pool().forget(&self.segment_path(number));
+        }
         // The old file is gone, so the new view is needed also if this fails.
         let synced = self.sync_dir(self.dir());
         appender.dirty.dir |= synced.is_err();
+        self.publish_replaced(segment, appender);
+        synced
+    }
+
+    /// Publishes a view with `segment` in the place of the one with its number. The caller has the lock `replacing`.
+    pub(super) fn publish_replaced(&self, segment: Segment, appender: &mut Appender) {
+        let mut view = View::clone(&self.current());
+        let old = view.finished[segment.number as usize - 1].get().map(|old| old.file_id);
+        let outdated: Vec<u64> = old.into_iter().chain([self.rows_id()]).collect();
         view.replace(segment);
         view.epoch += 1;
         self.publish(view, appender);
         self.cache().forget(&outdated);
-        synced
     }
 }

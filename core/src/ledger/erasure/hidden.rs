@@ -18,13 +18,15 @@ use crate::proof::Positions;
 /// The records of one ledger whose documents must not be returned.
 #[derive(Debug, Default)]
 pub(in crate::ledger) struct Hidden {
-    /// Whether there are any. Usually there are none, and reads need only this flag.
+    /// Whether records are hidden or lost. Usually there are none, and reads need only this flag.
     is_used: AtomicBool,
     positions: RwLock<Positions>,
+    /// Records whose documents an object lacks without an erasure (`archive/following.rs`). Lock it after `positions`.
+    lost: RwLock<Positions>,
 }
 
 impl Hidden {
-    /// Whether a record is hidden.
+    /// Whether a record is hidden or lost.
     pub fn is_used(&self) -> bool {
         self.is_used.load(Ordering::Acquire)
     }
@@ -45,18 +47,37 @@ impl Hidden {
         self.positions.read().clone()
     }
 
+    /// The first lost record from `first_seq` up to, but not including, `end_seq`.
+    #[inline]
+    pub fn first_lost(&self, first_seq: u64, end_seq: u64) -> Option<u64> {
+        self.is_used().then(|| self.lost.read().first_from(first_seq))?.filter(|seq| *seq < end_seq)
+    }
+
     /// Hides more records.
     pub fn hide(&self, positions: &Positions) {
-        let mut hidden = self.positions.write();
-        hidden.add(positions);
-        self.is_used.store(!hidden.is_empty(), Ordering::Release);
+        self.change(|hidden, _| hidden.add(positions));
     }
 
     /// Ends the hiding of records whose documents are in no file any more.
     pub fn show(&self, positions: &Positions) {
-        let mut hidden = self.positions.write();
-        hidden.remove(positions);
-        self.is_used.store(!hidden.is_empty(), Ordering::Release);
+        self.change(|hidden, _| hidden.remove(positions));
+    }
+
+    /// Notes that these records are lost, unless they are hidden.
+    pub fn lose(&self, positions: &Positions) {
+        self.change(|_, lost| lost.add(positions));
+    }
+
+    /// Accepts that the documents of all lost records are missing.
+    pub fn forget_lost(&self) {
+        self.change(|_, lost| *lost = Positions::default());
+    }
+
+    fn change(&self, change: impl FnOnce(&mut Positions, &mut Positions)) {
+        let (mut hidden, mut lost) = (self.positions.write(), self.lost.write());
+        change(&mut hidden, &mut lost);
+        lost.remove(&hidden);
+        self.is_used.store(!hidden.is_empty() || !lost.is_empty(), Ordering::Release);
     }
 }
 
@@ -65,8 +86,11 @@ impl Store {
     /// replaced since. The caller then reads again, as after any other error for this reason.
     #[inline]
     pub fn is_hidden(&self, seq: u64, epoch: u64) -> Result<bool> {
-        if self.hidden.contains(seq) {
-            return Ok(true);
+        if self.hidden.is_used() {
+            if self.hidden.contains(seq) {
+                return Ok(true);
+            }
+            self.check_not_lost(seq, seq + 1)?;
         }
         // A new view is visible a moment before its epoch, so the caller's view can be the newer one.
         if self.epoch() > epoch { Err(self.replaced()) } else { Ok(false) }

@@ -122,6 +122,7 @@ fn open(
     fault: Report<'_>,
 ) -> Result<Option<SegmentWalk>> {
     let path = store.segment_path(number);
+    let replaced = store.follow_to_verify(number);
     let file = store.existing(&path);
     if let Some(error) =
         file.as_ref().err().filter(|error| error.reason() == Some(Reason::StubDamaged))
@@ -135,7 +136,7 @@ fn open(
         report(&error, &path, fault)?;
     }
     if window.is_archived() {
-        match store.check_stub(number).and_then(|()| store.replaced_objects(number)) {
+        match store.check_stub(number).and(replaced) {
             Ok(replaced) => replaced.into_iter().for_each(|path| {
                 let (kind, what) = (FaultKind::Damaged, REPLACED.to_owned());
                 fault(Fault { kind, path, offset: 0, block: None, seq: None, what });

@@ -181,6 +181,7 @@ impl Store {
             tiles[0] = hashes;
         }
         let end_seq = header.first_seq + header.count;
+        self.check_not_lost(header.first_seq, end_seq)?;
         let is_hidden = |seq| self.hidden.contains(seq);
         let bytes = match has_leaf_level == self.has_leaf_level()? {
             true if self.hidden.meets(header.first_seq, end_seq) => {

@@ -12,18 +12,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::collection::{CollectionId, Status};
 use crate::disk::archive::ArchiveSettings;
 use crate::error::{Code, Error, Result};
-use crate::host::sync::Mutex;
 use crate::host::sync::atomic::{AtomicUsize, Ordering};
+use crate::host::sync::{Mutex, MutexGuard};
 use crate::ledger::{Destination, OldestLocal, Sending};
 use crate::shard::Shard;
 use crate::shard::environment::{Environment, Signal};
+use crate::shard::replica::level::Level;
 use crate::shard::state::View;
 use crate::sorting::ColdSort;
 
-use removal::Grace;
+use removal::Awaited;
 use room::Room;
 
-/// After this time, a follower creates the objects of a due segment itself. Its leader may have other settings.
+/// After this time, a follower does the work of its leader, whose settings or segments may differ.
 const LEADER_WITHIN_US: u64 = 120_000_000;
 
 /// The work of a shard on its archive.
@@ -45,8 +46,10 @@ pub struct Archiving {
     purged: Mutex<BTreeSet<CollectionId>>,
     /// The collections whose stubs name the place of the settings, as far as this has their objects.
     readdressed: Mutex<BTreeSet<CollectionId>>,
-    /// The removals that only have to delete older objects.
-    graces: Mutex<BTreeMap<CollectionId, Grace>>,
+    /// The removals that wait for the leader.
+    awaited: Mutex<BTreeMap<CollectionId, Awaited>>,
+    /// When a follower next looks whether the leader has encrypted the objects of each collection, in monotonic microseconds.
+    key_looks_us: Mutex<BTreeMap<CollectionId, u64>>,
 }
 
 /// The result of a round, for one collection or for all.
@@ -76,12 +79,26 @@ impl Archiving {
         self.pauses.fetch_add(1, Ordering::AcqRel);
         Pause(self)
     }
+
+    /// Waits until no segment is moving. None moves while the result exists.
+    pub(crate) fn stop_moves(&self) -> MutexGuard<'_, ()> {
+        self.turn.lock()
+    }
 }
 
 /// Where the segments of a collection move, if the settings name a place.
 fn destination(env: &Environment, id: CollectionId) -> Option<Destination> {
-    let folder = || env.archive.folder(env.root_id, id);
-    env.archive.own_place().map(|place| Destination { place, folder: folder() })
+    env.archive.own_place().map(|place| Destination { place, folder: env.archive.folder(id) })
+}
+
+/// Where a collection can have objects: also in the places that the settings named earlier.
+pub(in crate::shard) fn destinations(
+    env: &Environment,
+    id: CollectionId,
+) -> Result<Vec<Destination>> {
+    let (own, claimed) = (env.archive.own_folder(), env.archive.claimed()?.into_iter());
+    let places = claimed.filter(|(_, folder)| *folder == own);
+    Ok(places.map(|(place, _)| Destination { place, folder: env.archive.folder(id) }).collect())
 }
 
 impl Shard {
@@ -100,7 +117,7 @@ impl Shard {
         Some((self.env.host.clock.monotonic_us().saturating_sub(since_us) / 1000, error))
     }
 
-    /// Moves at most one segment of each collection, and completes purges. The error of one collection does not stop the others.
+    /// Moves at most one segment of each collection, and completes purges and encryptions. The error of one collection does not stop the others.
     /// `proceed` ends the round with an error.
     pub fn archive_round(&self, proceed: &dyn Fn() -> Result<()>) -> Result<Round> {
         let _turn = self.archiving.turn.lock();
@@ -111,7 +128,9 @@ impl Shard {
         let others = state.collections.values().filter(|view| view.core.id != state.system);
         let mut views: Vec<&View> = others.filter(is_closed).collect();
         views.cold_sort_by_key(|view| view.core.id);
-        let (mut round, mut outcome) = (Round::Idle, self.env.archive.probe());
+        let fitness = self.check_place(&views);
+        let (mut round, is_fit) = (Round::Idle, fitness.is_ok());
+        let mut outcome = fitness.and_then(|()| self.env.archive.probe());
         for view in views {
             let proceed = || {
                 proceed()?;
@@ -122,7 +141,7 @@ impl Shard {
                     false => Err(Error::new(Code::Conflict, "the collection was dropped or moved")),
                 }
             };
-            match self.archive_collection(view, &proceed) {
+            match self.archive_collection(view, is_fit, &proceed) {
                 Ok(step) => round = round.max(step),
                 Err(error) if error.code() == Code::Closed => return Err(error),
                 // Its files may be gone.
@@ -146,17 +165,51 @@ impl Shard {
         if round == Round::Moved { Ok(round) } else { outcome.map(|()| round) }
     }
 
-    fn archive_collection(&self, view: &View, proceed: &dyn Fn() -> Result<()>) -> Result<Round> {
+    /// Checks that the segments of `views` can move to the place of the settings.
+    fn check_place(&self, views: &[&View]) -> Result<()> {
+        let archive = &self.env.archive;
+        let Some(place) = archive.own_place().filter(|_| archive.settings().moves_segments())
+        else {
+            return Ok(());
+        };
+        // Earlier versions have written no marker, so only their objects show that this is the right place.
+        let is_claimed = archive.has_claim(&place)?;
+        for view in views.iter().filter(|view| !is_claimed && !view.descriptor.status.is_emptied())
+        {
+            let is_there =
+                view.core.ledger.archived()?.is_some_and(|it| it.place == place.address());
+            if is_there && place.folders(&archive.folder(view.core.id))?.is_empty() {
+                let detail = format!(
+                    "{} lacks the objects of collection {:?}; check that the place is mounted, and that its endpoint is right. If they \
+                     are lost, run `blockdb archive --take-over`",
+                    place.address(),
+                    view.descriptor.name
+                );
+                return Err(Error::new(Code::PreconditionFailed, detail));
+            }
+        }
+        archive.check_place()
+    }
+
+    fn archive_collection(
+        &self,
+        view: &View,
+        is_fit: bool,
+        proceed: &dyn Fn() -> Result<()>,
+    ) -> Result<Round> {
         let (settings, status) = (self.env.archive.settings(), view.descriptor.status);
-        if status == Status::Purged {
-            self.purge_archived(view, proceed)?;
+        if status == Status::Purged && !self.purge_archived(view, proceed)? {
+            return Ok(Round::Idle);
         }
         if settings.bring_back && status != Status::Moved {
             return Ok(match view.core.ledger.bring_back(proceed)? {
                 true => Round::Moved,
                 false if view.core.ledger.archived_end()? > 0 => Round::Waiting,
-                false => Round::Idle,
+                false => self.encrypt_archived(view, proceed)?,
             });
+        }
+        if !is_fit {
+            return Ok(Round::Idle);
         }
         if let Some(place) = self.env.archive.own_place().filter(|_| status != Status::Moved)
             && !self.archiving.readdressed.lock().contains(&view.core.id)
@@ -165,9 +218,12 @@ impl Shard {
             self.archiving.readdressed.lock().insert(view.core.id);
         }
         let may_grow = matches!(status, Status::Live | Status::Arriving | Status::Leaving);
-        match destination(&self.env, view.core.id).filter(|_| may_grow && !settings.bring_back) {
-            Some(to) => self.send_due(view, &to, proceed),
-            None => Ok(Round::Idle),
+        let to = destination(&self.env, view.core.id).filter(|_| may_grow && !settings.bring_back);
+        let round = to.map_or(Ok(Round::Idle), |to| self.send_due(view, &to, proceed))?;
+        // Moves come first, because they free the disk.
+        match round {
+            Round::Moved => Ok(round),
+            _ => Ok(round.max(self.encrypt_archived(view, proceed)?)),
         }
     }
 
@@ -189,7 +245,7 @@ impl Shard {
         if let Some(round) = self.release(view, &oldest)? {
             return Ok(round);
         }
-        env.archive.keep_spare(&*env.host.vfs)?;
+        env.archive.keep_spare()?;
         if self.archiving.pauses.load(Ordering::Acquire) > 0 {
             return Ok(Round::Waiting);
         }
@@ -200,6 +256,7 @@ impl Shard {
             to,
             creates: self.leads() || is_late,
             awaits_erasures: view.descriptor.status == Status::Arriving,
+            renews_keys: self.all_read(Level::OwnedArchives),
             proceed,
         };
         if self.archiving.problem.lock().is_none() {
@@ -223,7 +280,7 @@ impl Shard {
             let now_us = self.env.host.clock.monotonic_us();
             if let Some(error) = self.env.workers.full_disk(now_us).filter(|_| is_flushing) {
                 // Another program has taken the space that writers leave.
-                self.env.archive.use_spare(&*self.env.host.vfs)?;
+                self.env.archive.use_spare()?;
                 return Err(error.note("no segment can move until you free some space"));
             }
             let has_keys = core.memtable_since_us.load(Ordering::Relaxed) > 0;
@@ -246,7 +303,11 @@ impl Shard {
 }
 
 /// Whether one of the rules moves a segment.
-fn is_due(settings: &ArchiveSettings, oldest: &OldestLocal, now_us: i64) -> Result<bool> {
+pub(crate) fn is_due(
+    settings: &ArchiveSettings,
+    oldest: &OldestLocal,
+    now_us: i64,
+) -> Result<bool> {
     let age_us = u128::try_from(now_us.saturating_sub(oldest.last_time_us)).unwrap_or(0);
     let is_old = settings.age()?.is_some_and(|age| age_us >= age.as_micros());
     Ok(is_old || settings.local_mb > 0 && oldest.local_bytes > u64::from(settings.local_mb) << 20)

@@ -1,82 +1,151 @@
-//! The step of an erasure or a purge that reaches the archive.
+//! The step of an erasure, a purge or an encryption that reaches the archive.
 //!
-//! Replicas share objects, and each needs the erased documents to find their entries in its indexes. So a replica deletes an older
-//! object only after a grace, in which the others clean their tables and take the new one. A replica that is later searches its
-//! tables instead.
+//! ```text
+//!   leader:    replaces the objects, deletes the old ones ──▶ logs how far the archive is clean
+//!   follower:  waits for this record ──▶ compares the new objects with its log ──▶ names them in its stubs
+//! ```
+//!
+//! Each replica establishes by itself that no object has the documents. The record only tells a follower when to look. If it finds work
+//! that the leader did not know of, it does this itself.
 
-use super::destination;
+use super::{LEADER_WITHIN_US, Round, destinations};
 use crate::collection::{CollectionId, Status};
+use crate::document::{Document, Object, Value};
 use crate::error::{Code, Error, Result};
+use crate::ledger::Change;
 use crate::proof::Positions;
 use crate::shard::Shard;
+use crate::shard::commit::acts::Act;
+use crate::shard::replica::level::Level;
 use crate::shard::state::View;
 
-/// How long a replica keeps the older objects.
-const GRACE_US: u64 = 15_000_000;
+/// How long a follower waits for a leader that cannot log its result, because earlier versions run.
+const UNLOGGED_US: u64 = 15_000_000;
+/// Interval at which it looks at the objects meanwhile.
+const LOOK_US: u64 = 1_000_000;
+/// The field of the record: the documents of the erasure leaves before this position are in no object.
+const CLEAN_BEFORE: &str = "clean_before";
+/// Its value after a purge.
+const PURGED: u64 = i64::MAX as u64;
 
-/// A removal that is complete except for older objects.
+/// A removal of a follower that waits for the leader.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::shard) struct Grace {
-    /// When they are deleted, in monotonic microseconds.
-    pub until_us: u64,
-    /// The number of the waiting erasures that it covers.
+pub(in crate::shard) struct Awaited {
+    /// The number of the waiting erasures that it covers. Their documents are in no local file.
     pub erasures: usize,
+    /// When it began to wait, and when it last looked at the objects, in monotonic microseconds.
+    since_us: u64,
+    looked_us: u64,
+}
+
+fn record_key(id: CollectionId) -> String {
+    format!("archive/{id}")
 }
 
 impl Shard {
-    /// The grace of a collection, if its removal has one.
-    pub(in crate::shard) fn grace_of(&self, id: CollectionId) -> Option<Grace> {
-        self.archiving.graces.lock().get(&id).copied()
+    /// The removal of a collection that waits for the leader.
+    pub(in crate::shard) fn awaited_removal(&self, id: CollectionId) -> Option<Awaited> {
+        self.archiving.awaited.lock().get(&id).copied()
     }
 
-    /// By how many milliseconds a grace can delay the end of a removal.
-    pub fn removal_grace_ms(&self) -> u64 {
-        let has_archive = self.env.archive.own_place().is_some() || self.has_archived();
-        if self.is_replica() && has_archive { GRACE_US / 1000 } else { 0 }
+    /// Makes the next removal of a collection begin with its local files.
+    pub(in crate::shard) fn forget_awaited_removal(&self, id: CollectionId) {
+        self.archiving.awaited.lock().remove(&id);
     }
 
-    /// Removes the documents `due` from the archive. They are those of the first `erasures` waiting erasures. `local` is the result
-    /// for the local segments: their damage is returned, but does not keep the documents of others. Returns when to call this again if
-    /// it has begun a grace.
+    /// Removes the documents of the `waiting` erasures from the archive. Returns false if this has to wait for the leader.
     pub(in crate::shard) fn erase_archived(
         &self,
         view: &View,
+        waiting: &[(u64, Positions)],
         due: &Positions,
-        erasures: usize,
-        local: Result<()>,
-    ) -> Result<Option<u64>> {
-        if local.as_ref().is_err_and(|error| error.code() != Code::Corrupt) {
-            return local.map(|()| None);
-        }
-        let (id, to) = (view.core.id, destination(&self.env, view.core.id));
-        let deletes = !self.is_replica() || local.is_err() || self.grace_of(id).is_some();
-        let finished = || {
+    ) -> Result<bool> {
+        let finished_end = view.core.ledger.finished_end()?;
+        let last = waiting.iter().rfind(|(_, positions)| positions.meets(0, finished_end));
+        let Some((leaf_seq, _)) = last else { return Ok(true) };
+        self.remove_archived(view, due, (leaf_seq + 1, waiting.len()), &|| {
             self.env.workers.advance();
             self.env.check_not_stopping()
-        };
-        let has_older = view.core.ledger.erase_archived(due, to.as_ref(), deletes, &finished);
-        let until_us = self.env.host.clock.monotonic_us() + GRACE_US;
-        let mut graces = self.archiving.graces.lock();
-        match local.and(has_older)? {
-            true => graces.insert(id, Grace { until_us, erasures }),
-            false => graces.remove(&id),
-        };
-        Ok(graces.get(&id).map(|grace| grace.until_us))
+        })
     }
 
-    /// Removes all documents of a purged collection from the archive.
+    /// Removes all documents of a purged collection from the archive. Returns false if this has to wait for the leader.
     pub(super) fn purge_archived(
         &self,
         view: &View,
         proceed: &dyn Fn() -> Result<()>,
-    ) -> Result<()> {
+    ) -> Result<bool> {
         let id = view.core.id;
-        if !self.archiving.purged.lock().contains(&id) {
-            let to = destination(&self.env, view.core.id);
-            view.core.ledger.erase_archived(&Positions::all(), to.as_ref(), true, proceed)?;
-            self.archiving.purged.lock().insert(id);
+        let is_done = self.archiving.purged.lock().contains(&id)
+            || view.core.ledger.position().segment < 2
+            || self.remove_archived(view, &Positions::all(), (PURGED, 0), proceed)?;
+        self.archiving.purged.lock().extend(is_done.then_some(id));
+        Ok(is_done)
+    }
+
+    /// Removes the documents `due`, which `erasures` leaves before `end_seq` have erased.
+    fn remove_archived(
+        &self,
+        view: &View,
+        due: &Positions,
+        (end_seq, erasures): (u64, usize),
+        proceed: &dyn Fn() -> Result<()>,
+    ) -> Result<bool> {
+        let (id, ledger, places) =
+            (view.core.id, &view.core.ledger, destinations(&self.env, view.core.id)?);
+        if places.is_empty() && ledger.archived_end()? == 0 {
+            return Ok(true);
         }
-        Ok(())
+        let (now_us, awaited) = (self.env.host.clock.monotonic_us(), self.awaited_removal(id));
+        let since_us = awaited.map_or(now_us, |it| it.since_us);
+        let can_log = self.is_replica() && self.all_read(Level::OwnedArchives);
+        let is_late = now_us >= since_us + if can_log { LEADER_WITHIN_US } else { UNLOGGED_US };
+        let may_write = self.leads() || is_late || self.logged_clean(id)? >= end_seq;
+        if !may_write && awaited.is_some_and(|it| can_log || now_us < it.looked_us + LOOK_US) {
+            return Ok(false);
+        }
+
+        self.forget_awaited_removal(id);
+        if !ledger.change_objects(&Change {
+            due,
+            renews_keys: false,
+            places: &places,
+            may_write,
+            proceed,
+        })? {
+            self.archiving
+                .awaited
+                .lock()
+                .insert(id, Awaited { erasures, since_us, looked_us: now_us });
+            return Ok(false);
+        }
+        if can_log && self.leads() && self.logged_clean(id)? < end_seq {
+            let mut body = Object::new();
+            body.insert(CLEAN_BEFORE, Value::Int(end_seq as i64));
+            let logged = Act::begin_access(self)
+                .and_then(|act| act.record_system(&record_key(id), &Document::from_value(&body)?));
+            match logged {
+                // The next leader logs it, or the followers end their wait.
+                Err(error)
+                    if matches!(
+                        error.code(),
+                        Code::NotLeader | Code::Timeout | Code::Unavailable
+                    ) => {}
+                logged => logged?,
+            }
+        }
+        Ok(true)
+    }
+
+    /// The position in the newest record of a collection, or 0.
+    fn logged_clean(&self, id: CollectionId) -> Result<u64> {
+        let state = self.snapshot();
+        let leaf = state.collections[&state.system].get(record_key(id).as_bytes(), None)?;
+        let body = leaf.and_then(|leaf| leaf.body()).map(Document::from_canonical).transpose()?;
+        Ok(match body.map(|body| body.get(CLEAN_BEFORE)).transpose()?.flatten() {
+            Some(Value::Int(end_seq)) => end_seq as u64,
+            _ => 0,
+        })
     }
 
     /// Does this for the collection `id`, which was just purged.
@@ -94,7 +163,7 @@ impl Shard {
             };
             error.note(text)
         };
-        self.purge_archived(view, &|| self.env.check_not_stopping()).map_err(explain)
+        self.purge_archived(view, &|| self.env.check_not_stopping()).map(drop).map_err(explain)
     }
 
     /// Completes the purges whose stubs still name objects with documents.
@@ -107,5 +176,76 @@ impl Shard {
             }
         }
         Ok(())
+    }
+
+    /// Asks for the objects of all groups to be encrypted with the master key of the folder, if the database has an archive.
+    pub(crate) fn request_archive_encryption(&self) -> Result<()> {
+        match self.env.archive.has_places() || self.has_archived() {
+            true => self.env.archive.request_encryption(),
+            false => Ok(()),
+        }
+    }
+
+    /// The number and the length of the archived segments whose objects may lack the master key of the folder. A collection whose objects
+    /// no stub names counts as one.
+    pub(crate) fn unencrypted_segments(&self) -> Result<(u64, u64)> {
+        let (state, mut left) = (self.snapshot(), (0, 0));
+        for view in state.collections.values().filter(|view| view.core.id != state.system) {
+            if self.awaited_master(view)?.is_some() {
+                let (segments, bytes) =
+                    view.core.ledger.archived()?.map_or((1, 0), |it| (it.segments, it.bytes));
+                left = (left.0 + u64::from(segments), left.1 + bytes);
+            }
+        }
+        Ok(left)
+    }
+
+    /// See [`Archive::awaited_master`](crate::disk::archive::Archive::awaited_master).
+    fn awaited_master(&self, view: &View) -> Result<Option<(String, bool)>> {
+        let (id, ledger) = (view.core.id, &view.core.ledger);
+        if view.descriptor.status.is_emptied() || ledger.position().segment < 2 {
+            return Ok(None);
+        }
+        let Some(awaited) = self.env.archive.awaited_master(&id.to_string())? else {
+            return Ok(None);
+        };
+        Ok((!destinations(&self.env, id)?.is_empty() || ledger.archived_end()? > 0)
+            .then_some(awaited))
+    }
+
+    /// Gives the objects of a collection the master key of the folder, if `encrypt` has asked for it.
+    pub(super) fn encrypt_archived(
+        &self,
+        view: &View,
+        proceed: &dyn Fn() -> Result<()>,
+    ) -> Result<Round> {
+        let Some((master, true)) = self.awaited_master(view)? else { return Ok(Round::Idle) };
+        let (archive, id) = (&self.env.archive, view.core.id);
+        let (may_write, clock) =
+            (self.leads() && self.all_read(Level::OwnedArchives), &self.env.host.clock);
+        let begun_us = clock.monotonic_us();
+        if may_write {
+            archive.check_masters()?;
+        } else if self.archiving.key_looks_us.lock().get(&id).is_some_and(|at_us| begun_us < *at_us)
+        {
+            return Ok(Round::Idle);
+        }
+        let (due, places) = (&Positions::default(), &destinations(&self.env, id)?);
+        if !view.core.ledger.change_objects(&Change {
+            due,
+            renews_keys: true,
+            places,
+            may_write,
+            proceed,
+        })? {
+            // A look reads the header of each object, so the pause grows with their number.
+            let now_us = clock.monotonic_us();
+            self.archiving
+                .key_looks_us
+                .lock()
+                .insert(id, now_us + LOOK_US + 10 * (now_us - begun_us));
+            return Ok(Round::Idle);
+        }
+        archive.note_master(&id.to_string(), master).map(|()| Round::Moved)
     }
 }

@@ -113,9 +113,8 @@ impl Removals {
         let again = || self.add(id, shard.env.host.clock.monotonic_us() + LOOK_AGAIN_US);
         match remove_documents(shard, id, cancel) {
             Ok(Removed::Nothing | Removed::All) => {}
-            Ok(Removed::Later) => again(),
-            Ok(Removed::From(at_us)) => self.add(id, at_us),
-            Err(error) if shard.env.archive.has_caused(&error) => {
+            Ok(Removed::Later | Removed::Awaited) => again(),
+            Err(error) if is_of_archive(shard, &error) => {
                 self.add(id, shard.env.host.clock.monotonic_us() + GATHER_US);
             }
             // The damaged file keeps its documents. The next opening tries again.
@@ -144,8 +143,8 @@ pub(in crate::shard) enum Removed {
     All,
     /// Other work on the collection has to end first.
     Later,
-    /// Only older objects in the archive have them. They are deleted at this time, in monotonic microseconds.
-    From(u64),
+    /// Only objects in the archive have them, and the leader has to replace these.
+    Awaited,
 }
 
 /// Removes the documents of all records of a collection that are erased by now from all files of this node. Returns
@@ -174,6 +173,7 @@ pub fn finish_erasures(shard: &Shard, id: CollectionId) -> Result<bool> {
             Code::Corrupt => {
                 "the records are erased, but a damaged file still contains some of their documents"
             }
+            Code::PreconditionFailed => "the records are erased here, but the archive still has their documents",
             _ => "the records are erased, and their documents leave the files when the archive is back",
         })
     })
@@ -181,7 +181,12 @@ pub fn finish_erasures(shard: &Shard, id: CollectionId) -> Result<bool> {
 
 /// Whether `error` says that a damaged file or the archive keeps documents.
 fn is_obstacle(shard: &Shard, error: &Error) -> bool {
-    error.code() == Code::Corrupt || shard.env.archive.has_caused(error)
+    error.code() == Code::Corrupt || is_of_archive(shard, error)
+}
+
+/// Whether `error` of a removal says that the archive is away, or that this database does not own it.
+pub(super) fn is_of_archive(shard: &Shard, error: &Error) -> bool {
+    shard.env.archive.has_caused(error) || error.code() == Code::PreconditionFailed
 }
 
 /// Removes erased documents from tables and ledger, and notes that the log is next.
@@ -207,26 +212,30 @@ fn remove_from_files(shard: &Shard, id: CollectionId, cancel: &AtomicBool) -> Re
     };
     let core = &view.core;
     let Some(_turn) = core.removal_turn.try_lock() else { return Ok(Removed::Later) };
-    let mut waiting = core.removals.lock().clone();
-    let grace = shard.grace_of(id);
-    waiting.truncate(grace.map_or(usize::MAX, |grace| grace.erasures));
+    let mut waiting = Vec::from(core.removals.lock().clone());
+    let awaited = shard.awaited_removal(id);
+    waiting.truncate(awaited.map_or(usize::MAX, |awaited| awaited.erasures));
     let runs = waiting.iter().flat_map(|(_, positions)| positions.runs().iter().copied());
     let due = Positions::from_runs(runs);
     let Some(last) = due.last() else {
         shard.removals.note_done(&shard.env, core);
         return Ok(Removed::Nothing);
     };
-    let local = match grace {
-        Some(grace) if shard.env.host.clock.monotonic_us() < grace.until_us => {
-            return Ok(Removed::From(grace.until_us));
-        }
+    let local = match awaited {
         Some(_) => Ok(()),
         None if clean_derived(shard, view, &due, last, cancel)? => clean_ledger(shard, view, &due),
         None => return Ok(Removed::Later),
     };
-    // If a damaged file keeps some documents, they stay hidden.
-    if let Some(until_us) = shard.erase_archived(view, &due, waiting.len(), local)? {
-        return Ok(Removed::From(until_us));
+    // If a damaged file keeps some documents, they stay hidden. The archive loses its own nevertheless.
+    let archived = match &local {
+        Err(error) if error.code() != Code::Corrupt => Ok(false),
+        _ => shard.erase_archived(view, &waiting, &due),
+    };
+    if local.is_err() {
+        shard.forget_awaited_removal(id);
+    }
+    if !local.and(archived)? {
+        return Ok(Removed::Awaited);
     }
     core.ledger.show(&due);
     // A restart point that is being made has the state from before, with the hashes of requests. So it must not name
@@ -236,7 +245,9 @@ fn remove_from_files(shard: &Shard, id: CollectionId, cancel: &AtomicBool) -> Re
     shard.erasure.note_due();
     core.removals.lock().drain(..waiting.len());
     shard.removals.note_done(&shard.env, core);
-    Ok(Removed::All)
+    // Erasures that came during the wait were not part of it.
+    let has_more = awaited.is_some() && !core.removals.lock().is_empty();
+    Ok(if has_more { Removed::Later } else { Removed::All })
 }
 
 /// Removes the entries of the records `due`, of which `last` is the last one, from tables, columns and maps. Returns false if this has to

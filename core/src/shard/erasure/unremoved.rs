@@ -9,7 +9,7 @@ use crate::error::{Code, Result};
 use crate::host::bugs::bug;
 use crate::host::sync::atomic::AtomicBool;
 use crate::shard::Shard;
-use crate::shard::erasure::removal::{Removed, remove_documents};
+use crate::shard::erasure::removal::{Removed, is_of_archive, remove_documents};
 use crate::shard::state::View;
 
 /// The removals that a node has not completed.
@@ -104,7 +104,7 @@ impl Shard {
                 Ok(())
             }
             Err(error) if error.code() == Code::StorageFull => self.env.check_healthy(),
-            Err(error) if self.env.archive.has_caused(&error) => Ok(()),
+            Err(error) if is_of_archive(self, &error) => Ok(()),
             result => result,
         }
     }

@@ -9,18 +9,22 @@ use std::collections::BTreeMap;
 
 use crate::collection::{CollectionId, Descriptor, Status};
 use crate::disk::found::remove_found;
-use crate::error::{Result, Storage};
+use crate::error::{Code, Result, Storage};
+use crate::ledger::Followed;
 use crate::proof::Positions;
 use crate::shard::Shard;
+use crate::shard::archive::destinations;
 use crate::shard::commit::acts::Act;
-use crate::shard::incarnation::{COLLECTIONS_OF_ENTRY_MAX, Cause, record_incarnations};
+use crate::shard::incarnation::{
+    COLLECTIONS_OF_ENTRY_MAX, Cause, record_incarnations, record_lost_purges,
+};
 use crate::shard::placement::directory::Directory;
 use crate::shard::signing::{cosigned, note_path};
 use crate::shard::state::{ShardState, View};
 use crate::sorting::ColdSort;
 
 /// Begins the incarnation `incarnation` of each log that can still grow. The same entry erases the records that `missed` returns for
-/// this log, and those whose documents have left the archive. It can be repeated after a crash.
+/// this log, and those whose documents have left the archive. A collection whose objects are purged is purged. It can be repeated after a crash.
 pub fn renew_logs(
     shard: &Shard,
     incarnation: u64,
@@ -38,15 +42,32 @@ pub fn renew_logs(
     let ids: Vec<CollectionId> = views.iter().map(|view| view.core.id).collect();
     views.retain(|view| view.descriptor.incarnation() < incarnation);
     views.iter().try_for_each(|view| view.core.check_end())?;
+    let mut purged = Vec::new();
+    for view in state.collections.values().filter(|view| view.descriptor.status == Status::Dropped)
+    {
+        purged.extend(follow_archive(shard, view)?.is_purged.then_some(view.core.id));
+    }
     for views in views.chunks(COLLECTIONS_OF_ENTRY_MAX) {
         let mut erased = BTreeMap::new();
         for &view in views {
-            // The lost replicas may have removed documents from the archive. Their objects are unreadable until the log explains it.
-            let mut lost = view.core.ledger.follow_archive()?.missing_since;
+            let followed = follow_archive(shard, view)?;
+            if followed.is_purged {
+                purged.push(view.core.id);
+                continue;
+            }
+            let mut lost = followed.missing_since;
             lost.add(&missed(view)?);
             erased.extend((!lost.is_empty()).then_some((view.core.id, lost)));
         }
         record_incarnations(&act, views, incarnation, Cause::Recovery, &erased)?;
+    }
+
+    // The lost replicas have purged these, so their archived records are gone.
+    end_blocks(shard)?;
+    purged.cold_sort();
+    let state = shard.snapshot();
+    for ids in purged.chunks(COLLECTIONS_OF_ENTRY_MAX) {
+        record_lost_purges(&act, &ids.iter().map(|id| &state.collections[id]).collect::<Vec<_>>())?;
     }
 
     // The replica may have missed that a collection has left. A signature of its copy would replace the log in the other group.
@@ -59,6 +80,17 @@ pub fn renew_logs(
     }
     end_blocks(shard)?;
     forget_checkpoints(shard, &ids)
+}
+
+/// What the lost replicas have removed from the archive. They may also have moved segments that are still local here.
+fn follow_archive(shard: &Shard, view: &View) -> Result<Followed> {
+    let mut followed = view.core.ledger.follow_archive(&|error| error.code() == Code::Corrupt)?;
+    if view.core.id != shard.env.database_id {
+        for to in destinations(&shard.env, view.core.id)? {
+            view.core.ledger.follow_unused(&to, &mut followed)?;
+        }
+    }
+    Ok(followed)
 }
 
 /// Makes an empty group begin with the incarnation `incarnation` of its system collection. It replaces a group without any replica.

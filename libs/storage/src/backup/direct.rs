@@ -4,17 +4,19 @@
 //! The object `begun` names the progress of an interrupted run. Its parts remain until a run has stored this number.
 
 use std::collections::HashMap;
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use blockdb::database::Database;
 use blockdb::database::backup::direct::{Attempt, Bucket, Head, Sent};
+use blockdb::disk::archive;
 use blockdb::{BackupReport, Code, Error, Keep, Result};
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    FORMAT_DIRECT, List, PARTS_AT_ONCE, complete, held_parts, newest, newest_of, random_id, send,
+    FORMAT_COPIES, FORMAT_DIRECT, List, PARTS_AT_ONCE, complete, held_parts, newest, newest_of, random_id, send,
     to_json,
 };
 use crate::runtime::OwnRuntime;
@@ -28,6 +30,9 @@ const BEGUN: &str = "begun";
 pub struct BlockingBucket {
     place: Place,
     address: String,
+    options: PlaceOptions,
+    /// The place of the archive from which it has last copied, and its address.
+    source: Mutex<Option<(String, Place)>>,
     runtime: OwnRuntime,
 }
 
@@ -47,7 +52,8 @@ impl BlockingBucket {
     /// Opens the place at `address`. See [`Place::open`].
     pub fn open(address: &str, options: &PlaceOptions) -> Result<BlockingBucket> {
         let place = Place::open(address, options)?;
-        Ok(BlockingBucket { address: place.to_string(), place, runtime: OwnRuntime::new()? })
+        let (address, options, source) = (place.to_string(), options.clone(), Mutex::default());
+        Ok(BlockingBucket { place, address, options, source, runtime: OwnRuntime::new()? })
     }
 
     /// Stores the next direct backup of `database`, without the groups in `without`. Returns its time too, in microseconds since
@@ -88,7 +94,7 @@ impl BlockingBucket {
             without,
             note_progress: &note_progress,
         });
-        let Sent { head, objects, time_us, report } = match sent {
+        let Sent { head, objects, has_archived, time_us, report } = match sent {
             Ok(sent) => sent,
             Err(error) => return Err(self.give_up(error, is_continued, is_taken_over)),
         };
@@ -103,7 +109,7 @@ impl BlockingBucket {
             return Err(Error::new(Code::Unavailable, detail));
         }
         let list = List {
-            format: FORMAT_DIRECT,
+            format: if has_archived { FORMAT_COPIES } else { FORMAT_DIRECT },
             time_us,
             copy: String::new(),
             database: id,
@@ -167,6 +173,25 @@ impl Bucket for BlockingBucket {
                 objects.into_iter().map(|(name, bytes)| send(&self.place, None, name, bytes));
             stream::iter(sending).buffer_unordered(PARTS_AT_ONCE).map_ok(drop).try_collect()
         })
+    }
+
+    fn copy(&self, source: &archive::Place, from: &str, to: &str) -> Result<bool> {
+        let mut known = self.source.lock().unwrap_or_else(PoisonError::into_inner);
+        let place = match known.take().filter(|(address, _)| address == source.address()) {
+            Some((_, place)) => place,
+            None => {
+                // An archive without these settings uses the variables, and not the service of the backup.
+                let set = |text: &str| (!text.is_empty()).then(|| text.to_owned());
+                let (endpoint, region) = (set(source.endpoint()), set(source.region()));
+                Place::open(source.address(), &PlaceOptions { endpoint, region, retain_days: None, ..self.options.clone() })?
+            }
+        };
+        let (_, place) = known.insert((source.address().to_owned(), place));
+        match self.runtime.wait(|| self.place.copy_from(place, from, to)) {
+            // An erasure may have replaced it.
+            Err(error) if error.code() == Code::NotFound => Ok(false),
+            copied => copied,
+        }
     }
 
     #[allow(clippy::disallowed_methods, reason = "this is the real clock of a bucket")]

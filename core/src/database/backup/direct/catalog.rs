@@ -10,6 +10,7 @@ use super::objects::{StoredObject, digest};
 use crate::collection::CollectionId;
 use crate::database::backup::keep::Keep;
 use crate::database::backup::original::{Original, Originals};
+use crate::disk::encryption::BackupKey;
 use crate::disk::fields::{Field, fields};
 use crate::host::trusted::ClockMark;
 use crate::proof::Positions;
@@ -42,9 +43,44 @@ pub struct Piece {
     pub end_seq: u64,
     /// The number of its records.
     pub records: u64,
-    /// Whether its object has the reference to an archived segment instead of leaves.
-    pub is_reference: bool,
+    pub form: Form,
     pub object: StoredObject,
+}
+
+/// What the object of a piece has.
+#[derive(Clone, Debug)]
+pub enum Form {
+    /// Leaves.
+    Leaves,
+    /// The reference to an archived segment.
+    Reference,
+    /// The bytes of an object of the archive: their SHA-256, and the key of its chunks.
+    Archived(String, Option<BackupKey>),
+}
+
+impl Field for Form {
+    fn put(&self, out: &mut Vec<u8>) {
+        match self {
+            Form::Leaves => 0u8.put(out),
+            Form::Reference => 1u8.put(out),
+            Form::Archived(sha256, key) => (2u8, sha256.clone(), key.clone()).put(out),
+        }
+    }
+
+    fn take(from: &mut &[u8]) -> Option<Self> {
+        match u8::take(from)? {
+            0 => Some(Form::Leaves),
+            1 => Some(Form::Reference),
+            2 => Some(Form::Archived(Field::take(from)?, Field::take(from)?)),
+            _ => None,
+        }
+    }
+}
+
+impl Piece {
+    pub fn is_reference(&self) -> bool {
+        matches!(self.form, Form::Reference)
+    }
 }
 
 /// The entry of a state in the catalog.
@@ -66,7 +102,7 @@ pub struct SentState {
 fields! {
     Catalog { database_id, logs, states }
     SentLog { original, pieces }
-    Piece { end_seq, records, is_reference, object }
+    Piece { end_seq, records, form, object }
     ListedState { is_partial, sha256, object }
     SentState { originals, clock }
 }
@@ -90,7 +126,7 @@ impl SentLog {
         if original.end_seq > self.original.end_seq
             && let Some(last) = self.pieces.last_entry()
             && last.get().object.bytes < PIECE_BYTES_MIN
-            && !last.get().is_reference
+            && matches!(last.get().form, Form::Leaves)
         {
             last.remove();
         }
@@ -99,7 +135,7 @@ impl SentLog {
 
     /// Removes the copies of the first `archived_end` leaves, which are archived, and the references to later ones.
     pub fn align(&mut self, archived_end: u64) {
-        self.pieces.retain(|first_seq, piece| match piece.is_reference {
+        self.pieces.retain(|first_seq, piece| match piece.is_reference() {
             true => piece.end_seq <= archived_end,
             false => *first_seq >= archived_end,
         });
@@ -138,9 +174,15 @@ impl Catalog {
         states.rfind(|(_, state)| !state.is_partial).map(|(time_us, _)| *time_us)
     }
 
+    /// The pieces of all logs.
+    pub fn pieces(&self) -> impl Iterator<Item = &Piece> {
+        self.logs.values().flat_map(|log| log.pieces.values())
+    }
+
     /// All objects that it names.
     pub fn objects(&self) -> impl Iterator<Item = &StoredObject> {
-        let pieces = self.logs.values().flat_map(|log| log.pieces.values());
-        pieces.map(|piece| &piece.object).chain(self.states.values().map(|state| &state.object))
+        self.pieces()
+            .map(|piece| &piece.object)
+            .chain(self.states.values().map(|state| &state.object))
     }
 }

@@ -4,17 +4,20 @@
 //! If the bucket fails for some time, or if the next backup deletes a piece, the fetch continues with the newest catalog. Logs only
 //! grow, so it keeps its state and all blocks that it has.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
+use bytes::Bytes;
+
 use super::Bucket;
-use super::catalog::{Catalog, Piece, SentState, digest_of};
+use super::catalog::{Catalog, Form, Piece, SentState, digest_of};
 use super::objects::Unpacker;
 use crate::collection::CollectionId;
 use crate::database::Options;
 use crate::database::backup::mirror::Mirror;
 use crate::database::backup::original::{Original, Originals};
-use crate::database::backup::restore::{RestoreReport, Scope, Source, load_backup};
+use crate::database::backup::restore::{RestoreReport, Scope, Shortened, Source, load_backup};
 use crate::database::backup::states::none_until;
 use crate::document::Timestamp;
 use crate::error::{Code, Error, Result};
@@ -51,6 +54,8 @@ struct Received {
     begun: Option<(SentState, Mirror)>,
     /// When the last piece or the first head was received, in monotonic microseconds.
     last_us: Option<u64>,
+    /// The logs that end before a lost piece, with its error. The tree cannot continue without its leaves.
+    shortened: BTreeMap<CollectionId, Error>,
 }
 
 impl Options {
@@ -157,7 +162,10 @@ impl<'a> Fetch<'a> {
 
         // The folder gets the newest ends and descriptors. They decide which documents are erased.
         let needed: Vec<&(u32, Original)> = self.needed(&originals, database_id).collect();
-        let newest = needed.iter().map(|(_, it)| &catalog.logs[&it.descriptor.id].original);
+        let shorten = |(id, cause)| (id, Shortened { cause, unexplained: mirror.unexplained(id) });
+        let shortened: BTreeMap<_, _> = received.shortened.into_iter().map(shorten).collect();
+        let whole = needed.iter().filter(|(_, it)| !shortened.contains_key(&it.descriptor.id));
+        let newest = whole.map(|(_, it)| &catalog.logs[&it.descriptor.id].original);
         let others = catalog.logs.iter().filter(|(id, _)| **id != database_id);
         let described = others.map(|(_, log)| log.original.descriptor.clone()).collect();
         mirror.finish_copy(newest, described)?;
@@ -172,13 +180,17 @@ impl<'a> Fetch<'a> {
         for (group, Original { descriptor, end_seq, last_note, .. }) in needed {
             let end = LedgerPosition { end_seq: *end_seq, ..LedgerPosition::default() };
             promised.collections.insert(descriptor.id, end);
-            promised.signed.extend(last_note.as_ref().map(|(signed, _)| (descriptor.id, *signed)));
+            let last_note = last_note.as_ref().filter(|_| !shortened.contains_key(&descriptor.id));
+            promised.signed.extend(last_note.map(|(signed, _)| (descriptor.id, *signed)));
             promised.described.extend((*group != 0).then(|| descriptor.clone()));
         }
         let all = originals.collections.iter().map(|(_, original)| original);
         let elsewhere = all.filter(|it| !promised.collections.contains_key(&it.descriptor.id));
         let elsewhere = elsewhere.cloned().collect();
-        Ok((Source { dir: self.folder, database_id, whole, promised, elsewhere }, originals))
+        Ok((
+            Source { dir: self.folder, database_id, whole, promised, elsewhere, shortened },
+            originals,
+        ))
     }
 
     /// The collections of `state` that this fetch needs.
@@ -210,6 +222,7 @@ impl<'a> Fetch<'a> {
         };
 
         let mut due: Vec<(CollectionId, &Piece)> = Vec::new();
+        received.shortened.clear();
         for (_, Original { descriptor, .. }) in self.needed(&state.originals, catalog.database_id) {
             let log = catalog.logs.get(&descriptor.id).filter(|log| log.gaps().is_empty());
             let log = log.ok_or_else(|| {
@@ -225,26 +238,55 @@ impl<'a> Fetch<'a> {
             let names: Vec<&str> =
                 pieces.iter().map(|(_, piece)| piece.object.name.as_str()).collect();
             for ((id, piece), content) in pieces.iter().zip(self.bucket.get(&names)?) {
-                let object = &piece.object;
-                let added = if piece.is_reference {
-                    let is_added = mirror.put_reference(*id, &unpacker.unpack(object, content)?);
-                    is_added
-                        .and_then(|is_added| is_added.then_some(()).ok_or_else(archived_meanwhile))
-                } else {
-                    let leaves: Vec<CarriedLeaf> = unpacker.unpack(object, content)?;
-                    leaves.into_iter().try_for_each(|it| mirror.put(&it.decode()?, it.opening))
-                };
-                added.map_err(|error| match error.code() {
-                    Code::IntegrityViolation => {
-                        Error::corrupt(&unpacker.path(object), 0, error.detail())
+                if received.shortened.contains_key(id) {
+                    continue;
+                }
+                match add_piece(mirror, &unpacker, *id, piece, content) {
+                    // A group that a cluster restores is tried again instead.
+                    Err(error)
+                        if error.code() == Code::Corrupt
+                            && self.group.is_none()
+                            && *id != catalog.database_id =>
+                    {
+                        received.shortened.insert(*id, error);
                     }
-                    _ => error,
-                })?;
+                    added => added?,
+                }
                 received.last_us = Some(host.clock.monotonic_us());
             }
         }
         Ok(catalog)
     }
+}
+
+/// Adds a piece of the log `id`, whose `content` was received.
+fn add_piece(
+    mirror: &mut Mirror,
+    unpacker: &Unpacker<'_>,
+    id: CollectionId,
+    piece: &Piece,
+    content: Option<Bytes>,
+) -> Result<()> {
+    let (object, path) = (&piece.object, unpacker.path(&piece.object));
+    let add = || {
+        let leaves: Vec<CarriedLeaf> = match &piece.form {
+            Form::Reference => {
+                let is_added = mirror.put_reference(id, &unpacker.unpack(object, content)?)?;
+                return is_added.then_some(()).ok_or_else(archived_meanwhile);
+            }
+            Form::Leaves => unpacker.unpack(object, content)?,
+            Form::Archived(sha256, key) => {
+                let bytes = unpacker.check(object, sha256, content)?;
+                let stored = mirror.ledger(id)?.leaves_of_object(&bytes, &path, key.as_ref())?;
+                stored.iter().map(|leaf| CarriedLeaf::of(id, leaf)).collect::<Result<_>>()?
+            }
+        };
+        leaves.into_iter().try_for_each(|it| mirror.put(&it.decode()?, it.opening))
+    };
+    add().map_err(|error| match error.code() {
+        Code::IntegrityViolation => Error::corrupt(&path, 0, error.detail()),
+        _ => error,
+    })
 }
 
 /// The error of a fetch that has a part of a segment, of which a newer backup has only the reference.

@@ -8,7 +8,7 @@
 //!
 //! | term | meaning |
 //! |---|---|
-//! | piece | an object with the leaves of some whole blocks of one log. Leaves are the same on each replica and in each group |
+//! | piece | an object with some whole blocks of one log, or with a reference to them. Leaves are the same on each replica and in each group |
 //! | state | an object that names the end of each log at one cut |
 //! | catalog | an object that names all pieces and states |
 //! | head | the name of the catalog, and the key of all objects |
@@ -31,6 +31,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::database::backup::BackupReport;
 use crate::database::backup::keep::Keep;
+use crate::disk::archive::Place;
 use crate::disk::encryption::WrappedKey;
 use crate::error::Result;
 use objects::StoredObject;
@@ -48,6 +49,11 @@ pub trait Bucket: Debug {
 
     /// Stores objects by their names, and reads them back.
     fn put(&self, objects: Vec<(String, Bytes)>) -> Result<()>;
+
+    /// Lets the service copy the object `from` of the archive in `source` to `to`. Returns false if it cannot.
+    fn copy(&self, _source: &Place, _from: &str, _to: &str) -> Result<bool> {
+        Ok(false)
+    }
 
     /// Waits before a request is repeated.
     fn pause(&self, time: Duration);
@@ -86,6 +92,8 @@ pub struct Sent {
     pub head: Head,
     /// All its objects, with their lengths.
     pub objects: BTreeMap<String, u64>,
+    /// Whether some of them are copies of objects of the archive, which earlier versions cannot read.
+    pub has_archived: bool,
     /// The time of its newest state, in microseconds since the epoch.
     pub time_us: i64,
     /// Its content, and the amount that this attempt has sent.

@@ -20,7 +20,7 @@ const EXPANSION_MAX: u64 = 256;
 /// An object in the bucket.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredObject {
-    /// Its name, which ends with `/` and the SHA-256 of its content.
+    /// Its name, which ends with `/` and the SHA-256 of its content. For a copy from the archive, that of its name there.
     pub name: String,
     /// Its length.
     pub bytes: u64,
@@ -91,6 +91,11 @@ impl<'a> Unpacker<'a> {
         Ok(Unpacker { bucket, newest, key: Some(key) })
     }
 
+    /// Reads objects with this key, which no other backup deletes meanwhile.
+    pub fn with_key(bucket: &'a dyn Bucket, key: Option<BackupKey>) -> Self {
+        Unpacker { bucket, newest: None, key }
+    }
+
     /// Returns the value of one object.
     pub fn read<T: Field>(&self, object: &StoredObject) -> Result<T> {
         let content = self.bucket.get(&[&object.name])?.pop().flatten();
@@ -101,10 +106,8 @@ impl<'a> Unpacker<'a> {
     pub fn unpack<T: Field>(&self, object: &StoredObject, content: Option<Bytes>) -> Result<T> {
         let path = self.path(object);
         let damaged = |what: &str| Error::corrupt(&path, 0, what);
-        let Some(content) = content else { return Err(self.missing(&path)) };
-        if object.name.rsplit('/').next() != Some(digest(&content).as_str()) {
-            return Err(damaged("the content differs from its hash"));
-        }
+        let content =
+            self.check(object, object.name.rsplit('/').next().unwrap_or_default(), content)?;
         let packed = match &self.key {
             Some(key) => key.decrypt(&content).ok_or_else(|| damaged("it has another key"))?,
             None => content.into(),
@@ -117,6 +120,22 @@ impl<'a> Unpacker<'a> {
         let raw = codec.ok_or_else(malformed)?.decompress(rest, raw_bytes as usize, &path, 0)?;
         let mut rest = &raw[..];
         T::take(&mut rest).filter(|_| rest.is_empty()).ok_or_else(malformed)
+    }
+
+    /// Returns the received `content` of an object, if it has the hash `sha256`.
+    pub fn check(
+        &self,
+        object: &StoredObject,
+        sha256: &str,
+        content: Option<Bytes>,
+    ) -> Result<Bytes> {
+        match content {
+            Some(content) if digest(&content) == sha256 => Ok(content),
+            Some(_) => {
+                Err(Error::corrupt(&self.path(object), 0, "the content differs from its hash"))
+            }
+            None => Err(self.missing(&self.path(object))),
+        }
     }
 
     /// The address of an object, for errors.

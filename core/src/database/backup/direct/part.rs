@@ -4,12 +4,15 @@
 
 use bytes::Bytes;
 
-use super::catalog::Piece;
-use super::objects::Packer;
+use super::Bucket;
+use super::catalog::{Form, Piece};
+use super::objects::{Packer, StoredObject, digest};
 use crate::collection::{CollectionId, Status};
 use crate::database::backup::original::Original;
-use crate::disk::fields::fields;
+use crate::database::backup::references::needs_objects;
+use crate::disk::fields::{Field, fields};
 use crate::error::{Code, Error, Result};
+use crate::ledger::{Depth, StoredLeaf, WholeObject};
 use crate::proof::{Hash, LeafKind, Positions};
 use crate::shard::Shard;
 use crate::shard::core::Core;
@@ -19,6 +22,9 @@ use crate::shard::placement::carried::CarriedLeaf;
 const PIECE_BYTES: u64 = 8 << 20;
 /// One call ends with the piece that gives it this size before compression. All its pieces are in memory.
 const CALL_BYTES: usize = 32 << 20;
+
+/// About the size of a leaf without its body.
+const LEAF_BYTES: usize = 128;
 
 /// The end of a log at a cut.
 #[derive(Clone, Copy, Debug)]
@@ -129,59 +135,141 @@ fn erased_by(
     Ok(erased)
 }
 
-/// Makes pieces for the first of the `gaps`. Returns them, and the objects that the caller has to store.
+/// Makes pieces for the first of the `gaps`. Returns them, and the objects that the caller has to store. With `copies_to`, archived
+/// segments are copied to this bucket. Otherwise the pieces refer to them.
 pub fn pack(
     shard: &Shard,
     packer: &Packer,
     gaps: &[Gap],
+    copies_to: Option<&dyn Bucket>,
 ) -> Result<(Delivery, Vec<(String, Bytes)>)> {
-    let (mut delivery, mut objects, mut bytes) = (Delivery::default(), Vec::new(), 0);
-    for Gap { log, first_seq, end_seq } in gaps {
-        let mut first_seq = *first_seq;
-        while first_seq < *end_seq && bytes < CALL_BYTES {
-            let archived = log.read(shard, |core| core.ledger.reference_at(first_seq))?;
-            let archived =
-                archived.filter(|it| it.end_seq() <= *end_seq && it.end_seq() < log.end_seq);
-            if let Some(reference) = archived.as_ref().filter(|it| it.first_seq() == first_seq) {
-                let (object, content) = packer.pack(&*shard.env.host.random, reference);
-                bytes += content.len();
-                objects.push((object.name.clone(), content));
-                let (end_seq, records) = (reference.end_seq(), reference.records());
-                delivery.pieces.push((
-                    log.id,
-                    first_seq,
-                    Piece { end_seq, records, is_reference: true, object },
-                ));
-                first_seq = end_seq;
-                continue;
-            }
-            // The next piece can be a reference again.
-            let seqs = first_seq..archived.map_or(*end_seq, |it| it.end_seq());
-            let (stored, lacks_documents) = log.read(shard, |core| {
-                let stored = core.ledger.checked_blocks(seqs, PIECE_BYTES)?;
-                let is_later = |seq: u64| seq >= log.end_seq;
-                let lost = erased_by(core, is_later, first_seq, first_seq + stored.len() as u64)?;
-                Ok((stored, !lost.is_empty()))
-            })?;
-            let count = |kind: LeafKind| stored.iter().filter(|it| it.kind == kind).count() as u64;
-            let leaves = stored.iter().map(|leaf| {
-                let carried = CarriedLeaf::of(log.id, leaf)?;
-                // The replica may not have deleted the documents of a purged collection yet.
-                Ok(if log.is_purged { CarriedLeaf { opening: None, ..carried } } else { carried })
-            });
-            let leaves = leaves.collect::<Result<Vec<_>>>()?;
-            let (object, content) = packer.pack(&*shard.env.host.random, &leaves);
-            bytes += leaves.iter().map(CarriedLeaf::bytes).sum::<usize>();
-            objects.push((object.name.clone(), content));
-
-            let end_seq = first_seq + leaves.len() as u64;
-            let piece =
-                Piece { end_seq, records: count(LeafKind::Record), is_reference: false, object };
-            delivery.pieces.push((log.id, first_seq, piece));
-            delivery.blocks += count(LeafKind::BlockHeader);
-            delivery.lacks_documents |= lacks_documents;
-            first_seq = end_seq;
+    let mut packing =
+        Packing { shard, packer, delivery: Delivery::default(), objects: Vec::new(), bytes: 0 };
+    for gap in gaps {
+        let mut rest = *gap;
+        while rest.first_seq < rest.end_seq && packing.bytes < CALL_BYTES {
+            let piece = match copies_to {
+                Some(bucket) => packing.copy(&rest, bucket)?,
+                None => packing.refer(&rest)?,
+            };
+            let first_seq = std::mem::replace(&mut rest.first_seq, piece.end_seq);
+            packing.delivery.pieces.push((rest.log.id, first_seq, piece));
         }
     }
-    Ok((delivery, objects))
+    Ok((packing.delivery, packing.objects))
+}
+
+/// One call in progress. Its methods return the first piece of a gap.
+struct Packing<'a> {
+    shard: &'a Shard,
+    packer: &'a Packer,
+    delivery: Delivery,
+    objects: Vec<(String, Bytes)>,
+    /// The size of its pieces before compression.
+    bytes: usize,
+}
+
+impl Packing<'_> {
+    fn refer(&mut self, gap: &Gap) -> Result<Piece> {
+        let found = gap.log.read(self.shard, |core| core.ledger.reference_at(gap.first_seq))?;
+        let reference = match found
+            .filter(|it| it.end_seq() <= gap.end_seq && it.end_seq() < gap.log.end_seq)
+        {
+            Some(reference) if reference.first_seq() == gap.first_seq => reference,
+            // The next piece can be a reference again.
+            found => return self.leaves(gap, found.map_or(gap.end_seq, |it| it.end_seq())),
+        };
+        // It may replace the last copy of these blocks.
+        reference.check(&self.shard.env.archive, Depth::Content).map_err(needs_objects)?;
+        // The segment was read, so this is the last piece of the call.
+        self.bytes += CALL_BYTES;
+        let object = self.store(&reference);
+        Ok(Piece {
+            end_seq: reference.end_seq(),
+            records: reference.records(),
+            form: Form::Reference,
+            object,
+        })
+    }
+
+    fn copy(&mut self, gap: &Gap, bucket: &dyn Bucket) -> Result<Piece> {
+        let Some(object) = gap.log.read(self.shard, |core| core.ledger.object_at(gap.first_seq))?
+        else {
+            return self.leaves(gap, gap.end_seq);
+        };
+        let seqs = object.seqs();
+        let is_whole = seqs.start == gap.first_seq && seqs.end <= gap.end_seq;
+        let is_usable = !object.has_erased
+            && !gap.log.is_purged
+            && object.key().is_some() == self.packer.key.is_some();
+        match (is_whole && is_usable)
+            .then(|| self.copy_object(gap, &object, bucket))
+            .transpose()?
+            .flatten()
+        {
+            Some(piece) => Ok(piece),
+            None => self.leaves(gap, seqs.end.min(gap.end_seq)),
+        }
+    }
+
+    /// `None` if the service does not make a sound copy. Reading the leaves then shows whether the object is damaged.
+    fn copy_object(
+        &mut self,
+        gap: &Gap,
+        source: &WholeObject,
+        bucket: &dyn Bucket,
+    ) -> Result<Option<Piece>> {
+        let name = format!("{}/{}", self.packer.prefix, digest(source.name.as_bytes()));
+        if !bucket.copy(&source.place, &source.name, &name)? {
+            return Ok(None);
+        }
+        let Some(bytes) = bucket.get(&[&name])?.pop().flatten() else { return Ok(None) };
+        let leaves = gap.log.read(self.shard, |core| {
+            let read = || core.ledger.leaves_of_object(&bytes, name.as_ref(), source.key());
+            core.ledger.is_sound_copy(source, &bytes)?.then(read).transpose()
+        })?;
+        let Some(leaves) = leaves else { return Ok(None) };
+        let form = Form::Archived(digest(&bytes), source.key().cloned());
+        self.piece(gap, &leaves, form, StoredObject { name, bytes: bytes.len() as u64 }).map(Some)
+    }
+
+    /// A piece with leaves before `end_seq`.
+    fn leaves(&mut self, gap: &Gap, end_seq: u64) -> Result<Piece> {
+        let log = gap.log;
+        let stored = log.read(self.shard, |core| {
+            core.ledger.checked_blocks(gap.first_seq..end_seq, PIECE_BYTES)
+        })?;
+        let leaves = stored.iter().map(|leaf| {
+            let carried = CarriedLeaf::of(log.id, leaf)?;
+            // The replica may not have deleted the documents of a purged collection yet.
+            Ok(if log.is_purged { CarriedLeaf { opening: None, ..carried } } else { carried })
+        });
+        let object = self.store(&leaves.collect::<Result<Vec<_>>>()?);
+        self.piece(gap, &stored, Form::Leaves, object)
+    }
+
+    /// Counts `leaves`, which were read a moment ago, and returns their piece.
+    fn piece(
+        &mut self,
+        gap: &Gap,
+        leaves: &[StoredLeaf],
+        form: Form,
+        object: StoredObject,
+    ) -> Result<Piece> {
+        let (end_seq, is_later) =
+            (gap.first_seq + leaves.len() as u64, |seq: u64| seq >= gap.log.end_seq);
+        let lost =
+            gap.log.read(self.shard, |core| erased_by(core, is_later, gap.first_seq, end_seq))?;
+        let count = |kind: LeafKind| leaves.iter().filter(|it| it.kind == kind).count() as u64;
+        self.bytes += leaves.iter().map(|leaf| LEAF_BYTES + leaf.body_len as usize).sum::<usize>();
+        self.delivery.blocks += count(LeafKind::BlockHeader);
+        self.delivery.lacks_documents |= !lost.is_empty();
+        Ok(Piece { end_seq, records: count(LeafKind::Record), form, object })
+    }
+
+    fn store(&mut self, value: &impl Field) -> StoredObject {
+        let (object, content) = self.packer.pack(&*self.shard.env.host.random, value);
+        self.objects.push((object.name.clone(), content));
+        object
+    }
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::Path;
 
-use super::catalog::{Catalog, ListedState, SentLog, SentState, digest_of};
+use super::catalog::{Catalog, Form, ListedState, Piece, SentLog, SentState, digest_of};
 use super::objects::{Packer, StoredObject, Unpacker};
 use super::part::{self, Delivery, Examined, Gap, Growth, LogEnd};
 use super::{Attempt, Bucket, Head, Sent};
@@ -14,11 +14,13 @@ use crate::database::backup::partial::not_further;
 use crate::database::backup::{BackupReport, CUTS_MAX, newer};
 use crate::disk::encryption::WrappedKey;
 use crate::disk::fields::Field;
-use crate::error::{Code, Error, Result};
+use crate::error::{Code, Error, Reason, Result};
 use crate::host::supervision;
+use crate::ledger::{Depth, Reference};
 use crate::proof::Positions;
 use crate::shard::environment::Environment;
 use crate::shard::incarnation::Cut;
+use crate::shard::replica::level::Level;
 
 /// The most logs or gaps that one call to a group names.
 const LOGS_OF_CALL_MAX: usize = 64;
@@ -33,11 +35,13 @@ pub trait Leaders {
     /// Lets a group [examine](part::examine) logs.
     fn examine(&self, group: u32, growths: Vec<Growth>) -> Result<Vec<Examined>>;
 
-    /// Lets groups [pack](part::pack) and store their first gaps, all at the same time.
+    /// Lets groups [pack](part::pack) and store their first gaps, all at the same time. With `refers`, they do not copy archived
+    /// segments.
     fn send(
         &self,
         bucket: &dyn Bucket,
         packer: &Packer,
+        refers: bool,
         gaps: Vec<(u32, Vec<Gap>)>,
     ) -> Vec<Result<Delivery>>;
 }
@@ -64,10 +68,12 @@ impl Leaders for Database {
         &self,
         bucket: &dyn Bucket,
         packer: &Packer,
+        refers: bool,
         gaps: Vec<(u32, Vec<Gap>)>,
     ) -> Vec<Result<Delivery>> {
         let send = |(_, gaps): (u32, Vec<Gap>)| {
-            let (delivery, objects) = part::pack(&self.shard, packer, &gaps)?;
+            let (delivery, objects) =
+                part::pack(&self.shard, packer, &gaps, (!refers).then_some(bucket))?;
             bucket.put(objects).map(|()| delivery)
         };
         gaps.into_iter().map(send).collect()
@@ -92,6 +98,9 @@ impl Database {
 /// [`Database::send_backup`] with these leaders. `root` is group 0 on this machine.
 pub fn send_with(root: &Database, leaders: &dyn Leaders, attempt: &Attempt<'_>) -> Result<Sent> {
     let mut run = Run::begin(&root.shard.env, leaders, attempt)?;
+    // The size of a bucket is unknown.
+    run.refers = run.env.archive.settings().refers(run.has_references);
+    run.can_copy = root.shard.all_read(Level::OwnedArchives);
     let error = match run.complete() {
         Err(error) if error.code() == Code::Unavailable && run.has_progress => error,
         done => return done,
@@ -111,6 +120,11 @@ struct Run<'a> {
     packer: Packer,
     wrapped_key: Option<WrappedKey>,
     report: BackupReport,
+    /// Whether the last backup has references, and whether this one replaces its copies of archived segments by them.
+    has_references: bool,
+    refers: bool,
+    /// Whether all leaders can copy archived segments. Earlier versions always refer to them.
+    can_copy: bool,
     /// Whether pieces were sent since the progress was stored.
     has_progress: bool,
     /// When the progress is stored next, in monotonic microseconds.
@@ -133,6 +147,9 @@ impl<'a> Run<'a> {
             packer: Packer { prefix: attempt.prefix.to_owned(), key: None },
             wrapped_key: attempt.base.and_then(|head| head.key.clone()),
             report: BackupReport::default(),
+            has_references: false,
+            refers: false,
+            can_copy: false,
             has_progress: false,
             progress_us: env.host.clock.monotonic_us() + PROGRESS_US,
         };
@@ -140,6 +157,7 @@ impl<'a> Run<'a> {
         if let Some(head) = attempt.base {
             let unpacker = Unpacker::new(&env.host, attempt.bucket, head, false)?;
             run.catalog = unpacker.read(&head.catalog)?;
+            run.has_references = run.catalog.pieces().any(Piece::is_reference);
             run.packer.key.clone_from(&unpacker.key);
             earlier = Some(unpacker);
         }
@@ -182,7 +200,11 @@ impl<'a> Run<'a> {
     fn complete(&mut self) -> Result<Sent> {
         for _ in 0..CUTS_MAX {
             let cut = self.leaders.cut(self.attempt.without)?;
-            match self.advance(&cut).and_then(|()| self.fill(&cut)) {
+            match self
+                .advance(&cut)
+                .and_then(|()| self.drop_references(&cut))
+                .and_then(|()| self.fill(&cut))
+            {
                 Ok(true) => return self.finish(cut),
                 // A restored database must have the erasure of each missing document. The next cut contains it.
                 Ok(false) => {}
@@ -233,9 +255,42 @@ impl<'a> Run<'a> {
                     let (erased, archived_end) = erased.ok_or_else(|| {
                         mismatch(format!("the log of {name} was rolled back or rewritten"))
                     })?;
-                    let log = self.log(growth.now.id);
+                    let (refers, log) = (self.refers, self.log(growth.now.id));
                     log.advance(Original::clone(original), &Positions::from_runs(erased));
-                    log.align(archived_end);
+                    if refers {
+                        log.align(archived_end);
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes the references that this backup must not keep: all of them if it has copies. Otherwise those that do not name the current
+    /// objects of this database. Their leaders then send them again, and fail if an object is lost.
+    fn drop_references(&mut self, cut: &Originals) -> Result<()> {
+        let (archive, bucket) = (&self.env.archive, self.attempt.bucket);
+        let unpacker = Unpacker::with_key(bucket, self.packer.key.clone());
+        let is_sound = |piece: &Piece| {
+            supervision::check_rights()?;
+            let checked = unpacker.read::<Reference>(&piece.object).and_then(|reference| {
+                Ok(reference.is_current(archive)?
+                    && reference.check(archive, Depth::Length).map(|()| true)?)
+            });
+            // A replaced object is `unavailable` too, without the reason of an outage.
+            checked.or_else(|error| {
+                if error.reason() == Some(Reason::ArchiveUnavailable) {
+                    Err(error)
+                } else {
+                    Ok(false)
+                }
+            })
+        };
+        for (_, original) in &cut.collections {
+            let (keeps, id) = (self.refers || !self.can_copy, original.descriptor.id);
+            for (first_seq, piece) in self.log(id).pieces.clone() {
+                if piece.is_reference() && !(keeps && is_sound(&piece)?) {
+                    self.log(id).pieces.remove(&first_seq);
                 }
             }
         }
@@ -264,7 +319,12 @@ impl<'a> Run<'a> {
                 gaps.iter().take(LOGS_OF_CALL_MAX).copied().collect()
             };
             let calls = queues.iter().map(|(group, gaps)| (*group, first(gaps))).collect();
-            let answers = self.leaders.send(self.attempt.bucket, &self.packer, calls);
+            let answers = self.leaders.send(
+                self.attempt.bucket,
+                &self.packer,
+                self.refers || !self.can_copy,
+                calls,
+            );
             // The pieces of the other groups count, also if one group has failed.
             let mut outcome = Ok(());
             for (gaps, answer) in queues.values_mut().zip(answers) {
@@ -309,8 +369,10 @@ impl<'a> Run<'a> {
         self.has_progress = false;
         let mut report = BackupReport { collections: cut.collections.len() as u64, ..self.report };
         for (_, original) in &cut.collections {
-            let pieces = self.log(original.descriptor.id).pieces.values();
-            report.records += pieces.map(|piece| piece.records).sum::<u64>();
+            for piece in self.log(original.descriptor.id).pieces.values() {
+                report.records += piece.records;
+                report.referred += if piece.is_reference() { piece.records } else { 0 };
+            }
         }
         cut.time_us = self.catalog.time_of(&cut);
         let (time_us, is_partial, sha256) = (cut.time_us, cut.partial.is_some(), digest_of(&cut));
@@ -322,7 +384,9 @@ impl<'a> Run<'a> {
         let head = self.store_catalog()?;
         let objects = self.catalog.objects().chain([&head.catalog]);
         let objects = objects.map(|object| (object.name.clone(), object.bytes)).collect();
-        Ok(Sent { head, objects, time_us, report })
+        let has_archived =
+            self.catalog.pieces().any(|piece| matches!(piece.form, Form::Archived(..)));
+        Ok(Sent { head, objects, has_archived, time_us, report })
     }
 
     fn store_catalog(&self) -> Result<Head> {

@@ -3,23 +3,28 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use super::losses::Losses;
+use super::one::{OneLedger, count_records, explain_outage};
 use super::{
-    RestoreReport, RestoredCollection, Scope, Source, descriptors, erasures_from, unfinished,
+    RestoreReport, RestoredCollection, Scope, Shortened, Source, descriptors, erasures_from,
+    unfinished,
 };
 use crate::collection::{CollectionId, Descriptor, SYSTEM_NAME, Status};
-use crate::database::backup::copy::{Archived, Copy, take_folder};
+use crate::database::backup::copy::{Copy, take_folder};
 use crate::database::backup::{partial, spread};
 use crate::database::erasure::file::ErasureFile;
 use crate::database::folder_lock::{is_url, refuse_no_folder};
 use crate::database::recovery::{FOLDERS, make_folders, take_lock};
 use crate::database::{Database, Options};
+use crate::disk::archive::Identity;
 use crate::document::Timestamp;
-use crate::error::{Error, Result};
-use crate::ledger::{Destination, Ledger};
+use crate::error::{Code, Error, Reason, Result};
+use crate::ledger::Ledger;
 use crate::proof::Positions;
 use crate::shard::background::restart::{Copied, RestartPoint};
 use crate::shard::commit::acts::Act;
 use crate::shard::placement::directory::Directory;
+use crate::shard::repair::rebuild::RepairScope;
 use crate::shard::state::collection_not_found;
 use crate::sorting::ColdSort;
 use crate::text::hex;
@@ -33,7 +38,7 @@ impl Options {
         blocks: &[(&str, u64)],
         scope: &Scope,
     ) -> Result<RestoreReport> {
-        let Source { dir: backup, database_id, whole, mut promised, elsewhere } = source;
+        let Source { dir: backup, database_id, whole, mut promised, elsewhere, shortened } = source;
         let file = self.erasures.as_deref().map(|text| ErasureFile::for_restore(text, database_id));
         let file = file.transpose()?;
         let segment_bytes = self.tuning.ledger_segment_bytes;
@@ -42,12 +47,16 @@ impl Options {
         let stored = |id: &CollectionId| {
             source.ledger(*id, whole.collections.get(id).copied().unwrap_or_default())
         };
+        let is_lost = |error: &Error| {
+            error.code() == Code::Corrupt
+                || self.accepts_partial && error.reason() == Some(Reason::ArchiveUnavailable)
+        };
         // The ledgers that can have archived segments, and what the archive lacks of them by now.
         let mut followed = BTreeMap::new();
         for id in promised.collections.keys() {
             let ledger = stored(id);
             if ledger.position().segment > 1 {
-                let lacking = ledger.follow_archive()?;
+                let lacking = ledger.follow_archive(&is_lost).map_err(explain_outage)?;
                 followed.insert(*id, (ledger, lacking));
             }
         }
@@ -58,6 +67,7 @@ impl Options {
             point.collections.get(&database_id).map_or(0, |system| system.end_seq)
         };
         let system_seq = system_end(&promised);
+        let mut losses = Losses::default();
         let mut newest = descriptors(&ledger(&database_id), u64::MAX)?;
         let mut descriptors = match system_seq == system_end(&whole) {
             true => newest.clone(),
@@ -69,6 +79,23 @@ impl Options {
             descriptors.get(id).is_some_and(|each| each.status == Status::Purged)
         };
         let ends = ends(&descriptors, blocks, ledger)?;
+        let mut emptied = Vec::new();
+        for (id, Shortened { cause, .. }) in &shortened {
+            let (end_seq, descriptor) = (ledger(id).position().end_seq, &descriptors[id]);
+            let wanted = ends.get(id).copied().unwrap_or(promised.collections[id].end_seq);
+            if end_seq < wanted {
+                losses.note_end(&descriptor.name, end_seq, cause);
+            }
+            promised
+                .collections
+                .entry(*id)
+                .and_modify(|end| end.end_seq = end.end_seq.min(end_seq));
+            if end_seq == 0 {
+                promised.collections.remove(id);
+                promised.described.retain(|it| it.id != *id);
+                emptied.push(Descriptor { status: Status::Moved, ..descriptor.clone() });
+            }
+        }
 
         let vfs = &*self.host.vfs;
         let mut next = RestartPoint { copied: Some(Copied::Unfinished), ..RestartPoint::default() };
@@ -89,11 +116,18 @@ impl Options {
                 }
                 let absent = descriptors.values();
                 let absent = absent.filter(|it| !promised.collections.contains_key(&it.id));
-                (lock, database_id, self.next_incarnation(&newest), spread::abandoned(absent))
+                let abandoned = spread::abandoned(absent).into_iter().chain(emptied).collect();
+                (lock, database_id, self.next_incarnation(&newest), abandoned)
             }
         };
         if self.parent.is_none() {
-            archive.set_lineage(incarnation);
+            let (database, lineage) = (database_id.to_string(), incarnation);
+            archive.set_identity(Identity {
+                database,
+                lineage,
+                incarnation,
+                ..Identity::default()
+            });
         }
         let target = Copy::new(&self.host, dir, segment_bytes).with_archive(&archive);
         target.store(&next, system_id)?;
@@ -110,8 +144,7 @@ impl Options {
                 is_dropped && file.as_ref().is_some_and(|file| file.has_purge_of(*id, &from));
             let lacking = followed.get(id).map(|(_, it)| it.clone()).unwrap_or_default();
             let is_purged_since =
-                (is_purged(&newest, id) || is_purged_by_file || lacking.is_purged)
-                    && !is_purged(&descriptors, id);
+                (is_purged(&newest, id) || is_purged_by_file) && !is_purged(&descriptors, id);
             let end_seq = match is_purged_since {
                 true => from.position().end_seq,
                 false => ends.get(id).copied().unwrap_or(promised.end_seq),
@@ -130,21 +163,29 @@ impl Options {
                     from.hide(&listed);
                 }
             }
-            let place = archive.own_place().filter(|_| archive.settings().moves_segments());
-            let to =
-                place.map(|place| Destination { place, folder: archive.folder(database_id, id) });
-            let archived = to.as_ref().map_or(Archived::Copied, Archived::Sent);
-            let copied = target.grow(*id, Default::default(), &from, end_seq, archived)?;
-            from.release();
             let status = match is_purged_since {
                 true => Some(Status::Purged),
                 false => descriptor.map(|each| each.status),
             };
+            let one = OneLedger {
+                target: &target,
+                archive: &archive,
+                id: *id,
+                from: &from,
+                end_seq,
+                // Each opening reads all of the system collection.
+                now_us: descriptor.map(|_| self.host.clock.wall_us()),
+                is_lost: (descriptor.is_some() && matches!(scope, Scope::Whole))
+                    .then_some(&is_lost),
+            };
+            let was_purged = lacking.is_purged && status != Some(Status::Purged);
+            let (copied_end, holes) = one.copy(was_purged, &mut losses)?;
+            from.release();
             // The backup may have been interrupted before it erased the documents of purged
             // collections.
             let end = match status {
-                Some(Status::Purged) => target.purge(*id, copied.end)?,
-                _ => copied.end,
+                Some(Status::Purged) => target.purge(*id, copied_end)?,
+                _ => copied_end,
             };
             next.collections.insert(*id, end);
             if is_purged_since {
@@ -160,8 +201,21 @@ impl Options {
             if from.archived_end()? > 0 && status != Some(Status::Purged) {
                 // The objects may have documents that the log has erased, and lack some that it has not.
                 next.removed.insert(*id, 0);
+                let mut since = lacking.missing_since.within(0, end_seq);
+                since.remove(&listed);
+                since.remove(&holes);
+                if let Some(descriptor) = descriptor.filter(|_| matches!(scope, Scope::Whole)) {
+                    losses.note_erased(
+                        &descriptor.name,
+                        count_records(&target.ledger(*id, end), &since)?,
+                    );
+                }
                 listed.add(&lacking.missing.within(0, end_seq));
             }
+            listed.add(
+                &shortened.get(id).map(|it| it.unexplained.within(0, end_seq)).unwrap_or_default(),
+            );
+            listed.remove(&holes);
             if !listed.is_empty() {
                 next.removed.entry(*id).or_insert(0);
                 next.lost_erasures.entry(*id).or_default().add(&listed);
@@ -169,10 +223,10 @@ impl Options {
             if let Some(descriptor) = descriptor.filter(|_| status == Some(Status::Live)) {
                 report.collections.push(RestoredCollection {
                     name: descriptor.name.clone(),
-                    records: copied.end.records,
-                    blocks: copied.end.blocks,
-                    leaves: copied.end.end_seq,
-                    root: hex(&target.ledger(*id, copied.end).root()?),
+                    records: copied_end.records,
+                    blocks: copied_end.blocks,
+                    leaves: copied_end.end_seq,
+                    root: hex(&target.ledger(*id, copied_end).root()?),
                 });
             }
         }
@@ -197,8 +251,12 @@ impl Options {
         target.store(&next, system_id)?;
         drop((lock, target));
 
-        let options = Options { create: false, read_only: false, repair: None, ..self.clone() };
-        let database = Database::open(dir, &options)?;
+        let repair = losses.has_holes().then_some(RepairScope::All);
+        let database = Database::open(
+            dir,
+            &Options { create: false, read_only: false, repair, ..self.clone() },
+        )?;
+        database.shard.opening.take_repaired().iter().for_each(|it| losses.note_unreadable(it));
         for descriptor in &abandoned {
             Act::begin(&database.shard)?.record(descriptor, None)?;
         }
@@ -218,7 +276,12 @@ impl Options {
             file.note_later(&blocks.chain(others).collect(), applied);
         }
         database.close()?;
-        Ok(report)
+        let lacks =
+            report.lacks.take().into_iter().chain(losses.finish(dir, self.accepts_partial)?);
+        Ok(RestoreReport {
+            lacks: lacks.reduce(|groups, documents| format!("{groups}, and {documents}")),
+            ..report
+        })
     }
 
     /// An incarnation that no log of this database has had, here or in copies that continued after

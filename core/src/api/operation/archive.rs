@@ -1,0 +1,42 @@
+//! The ownership of the archive, and its unused objects.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{Answer, Context, Facts, Offer, Operation, on_database};
+use crate::access::Permission;
+use crate::database::archive::unused::{ArchiveOptions, ArchiveReport};
+use crate::error::{Code, Result};
+
+/// The operations of this file.
+pub const OPERATIONS: &[Offer] = &[Offer::generic::<Archive>()];
+
+/// Takes the ownership of the archive, or finds and deletes its unused objects.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(transparent)]
+pub struct Archive(pub ArchiveOptions);
+
+impl Answer for ArchiveReport {}
+
+impl Operation for Archive {
+    type Answer = ArchiveReport;
+
+    const FACTS: Facts = on_database(
+        "archive",
+        "Takes the ownership of the archive, or finds the objects that nothing uses. With `confirm`, deletes these.",
+    )
+    .needs(Permission::Erase)
+    .writes_once()
+    .of_node()
+    .http("POST /archive")
+    .fails(&[Code::PreconditionFailed, Code::NotFound])
+    .command("archive");
+
+    fn collection(&self) -> Option<&str> {
+        None
+    }
+
+    fn run(&self, on: &Context<'_>) -> Result<ArchiveReport> {
+        on.database.tend_archive(&self.0)
+    }
+}

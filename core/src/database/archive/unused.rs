@@ -1,0 +1,418 @@
+//! Takes the ownership of the archive, and finds and deletes the objects that nothing uses.
+//!
+//! ```text
+//!   list the objects ──▶ read those in the stubs ──▶ ask each replica for its shelves ──▶ delete what was listed and is not used
+//! ```
+//!
+//! The order protects a segment that moves meanwhile: its objects are either not in the list, or its replica names its shelf.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::collection::Status;
+use crate::database::Database;
+use crate::disk::archive::{Archive, OWNER_FOLDER, Place};
+use crate::disk::fields::fields;
+use crate::document::Timestamp;
+use crate::error::{Code, Error, Result};
+use crate::host::supervision;
+use crate::ledger::outdated_names;
+use crate::shard::Shard;
+use crate::sorting::ColdSort;
+
+/// What to do with the archive of a database.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct ArchiveOptions {
+    /// Make this database the owner of its objects. Other copies of it cannot change them any more.
+    pub take_over: bool,
+    /// With `take_over`: the folder in the archive of another copy of this database that was given up, as the notes name it. Its objects
+    /// then count as unused.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub folder: Option<String>,
+    /// Find the objects that nothing uses, and read all others.
+    pub clean: bool,
+    /// With `clean`: delete the unused objects. Otherwise nothing is deleted.
+    pub confirm: bool,
+}
+
+/// The result of work on the archive.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ArchiveReport {
+    /// The number of used objects that were read and found intact.
+    pub checked: u64,
+    /// The objects that nothing uses, by the folders of their collections.
+    pub unused: Vec<UnusedObjects>,
+    /// Whether they were deleted.
+    pub is_deleted: bool,
+    /// What the caller should know, as sentences.
+    pub notes: Vec<String>,
+}
+
+/// The unused objects of one collection in one place.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct UnusedObjects {
+    /// The address of their folder.
+    pub folder: String,
+    /// Their number, with the files of interrupted writes and the versions of deleted objects.
+    pub objects: u64,
+    /// Their length, without such files and versions.
+    pub bytes: u64,
+}
+
+/// The shelves that replicas use, as hashes of their addresses. A collision only keeps an object.
+#[derive(Clone, Debug, Default)]
+pub struct Uses {
+    shelves: Vec<u64>,
+    /// The addresses of their places.
+    places: Vec<String>,
+    /// The number of objects that were read.
+    checked: u64,
+}
+
+fields!(Uses { shelves, places, checked });
+
+/// The objects in one folder of a place.
+struct Listed {
+    place: Arc<Place>,
+    folder: String,
+    /// By their shelves. Remains have no length.
+    shelves: BTreeMap<String, Vec<(String, Option<u64>)>>,
+}
+
+fn hash(address: &str, shelf: &str) -> u64 {
+    xxh3_64(format!("{address}\n{shelf}").as_bytes())
+}
+
+fn parent(name: &str) -> &str {
+    name.rsplit_once('/').map_or("", |(parent, _)| parent)
+}
+
+impl Uses {
+    /// Adds the shelves in the stubs of `shard`. With `may_move`, also those to which its local segments would move.
+    pub(crate) fn add_shelves(&mut self, shard: &Shard, may_move: bool) -> Result<()> {
+        let (archive, state) = (&shard.env.archive, shard.snapshot());
+        let (own, may_move) =
+            (&archive.settings().place, may_move && archive.settings().moves_segments());
+        for view in state.collections.values().filter(|it| it.descriptor.status != Status::Moved) {
+            if view.descriptor.status == Status::Arriving {
+                let detail = format!(
+                    "collection {:?} is moving between groups; try again later",
+                    view.descriptor.name
+                );
+                return Err(Error::new(Code::Unavailable, detail));
+            }
+            for shelf in view.core.ledger.shelves()? {
+                // Readers prefer the place of the settings if it has the shelf.
+                let also = (may_move || shelf.address.is_some()).then_some(own);
+                for address in shelf.address.iter().chain(also) {
+                    self.insert(
+                        address,
+                        &format!("{}/{}", archive.folder(view.core.id), shelf.name),
+                    );
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads the objects in the stubs of `shard`, and adds their shelves.
+    pub(crate) fn add_checked(&mut self, shard: &Shard) -> Result<()> {
+        let state = shard.snapshot();
+        let proceed = || supervision::check_rights().and_then(|()| shard.env.check_not_stopping());
+        for view in state.collections.values().filter(|it| it.descriptor.status.is_complete()) {
+            let (shelves, count) = view.core.ledger.check_objects(&proceed)?;
+            for shelf in shelves {
+                let folder = format!("{}/{}", shard.env.archive.folder(view.core.id), shelf.name);
+                self.insert(&shelf.address.unwrap_or_default(), &folder);
+            }
+            self.checked += count;
+        }
+        Ok(())
+    }
+
+    /// Adds those of other replicas.
+    pub(crate) fn add(&mut self, other: Uses) {
+        self.shelves.extend(other.shelves);
+        self.places.extend(other.places);
+        self.checked += other.checked;
+    }
+
+    fn insert(&mut self, address: &str, shelf: &str) {
+        self.shelves.push(hash(address, shelf));
+        if !self.has_place(address) {
+            self.places.push(address.to_owned());
+        }
+    }
+
+    fn has_place(&self, address: &str) -> bool {
+        self.places.iter().any(|it| it == address)
+    }
+
+    fn sorted(mut self) -> Uses {
+        self.shelves.cold_sort();
+        self
+    }
+
+    fn contains(&self, place: &Place, shelf: &str) -> bool {
+        self.shelves.binary_search(&hash(place.address(), shelf)).is_ok()
+    }
+}
+
+impl Listed {
+    fn read(archive: &Archive, place: &Arc<Place>, folder: &str) -> Result<Listed> {
+        archive.check_owner(place, folder)?;
+        let objects = place.list(folder)?.into_iter().map(|(name, bytes)| (name, Some(bytes)));
+        let remains = place.remains(folder)?.into_iter().map(|name| (name, None));
+        let mut shelves = BTreeMap::<String, Vec<_>>::new();
+        for entry in objects.chain(remains) {
+            shelves.entry(parent(&entry.0).to_owned()).or_default().push(entry);
+        }
+        // Objects are in the folder of a collection, and in that of a shelf.
+        shelves.retain(|shelf, _| {
+            parent(parent(shelf)) == folder && parent(shelf) != format!("{folder}/{OWNER_FOLDER}")
+        });
+        Ok(Listed { place: place.clone(), folder: folder.to_owned(), shelves })
+    }
+
+    /// Keeps only the unused objects. On a used shelf, something is unused only if the objects in its stub were read.
+    fn keep_unused(&mut self, used: &Uses, checked: &Uses) {
+        for (shelf, entries) in &mut self.shelves {
+            if checked.contains(&self.place, shelf) {
+                let names: Vec<&str> =
+                    entries.iter().filter(|it| it.1.is_some()).map(|it| it.0.as_str()).collect();
+                let outdated: Vec<String> =
+                    outdated_names(&names).into_iter().map(str::to_owned).collect();
+                entries.retain(|(name, bytes)| bytes.is_none() || outdated.contains(name));
+            } else if used.contains(&self.place, shelf) {
+                entries.clear();
+            }
+        }
+        self.shelves.retain(|_, entries| !entries.is_empty());
+    }
+
+    fn summary(&self) -> impl Iterator<Item = UnusedObjects> {
+        let mut all = BTreeMap::<&str, UnusedObjects>::new();
+        for (shelf, entries) in &self.shelves {
+            let folder = self.place.path(parent(shelf)).display().to_string();
+            let sum =
+                all.entry(parent(shelf)).or_insert(UnusedObjects { folder, objects: 0, bytes: 0 });
+            sum.objects += entries.len() as u64;
+            sum.bytes += entries.iter().filter_map(|(_, bytes)| *bytes).sum::<u64>();
+        }
+        all.into_values()
+    }
+
+    fn delete(&self, archive: &Archive) -> Result<()> {
+        self.shelves.values().try_for_each(|entries| {
+            supervision::check_rights()?;
+            archive.check_owner(&self.place, &self.folder)?;
+            entries.iter().try_for_each(|(name, _)| self.place.delete(name))
+        })
+    }
+}
+
+impl Database {
+    /// Takes the ownership of the archive, or deletes its unused objects, as `options` say.
+    ///
+    /// - `precondition_failed`: the database has no archive, or does not own it;
+    /// - `corrupt`: a used object is missing or damaged, so nothing is deleted;
+    /// - `unavailable`: the archive or a node does not answer.
+    pub fn tend_archive(&self, options: &ArchiveOptions) -> Result<ArchiveReport> {
+        self.check_writable()?;
+        let ArchiveOptions { take_over, folder, clean, confirm } = options;
+        if !take_over && (folder.is_some() || !clean) || *confirm && !clean {
+            return Err(Error::invalid(
+                "give take_over or clean; folder needs take_over, and confirm needs clean",
+            ));
+        }
+        let mut report = ArchiveReport::default();
+        match folder {
+            Some(folder) => self.adopt_folder(folder, &mut report)?,
+            None if *take_over => self.take_over(&mut report)?,
+            None => {}
+        }
+        if *clean {
+            self.clean_archive(*confirm, &mut report)?;
+        }
+        Ok(report)
+    }
+
+    /// The folders in which this database has or can have objects.
+    fn archive_folders(&self) -> Result<Vec<(Arc<Place>, String)>> {
+        let (archive, mut uses) = (&self.shard.env.archive, Uses::default());
+        let (mut all, own) = (archive.claimed()?, archive.own_folder());
+        self.all_shards().iter().try_for_each(|shard| uses.add_shelves(shard, false))?;
+        for address in uses.places.iter().filter(|address| !address.is_empty()) {
+            if !all.iter().any(|(place, folder)| place.address() == address && *folder == own) {
+                all.push((archive.place(address), own.clone()));
+            }
+        }
+        match all.is_empty() {
+            true => Err(Error::new(Code::PreconditionFailed, "the database has no archive")),
+            false => Ok(all),
+        }
+    }
+
+    fn take_over(&self, report: &mut ArchiveReport) -> Result<()> {
+        let archive = &self.shard.env.archive;
+        for (place, folder) in
+            self.archive_folders()?.iter().filter(|it| it.1 == archive.own_folder())
+        {
+            let path = place.path(folder);
+            report.notes.push(match archive.take_over(place, folder) {
+                Ok(()) => format!(
+                    "this database owns the objects in {}; other copies of it cannot change them",
+                    path.display()
+                ),
+                Err(error)
+                    if archive.settings().place.is_empty()
+                        || place.address() == archive.settings().place =>
+                {
+                    return Err(error);
+                }
+                Err(error) => format!(
+                    "the former place {} was not taken over: {}",
+                    place.address(),
+                    error.detail()
+                ),
+            });
+        }
+        self.all_shards().iter().for_each(|shard| shard.hurry_removals());
+        Ok(())
+    }
+
+    /// Takes over the folder of another copy of this database.
+    fn adopt_folder(&self, folder: &str, report: &mut ArchiveReport) -> Result<()> {
+        let mut found = self.other_copies()?;
+        found.retain(|(_, it)| it == folder);
+        if found.is_empty() {
+            let detail = format!(
+                "the archive has no folder {folder:?} of another copy of this database; `blockdb archive --clean` names them"
+            );
+            return Err(Error::new(Code::NotFound, detail));
+        }
+        for (place, folder) in found {
+            self.shard.env.archive.take_over(&place, &folder)?;
+            report.notes.push(format!(
+                "the objects in {} count as unused from now on",
+                place.path(&folder).display()
+            ));
+        }
+        Ok(())
+    }
+
+    /// The folders in the place of the settings that belong to the original of this database, or to one that was restored from it.
+    fn other_copies(&self) -> Result<Vec<(Arc<Place>, String)>> {
+        let archive = &self.shard.env.archive;
+        let Some(place) = archive.own_place() else { return Ok(Vec::new()) };
+        let (prefix, own) = (format!("{}-", self.shard.env.root_id), archive.own_folder());
+        let others =
+            place.folders("")?.into_iter().filter(|it| it.starts_with(&prefix) && *it != own);
+        Ok(others.map(|folder| (place.clone(), folder)).collect())
+    }
+
+    fn clean_archive(&self, deletes: bool, report: &mut ArchiveReport) -> Result<()> {
+        let (archive, shards) = (&self.shard.env.archive, self.all_shards());
+        let folders = self.archive_folders()?;
+        let listed: Vec<_> =
+            folders.iter().map(|(place, folder)| Listed::read(archive, place, folder)).collect();
+        let uses = |checks: bool| match self.other_groups() {
+            Some(others) => others.archive_uses(checks).map(Uses::sorted),
+            None if self.shard.is_replica() => Err(Error::new(
+                Code::Unavailable,
+                "only a running cluster knows which objects its nodes use",
+            )),
+            None => {
+                let mut uses = Uses::default();
+                let mut add = |shard| {
+                    if checks { uses.add_checked(shard) } else { uses.add_shelves(shard, false) }
+                };
+                shards.iter().try_for_each(|shard| add(shard)).map(|()| uses.sorted())
+            }
+        };
+        let checked = uses(true).map_err(|error| error.note("nothing was deleted"))?;
+        // The nodes of a cluster name the shelves to which they can move. A single database does not move.
+        let _stopped: Vec<_> = shards
+            .iter()
+            .filter(|it| !it.is_replica())
+            .map(|it| it.archiving.stop_moves())
+            .collect();
+        let used = uses(false)?;
+        report.checked = checked.checked;
+
+        let (own, settings) = (archive.own_folder(), archive.settings());
+        for ((place, folder), listed) in folders.iter().zip(listed) {
+            let is_needed = *folder == own
+                && (used.has_place(place.address())
+                    || settings.moves_segments() && settings.place == place.address());
+            let mut listed = match listed {
+                Err(error) if is_needed || error.code() == Code::Closed => return Err(error),
+                Err(error) => {
+                    let end = if deletes {
+                        "it is forgotten"
+                    } else {
+                        "a confirmation makes the database forget it"
+                    };
+                    report.notes.push(format!(
+                        "nothing in {} is used, but it cannot be cleaned ({}); {end}, and erasures do not reach its objects then",
+                        place.path(folder).display(),
+                        error.detail()
+                    ));
+                    deletes.then(|| archive.give_up(place, folder, false)).transpose()?;
+                    continue;
+                }
+                Ok(listed) => listed,
+            };
+            // A place can have got another address, for example by a link. Its objects must not count as unused under one of them.
+            let mut others = used
+                .places
+                .iter()
+                .filter(|it| !it.is_empty() && *it != place.address() && *folder == own);
+            let is_alias = others.try_fold(false, |found, it| {
+                Ok::<_, Error>(found || archive.is_same_place(place, &archive.place(it), folder)?)
+            })?;
+            if is_alias {
+                listed.shelves.clear();
+            }
+            listed.keep_unused(&used, &checked);
+            report.unused.extend(listed.summary());
+            if deletes {
+                listed.delete(archive)?;
+                (!is_needed).then(|| archive.give_up(place, folder, !is_alias)).transpose()?;
+            }
+        }
+        report.is_deleted = deletes;
+        if !report.unused.is_empty() {
+            report.notes.push("older backups with references may need these objects; make a new backup before they are deleted".to_owned());
+        }
+        self.note_other_copies(&folders, report)
+    }
+
+    fn note_other_copies(
+        &self,
+        own: &[(Arc<Place>, String)],
+        report: &mut ArchiveReport,
+    ) -> Result<()> {
+        for (place, folder) in
+            self.other_copies()?.iter().filter(|(_, it)| own.iter().all(|own| own.1 != *it))
+        {
+            if place.list(folder)?.is_empty() {
+                continue;
+            }
+            let used =
+                self.shard.env.archive.last_use_us(place, folder)?.map(Timestamp::from_micros);
+            report.notes.push(format!(
+                "{} has the objects of another copy of this database{}, and erasures here do not reach them. If that copy is given up, \
+                 add `--take-over {folder}`",
+                place.path(folder).display(),
+                used.map(|time| format!(", which was running at {time}")).unwrap_or_default()
+            ));
+        }
+        Ok(())
+    }
+}

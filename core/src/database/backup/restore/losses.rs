@@ -1,0 +1,105 @@
+//! What a restore could not bring back. It creates the database with all that is intact, and then fails with this list, so that
+//! nobody takes the result for complete.
+
+use std::path::Path;
+
+use crate::error::{Code, Error, Result};
+use crate::proof::Positions;
+use crate::shard::repair::rebuild::RepairedCollection;
+
+/// An error names at most so many ranges of a collection.
+const RANGES_MAX: usize = 8;
+
+/// The losses of one restore.
+#[derive(Debug, Default)]
+pub(super) struct Losses {
+    /// The first damage.
+    cause: Option<Error>,
+    /// What is missing because of damage.
+    damaged: Vec<String>,
+    /// Whether a collection has lost records between intact ones.
+    has_holes: bool,
+    /// The documents that have left the archive since the backup.
+    erased: Vec<String>,
+}
+
+impl Losses {
+    /// Notes the damage of a collection that is restored with holes.
+    pub fn note_holes(&mut self, cause: Error) {
+        self.has_holes = true;
+        self.cause.get_or_insert(cause);
+    }
+
+    /// Whether the first opening has to accept unreadable leaves.
+    pub fn has_holes(&self) -> bool {
+        self.has_holes
+    }
+
+    /// Notes the leaves that the first opening could not read.
+    pub fn note_unreadable(&mut self, repaired: &RepairedCollection) {
+        let lost = Positions::from_runs(
+            repaired
+                .lost
+                .iter()
+                .filter(|it| it.leaves > 0)
+                .map(|it| (it.first_seq, it.first_seq + it.leaves - 1)),
+        );
+        let mut ranges: Vec<String> = lost
+            .runs()
+            .iter()
+            .take(RANGES_MAX)
+            .map(|(first, last)| format!("{first} to {last}"))
+            .collect();
+        ranges.extend((lost.runs().len() > RANGES_MAX).then(|| "others".to_owned()));
+        if !ranges.is_empty() {
+            self.damaged.push(format!(
+                "the records of {:?} with the sequence numbers {}",
+                repaired.name,
+                ranges.join(", ")
+            ));
+        }
+    }
+
+    /// Notes that the collection `name` ends with `end_seq`, because of `cause`.
+    pub fn note_end(&mut self, name: &str, end_seq: u64, cause: &Error) {
+        self.cause.get_or_insert_with(|| cause.again());
+        self.damaged.push(match end_seq {
+            0 => format!("the collection {name:?}"),
+            _ => format!("all records of {name:?} from the sequence number {end_seq} on"),
+        });
+    }
+
+    /// Notes that the archive has lost the documents of `records` records since the backup.
+    pub fn note_erased(&mut self, name: &str, records: u64) {
+        if records > 0 {
+            self.erased.push(format!("the documents of {records} records of {name:?}"));
+        }
+    }
+
+    /// Returns the error for the restore into `dir`, if something is missing. With `accepts_erased`, erased documents are only returned.
+    pub fn finish(self, dir: &Path, accepts_erased: bool) -> Result<Option<String>> {
+        let erased = (!self.erased.is_empty()).then(|| {
+            format!(
+                "{}, which were erased from the archive after the backup or have expired",
+                self.erased.join(" and ")
+            )
+        });
+        if self.cause.is_none() && (accepts_erased || erased.is_none()) {
+            return Ok(erased);
+        }
+        let mut lacks: Vec<String> = self.damaged.into_iter().chain(erased).collect();
+        lacks.extend(lacks.is_empty().then(|| "what `blockdb verify` names".to_owned()));
+        let summary = format!(
+            "the database in {} was restored and can be used, but it lacks {}",
+            dir.display(),
+            lacks.join("; ")
+        );
+        Err(match self.cause {
+            None => Error::new(Code::PreconditionFailed, summary).note("--partial accepts this"),
+            Some(cause) if self.has_holes => cause.note(summary).note(
+                "a collection with lost records cannot be backed up, so export it, and import it under a new name",
+            ),
+            Some(cause) => cause.note(summary),
+        })
+    }
+}

@@ -1,0 +1,108 @@
+//! The file in the folder of a database that lists the places in which it has objects. A copy of the folder has the same file, so it
+//! only proves an ownership together with the fingerprint of the folder (`owner.rs`).
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::Archive;
+use crate::disk::found::read_found;
+use crate::disk::replace::replace_file;
+use crate::error::{Code, Error, Result};
+
+/// The name of the file.
+pub const CLAIMS_FILE: &str = "archive.claims";
+/// It has a line for each archived collection of an encrypted database.
+const FILE_BYTES_MAX: usize = 64 << 20;
+
+/// The content of the file.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Claims {
+    pub claims: Vec<Claim>,
+    /// The id of the master key that `encrypt` has last asked for.
+    pub wanted_master: Option<String>,
+    /// For each collection, the id of the master key that all its objects were found to have.
+    pub masters: BTreeMap<String, String>,
+}
+
+/// A folder in a place that this database has marked as its own.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Claim {
+    pub address: String,
+    pub folder: String,
+    /// How the place was reached. The settings may name another service by now.
+    pub endpoint: String,
+    pub region: String,
+    /// The fingerprint of the folder of the database at that time.
+    pub fingerprint: String,
+    /// The id and the term of the marker. The term is 0 until the first marker is known to exist.
+    pub id: String,
+    pub term: u64,
+    /// The token in the marker, and the one that was about to replace it.
+    pub tokens: Vec<String>,
+}
+
+impl Claims {
+    pub fn find(&self, address: &str, folder: &str) -> Option<&Claim> {
+        self.claims.iter().find(|it| it.address == address && it.folder == folder)
+    }
+
+    pub fn remove(&mut self, address: &str, folder: &str) {
+        self.claims.retain(|it| it.address != address || it.folder != folder);
+    }
+}
+
+impl Archive {
+    /// The content of the file. A damaged one counts as empty, because the markers then ask for a take-over.
+    pub(super) fn claims(&self) -> Result<Claims> {
+        self.change_claims(|_| {})
+    }
+
+    /// Stores the changes that `change` makes, if there are any. Returns the new content.
+    pub(super) fn change_claims(&self, change: impl FnOnce(&mut Claims)) -> Result<Claims> {
+        let (mut known, path) = (self.claims.lock(), self.dir.join(CLAIMS_FILE));
+        if known.is_none() {
+            let bytes = match read_found(&*self.vfs, &path, FILE_BYTES_MAX) {
+                Err(error) if error.code() == Code::Corrupt => None,
+                bytes => bytes?,
+            };
+            let parsed = bytes.and_then(|bytes| serde_json::from_slice(&bytes).ok());
+            *known = Some(parsed.unwrap_or_default());
+        }
+        let mut claims = known.clone().unwrap_or_default();
+        change(&mut claims);
+        if known.as_ref() != Some(&claims) {
+            let text = serde_json::to_vec_pretty(&claims);
+            let text = text.map_err(|error| Error::new(Code::Internal, error.to_string()))?;
+            self.despite_full_disk(|| replace_file(&*self.vfs, &path, &text))?;
+            *known = Some(claims.clone());
+        }
+        Ok(claims)
+    }
+
+    /// The id of the master key of the folder, if it is encrypted, and whether it has had another one.
+    pub(super) fn master(&self) -> Result<Option<(String, bool)>> {
+        let keys = self.vfs.encryption().map(|it| it.keys(&self.dir)).transpose()?.flatten();
+        Ok(keys.map(|keys| (keys.master.clone(), keys.has_former_masters())))
+    }
+
+    /// Asks for all objects to be encrypted with the master key of the folder. This lasts through restarts.
+    pub(crate) fn request_encryption(&self) -> Result<()> {
+        let master = self.master()?.map(|(id, _)| id);
+        self.change_claims(|claims| claims.wanted_master = master).map(drop)
+    }
+
+    /// The id of the master key of the folder, if objects of `collection` may lack it, and whether their encryption was asked for.
+    pub(crate) fn awaited_master(&self, collection: &str) -> Result<Option<(String, bool)>> {
+        let Some((master, has_former)) = self.master()? else { return Ok(None) };
+        let Claims { wanted_master, masters, .. } = self.claims()?;
+        let is_wanted = wanted_master.as_ref() == Some(&master);
+        let may_lack = (has_former || is_wanted) && masters.get(collection) != Some(&master);
+        Ok(may_lack.then_some((master, is_wanted)))
+    }
+
+    /// Notes that all objects of `collection` have the master key with the id `master`.
+    pub(crate) fn note_master(&self, collection: &str, master: String) -> Result<()> {
+        self.change_claims(|it| drop(it.masters.insert(collection.to_owned(), master))).map(drop)
+    }
+}

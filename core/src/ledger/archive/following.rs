@@ -1,0 +1,198 @@
+//! Lets a ledger read objects that another copy of the database has replaced: the leader of its group, or the owner of the archive.
+//!
+//! The new generation has the same leaves, so it takes the place of the old one in memory. No file changes. A document that it lacks
+//! without an erasure in this log is *lost*: reading it fails, so that nobody can hide a record by writing to the archive.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use super::Destination;
+use super::object::{Object, PURGED};
+use super::shelf::{Demand, Listing, Shelf, newest};
+use super::stub::Stub;
+use crate::error::{Code, Error, Result};
+use crate::ledger::Ledger;
+use crate::ledger::store::Store;
+use crate::proof::Positions;
+
+pub(in crate::ledger) const REPLACED: &str = "an erasure has replaced this object, and it has the erased documents; `blockdb archive --clean` deletes it";
+
+/// The segments whose objects readers have found replaced.
+#[derive(Debug, Default)]
+pub(super) struct Replaced {
+    pub numbers: BTreeSet<u32>,
+    /// Why the new objects cannot be used. The next reader that needs them returns it.
+    pub failure: Option<Error>,
+}
+
+/// What the newest objects of a ledger lack.
+#[derive(Clone, Debug, Default)]
+pub struct Followed {
+    /// The leaves without a document.
+    pub missing: Positions,
+    /// Those of them that had one in the objects which the stubs name.
+    pub missing_since: Positions,
+    /// Whether the collection was purged.
+    pub is_purged: bool,
+}
+
+impl Ledger {
+    /// Lets this handle read the newest objects, for a ledger in a backup or in a recovered replica. The caller logs an erasure for what
+    /// they lack. Segments for which `is_lost` accepts the error are left as they are.
+    pub fn follow_archive(&self, is_lost: &dyn Fn(&Error) -> bool) -> Result<Followed> {
+        let (store, mut followed) = (&*self.store, Followed::default());
+        for number in 1..self.position().segment {
+            let follow = || match store.is_archived(&store.current(), number)? {
+                true => Ok(Some((store.stub(number)?, store.follow_segment(number)?.2))),
+                false => Ok(None),
+            };
+            let (stored, stub) = match follow() {
+                Ok(Some(stubs)) => stubs,
+                Err(error) if !is_lost(&error) => return Err(error),
+                // The damage only matters if the segment is read.
+                _ => continue,
+            };
+            let mut since = stub.missing();
+            followed.missing.add(&since);
+            since.remove(&stored.missing());
+            followed.missing_since.add(&since);
+            followed.is_purged |= stub.objects.iter().any(Object::is_purged);
+        }
+        store.hidden.forget_lost();
+        Ok(followed)
+    }
+
+    /// Adds what the objects of this log in `to` lack, if no stub names them. Other replicas have sent them.
+    pub fn follow_unused(&self, to: &Destination, followed: &mut Followed) -> Result<()> {
+        let (store, archived_end) = (&*self.store, self.archived_end()?);
+        store.archive()?.prepare(&to.place)?;
+        for shelf in Shelf::all(to)? {
+            for ((first_seq, end_seq), generations) in shelf.list()? {
+                let generation = generations.last().copied().unwrap_or(1);
+                if generation == 1 || end_seq <= archived_end {
+                    continue;
+                }
+                let name = shelf.object_name(&(first_seq..end_seq), generation);
+                let Some((bytes, _)) = shelf.place.read(&name, None)? else { continue };
+                let path = shelf.place.path(&name);
+                let mut blocks = store.unpack(&bytes, &path, None)?.blocks;
+                // The other replicas may have had leaves that this one lacks.
+                while let Some(last) = blocks.last()
+                    && !self.has_block(last.head.end_seq(), &last.head.hash())?
+                {
+                    blocks.pop();
+                }
+                followed.missing_since.add(&store.examine(&blocks, &path)?.missing);
+                followed.is_purged |= generation == PURGED && !blocks.is_empty();
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Store {
+    /// The stub through which readers see the archived segment `number`.
+    pub(super) fn read_stub(&self, number: u32) -> Result<Arc<Stub>> {
+        let followed = self.stubs.followed.lock().get(&number).cloned();
+        followed.map_or_else(|| self.stub(number).map(Arc::new), Ok)
+    }
+
+    /// Follows the objects that readers have found replaced. Returns true if this has failed: the repeated read then returns the cause.
+    pub(in crate::ledger) fn follow_replaced(&self) -> bool {
+        let mut replaced = self.stubs.replaced.lock();
+        let numbers = std::mem::take(&mut replaced.numbers);
+        let followed = numbers.into_iter().try_for_each(|number| {
+            match self.is_archived(&self.current(), number)? {
+                true => self.follow_segment(number).map(drop),
+                false => Ok(()),
+            }
+        });
+        followed.map_err(|error| replaced.failure = Some(error)).is_err()
+    }
+
+    /// Follows the objects of segment `number` before it is verified, if it is archived. Returns the objects that completed erasures have
+    /// deleted, and that are there again. Each opening deletes those of a purge.
+    pub(in crate::ledger) fn follow_to_verify(&self, number: u32) -> Result<Vec<PathBuf>> {
+        if !self.is_archived(&self.current(), number)? {
+            return Ok(Vec::new());
+        }
+        // In this order, because records are shown again after their older objects were deleted.
+        let Stub { outline, mut objects } = self.stub(number)?;
+        objects.retain(|it| !it.is_purged() && !self.hidden.meets(it.first_seq, it.end_seq));
+        let archive = self.archive()?;
+        let (shelf, listing, _) = archive.noting(self.follow_segment(number))?;
+        if archive.identity().can_be_late {
+            self.check_not_lost(outline.trailer.first_seq, outline.trailer.end_seq)?;
+        }
+        // An older generation with the same documents only has another key.
+        objects.retain(|it| !it.missing.is_empty());
+        Ok(objects.iter().flat_map(|object| shelf.older_paths(&listing, object)).collect())
+    }
+
+    /// Lets readers see the newest objects of the archived segment `number`. Returns their shelf, its objects, and their stub.
+    pub(super) fn follow_segment(&self, number: u32) -> Result<(Shelf, Listing, Arc<Stub>)> {
+        let file_id = || self.segment(&self.current(), number as usize - 1).map(|it| it.file_id);
+        let (before, stub) = (file_id()?, self.read_stub(number)?);
+        let shelf = Shelf::of_stub(self.archive()?, &stub.outline)?;
+        let (mut listing, mut objects) = (shelf.list()?, stub.objects.clone());
+        let (mut lost, mut is_changed) = (Positions::default(), false);
+        for object in &mut objects {
+            if newest(&listing, &object.seqs()) > Some(object.generation)
+                && let Some(next) =
+                    self.settle_stubbed(&shelf, &mut listing, object, &Demand::of(object))?
+            {
+                lost.add(&next.erased);
+                (*object, is_changed) = (next.object, true);
+            }
+        }
+        if !is_changed {
+            return Ok((shelf, listing, stub));
+        }
+        lost.remove(&stub.missing());
+        let newer = Arc::new(Stub::new(stub.outline.clone(), objects));
+        let segment = self.segment_of(number, &newer, self.summary(number)?.stub_bytes);
+
+        let appender = &mut *self.lock();
+        // Otherwise an erasure has stored these objects or later ones meanwhile.
+        if file_id()? == before {
+            let _replacing = self.replacing.lock();
+            self.hidden.lose(&lost);
+            self.stubs.followed.lock().insert(number, newer.clone());
+            self.pool().forget(&self.segment_path(number));
+            self.publish_replaced(segment, appender);
+        }
+        Ok((shelf, listing, newer))
+    }
+
+    /// Returns an error if a document from `first_seq` until `end_seq` is lost.
+    pub(in crate::ledger) fn check_not_lost(&self, first_seq: u64, end_seq: u64) -> Result<()> {
+        let Some(seq) = self.hidden.first_lost(first_seq, end_seq) else { return Ok(()) };
+        let view = self.current();
+        let Some(segment) = self.archived_at(&view, seq)? else { return Ok(()) };
+        let stub = self.read_stub(segment.number)?;
+        let shelf = Shelf {
+            place: self.archive()?.place(&stub.outline.place),
+            folder: stub.outline.shelf.clone(),
+        };
+        let object = stub.objects.iter().find(|object| object.seqs().contains(&seq));
+        Err(self.lacking(&object.map(|it| shelf.path(it)).unwrap_or_default(), seq))
+    }
+
+    /// The error for the object at `path`, which lacks the document `seq` without an erasure.
+    pub(super) fn lacking(&self, path: &std::path::Path, seq: u64) -> Error {
+        let what = format!(
+            "lacks the document of record {seq}, and this copy of the database has no erasure of it"
+        );
+        match self.archive().is_ok_and(|archive| archive.identity().can_be_late) {
+            true => Error::new(Code::Unavailable, format!("{} {what}; try again", path.display())),
+            false => Error::corrupt(
+                path,
+                0,
+                format!(
+                    "the object {what}; if another copy has erased the record, erase it here too"
+                ),
+            ),
+        }
+    }
+}

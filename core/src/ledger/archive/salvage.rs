@@ -1,0 +1,129 @@
+//! Copies a ledger of which parts are lost, for a restore. Block by block, a copy would end at the first lost one, because later blocks
+//! cannot be compared with the tree. So the files are copied as they are, with their tiles. Lost bytes become zeros, and the copy is a
+//! ledger with damage, which reads and `verify` report.
+
+use std::path::Path;
+
+use super::stub::Stub;
+use crate::disk::VfsFile;
+use crate::disk::found::list_found;
+use crate::disk::header::HEADER_BYTES;
+use crate::error::{Code, Error, Result, Storage};
+use crate::host::supervision;
+use crate::ledger::Ledger;
+use crate::ledger::read::window::{STREAM_BYTES, Window};
+use crate::ledger::store::Store;
+use crate::proof::Positions;
+
+/// Local files are copied in pieces of this size. An encrypted file reports the damage of one as an error.
+const PIECE_BYTES: u64 = 4 << 10;
+
+impl Ledger {
+    /// Copies the files of `source` into the folder of this empty ledger, and syncs them. Archived segments become local ones. `is_lost`
+    /// says which errors of the archive mean that its bytes are lost. Purged objects count as lost too. Returns the leaves of lost chunks.
+    pub fn salvage(&self, source: &Ledger, is_lost: &dyn Fn(&Error) -> bool) -> Result<Positions> {
+        let (target, from) = (&*self.store, &*source.store);
+        target.leaf_level.set(from.has_leaf_level()?);
+        let mut lost = Positions::default();
+        for number in 1..=source.position().segment {
+            supervision::check_rights()?;
+            let (old, new) = (from.segment_path(number), target.segment_path(number));
+            let is_archived = from.is_archived(&from.current(), number);
+            match is_archived.and_then(|it| it.then(|| from.read_stub(number)).transpose()) {
+                Ok(Some(stub)) => lost.add(&target.salvage_archived(from, number, &stub, is_lost)?),
+                Err(error) if error.code() != Code::Corrupt => return Err(error),
+                _ => target.salvage_file(from, &old, &new)?,
+            }
+        }
+        let (vfs, tiles) = (target.pool().vfs(), target.tiles_dir());
+        vfs.create_dir(&tiles).during("create", &tiles)?;
+        for entry in list_found(&**vfs, &from.tiles_dir())? {
+            target.salvage_file(
+                from,
+                &from.tiles_dir().join(&entry.name),
+                &tiles.join(&entry.name),
+            )?;
+        }
+        target.sync_dir(&tiles)?;
+        target.sync_dir(target.dir()).map(|()| lost)
+    }
+}
+
+impl Store {
+    fn salvage_file(&self, source: &Store, from: &Path, to: &Path) -> Result<()> {
+        let old = match source.existing(from) {
+            // The copy lacks it too.
+            Err(error) if error.code() == Code::Corrupt => return Ok(()),
+            old => old?,
+        };
+        let (new, length) = (self.new_file(to, &[])?, old.size().during("size", from)?);
+        let mut bytes = Vec::new();
+        for start in (0..length).step_by(STREAM_BYTES) {
+            bytes.clear();
+            for offset in
+                (start..length.min(start + STREAM_BYTES as u64)).step_by(PIECE_BYTES as usize)
+            {
+                let size = PIECE_BYTES.min(length - offset) as usize;
+                let piece =
+                    read_unless_lost(&*old, from, offset, size, &|it| it.code() == Code::Corrupt)?;
+                bytes.extend(piece.unwrap_or_else(|| vec![0; size]));
+            }
+            new.write_all_at(&bytes, start).during("write", to)?;
+        }
+        new.sync_data().during("sync", to)
+    }
+
+    /// Writes the blocks of the archived segment `number` of `source`. Returns the leaves of its lost chunks.
+    fn salvage_archived(
+        &self,
+        source: &Store,
+        number: u32,
+        stub: &Stub,
+        is_lost: &dyn Fn(&Error) -> bool,
+    ) -> Result<Positions> {
+        let (from, to) = (source.segment_path(number), self.segment_path(number));
+        let (old, new) =
+            (source.existing(&from)?, self.new_file(&to, &self.new_segment_header(number)?)?);
+        let (mut offset, mut lost) = (HEADER_BYTES as u64, Positions::default());
+        for object in &stub.objects {
+            let ends =
+                object.chunks.iter().skip(1).map(|next| next.first_seq).chain([object.end_seq]);
+            for (chunk, end_seq) in object.chunks.iter().zip(ends) {
+                let size = chunk.block_bytes as usize;
+                let read = || read_unless_lost(&*old, &from, offset, size, is_lost);
+                let bytes = if object.is_purged() { None } else { read()? }.unwrap_or_else(|| {
+                    lost.add(&Positions::from_runs([(chunk.first_seq, end_seq - 1)]));
+                    vec![0; size]
+                });
+                new.write_all_at(&bytes, offset).during("write", &to)?;
+                offset += size as u64;
+            }
+        }
+        if lost.is_empty() {
+            // A sound segment needs the index of a local one, which follows from the heads of its blocks.
+            drop(new);
+            let window = Window::new(old, from, STREAM_BYTES)?;
+            return self
+                .write_blocks(number, window, stub.outline.trailer, &to, &|| Ok(()))
+                .map(|_| lost);
+        }
+        let mut stub = stub.clone();
+        stub.outline.trailer.purged = false;
+        let written = new.write_all_at(&stub.footer(), offset);
+        written.and_then(|()| new.sync_data()).during("write", &to).map(|()| lost)
+    }
+}
+
+fn read_unless_lost(
+    file: &dyn VfsFile,
+    path: &Path,
+    offset: u64,
+    size: usize,
+    is_lost: &dyn Fn(&Error) -> bool,
+) -> Result<Option<Vec<u8>>> {
+    let mut bytes = vec![0; size];
+    match file.read_exact_at(&mut bytes, offset).during("read", path) {
+        Err(error) if is_lost(&error) => Ok(None),
+        read => read.map(|()| Some(bytes)),
+    }
+}

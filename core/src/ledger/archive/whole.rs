@@ -1,0 +1,79 @@
+//! An object as a part of a backup in a bucket. The service copies it there, so its blocks need not pass through a node twice.
+
+use std::ops::Range;
+use std::path::Path;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::object::Object;
+use super::shelf::Shelf;
+use crate::disk::archive::Place;
+use crate::disk::encryption::BackupKey;
+use crate::error::Result;
+use crate::ledger::{Ledger, StoredLeaf};
+
+/// An object that a stub names.
+#[derive(Clone, Debug)]
+pub struct WholeObject {
+    /// Its place.
+    pub place: Arc<Place>,
+    /// Its name there.
+    pub name: String,
+    /// Whether it has documents that were erased.
+    pub has_erased: bool,
+    entry: Object,
+}
+
+impl WholeObject {
+    /// Its leaves.
+    pub fn seqs(&self) -> Range<u64> {
+        self.entry.seqs()
+    }
+
+    /// The key of its chunks.
+    pub fn key(&self) -> Option<&BackupKey> {
+        self.entry.key.as_ref()
+    }
+}
+
+impl Ledger {
+    /// The object with leaf `seq`, if this is archived.
+    pub fn object_at(&self, seq: u64) -> Result<Option<WholeObject>> {
+        let store = &*self.store;
+        store.retrying_unloaded(|view| {
+            let Some(segment) = store.archived_at(view, seq)? else { return Ok(None) };
+            let stub = store.stub(segment.number)?;
+            let shelf = Shelf::of_stub(store.archive()?, &stub.outline)?;
+            Ok(stub.objects.into_iter().find(|it| it.seqs().contains(&seq)).map(|entry| {
+                WholeObject {
+                    place: shelf.place.clone(),
+                    name: shelf.object_name(&entry.seqs(), entry.generation),
+                    has_erased: store.hidden.meets(entry.first_seq, entry.end_seq),
+                    entry,
+                }
+            }))
+        })
+    }
+
+    /// Whether `bytes` are those of `object`, and no earlier master key opens them.
+    pub fn is_sound_copy(&self, object: &WholeObject, bytes: &[u8]) -> Result<bool> {
+        let path = object.place.path(&object.name);
+        Ok(object.entry.has_bytes(bytes) && self.store.renewed_header(bytes, &path)?.is_none())
+    }
+
+    /// The leaves in `bytes`, which are an object of this log at `path`.
+    pub fn leaves_of_object(
+        &self,
+        bytes: &Bytes,
+        path: &Path,
+        key: Option<&BackupKey>,
+    ) -> Result<Vec<StoredLeaf>> {
+        let mut leaves = Vec::new();
+        for block in self.store.unpack(bytes, path, key)?.blocks {
+            leaves.extend(self.store.inspect_block(&block, path)?.leaves);
+            leaves.push(StoredLeaf::of_header(block.head.header()));
+        }
+        Ok(leaves)
+    }
+}
