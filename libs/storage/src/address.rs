@@ -75,6 +75,28 @@ pub fn check_name(name: &str) -> Result<()> {
     Err(Error::invalid(format!("invalid name of an object {name:?}; {how}")))
 }
 
+/// Like [`check_name`], but also accepts the name of an unfinished file.
+pub fn check_stored_name(name: &str) -> Result<()> {
+    let (folder, file) = name.split_at(name.rfind('/').map_or(0, |at| at + 1));
+    match file.strip_prefix(TEMPORARY) {
+        Some(rest) => check_name(&format!("{folder}_{rest}")),
+        None => check_name(name),
+    }
+}
+
+/// Checks the name of a folder, and removes its trailing slash. It is empty for the whole place.
+pub fn folder_name(prefix: &str) -> Result<&str> {
+    match prefix.trim_end_matches('/') {
+        "" => Ok(""),
+        name => check_name(name).map(|()| name),
+    }
+}
+
+/// The beginning of all names in a folder.
+pub fn as_prefix(folder: &str) -> String {
+    if folder.is_empty() { String::new() } else { format!("{folder}/") }
+}
+
 /// Whether Windows refuses a name or changes it: devices, which exist in every folder and with every ending, names that end
 /// with a dot or a space, and names with special characters.
 fn is_refused_by_windows(part: &str) -> bool {

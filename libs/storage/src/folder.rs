@@ -25,6 +25,15 @@ pub struct Folder {
     root: PathBuf,
 }
 
+/// The content of folders, with names within the place.
+#[derive(Debug, Default)]
+pub struct FolderEntries {
+    pub objects: Vec<Item>,
+    pub folders: Vec<String>,
+    /// Files that are being written, or whose writer was interrupted.
+    pub unfinished: Vec<String>,
+}
+
 impl fmt::Display for Folder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.root.display().fmt(f)
@@ -117,21 +126,23 @@ impl Folder {
         .await
     }
 
-    pub async fn list(&self, prefix: &str) -> Result<Vec<Item>> {
+    /// The entries of the folder `prefix`. With `is_deep`, they have the files of all folders below it, and no folders.
+    pub async fn entries(&self, prefix: &str, is_deep: bool) -> Result<FolderEntries> {
         let (root, prefix) = (self.root.clone(), prefix.to_owned());
         blocking(move || {
-            let mut items = Vec::new();
-            let mut folders = vec![prefix];
-            while let Some(folder) = folders.pop() {
+            let (mut entries, mut next) = (FolderEntries::default(), Some(prefix));
+            while let Some(folder) = next {
                 let path = root.join(&folder);
-                list_folder(&path, &folder, &mut folders, &mut items)
+                list_folder(&path, &folder, &mut entries)
                     .map_err(|error| Error::storage("listing", &path, error))?;
+                next = entries.folders.pop_if(|_| is_deep);
             }
-            Ok(items)
+            Ok(entries)
         })
         .await
     }
 
+    /// Empty folders stay, because another process may be about to create a file in them.
     pub async fn delete(&self, name: &str) -> Result<()> {
         let path = self.root.join(name);
         blocking(move || match fs::remove_file(&path) {
@@ -148,13 +159,8 @@ fn is_absent(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory)
 }
 
-/// Adds the files of one folder to `items`, and its subfolders to `folders`. `name` is its name within the place.
-fn list_folder(
-    path: &Path,
-    name: &str,
-    folders: &mut Vec<String>,
-    items: &mut Vec<Item>,
-) -> io::Result<()> {
+/// Adds the entries of one folder to `found`. `name` is its name within the place.
+fn list_folder(path: &Path, name: &str, found: &mut FolderEntries) -> io::Result<()> {
     let entries = match fs::read_dir(path) {
         Err(error) if is_absent(&error) => return Ok(()),
         entries => entries?,
@@ -170,9 +176,15 @@ fn list_folder(
             metadata => metadata?,
         };
         if metadata.is_dir() {
-            folders.push(name);
-        } else if !part.starts_with(TEMPORARY) {
-            items.push(Item { name, bytes: metadata.len(), modified: metadata.modified()? });
+            found.folders.push(name);
+        } else if part.starts_with(TEMPORARY) {
+            found.unfinished.push(name);
+        } else {
+            found.objects.push(Item {
+                name,
+                bytes: metadata.len(),
+                modified: metadata.modified()?,
+            });
         }
     }
     Ok(())

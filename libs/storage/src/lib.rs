@@ -23,6 +23,7 @@ mod address;
 mod archive;
 mod audit;
 pub mod backup;
+mod credentials;
 mod folder;
 pub mod https;
 mod options;
@@ -32,6 +33,7 @@ mod restore;
 pub mod runtime;
 mod s3;
 mod service;
+mod signed;
 #[cfg(test)]
 mod tests;
 mod unrecovered;
@@ -47,7 +49,7 @@ use blockdb::{Error, Result};
 use bytes::Bytes;
 
 pub use address::folder_of;
-use address::{Address, check_name};
+use address::{Address, check_name, check_stored_name, folder_name};
 pub use archive::{check_archive, options, reach_archive};
 pub use audit::{PublishedOptions, verify_published};
 use folder::Folder;
@@ -159,16 +161,55 @@ impl Place {
 
     /// All objects whose names begin with `prefix/`, sorted by name. An empty `prefix` lists the whole place.
     pub async fn list(&self, prefix: &str) -> Result<Vec<Item>> {
-        let prefix = prefix.trim_end_matches('/');
-        if !prefix.is_empty() {
-            check_name(prefix)?;
-        }
+        let prefix = folder_name(prefix)?;
         let mut items = match &self.0 {
-            Kind::Folder(folder) => folder.list(prefix).await?,
+            Kind::Folder(folder) => folder.entries(prefix, true).await?.objects,
             Kind::Bucket(bucket) => bucket.list(prefix).await?,
         };
         items.sort_unstable_by(|one, other| one.name.cmp(&other.name));
         Ok(items)
+    }
+
+    /// The folders directly in `prefix`, with their full names and sorted. An empty `prefix` means the whole place. The objects in
+    /// these folders are not listed, so their number does not matter. In a file system, a folder can be empty.
+    pub async fn folders(&self, prefix: &str) -> Result<Vec<String>> {
+        let prefix = folder_name(prefix)?;
+        let mut names = match &self.0 {
+            Kind::Folder(folder) => folder.entries(prefix, false).await?.folders,
+            Kind::Bucket(bucket) => bucket.folders(prefix).await?,
+        };
+        names.sort_unstable();
+        names.dedup();
+        Ok(names)
+    }
+
+    /// The names below `prefix/` that [`Place::list`] omits although the place stores something under them, sorted.
+    /// [`Place::delete_versions`] removes them.
+    ///
+    /// In a bucket, these are deleted objects that have left versions or a delete marker. In a folder, they are the temporary files
+    /// of writes. A write that is still running fails if its file is deleted.
+    pub async fn remains(&self, prefix: &str) -> Result<Vec<String>> {
+        let prefix = folder_name(prefix)?;
+        let mut names = match &self.0 {
+            Kind::Folder(folder) => folder.entries(prefix, true).await?.unfinished,
+            Kind::Bucket(bucket) => bucket.remains(prefix).await?,
+        };
+        names.sort_unstable();
+        Ok(names)
+    }
+
+    /// Lets the service copy the object `from` of `source`, so that its content does not pass through this machine. The copy
+    /// replaces an object with the name `to`. It must take less than the timeout of one request.
+    ///
+    /// Returns false if the places are not buckets of one service, or if the service refuses the copy or does not implement it.
+    /// The caller then has to send the content. The error is `not_found` if the service reports that `from` does not exist.
+    pub async fn copy_from(&self, source: &Place, from: &str, to: &str) -> Result<bool> {
+        check_name(from)?;
+        check_name(to)?;
+        match (self.bucket(), source.bucket()) {
+            (Some(bucket), Some(source)) => bucket.copy_from(source, from, to).await,
+            _ => Ok(false),
+        }
     }
 
     /// The bucket, unless this is a folder.
@@ -188,9 +229,10 @@ impl Place {
         }
     }
 
-    /// Like [`Place::delete`], but a bucket with versions does not keep the content either.
+    /// Like [`Place::delete`], but a bucket with versions does not keep the content either. This fails if a version is left, for
+    /// example because of object lock. It also accepts the names that [`Place::remains`] returns.
     pub async fn delete_versions(&self, name: &str) -> Result<()> {
-        check_name(name)?;
+        check_stored_name(name)?;
         match &self.0 {
             Kind::Folder(folder) => folder.delete(name).await,
             Kind::Bucket(bucket) => bucket.delete_versions(name).await,

@@ -14,7 +14,8 @@ pub struct PlaceOptions {
     pub endpoint: Option<String>,
     /// The region. Otherwise `AWS_REGION`, `AWS_DEFAULT_REGION` or `us-east-1`.
     pub region: Option<String>,
-    /// The access key. Otherwise `AWS_ACCESS_KEY_ID`, with the secret and the token of the environment.
+    /// The access key. Otherwise `AWS_ACCESS_KEY_ID`, with the secret and the token of the environment. Without a key,
+    /// the variables of AWS can name the role of a pod, a task or a machine.
     pub access_key_id: Option<String>,
     /// The secret that belongs to `access_key_id`.
     pub secret_access_key: Option<String>,
@@ -39,7 +40,7 @@ impl fmt::Debug for PlaceOptions {
 }
 
 /// The first of these variables that is set.
-fn variable(names: &[&str]) -> Option<String> {
+pub(crate) fn variable(names: &[&str]) -> Option<String> {
     names.iter().find_map(|name| env::var(name).ok().filter(|value| !value.is_empty()))
 }
 
@@ -55,8 +56,8 @@ impl PlaceOptions {
         set.unwrap_or_else(|| "us-east-1".to_owned())
     }
 
-    /// The credentials. A key is never combined with the secret of another source.
-    pub(crate) fn credentials(&self) -> Result<AwsCredential> {
+    /// The access key, if there is one. A key is never combined with the secret of another source.
+    pub(crate) fn access_key(&self) -> Result<Option<AwsCredential>> {
         let (key_id, secret_key, token) = match &self.access_key_id {
             Some(key) => {
                 (Some(key.clone()), self.secret_access_key.clone(), self.session_token.clone())
@@ -68,9 +69,12 @@ impl PlaceOptions {
             ),
         };
         match (key_id, secret_key) {
-            (Some(key_id), Some(secret_key)) => Ok(AwsCredential { key_id, secret_key, token }),
+            (Some(key_id), Some(secret_key)) => {
+                Ok(Some(AwsCredential { key_id, secret_key, token }))
+            }
+            (None, None) => Ok(None),
             _ => Err(Error::invalid(
-                "no credentials for the bucket; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY",
+                "the credentials for the bucket are incomplete; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY",
             )),
         }
     }

@@ -180,7 +180,7 @@ impl Published {
         }
         let place = Place::open(address, options)?;
         let versions = match place.bucket() {
-            Some(bucket) => runtime.block_on(bucket.versions(ENDING))?,
+            Some(bucket) => runtime.block_on(bucket.versions("", ENDING))?,
             None => None,
         };
         let names: Vec<String> = match &versions {
@@ -297,7 +297,8 @@ impl Published {
         let mut objects = origins
             .flat_map(|origin| logs_of_name(&self.logs, origin))
             .flat_map(|(_, objects)| objects);
-        let is_deleted = |object: &&String| versions.get(*object).is_some_and(|it| it.was_deleted);
+        let is_deleted =
+            |object: &&String| versions.get(*object).is_some_and(|it| !it.markers.is_empty());
         let Some(object) = objects.find(is_deleted) else { return Ok(()) };
         let detail = format!(
             "{}: {object} has a delete marker, so a user or a rule of the bucket has tried to delete it; the logs \
@@ -404,8 +405,8 @@ impl Published {
         let versions_of = |object: &String| -> Vec<(String, Option<String>)> {
             match self.versions.as_ref().and_then(|all| all.get(object)) {
                 // A bucket without versioning has one version, with the id `null` or without an id.
-                Some(Stored { versions, was_deleted })
-                    if *was_deleted
+                Some(Stored { versions, markers, .. })
+                    if !markers.is_empty()
                         || !matches!(&versions[..], [id] if id.is_empty() || id == "null") =>
                 {
                     versions.iter().map(|id| (object.clone(), Some(id.clone()))).collect()

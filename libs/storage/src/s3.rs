@@ -16,16 +16,18 @@ use object_store::aws::{AmazonS3, AmazonS3Builder, Checksum, S3ConditionalPut};
 use object_store::path::Path as Key;
 use object_store::{
     Attribute, Attributes, BackoffConfig, GetOptions, ObjectStore, ObjectStoreExt, PutMode,
-    PutOptions, RetryConfig, StaticCredentialProvider, WriteMultipart,
+    PutOptions, RetryConfig, WriteMultipart,
 };
 use url::Url;
 use uuid::Uuid;
 
+use crate::address::{as_prefix, check_stored_name};
 use crate::folder::{begin, finish};
 use crate::runtime::blocking;
 use crate::service::{Connector, Signer, cause, code_of};
-use crate::versions::{Lister, Stored};
-use crate::{Item, PlaceOptions};
+use crate::signed::{Copied, SignedClient};
+use crate::versions::Stored;
+use crate::{Item, PlaceOptions, credentials};
 
 /// Files above this size are sent in parts of at least this size.
 const PART_BYTES: u64 = 8 << 20;
@@ -46,7 +48,7 @@ const RETRY_TIME: Duration = Duration::from_secs(60);
 #[derive(Clone, Debug)]
 pub struct Bucket {
     store: AmazonS3,
-    lister: Arc<Lister>,
+    signed: Arc<SignedClient>,
     prefix: Key,
     address: String,
 }
@@ -69,37 +71,40 @@ impl Bucket {
             prefix => format!("s3://{bucket}/{prefix}"),
         };
         let refuse = |error: &dyn fmt::Display| Error::invalid(format!("{address}: {error}"));
-        let credentials = || options.credentials().map_err(|error| refuse(&error.detail()));
+        let timeout = options.timeout.unwrap_or(TIMEOUT);
+        let retry = RetryConfig {
+            backoff: BackoffConfig {
+                init_backoff: Duration::from_millis(200),
+                max_backoff: Duration::from_secs(5),
+                base: 2.0,
+            },
+            max_retries: retries,
+            retry_timeout: RETRY_TIME,
+        };
+        let credentials = credentials::provider(options, timeout, &retry);
+        let credentials = credentials.map_err(|error| refuse(&error.detail()))?;
         let region = options.region();
         if options.retain_days == Some(0) {
             return Err(refuse(&"objects must be retained for at least one day"));
         }
         let signer = Signer {
             retain_days: options.retain_days,
-            credentials: credentials()?,
+            credentials: credentials.clone(),
             region: region.clone(),
         };
-        let connector = Connector::new(options.timeout.unwrap_or(TIMEOUT), Some(signer))?;
+        let connector = Connector::new(timeout, Some(signer))?;
         let client = connector.client();
         let mut builder = AmazonS3Builder::new()
             .with_bucket_name(bucket)
             .with_region(&region)
-            .with_credentials(Arc::new(StaticCredentialProvider::new(credentials()?)))
+            .with_credentials(credentials.clone())
             .with_http_connector(connector)
             .with_conditional_put(S3ConditionalPut::ETagMatch)
             // Buckets with object lock require a checksum.
             .with_checksum_algorithm(Checksum::SHA256)
             // Not all services can delete several objects at once.
             .with_disable_bulk_delete(true)
-            .with_retry(RetryConfig {
-                backoff: BackoffConfig {
-                    init_backoff: Duration::from_millis(200),
-                    max_backoff: Duration::from_secs(5),
-                    base: 2.0,
-                },
-                max_retries: retries,
-                retry_timeout: RETRY_TIME,
-            });
+            .with_retry(retry);
         if let Some(endpoint) = options.endpoint() {
             let is_good = Url::parse(&endpoint).is_ok_and(|url| {
                 matches!(url.scheme(), "http" | "https")
@@ -116,10 +121,11 @@ impl Bucket {
         let prefix = Key::parse(prefix).map_err(|error| refuse(&error))?;
         let endpoint = options.endpoint();
         let endpoint = endpoint.unwrap_or_else(|| format!("https://s3.{region}.amazonaws.com"));
-        let url = Url::parse(&format!("{}/{bucket}", endpoint.trim_end_matches('/')));
-        let url = url.map_err(|error| refuse(&error))?;
-        let lister = Arc::new(Lister { client, url, credentials: credentials()?, region });
-        Ok(Bucket { store, lister, prefix, address })
+        let endpoint =
+            Url::parse(endpoint.trim_end_matches('/')).map_err(|error| refuse(&error))?;
+        let bucket = bucket.to_owned();
+        let signed = SignedClient { client, endpoint, bucket, credentials, region, retries };
+        Ok(Bucket { store, signed: Arc::new(signed), prefix, address })
     }
 
     fn key(&self, name: &str) -> Result<Key> {
@@ -128,6 +134,20 @@ impl Bucket {
             false => Key::parse(format!("{}/{name}", self.prefix)),
         };
         key.map_err(|error| Error::invalid(format!("{self}: {error}")))
+    }
+
+    /// The key of a folder; that of the place for an empty name.
+    fn folder_key(&self, name: &str) -> Result<Key> {
+        if name.is_empty() { Ok(self.prefix.clone()) } else { self.key(name) }
+    }
+
+    /// The name of a key within the place.
+    fn name_of<'k>(&self, key: &'k str) -> Option<&'k str> {
+        match self.prefix.is_root() {
+            true => Some(key),
+            // Tools create an empty object with the name of a folder.
+            false => key.strip_prefix(self.prefix.as_ref())?.strip_prefix('/'),
+        }
     }
 
     /// The error of a request. Its text contains no credentials: [`crate::service`] shortens the answers of the service.
@@ -286,10 +306,7 @@ impl Bucket {
     }
 
     pub async fn list(&self, prefix: &str) -> Result<Vec<Item>> {
-        let prefix = match prefix {
-            "" => self.prefix.clone(),
-            prefix => self.key(prefix)?,
-        };
+        let prefix = self.folder_key(prefix)?;
         let objects: Vec<_> = self
             .store
             .list(Some(&prefix).filter(|prefix| !prefix.is_root()))
@@ -297,45 +314,106 @@ impl Bucket {
             .await
             .map_err(|error| self.failure("listing objects", &error))?;
         let item = |object: object_store::ObjectMeta| {
-            let key = object.location.as_ref();
-            let name = match self.prefix.is_root() {
-                true => key,
-                // Tools create an empty object with the name of a folder.
-                false => key.strip_prefix(self.prefix.as_ref())?.strip_prefix('/')?,
-            };
+            let name = self.name_of(object.location.as_ref())?;
             let modified = object.last_modified.into();
             Some(Item { name: name.to_owned(), bytes: object.size, modified })
         };
         Ok(objects.into_iter().filter_map(item).collect())
     }
 
-    /// All versions of the objects whose names end with `ending`. `None` if the service has no versions.
-    pub async fn versions(&self, ending: &str) -> Result<Option<BTreeMap<String, Stored>>> {
-        let prefix = match self.prefix.is_root() {
-            true => String::new(),
-            false => format!("{}/", self.prefix),
+    pub async fn folders(&self, prefix: &str) -> Result<Vec<String>> {
+        let key = self.folder_key(prefix)?;
+        let listed = self.store.list_with_delimiter(Some(&key)).await;
+        let listed = listed.map_err(|error| self.failure("listing folders", &error))?;
+        // A service that ignores the delimiter lists all objects below the folders.
+        let parents = listed.objects.iter().filter_map(|it| it.location.as_ref().rsplit_once('/'));
+        let folders = listed.common_prefixes.iter().map(Key::as_ref).chain(parents.map(|it| it.0));
+        let start = as_prefix(prefix);
+        let direct = |key| {
+            let part = self.name_of(key)?.strip_prefix(&start)?.split('/').next()?;
+            Some(format!("{start}{part}"))
         };
-        self.lister
-            .list(&prefix, ending)
-            .await
-            .map_err(|error| error.within(format!("{self}: listing versions failed")))
+        Ok(folders.filter_map(direct).collect())
+    }
+
+    pub async fn remains(&self, prefix: &str) -> Result<Vec<String>> {
+        let (start, all) = (as_prefix(prefix), self.versions(prefix, "").await?);
+        let hidden = all.into_iter().flatten().filter(|(_, stored)| stored.is_hidden);
+        let names = hidden.map(|(name, _)| format!("{start}{name}"));
+        // Other tools can have left keys that no place creates, such as the name of a folder.
+        Ok(names.filter(|name| check_stored_name(name).is_ok()).collect())
+    }
+
+    /// All versions of the objects in `folder` whose names end with `ending`, by their names within it. `None` if the service
+    /// has no versions.
+    pub async fn versions(
+        &self,
+        folder: &str,
+        ending: &str,
+    ) -> Result<Option<BTreeMap<String, Stored>>> {
+        let prefix = as_prefix(self.folder_key(folder)?.as_ref());
+        let listed = self.signed.versions(&prefix, ending).await;
+        listed.map_err(|error| error.within(format!("{self}: listing versions failed")))
+    }
+
+    pub async fn copy_from(&self, source: &Bucket, from: &str, to: &str) -> Result<bool> {
+        let (from_key, to_key) = (source.key(from)?, self.key(to)?);
+        let copied = self.signed.copy(&source.signed, from_key.as_ref(), to_key.as_ref()).await;
+        match copied.map_err(|it| it.within(format!("{self}: copying {source}/{from} failed")))? {
+            Copied::Done => Ok(true),
+            Copied::Refused => Ok(false),
+            Copied::Empty => self.delete(to).await.map(|()| false),
+        }
     }
 
     pub async fn delete_versions(&self, name: &str) -> Result<()> {
         let key = self.key(name)?;
         let failed =
             |error: Error| error.within(format!("{self}: deleting the versions of {name} failed"));
-        let listed = self.lister.list(key.as_ref(), "").await.map_err(failed)?;
+        let ids = self.version_ids(&key).await.map_err(failed)?;
+        let by_id = async {
+            for id in ids.iter().filter(|id| !id.is_empty()) {
+                self.signed.delete_version(key.as_ref(), id).await?;
+            }
+            Ok::<_, Error>(())
+        };
+        // An object has the id `null` if it was stored while the bucket had no versioning. With versioning, only a request with
+        // this id deletes it. Without, the service or the user's permissions may allow only the ordinary request.
+        let may_lack_versions = matches!(&ids.concat()[..], "" | "null");
+        let refusal = match by_id.await {
+            Ok(()) => None,
+            Err(error) if may_lack_versions && error.code() != Code::Unavailable => Some(error),
+            Err(error) => return Err(failed(error)),
+        };
+        if may_lack_versions && self.exists(&key).await? {
+            self.delete(name).await?;
+        } else if ids.is_empty() {
+            return Ok(());
+        }
+        match self.version_ids(&key).await.map_err(failed)?.len() {
+            0 => Ok(()),
+            left => Err(failed(refusal.unwrap_or_else(|| {
+                let why = format!("the service has accepted the deletion, but still lists {left}");
+                Error::new(Code::PreconditionFailed, why)
+            }))),
+        }
+    }
+
+    /// The ids of all versions of a key, the oldest first, and then those of its delete markers. If a deletion in this order is
+    /// interrupted, no older content becomes visible.
+    async fn version_ids(&self, key: &Key) -> Result<Vec<String>> {
+        let listed = self.signed.versions(key.as_ref(), "").await?;
         // Longer names begin with this one too.
-        let versions = listed.and_then(|mut all| all.remove("")).unwrap_or_default().versions;
-        // A bucket that never had versions lists its objects with this id.
-        if versions.iter().all(|id| id.is_empty() || id == "null") {
-            return self.delete(name).await;
+        let stored = listed.and_then(|mut all| all.remove("")).unwrap_or_default();
+        Ok([stored.versions, stored.markers].concat())
+    }
+
+    async fn exists(&self, key: &Key) -> Result<bool> {
+        match self.store.head(key).await {
+            Ok(_) => Ok(true),
+            Err(error) if is_absent(&error) => Ok(false),
+            Err(error) => Err(self.failure("looking for an object", &error)),
         }
-        for version in versions {
-            self.lister.delete(key.as_ref(), &version).await.map_err(failed)?;
-        }
-        Ok(())
     }
 
     pub async fn delete(&self, name: &str) -> Result<()> {

@@ -14,7 +14,7 @@ use hyper::header::{HeaderName, HeaderValue};
 use hyper::{Method, Response, StatusCode};
 use jiff::{SignedDuration, Timestamp};
 use object_store::ClientOptions;
-use object_store::aws::{AwsAuthorizer, AwsCredential};
+use object_store::aws::{AwsAuthorizer, AwsCredentialProvider};
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse,
     HttpResponseBody, HttpService,
@@ -112,6 +112,16 @@ pub fn lacks_permission(error: &(dyn StdError + 'static)) -> bool {
         .is_some_and(|denial| denial.0.contains("AccessDenied"))
 }
 
+/// The error for a role whose credentials cannot be fetched.
+pub fn role_failure(role: &str, error: &object_store::Error) -> object_store::Error {
+    let why = format!("no credentials from {role}: {}", cause(error));
+    // The type that has the status is private. STS refuses a token with 400, and a machine without a role answers 404.
+    let is_refused = [400, 401, 403, 404].iter().any(|it| why.contains(&format!("code: {it} ")));
+    let source: Box<dyn StdError + Send + Sync> =
+        if is_refused { Box::new(Denial(why)) } else { Box::new(Failure(why)) };
+    object_store::Error::Generic { store: "S3", source }
+}
+
 /// A failure after which object_store repeats the request. Each request of this crate can be repeated.
 fn failure(why: String) -> HttpError {
     HttpError::new(HttpErrorKind::Request, Failure(why))
@@ -142,7 +152,7 @@ fn innermost<'e>(error: &'e (dyn StdError + 'static)) -> &'e (dyn StdError + 'st
 impl HttpService for Service {
     async fn call(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
         if let Some(signer) = &self.signer {
-            signer.complete(&mut request)?;
+            signer.complete(&mut request).await?;
         }
         let is_content = reads_object(&request);
         let upload_s = request.body().content_length() as u64 / UPLOAD_RATE_MIN;
@@ -192,7 +202,7 @@ impl Service {
 }
 
 /// Code and message of an XML error (<https://docs.aws.amazon.com/AmazonS3/latest/API/ErrorResponses.html>).
-fn message(xml: &str) -> String {
+pub fn message(xml: &str) -> String {
     let element = |name: &str| {
         let (_, rest) = xml.split_once(&format!("<{name}>"))?;
         Some(rest.split_once("</")?.0)
@@ -201,8 +211,8 @@ fn message(xml: &str) -> String {
     let text = parts.into_iter().flatten().collect::<Vec<_>>().join(": ");
     match element("Code") {
         Some("ExpiredToken" | "TokenRefreshRequired") => format!(
-            "{text}; BlockDB does not renew temporary credentials, so restart it with new ones, or use an access key \
-             that does not expire"
+            "{text}; BlockDB renews the credentials of a role, but not those in AWS_SESSION_TOKEN, so restart it \
+             with a role or with new credentials"
         ),
         _ => text,
     }
@@ -234,12 +244,12 @@ fn creates_object(request: &HttpRequest) -> bool {
 pub struct Signer {
     /// For how long new objects are retained.
     pub retain_days: Option<u32>,
-    pub credentials: AwsCredential,
+    pub credentials: AwsCredentialProvider,
     pub region: String,
 }
 
 impl Signer {
-    fn complete(&self, request: &mut HttpRequest) -> Result<(), HttpError> {
+    async fn complete(&self, request: &mut HttpRequest) -> Result<(), HttpError> {
         let has_checksum = request.headers().contains_key(&CHECKSUM);
         let retain_days = self.retain_days.filter(|_| creates_object(request));
         if !has_checksum && retain_days.is_none() {
@@ -254,7 +264,10 @@ impl Signer {
         }
         let digest = request.headers().get(&DIGEST).and_then(|digest| unhex(digest.to_str().ok()?));
         let digest = digest.ok_or_else(|| refuse("the request has no digest".to_owned()))?;
-        AwsAuthorizer::new(&self.credentials, "s3", &self.region)
+        let credentials = self.credentials.get_credential().await;
+        let credentials =
+            credentials.map_err(|error| HttpError::new(HttpErrorKind::Unknown, error))?;
+        AwsAuthorizer::new(&credentials, "s3", &self.region)
             .try_authorize(request, Some(&digest))
             .map_err(|error| refuse(format!("the request cannot be signed: {error}")))
     }
@@ -276,6 +289,11 @@ fn refuse(why: String) -> HttpError {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
+    use futures_util::FutureExt;
+    use object_store::StaticCredentialProvider;
+    use object_store::aws::AwsCredential;
     use object_store::client::HttpRequestBody;
 
     use super::*;
@@ -301,13 +319,14 @@ mod tests {
             secret_key: "secret".to_owned(),
             token: None,
         };
+        let credentials = Arc::new(StaticCredentialProvider::new(credentials));
         let region = "us-east-1".to_owned();
         let signer = Signer { retain_days: Some(3), credentials, region };
         let is_retained = |method: &str, uri: &str| {
             let request = hyper::Request::builder().method(method).uri(uri);
             let request = request.header(&DIGEST, "0".repeat(64));
             let mut request = request.body(HttpRequestBody::empty()).unwrap();
-            signer.complete(&mut request).unwrap();
+            signer.complete(&mut request).now_or_never().unwrap().unwrap();
             let signature = request.headers().get("authorization");
             let signature = signature.map_or("", |signature| signature.to_str().unwrap());
             let is_signed = signature.contains(MODE.as_str()) && signature.contains(UNTIL.as_str());

@@ -58,6 +58,41 @@ async fn an_unfinished_file_is_not_listed_as_an_object() {
     assert!(place.get(".blockdb-put-x").await.is_err());
 }
 
+#[tokio::test]
+async fn the_files_of_interrupted_writes_are_found_and_deleted() {
+    let folder = tempfile::tempdir().unwrap();
+    let place = place(folder.path());
+    place.put("a/b/1", "one".into()).await.unwrap();
+    let unfinished = [".blockdb-put-x", "a/b/.blockdb-put-y"];
+    for name in unfinished {
+        fs::write(folder.path().join("checkpoints").join(name), "half").unwrap();
+    }
+    assert_eq!(place.remains("a").await.unwrap(), unfinished[1..]);
+    assert_eq!(place.remains("").await.unwrap(), unfinished);
+    for name in unfinished {
+        place.delete_versions(name).await.unwrap();
+    }
+    assert!(place.remains("").await.unwrap().is_empty());
+    assert_eq!(place.list("").await.unwrap().len(), 1);
+    for outside in ["../.blockdb-put-x", "/.blockdb-put-x", ".blockdb-put-x/../../a"] {
+        assert!(place.delete_versions(outside).await.is_err(), "{outside}");
+    }
+}
+
+#[tokio::test]
+async fn only_direct_subfolders_are_listed_and_a_folder_makes_no_copies() {
+    let folder = tempfile::tempdir().unwrap();
+    let place = place(folder.path());
+    assert!(place.folders("").await.unwrap().is_empty());
+    for name in ["top", "b/1", "a/y/z/1", "a/x/1", "a/1"] {
+        place.put(name, "one".into()).await.unwrap();
+    }
+    assert_eq!(place.folders("").await.unwrap(), ["a", "b"]);
+    assert_eq!(place.folders("a/").await.unwrap(), ["a/x", "a/y"]);
+    assert!(!place.copy_from(&place, "top", "copy").await.unwrap());
+    assert_eq!(place.get("copy").await.unwrap(), None);
+}
+
 #[test]
 fn options_that_cannot_work_are_refused_without_credentials_in_the_message() {
     let options = PlaceOptions {

@@ -5,40 +5,22 @@
 //! <https://docs.aws.amazon.com/AmazonS3/latest/API/API_ListObjectVersions.html>.
 
 use std::collections::BTreeMap;
-use std::fmt;
-use std::time::Duration;
 
-use blockdb::{Code, Error, Result};
-use bytes::Bytes;
-use hyper::{Method, Request, StatusCode};
-use object_store::aws::{AwsAuthorizer, AwsCredential};
-use object_store::client::{HttpClient, HttpRequestBody};
+use blockdb::{Code, Result};
+use hyper::{Method, StatusCode};
 use serde::Deserialize;
-use tokio::time::sleep;
-use url::Url;
 
-use crate::service;
-
-/// Pauses before the repetitions of a request that has failed.
-const PAUSES_MS: [u64; 4] = [200, 400, 800, 1600];
+use crate::signed::{SignedClient, failed, refusal};
 
 /// Everything that a bucket stores under one name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Stored {
     /// The ids of the versions, the oldest first.
     pub versions: Vec<String>,
-    /// Whether there is a delete marker.
-    pub was_deleted: bool,
-}
-
-/// Lists the versions in one bucket.
-#[derive(Debug)]
-pub struct Lister {
-    pub client: HttpClient,
-    /// The URL of the bucket.
-    pub url: Url,
-    pub credentials: AwsCredential,
-    pub region: String,
+    /// The ids of the delete markers.
+    pub markers: Vec<String>,
+    /// Whether a delete marker is newer than all versions, so that ordinary requests find no object.
+    pub is_hidden: bool,
 }
 
 #[derive(Debug, Deserialize)]
@@ -59,12 +41,14 @@ struct Entry {
     key: String,
     #[serde(default)]
     version_id: String,
+    #[serde(default)]
+    is_latest: bool,
 }
 
-impl Lister {
+impl SignedClient {
     /// Returns the objects whose keys begin with `prefix` and end with `ending`, by the rest of the key after `prefix`.
     /// Returns `None` if the service has no versions.
-    pub async fn list(
+    pub async fn versions(
         &self,
         prefix: &str,
         ending: &str,
@@ -81,8 +65,12 @@ impl Lister {
                     all.entry(name).or_default().versions.insert(0, entry.version_id);
                 }
             }
-            for name in page.delete_marker.iter().filter_map(name_of) {
-                all.entry(name).or_default().was_deleted = true;
+            for entry in page.delete_marker {
+                if let Some(name) = name_of(&entry) {
+                    let stored = all.entry(name).or_default();
+                    stored.markers.push(entry.version_id);
+                    stored.is_hidden |= entry.is_latest;
+                }
             }
             if !page.is_truncated {
                 return Ok(Some(all));
@@ -96,9 +84,9 @@ impl Lister {
         }
     }
 
-    /// Requests the page after this key and version. Repeats the request after failures of the service.
+    /// Requests the page after this key and version.
     async fn page(&self, prefix: &str, after: Option<&(String, String)>) -> Result<Option<Page>> {
-        let mut url = self.url.clone();
+        let mut url = self.url(None);
         url.query_pairs_mut().append_pair("versions", "").append_pair("prefix", prefix);
         if let Some((key, version)) = after {
             url.query_pairs_mut().append_pair("key-marker", key);
@@ -106,66 +94,29 @@ impl Lister {
                 url.query_pairs_mut().append_pair("version-id-marker", version);
             }
         }
-        for pause_ms in PAUSES_MS {
-            match self.request(&url).await {
-                Err(error) if error.code() == Code::Unavailable => {}
-                answer => return answer,
+        let advice = "allow s3:ListBucketVersions and s3:GetObjectVersion";
+        let (status, body) = self.send(Method::GET, &url, &[], advice).await?;
+        match status {
+            StatusCode::OK => {
+                quick_xml::de::from_reader(&body[..]).map(Some).map_err(|error| failed(&error))
             }
-            sleep(Duration::from_millis(pause_ms)).await;
+            StatusCode::NOT_IMPLEMENTED => Ok(None),
+            StatusCode::NOT_FOUND => Err(refusal(Code::NotFound, status, &body)),
+            _ => Err(refusal(Code::Unavailable, status, &body)),
         }
-        self.request(&url).await
     }
 
-    /// Deletes one version of the object `key` for good.
-    pub async fn delete(&self, key: &str, version: &str) -> Result<()> {
-        let mut url = self.url.clone();
-        url.path_segments_mut().map_err(|()| failed(&"invalid endpoint"))?.extend(key.split('/'));
-        url.query_pairs_mut().append_pair("versionId", version);
+    /// Deletes one version or delete marker of the object `key` for good.
+    pub async fn delete_version(&self, key: &str, id: &str) -> Result<()> {
+        let mut url = self.url(Some(key));
+        url.query_pairs_mut().append_pair("versionId", id);
         let advice =
             "allow s3:DeleteObjectVersion, and do not use object lock, which prevents erasures";
-        let (status, body) = self.send(Method::DELETE, &url, advice).await?;
-        if status.is_success() || status == StatusCode::NOT_FOUND {
-            return Ok(());
+        let (status, body) = self.send(Method::DELETE, &url, &[], advice).await?;
+        match status.is_success() || status == StatusCode::NOT_FOUND {
+            true => Ok(()),
+            // MinIO refuses a locked version with the status 400.
+            false => Err(refusal(Code::PermissionDenied, status, &body).note(advice)),
         }
-        let why = String::from_utf8_lossy(&body);
-        Err(failed(&format!("the answer has the status {status}: {why}")))
     }
-
-    /// Sends a request without content. `advice` is added if it is denied.
-    async fn send(&self, method: Method, url: &Url, advice: &str) -> Result<(StatusCode, Bytes)> {
-        let request = Request::builder().method(method).uri(url.as_str());
-        let mut request = request.body(HttpRequestBody::empty()).map_err(|error| failed(&error))?;
-        let authorizer = AwsAuthorizer::new(&self.credentials, "s3", &self.region);
-        authorizer.try_authorize(&mut request, None).map_err(|error| failed(&error))?;
-        let response = self.client.execute(request).await;
-        let response = response.map_err(|failure| {
-            let error = Error::new(service::code_of(&failure), service::cause(&failure));
-            match service::lacks_permission(&failure) {
-                true => error.note(advice),
-                false => error,
-            }
-        })?;
-        let (status, body) = (response.status(), response.into_body().bytes().await);
-        Ok((status, body.map_err(|error| failed(&service::cause(&error)))?))
-    }
-
-    async fn request(&self, url: &Url) -> Result<Option<Page>> {
-        let advice = "allow s3:ListBucketVersions and s3:GetObjectVersion";
-        let (status, body) = self.send(Method::GET, url, advice).await?;
-        let code = match status {
-            StatusCode::OK => {
-                let page = quick_xml::de::from_reader(&body[..]);
-                return page.map(Some).map_err(|error| failed(&error));
-            }
-            StatusCode::NOT_IMPLEMENTED => return Ok(None),
-            StatusCode::NOT_FOUND => Code::NotFound,
-            _ => Code::Unavailable,
-        };
-        let why = String::from_utf8_lossy(&body);
-        Err(Error::new(code, format!("the answer has the status {status}: {why}")))
-    }
-}
-
-fn failed(why: &dyn fmt::Display) -> Error {
-    Error::new(Code::Unavailable, why.to_string())
 }

@@ -7,6 +7,10 @@
 )]
 
 mod moto;
+#[path = "s3/roles.rs"]
+mod roles;
+#[path = "s3/versions.rs"]
+mod versions;
 
 use std::collections::VecDeque;
 use std::iter::repeat_n;

@@ -79,6 +79,11 @@ impl Moto {
         line.split_whitespace().map(str::to_owned).collect()
     }
 
+    /// Sets the versioning of a bucket to `Enabled` or `Suspended`.
+    pub fn set_versioning(&mut self, bucket: &str, status: &str) {
+        assert_eq!(self.ask(&format!("versioning {bucket} {status}")), "\n");
+    }
+
     fn ask(&mut self, question: &str) -> String {
         writeln!(self.input.as_mut().unwrap(), "{question}").unwrap();
         let mut line = String::new();
@@ -104,6 +109,8 @@ pub enum Fault {
     /// The connection is closed in the middle of the answer, or before an empty one.
     Partial,
     Status(u16),
+    /// The server does not get the request, and the client gets this status and content.
+    Answer(u16, String),
     /// The answer arrives later by this time.
     Late(Duration),
     /// The client gets no answer. The receiver is notified when the server has carried out the request, or at once if it never
@@ -156,6 +163,10 @@ async fn answer(
             let mut response = Response::new(whole(Bytes::new()));
             *response.status_mut() = StatusCode::from_u16(*status).unwrap();
             return Ok(response);
+        }
+        Some(Fault::Answer(status, content)) => {
+            let response = Response::builder().status(*status).header("etag", "\"1\"");
+            return Ok(response.body(whole(content.clone().into())).unwrap());
         }
         Some(Fault::Held { is_carried_out: false, held }) => {
             held.send(()).unwrap();

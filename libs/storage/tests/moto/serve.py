@@ -2,7 +2,8 @@
 
 Prints the URL, the access key and its secret. Each line of standard input has a question, a bucket
 and a key. `retention` prints how the object is retained, and `versions` the key of each version that
-begins with this one. Ends when standard input is closed.
+begins with this one. `versioning` takes a status instead of a key, and sets it. Ends when
+standard input is closed.
 """
 
 import json
@@ -41,6 +42,10 @@ def main() -> None:
         if question == "versions":
             listed = s3.list_object_versions(Bucket=bucket, Prefix=name).get("Versions", [])
             print(*(version["Key"] for version in listed), flush=True)
+            continue
+        if question == "versioning":
+            s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": name})
+            print(flush=True)
             continue
         head = s3.head_object(Bucket=bucket, Key=name)
         print(head.get("ObjectLockMode"), head.get("ObjectLockRetainUntilDate"), flush=True)

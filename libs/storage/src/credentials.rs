@@ -1,0 +1,136 @@
+//! Chooses the credentials of a bucket: an access key, or else a role of AWS. The providers of object_store fetch the
+//! credentials of a role, and renew them five minutes before they expire.
+//!
+//! The variables are those of the SDKs (<https://docs.aws.amazon.com/sdkref/latest/guide/standardized-credentials.html>).
+//! Unlike the SDKs, this asks the metadata service of a machine only if a variable allows it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use blockdb::{Error, Result};
+use object_store::aws::{
+    AmazonS3Builder, AmazonS3ConfigKey as Setting, AwsCredential, AwsCredentialProvider,
+};
+use object_store::{CredentialProvider, RetryConfig, StaticCredentialProvider};
+
+use crate::PlaceOptions;
+use crate::options::variable;
+use crate::service::{Connector, role_failure};
+
+const WEB_TOKEN: &str = "AWS_WEB_IDENTITY_TOKEN_FILE";
+const TASK_URI: &str = "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI";
+const POD_URI: &str = "AWS_CONTAINER_CREDENTIALS_FULL_URI";
+const METADATA_DISABLED: &str = "AWS_EC2_METADATA_DISABLED";
+const METADATA_URL: &str = "AWS_EC2_METADATA_SERVICE_ENDPOINT";
+
+/// Returns the source of the credentials. This sends no request.
+pub fn provider(
+    options: &PlaceOptions,
+    timeout: Duration,
+    retry: &RetryConfig,
+) -> Result<AwsCredentialProvider> {
+    if let Some(key) = options.access_key()? {
+        return Ok(Arc::new(StaticCredentialProvider::new(key)));
+    }
+    let (name, builder) = choose_role(&|name| variable(&[name]))?;
+    // object_store creates its providers only as a part of a store.
+    let store = builder
+        .with_bucket_name("unused")
+        .with_region(options.region())
+        .with_retry(retry.clone())
+        .with_http_connector(Connector::new(timeout, None)?)
+        .build();
+    let provider = store.map_err(|error| Error::invalid(error.to_string()))?.credentials().clone();
+    Ok(Arc::new(AwsRole { name, provider }))
+}
+
+/// The role that the variables ask for: its name in errors, and its settings.
+fn choose_role(get: &dyn Fn(&str) -> Option<String>) -> Result<(&'static str, AmazonS3Builder)> {
+    let companion = |set: &str, name: &str| {
+        get(name).ok_or_else(|| Error::invalid(format!("{set} is set, but {name} is missing")))
+    };
+    // object_store asks the metadata service whenever it lacks a setting. An empty address excludes this.
+    let builder = AmazonS3Builder::new().with_metadata_endpoint("");
+    if let Some(file) = get(WEB_TOKEN) {
+        let session = get("AWS_ROLE_SESSION_NAME").unwrap_or_else(|| "blockdb".to_owned());
+        let mut builder = builder
+            .with_config(Setting::WebIdentityTokenFile, file)
+            .with_config(Setting::RoleArn, companion(WEB_TOKEN, "AWS_ROLE_ARN")?)
+            .with_config(Setting::RoleSessionName, session);
+        if let Some(url) = get("AWS_ENDPOINT_URL_STS").or_else(|| get("AWS_ENDPOINT_URL")) {
+            builder = builder.with_config(Setting::StsEndpoint, url);
+        }
+        return Ok(("the role in AWS_ROLE_ARN", builder));
+    }
+    if let Some(path) = get(TASK_URI) {
+        let builder = builder.with_config(Setting::ContainerCredentialsRelativeUri, path);
+        return Ok(("the role of the task", builder));
+    }
+    if let Some(url) = get(POD_URI) {
+        let file = companion(POD_URI, "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE")?;
+        let builder = builder
+            .with_config(Setting::ContainerCredentialsFullUri, url)
+            .with_config(Setting::ContainerAuthorizationTokenFile, file);
+        return Ok(("the role of the pod", builder));
+    }
+    let is_enabled = get(METADATA_DISABLED).map(|value| value.eq_ignore_ascii_case("false"));
+    let builder = match (is_enabled, get(METADATA_URL)) {
+        (Some(true) | None, Some(url)) => builder.with_metadata_endpoint(url.trim_end_matches('/')),
+        (Some(true), None) => AmazonS3Builder::new(),
+        (Some(false), _) | (None, None) => {
+            return Err(Error::invalid(format!(
+                "no credentials for the bucket; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or give the pod a \
+                 role, or set {METADATA_DISABLED}=false to use the role of this machine"
+            )));
+        }
+    };
+    Ok(("the role of the machine", builder))
+}
+
+/// Names the role in the errors of its provider, which would otherwise look like those of the bucket.
+#[derive(Debug)]
+struct AwsRole {
+    name: &'static str,
+    provider: AwsCredentialProvider,
+}
+
+#[async_trait]
+impl CredentialProvider for AwsRole {
+    type Credential = AwsCredential;
+
+    async fn get_credential(&self) -> object_store::Result<Arc<AwsCredential>> {
+        self.provider.get_credential().await.map_err(|error| role_failure(self.name, &error))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The name of the role, or the error. Choosing sends no request.
+    fn chosen(variables: &[(&str, &str)]) -> String {
+        let get = |name: &str| variables.iter().find(|it| it.0 == name).map(|it| it.1.to_owned());
+        choose_role(&get).map_or_else(|error| error.to_string(), |(name, _)| name.to_owned())
+    }
+
+    #[test]
+    fn the_role_of_the_machine_is_used_only_if_a_variable_asks_for_it() {
+        let url = (METADATA_URL, "http://127.0.0.1:1");
+        for asking in [url, (METADATA_DISABLED, "false")] {
+            assert_eq!(chosen(&[asking]), "the role of the machine");
+            assert_eq!(chosen(&[asking, (TASK_URI, "/v2/id")]), "the role of the task");
+        }
+        for variables in [&[][..], &[url, (METADATA_DISABLED, "true")], &[("AWS_ROLE_ARN", "a")]] {
+            let error = chosen(variables);
+            assert!(error.contains("AWS_ACCESS_KEY_ID") && error.contains(METADATA_DISABLED));
+        }
+    }
+
+    #[test]
+    fn a_role_that_lacks_a_variable_is_not_replaced_by_that_of_the_machine() {
+        let machine = (METADATA_DISABLED, "false");
+        assert!(chosen(&[machine, (WEB_TOKEN, "/token")]).contains("AWS_ROLE_ARN is missing"));
+        assert!(chosen(&[machine, (POD_URI, "http://127.0.0.1:1")]).contains("FILE is missing"));
+    }
+}

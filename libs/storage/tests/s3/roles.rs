@@ -1,0 +1,154 @@
+//! Roles of AWS, with a mock on a loopback port that issues credentials and plays the bucket. A test cannot change its own
+//! environment, so it runs itself again with the variables of each role.
+
+use std::env;
+use std::process::Command;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use blockdb::Result;
+use blockdb_storage::{Place, PlaceOptions};
+use hyper::Request;
+use hyper::body::Incoming;
+use jiff::{SignedDuration, Timestamp};
+use tokio::task::spawn_blocking;
+use tokio::time::sleep;
+
+use crate::moto::{Fault, proxy};
+
+const TEST: &str = "roles::the_credentials_of_a_role_are_renewed_for_all_kinds_of_requests";
+/// Set for the second run of the test.
+const INNER: &str = "TEST_OF_ROLES";
+/// Longer than the time for which object_store keeps credentials that expire soon.
+const PAUSE: Duration = Duration::from_millis(150);
+
+#[derive(Default)]
+struct Mock {
+    /// The number of credentials that were issued.
+    issued: usize,
+    /// The access key of each request to the bucket.
+    keys: Vec<String>,
+}
+
+impl Mock {
+    fn answer(&mut self, request: &Request<Incoming>) -> Fault {
+        let header = |name| request.headers().get(name).map_or("", |it| it.to_str().unwrap());
+        let (path, query) = (request.uri().path(), request.uri().query().unwrap_or_default());
+        let content = match path {
+            "/sts" if query.contains("WebIdentityToken=identity") => {
+                let [key, token, end] = self.issue();
+                format!(
+                    "<R><AssumeRoleWithWebIdentityResult><Credentials><AccessKeyId>{key}</AccessKeyId>\
+                     <SecretAccessKey>s</SecretAccessKey><SessionToken>{token}</SessionToken>\
+                     <Expiration>{end}</Expiration></Credentials></AssumeRoleWithWebIdentityResult></R>"
+                )
+            }
+            "/pod" if header("authorization") == "identity" => self.issue_json(),
+            "/latest/api/token" => "session".to_owned(),
+            "/latest/meta-data/iam/security-credentials/" => "shop".to_owned(),
+            "/latest/meta-data/iam/security-credentials/shop" => self.issue_json(),
+            _ if path.starts_with("/bucket") => {
+                let (_, rest) = header("authorization").split_once("Credential=").unwrap();
+                let key = rest.split('/').next().unwrap();
+                assert!(key == "static" || header("x-amz-security-token") == format!("of-{key}"));
+                self.keys.push(key.to_owned());
+                match query.contains("list-type") || query.contains("versions") {
+                    true => "<List><IsTruncated>false</IsTruncated></List>".to_owned(),
+                    false => "<CopyObjectResult/>".to_owned(),
+                }
+            }
+            _ => return Fault::Answer(403, "<Error><Code>Unknown</Code></Error>".to_owned()),
+        };
+        Fault::Answer(200, content)
+    }
+
+    /// A new key, its token, and its end in a minute.
+    fn issue(&mut self) -> [String; 3] {
+        self.issued += 1;
+        let (key, end) = (self.issued, Timestamp::now() + SignedDuration::from_mins(1));
+        [key.to_string(), format!("of-{key}"), end.to_string()]
+    }
+
+    fn issue_json(&mut self) -> String {
+        let [key, token, end] = self.issue();
+        serde_json::json!({"AccessKeyId": key, "SecretAccessKey": "s", "Token": token, "Expiration": end})
+            .to_string()
+    }
+}
+
+/// Sends a request of object_store, one that is signed again for object lock, and two that BlockDB signs itself.
+async fn use_bucket() -> Result<()> {
+    let options = PlaceOptions { retain_days: Some(1), ..PlaceOptions::default() };
+    let place = Place::open("s3://bucket", &options)?;
+    place.list("").await?;
+    sleep(PAUSE).await;
+    place.put("a", "one".into()).await?;
+    sleep(PAUSE).await;
+    place.remains("").await?;
+    sleep(PAUSE).await;
+    place.copy_from(&place, "a", "b").await.map(drop)
+}
+
+/// Runs [`use_bucket`] with these variables. `URL` in a value stands for the mock, and `FILE` for a file with `token`. Returns the
+/// mock, and the output of the run.
+async fn run(variables: &[(&str, &str)], token: &str) -> (Mock, String) {
+    let mock = Arc::<Mutex<Mock>>::default();
+    let answering = mock.clone();
+    let address = proxy("", move |request| Some(answering.lock().unwrap().answer(request))).await;
+    let (url, file) = (format!("http://{address}"), tempfile::NamedTempFile::new().unwrap());
+    std::fs::write(file.path(), token).unwrap();
+    let mut command = Command::new(env::current_exe().unwrap());
+    command.args(["--exact", "--nocapture", TEST]).env(INNER, "1");
+    for (name, _) in env::vars_os().filter(|it| it.0.to_string_lossy().starts_with("AWS_")) {
+        command.env_remove(name);
+    }
+    command.env("AWS_ENDPOINT_URL_S3", &url).env("AWS_EC2_METADATA_SERVICE_ENDPOINT", &url);
+    for (name, value) in variables {
+        command
+            .env(name, value.replace("URL", &url).replace("FILE", file.path().to_str().unwrap()));
+    }
+    let output = spawn_blocking(move || command.output()).await.unwrap().unwrap();
+    let mock = std::mem::take(&mut *mock.lock().unwrap());
+    (mock, String::from_utf8(output.stdout).unwrap())
+}
+
+const WEB: [(&str, &str); 3] = [
+    ("AWS_WEB_IDENTITY_TOKEN_FILE", "FILE"),
+    ("AWS_ROLE_ARN", "arn:aws:iam::1:role/shop"),
+    ("AWS_ENDPOINT_URL_STS", "URL/sts"),
+];
+const POD: [(&str, &str); 2] = [
+    ("AWS_CONTAINER_CREDENTIALS_FULL_URI", "URL/pod"),
+    ("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE", "FILE"),
+];
+
+#[tokio::test]
+async fn the_credentials_of_a_role_are_renewed_for_all_kinds_of_requests() {
+    if env::var_os(INNER).is_some() {
+        return println!("{:?}", use_bucket().await.map_err(|it| (it.code(), it.to_string())));
+    }
+    // Without other variables, the role is that of the machine.
+    for variables in [&WEB[..], &POD, &[]] {
+        let (mut mock, output) = run(variables, "identity").await;
+        mock.keys.dedup();
+        assert!(output.contains("Ok(())") && mock.keys.len() == 4, "{output} {:?}", mock.keys);
+    }
+}
+
+#[tokio::test]
+async fn an_access_key_comes_before_all_roles() {
+    let key = [("AWS_ACCESS_KEY_ID", "static"), ("AWS_SECRET_ACCESS_KEY", "s")];
+    let (mock, output) = run(&[&key[..], &WEB, &POD].concat(), "identity").await;
+    assert!(mock.issued == 0 && mock.keys == ["static"; 4], "{output}");
+    let (mock, output) = run(&key[..1], "identity").await;
+    assert!(mock.issued == 0 && output.contains("AWS_SECRET_ACCESS_KEY"), "{output}");
+}
+
+#[tokio::test]
+async fn a_refused_role_is_named_without_its_token_and_no_other_role_is_tried() {
+    for (variables, role) in [(&WEB[..], "role in AWS_ROLE_ARN"), (&POD, "role of the pod")] {
+        let (mock, output) = run(variables, "wrong-token").await;
+        assert!(output.contains("PermissionDenied") && output.contains(role), "{output}");
+        assert!(!output.contains("wrong-token") && mock.issued == 0 && mock.keys.is_empty());
+    }
+}

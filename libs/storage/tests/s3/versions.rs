@@ -1,0 +1,148 @@
+//! Deleting all versions of an object, and the other requests of an archive: folders, remains and copies.
+
+use blockdb::Code;
+use blockdb_storage::{Place, PlaceOptions};
+use hyper::body::Incoming;
+use hyper::{Method, Request};
+
+use crate::moto::{Fault, Moto, proxy};
+
+/// Options that reach the server through a proxy with these faults.
+async fn through(
+    moto: &Moto,
+    decide: impl Fn(&Request<Incoming>) -> Option<Fault> + Send + Sync + 'static,
+) -> PlaceOptions {
+    let address = proxy(moto.options.endpoint.as_ref().unwrap(), decide).await;
+    PlaceOptions { endpoint: Some(format!("http://{address}")), ..moto.options.clone() }
+}
+
+fn has(request: &Request<Incoming>, parameter: &str) -> bool {
+    request.uri().query().is_some_and(|query| query.contains(parameter))
+}
+
+fn error(status: u16, code: &str) -> Fault {
+    Fault::Answer(status, format!("<Error><Code>{code}</Code><Message>No.</Message></Error>"))
+}
+
+#[tokio::test]
+#[ignore = "needs moto, which `cargo xtask test --only storage` installs"]
+async fn an_object_from_before_versioning_leaves_no_version() {
+    let mut moto = Moto::start();
+    let place = Place::open("s3://plain/old", &moto.options).unwrap();
+    for name in ["a/only", "a/replaced", "a/deleted", "a/deleted-not"] {
+        place.put(name, "secret".into()).await.unwrap();
+    }
+    moto.set_versioning("plain", "Enabled");
+    place.put("a/replaced", "newer".into()).await.unwrap();
+    place.delete("a/deleted").await.unwrap();
+    assert_eq!(place.remains("a").await.unwrap(), ["a/deleted"]);
+    assert_eq!(place.remains("").await.unwrap(), ["a/deleted"]);
+    assert!(place.remains("b").await.unwrap().is_empty());
+    for name in ["a/only", "a/replaced", "a/deleted", "a/never"] {
+        place.delete_versions(name).await.unwrap();
+    }
+    assert_eq!(moto.versions("plain", "old/"), ["old/a/deleted-not"]);
+    assert!(place.remains("").await.unwrap().is_empty(), "no delete marker is left");
+}
+
+#[tokio::test]
+#[ignore = "needs moto, which `cargo xtask test --only storage` installs"]
+async fn a_deletion_fails_with_its_cause_while_a_version_is_left() {
+    let mut moto = Moto::start();
+    let retaining = PlaceOptions { retain_days: Some(1), ..moto.options.clone() };
+    let locked = Place::open("s3://locked", &retaining).unwrap();
+    locked.put("a", "secret".into()).await.unwrap();
+    let refused = locked.delete_versions("a").await.unwrap_err();
+    assert!(refused.code() == Code::PermissionDenied && refused.detail().contains("object lock"));
+
+    let answering = async |moto: &Moto, fault: Fault| {
+        let options = through(moto, move |it| has(it, "versionId").then(|| fault.clone())).await;
+        Place::open("s3://plain", &options).unwrap()
+    };
+    let denied = answering(&moto, error(403, "AccessDenied")).await;
+    let ignored = answering(&moto, Fault::Status(204)).await;
+    for name in ["a", "b", "c"] {
+        denied.put(name, "secret".into()).await.unwrap();
+    }
+    // Without versioning, the ordinary request is enough.
+    denied.delete_versions("a").await.unwrap();
+    moto.set_versioning("plain", "Enabled");
+    let refused = denied.delete_versions("b").await.unwrap_err();
+    assert!(refused.detail().contains("s3:DeleteObjectVersion"), "{refused}");
+    let left = ignored.delete_versions("c").await.unwrap_err();
+    assert!(left.detail().contains("still lists"), "{left}");
+    assert_eq!(denied.remains("").await.unwrap(), ["b", "c"]);
+}
+
+#[tokio::test]
+#[ignore = "needs moto, which `cargo xtask test --only storage` installs"]
+async fn a_service_that_lists_no_versions_deletes_the_object() {
+    let moto = Moto::start();
+    let other_list = "<ListBucketResult><IsTruncated>false</IsTruncated></ListBucketResult>";
+    for fault in [Fault::Status(501), Fault::Answer(200, other_list.to_owned())] {
+        let options = through(&moto, move |it| has(it, "versions").then(|| fault.clone())).await;
+        let place = Place::open("s3://plain", &options).unwrap();
+        place.put("a", "secret".into()).await.unwrap();
+        place.delete_versions("a").await.unwrap();
+        assert_eq!(place.get("a").await.unwrap(), None);
+        assert!(place.remains("").await.unwrap().is_empty());
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs moto, which `cargo xtask test --only storage` installs"]
+async fn direct_subfolders_are_listed_also_if_the_service_ignores_the_delimiter() {
+    let moto = Moto::start();
+    let names = ["top", "b/1", "a/y/z/1", "a/x/1", "a/x/2", "a/1"];
+    let only_delimited = through(&moto, |it| {
+        (it.method() == Method::GET && !has(it, "delimiter")).then_some(Fault::Status(400))
+    });
+    let options = only_delimited.await;
+    for address in ["s3://plain", "s3://locked/p/q"] {
+        let place = Place::open(address, &options).unwrap();
+        for name in names {
+            place.put(name, "one".into()).await.unwrap();
+        }
+        assert_eq!(place.folders("").await.unwrap(), ["a", "b"]);
+        assert_eq!(place.folders("a").await.unwrap(), ["a/x", "a/y"]);
+        assert!(place.folders("b").await.unwrap().is_empty());
+    }
+    let rest = "<Size>1</Size><LastModified>2020-01-01T00:00:00Z</LastModified>";
+    let keys = names.map(|name| format!("<Contents><Key>p/{name}</Key>{rest}</Contents>")).concat();
+    let all = Fault::Answer(200, format!("<ListBucketResult>{keys}</ListBucketResult>"));
+    let options = through(&moto, move |_| Some(all.clone())).await;
+    let place = Place::open("s3://plain/p", &options).unwrap();
+    assert_eq!(place.folders("").await.unwrap(), ["a", "b"]);
+    assert_eq!(place.folders("a").await.unwrap(), ["a/x", "a/y"]);
+}
+
+#[tokio::test]
+#[ignore = "needs moto, which `cargo xtask test --only storage` installs"]
+async fn an_object_is_copied_within_its_service_or_not_at_all() {
+    let moto = Moto::start();
+    let places = |options: &PlaceOptions| {
+        ["s3://plain/old", "s3://locked/new"].map(|address| Place::open(address, options).unwrap())
+    };
+    let ([source, target], name) = (places(&moto.options), "a/b+c=d ü");
+    source.put(name, "content".into()).await.unwrap();
+    for place in [&source, &target] {
+        assert!(place.copy_from(&source, name, "copy").await.unwrap());
+        assert_eq!(place.get("copy").await.unwrap(), Some("content".into()));
+    }
+    assert_eq!(target.copy_from(&source, "none", "x").await.unwrap_err().code(), Code::NotFound);
+    let [elsewhere, _] = places(&through(&moto, |_| None).await);
+    assert!(!target.copy_from(&elsewhere, name, "x").await.unwrap());
+
+    let copy_with = async |fault: Fault| {
+        let decide = move |it: &Request<_>| (it.method() == Method::PUT).then(|| fault.clone());
+        let [source, target] = places(&through(&moto, decide).await);
+        target.copy_from(&source, name, "x").await
+    };
+    // A service that ignores the header of the copy answers as for an empty object.
+    for fault in [error(403, "AccessDenied"), Fault::Status(501), Fault::Status(200)] {
+        assert!(!copy_with(fault).await.unwrap());
+    }
+    let late = copy_with(error(200, "InternalError")).await.unwrap_err();
+    assert!(late.code() == Code::Unavailable && late.detail().contains("InternalError"), "{late}");
+    assert_eq!(target.get("x").await.unwrap(), None);
+}
