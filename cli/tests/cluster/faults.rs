@@ -8,7 +8,7 @@
 //! | `BLOCKDB_FULL` | causes 20 faults by default, instead of 5 |
 //! | `BLOCKDB_SEED` | seed for the choice of faults (default 1) |
 //! | `BLOCKDB_COMMAND` | path of the `blockdb` program (default: the one just built) |
-//! | `BLOCKDB_OLDER` | path of a `blockdb` program of another version, which nodes run after some restarts |
+//! | `BLOCKDB_OLDER` | path of a `blockdb` program of another version with the same level, which nodes run after some restarts |
 #![allow(
     clippy::disallowed_methods,
     clippy::unwrap_used,

@@ -24,6 +24,7 @@ use crate::shard::Shard;
 use crate::shard::background::restart::{PartOf, RestartPoint};
 use crate::shard::commit::acts::Act;
 use crate::shard::placement::directory::Listing;
+use crate::shard::replica::level::Levels;
 
 /// The folder with the folders of the other groups.
 pub(crate) const GROUPS: &str = "groups";
@@ -95,6 +96,11 @@ impl Parent {
     /// The archive of the database.
     pub fn archive(&self) -> &Arc<Archive> {
         &self.shard.env.archive
+    }
+
+    /// What the nodes of the cluster can read.
+    pub fn levels(&self) -> &Arc<Levels> {
+        &self.shard.env.levels
     }
 
     /// The signing keys of the database.

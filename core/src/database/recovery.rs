@@ -32,6 +32,7 @@ use crate::shard::placement::directory;
 use crate::shard::read::KeyRange;
 use crate::shard::repair::rebuild::RepairScope;
 use crate::shard::replica::group_log;
+use crate::shard::replica::level::Levels;
 use crate::shard::state::View;
 
 pub(crate) use crate::database::folder_lock::{take_lock, wait_for_lock};
@@ -111,6 +112,10 @@ pub(super) fn open(dir: &Path, options: &Options) -> Result<Opened> {
     );
     env.set_archive(options.archive_of(dir)?);
     report.warnings.extend(archive::unreachable(&env.archive).filter(|_| !options.read_only));
+    env.levels = match &options.parent {
+        Some(parent) => parent.levels().clone(),
+        None => Arc::new(Levels::of(restart.member.as_ref().map(|member| member.identity.group))),
+    };
     env.repair = repair.clone();
     env.seals_each_write = options.seals_each_write;
     env.is_in_memory = options.is_in_memory;
@@ -142,6 +147,7 @@ pub(super) fn open(dir: &Path, options: &Options) -> Result<Opened> {
     }
     shard.register(descriptors.into_values().collect())?;
     directory::register(&shard)?;
+    shard.load_level()?;
     if options.member {
         // The node can commit before it has applied its log.
         shard.check_clock()?;

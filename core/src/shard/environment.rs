@@ -26,6 +26,7 @@ use crate::shard::background::workers::WorkerHealth;
 use crate::shard::columns::ColumnWork;
 use crate::shard::operations::Efforts;
 use crate::shard::repair::rebuild::RepairScope;
+use crate::shard::replica::level::Levels;
 use crate::shard::resources::{Resources, Usage};
 use crate::table::{BlockCache, CompactionOptions};
 
@@ -127,6 +128,8 @@ pub struct Environment {
     pub pool: Arc<FilePool>,
     /// Where closed segments move.
     pub archive: Arc<Archive>,
+    /// What the nodes of the cluster can read.
+    pub levels: Arc<Levels>,
     /// Cache of decompressed blocks.
     pub cache: Arc<BlockCache>,
     /// The collections whose columns have to be made or deleted.
@@ -224,6 +227,7 @@ impl Environment {
                 Default::default(),
                 None,
             )),
+            levels: Arc::default(),
             cache,
             times: SteadyClock::new(host.clock.clone()),
             trusted: TrustedClock::new(host.clock.clone()),

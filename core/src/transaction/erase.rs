@@ -16,6 +16,7 @@ use crate::shard::commit::committer::Work;
 use crate::shard::commit::entry::BatchBuilder;
 use crate::shard::core::Core;
 use crate::shard::erasure::retention::Retention;
+use crate::shard::replica::level::Level;
 use crate::shard::state::View;
 use crate::table::Entry;
 use crate::transaction::locks::{Deadline, LockManager, Mode, Owner, lock_of};
@@ -84,6 +85,7 @@ pub fn erase(
     let core = &view.core;
     // The permit must be taken before the state is read (`shard/replica/epoch.rs`).
     let permit = shard.permit()?;
+    shard.check_all_read(Level::Archives, "an erasure")?;
     let mut owner = locks.begin();
     let deadline = locks.deadline_in_ms(LOCK_WAIT_MS_MAX);
     let mut attempts = 1;

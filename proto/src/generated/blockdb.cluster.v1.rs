@@ -311,6 +311,9 @@ pub struct JoinRequest {
     /// member then replaces the earlier one. Nodes of earlier versions do not send it.
     #[prost(bytes = "bytes", tag = "4")]
     pub folder: ::prost::bytes::Bytes,
+    /// See `RecallRequest.level`.
+    #[prost(uint64, tag = "5")]
+    pub level: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct JoinResponse {
@@ -340,6 +343,10 @@ pub struct RecallRequest {
     /// The entry that set the members which the node knows.
     #[prost(message, optional, tag = "2")]
     pub members: ::core::option::Option<LogId>,
+    /// What the program of the node can read (`core/src/shard/replica/level.rs`). Nodes of earlier versions send 0. A node below
+    /// the level of the cluster is refused with `INVALID_ARGUMENT`.
+    #[prost(uint64, tag = "3")]
+    pub level: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RecallResponse {
@@ -360,6 +367,9 @@ pub struct RecallResponse {
     /// The last entry that the node has acknowledged to this leader.
     #[prost(message, optional, tag = "6")]
     pub acknowledged: ::core::option::Option<LogId>,
+    /// What the program of this node can read. Nodes of earlier versions send 0.
+    #[prost(uint64, tag = "7")]
+    pub level: u64,
 }
 /// Nested message and enum types in `RecallResponse`.
 pub mod recall_response {
@@ -415,6 +425,9 @@ pub struct CopyRequest {
     /// The cluster, and the node that receives the copy.
     #[prost(message, optional, tag = "1")]
     pub target: ::core::option::Option<Target>,
+    /// See `RecallRequest.level`.
+    #[prost(uint64, tag = "2")]
+    pub level: u64,
 }
 /// A part of a file, up to 1 MiB. The last message contains the whole restart point instead, with the path `restart`.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

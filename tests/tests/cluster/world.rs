@@ -118,6 +118,7 @@ fn found() -> Result<BTreeMap<NodeId, SimDisk>> {
     let letters = db.create_collection("letters", CollectionOptions::new().block_records(5))?;
     letters.create_index("by_text", &["text"], IndexOptions::default())?;
     db.close()?;
+    founding::prepare(FOLDER.as_ref(), &options(&disk, 9), [7; 16])?;
     let nodes = NODES.map(|node| Ok((node, Member::new(format!("{node}"), "")?)));
     let nodes = nodes.into_iter().collect::<Result<BTreeMap<_, _>>>()?;
     let members = Membership::new(vec![BTreeSet::from(NODES)], nodes).expect("three voters");

@@ -55,6 +55,7 @@ fn first_disk() -> Result<SimDisk> {
         }
     }
     db.close()?;
+    founding::prepare(FOLDER.as_ref(), &options(&disk, &clock, 3), [7; 16])?;
     let nodes = BTreeMap::from([(1, Member::new("1", "")?)]);
     let members = Membership::new(vec![BTreeSet::from([1])], nodes).expect("one voter");
     founding::found(FOLDER.as_ref(), &options(&disk, &clock, 1), 1, [7; 16], &members)?;

@@ -46,7 +46,7 @@ fn id_of(at: usize) -> NodeId {
 impl Cluster {
     pub fn found(first: &Machine) -> Outcome<Cluster> {
         let mut first = first.clone();
-        first.options().open(FOLDER)?.close()?;
+        founding::prepare(FOLDER.as_ref(), &first.options(), [7; 16])?;
         let mut nodes = BTreeMap::new();
         for id in (0..NODES).map(id_of) {
             nodes.insert(id, Member::new(id.to_string(), "")?);

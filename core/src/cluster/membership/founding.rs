@@ -73,6 +73,14 @@ pub fn is_continued(options: &Options, dir: &Path) -> Result<bool> {
     Ok(Ended::load(&*options.host.vfs, dir)? == Some(Ended::Continued))
 }
 
+/// Records in the database in `dir` that all nodes of the new cluster `group` have the level of this program. Without this step
+/// before the database is copied for them, the cluster finds it out when all of them run.
+pub fn prepare(dir: &Path, options: &Options, group: [u8; 16]) -> Result<()> {
+    let database = Database::open(dir, options)?;
+    database.shard.record_first_level(group)?;
+    database.close_completely()
+}
+
 /// Makes the database in `dir` node `node` of a new group with these members. If several nodes are created together,
 /// each must have a copy of the same database, which must have been closed before it was copied.
 pub fn found(
@@ -156,11 +164,11 @@ pub fn found_together(options: &Options, nodes: &[(PathBuf, Member)]) -> Result<
             )));
         }
     }
-    Database::open(first, options)?.close_completely()?;
+    let group: [u8; 16] = options.host.random.array();
+    prepare(first, options, group)?;
     for (dir, _) in others {
         copy_folder(vfs, first, dir)?;
     }
-    let group: [u8; 16] = options.host.random.array();
     let numbered = || (1..).zip(nodes);
     let members: BTreeMap<NodeId, Member> =
         numbered().map(|(number, (_, member))| (number, member.clone())).collect();

@@ -25,6 +25,7 @@ use crate::database::Database;
 use crate::error::{Error, Result};
 use crate::host::bugs::bug;
 use crate::shard::commit::acts::Act;
+use crate::shard::replica::level::Level;
 use crate::shard::replica::member::Identity;
 
 /// The most voters that group 0 gets in a cluster with several groups. More would only slow it down.
@@ -68,6 +69,7 @@ pub async fn join(
         let leader_peer_address = leader.peer_address().to_owned();
         return Ok(wire::JoinResponse { target: None, leader_peer_address });
     }
+    database.shard.env.levels.admit(None, request.level)?;
     let replaced = replaced_by(&new, node, database).await?;
     let present = records::of_members(metrics(node).membership_config.membership(), database)?;
     let stays = |(number, record): &(&NodeId, &NodeRecord)| {
@@ -75,6 +77,7 @@ pub async fn join(
     };
     let is_full = present.iter().filter(stays).count() >= VOTERS_MAX;
     if new.role == Role::Voter && is_full && database.shard.current().groups().is_some() {
+        database.shard.check_all_read(Level::Archives, "a light node")?;
         new.role = Role::Light;
     }
     let known: BTreeSet<NodeId> = present.into_keys().collect();

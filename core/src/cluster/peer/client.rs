@@ -90,7 +90,7 @@ impl RaftNetworkFactory<TypeConfig> for Peers {
 /// The connection to another node.
 pub struct Peer {
     to: Recipient,
-    address: String,
+    pub(super) address: String,
     pub(super) certificate: Arc<ArcSwapOption<NodeCertificate>>,
     line: Lines,
     votes: Lines,

@@ -5,6 +5,7 @@ mod client;
 mod convert;
 mod dialogue;
 mod following;
+mod levels;
 mod lines;
 mod notes;
 mod questions;

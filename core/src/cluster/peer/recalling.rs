@@ -9,7 +9,7 @@ use tonic::{Code as Answered, Request, Status};
 
 use super::client::Peer;
 use super::convert::{self, Recipient};
-use super::service::{malformed, no_replica, status};
+use super::service::{malformed, no_replica, status, too_early};
 use crate::cluster::consensus::Node;
 use crate::cluster::log::encoding::membership_of;
 use crate::cluster::log::raft_log::RaftLog;
@@ -17,6 +17,8 @@ use crate::cluster::membership::recovering::continues;
 use crate::cluster::membership::returning::Known;
 use crate::cluster::types::{LogId, TypeConfig};
 use crate::error::{Code, Error, Result};
+use crate::shard::placement::directory::node_of;
+use crate::shard::replica::level::{Level, Levels};
 use crate::shard::replica::member::{Identity, Member};
 
 /// Time limit for an answer. Other nodes answer from memory.
@@ -41,6 +43,7 @@ pub(super) fn recall(
     node: &Node<TypeConfig>,
     log: &RaftLog,
     own: &Member,
+    levels: &Levels,
 ) -> Result<wire::RecallResponse, Status> {
     let from = request.from.as_ref().ok_or_else(|| Error::invalid("the request names no node"));
     let from = from.map_err(malformed)?;
@@ -52,6 +55,9 @@ pub(super) fn recall(
     let standing = standing_of(from, members, own).map_err(|error| status(error.detail()))?;
     let mut answer = wire::RecallResponse { standing: standing.into(), ..Default::default() };
     if standing == Standing::Member {
+        // Without an answer, a node stays on probation. So it gets no entries, and does not vote.
+        levels.admit(Some(node_of(from.node)), request.level).map_err(too_early)?;
+        answer.level = Level::OWN.number();
         let known = Known::of(node, log, from.node);
         let id = |id: Option<LogId>| id.as_ref().map(convert::log_id);
         answer.vote = known.vote.as_ref().map(convert::vote);
@@ -82,6 +88,7 @@ impl Peer {
         let mut request = Request::new(wire::RecallRequest {
             from: Some(convert::target(Recipient { node: own.identity, ..self.recipient() })),
             members: Some(wire::LogId { term: members.term, index: members.index }),
+            level: Level::OWN.number(),
         });
         request.set_timeout(ANSWER_WITHIN);
         let mut line = self.line().map_err(|error| failed(&error.to_string()))?;

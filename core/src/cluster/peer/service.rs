@@ -33,6 +33,7 @@ use crate::database::Database;
 use crate::disk::encryption::is_encrypted_folder;
 use crate::document::Document;
 use crate::error::{Code, Error};
+use crate::shard::placement::directory::node_of;
 use crate::shard::replica::member::Identity;
 
 /// Actions that other nodes request and that need a restart of the node.
@@ -176,6 +177,11 @@ pub(super) fn no_replica(group: u32) -> Status {
 
 pub(super) fn status(error: impl std::fmt::Display) -> Status {
     Status::unavailable(error.to_string())
+}
+
+/// Refuses a program below the level of the cluster. With this code, earlier programs show the message and do not try again.
+pub(super) fn too_early(error: Error) -> Status {
+    Status::invalid_argument(error.detail())
 }
 
 pub(super) fn malformed(error: Error) -> Status {
@@ -344,7 +350,8 @@ impl PeerService {
         // This waits while a large entry is applied.
         let own = tokio::task::spawn_blocking(move || database.shard.applied_member());
         let (_, own) = own.await.map_err(status)?.ok_or_else(|| status("not a cluster node"))?;
-        recall(&request.into_inner(), &self.node, &self.log, &own).map(Response::new)
+        let levels = &self.database.shard.env.levels;
+        recall(&request.into_inner(), &self.node, &self.log, &own, levels).map(Response::new)
     }
 
     pub(super) async fn join(
@@ -356,6 +363,7 @@ impl PeerService {
         let joined = joining::join(&self.node, &self.database, self.identity, &request).await;
         let joined = joined.map_err(|error| match error.code() {
             Code::InvalidArgument => Status::invalid_argument(error.detail()),
+            Code::Unsupported => too_early(error),
             _ => status(error),
         })?;
         let (mut answer, env) = (Response::new(joined), &self.database.shard.env);
@@ -369,13 +377,20 @@ impl PeerService {
         &self,
         request: Request<wire::CopyRequest>,
     ) -> Answer<Responses<wire::CopyPiece>> {
-        let target = request.into_inner().target.unwrap_or_default();
+        let wire::CopyRequest { target, level } = request.into_inner();
+        let target = target.unwrap_or_default();
         if target.cluster != convert::target(self.identity).cluster {
             return Err(other_cluster());
         }
         if target.group != self.log.group() {
             return Err(no_replica(target.group));
         }
+        self.database
+            .shard
+            .env
+            .levels
+            .admit(Some(node_of(target.node)), level)
+            .map_err(too_early)?;
         let (give, take) = mpsc::channel(PIECES_WAITING);
         let (database, notes) = (self.database.clone(), self.notes.clone());
         tokio::task::spawn_blocking(move || {

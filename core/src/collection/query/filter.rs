@@ -171,7 +171,7 @@ impl Filter {
     }
 
     /// Whether the filter has `$words`.
-    pub(super) fn searches_words(&self) -> bool {
+    pub(crate) fn searches_words(&self) -> bool {
         self.0.conditions_any(&|node| matches!(node, Node::Words(..)))
     }
 

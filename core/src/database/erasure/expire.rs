@@ -13,6 +13,7 @@ use crate::shard::erasure::postponed;
 use crate::shard::erasure::purge::{RETENTION, is_due};
 use crate::shard::erasure::removal::finish_erasures;
 use crate::shard::erasure::retention::Retention;
+use crate::shard::replica::level::Level;
 
 /// What has expired by the clock.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -82,6 +83,7 @@ impl Database {
         self.check_writable()?;
         let shard = &*self.shard;
         let act = Act::begin(shard)?.by(actor);
+        shard.check_all_read(Level::Archives, "expiry")?;
         let clock_at = Timestamp::from_micros(self.confirmed_us()?).to_string();
         shard.confirm_clock()?;
         let (state, before) = (shard.snapshot(), shard.trace.total());

@@ -30,6 +30,7 @@ messages! {
     /// Records that a node is drained for maintenance.
     struct Announce { node: u64, }
     /// Whether the replica of a node has all collections of its group.
+    /// Nodes also infer the level of an earlier program from this call (`cluster/peer/levels.rs`).
     struct IsWhole {}
 }
 

@@ -13,6 +13,7 @@ use crate::groups::messages::hub::{Hub, if_lost};
 use crate::groups::messages::links::Members;
 use crate::shard::placement::directory::{Group, Move, Phase, Placement, node_of};
 use crate::shard::placement::moving::check_indexes;
+use crate::shard::replica::level::Level;
 
 /// The number of replicas of a group, unless the operator names another one.
 pub(in crate::groups) const REPLICAS_DEFAULT: u32 = 3;
@@ -37,6 +38,7 @@ pub struct NewGroups {
 impl Hub {
     /// Records new groups, and returns their numbers. They can be used as soon as they are founded.
     pub fn add_groups(self: &Arc<Self>, new: &NewGroups) -> Result<Vec<u32>> {
+        self.root.shard.check_all_read(Level::Archives, "a new group")?;
         let survey = self.survey()?;
         // If there are groups, all nodes know them.
         let is_needed = |node: u64| survey.directory.groups.is_empty() || !survey.is_given_up(node);

@@ -35,6 +35,7 @@ use crate::error::{Code, Error, Result};
 use crate::groups::messages::hub::Hub;
 use crate::shard::incarnation::incarnation_after;
 use crate::shard::placement::directory::{Group, Recovery};
+use crate::shard::replica::level::Level;
 
 impl Hub {
     /// Records that a group continues from its best replica, as `loss` has found it. This node must lead group 0.
@@ -47,6 +48,7 @@ impl Hub {
         gives_up: bool,
         erasures: Option<&str>,
     ) -> Result<()> {
+        self.root.shard.check_remaining_read(Level::Archives, "the recovery of a group")?;
         let (number, best) = (loss.group, loss.best());
         let refused = |detail: String| Err(Error::new(Code::PreconditionFailed, detail));
         let node = match (best, gives_up) {

@@ -179,6 +179,9 @@ impl Shard {
     ) -> Result<Round> {
         let (env, core) = (&self.env, &view.core);
         let oldest = match core.ledger.oldest_local()? {
+            _ if !self.all_read(crate::shard::replica::level::Level::Archives) => {
+                return Ok(Round::Idle);
+            }
             Some(oldest) if is_due(env.archive.settings(), &oldest, env.times.now_us())? => oldest,
             _ => {
                 self.archiving.waiting_us.lock().remove(&core.id);

@@ -279,7 +279,7 @@ impl Shard {
         Ok(())
     }
 
-    /// Applies the collection descriptors and the records of the directory among the records of the system collection.
+    /// Applies the collection descriptors, the directory and the level of the cluster among the records of the system collection.
     fn apply_descriptors(&self, state: &mut ShardState, part: &PendingPart) -> Result<()> {
         for (slot, seq) in part.part.slots.iter().zip(part.part.first_seq..) {
             let key = slot.key(&part.payload).filter(|_| slot.kind == LeafKind::Record);
@@ -289,6 +289,7 @@ impl Shard {
                     self.apply_descriptor(state, Descriptor::from_document(&body()?)?)?;
                 }
                 Some(key) if Listing::is_key(key) => state.apply_listing(seq, key, &body()?)?,
+                Some(key) if self.env.levels.is_key(key) => self.apply_level(&body()?)?,
                 _ => {}
             }
         }

@@ -19,6 +19,7 @@ use crate::shard::Shard;
 use crate::shard::commit::acts::Act;
 use crate::shard::core::Core;
 use crate::shard::environment::Environment;
+use crate::shard::replica::level::Level;
 use crate::shard::trace::Destroyed;
 use crate::table::{Manifest, MemTable, Table, TableFiles, TableSet};
 
@@ -90,7 +91,7 @@ impl Purges {
         if now_us < next_us {
             return Ok(self.is_awaited(shard).then_some(next_us));
         }
-        if shard.trusted_times().is_none() {
+        if shard.trusted_times().is_none() || !shard.all_read(Level::Archives) {
             return Ok(self.is_awaited(shard).then_some(now_us + LOOK_AGAIN_US));
         }
         // Do not block: the thread that holds this lock may be waiting for the current thread. Try again later.

@@ -4,6 +4,7 @@
 pub mod agreed;
 pub mod agreement;
 pub mod epoch;
+mod features;
 pub mod group_log;
 pub mod level;
 pub mod light;

@@ -1,25 +1,35 @@
 //! Logs changes of the leader and of the cluster's problems.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use blockdb::cluster::TypeConfig;
 use blockdb::cluster::consensus::Node;
+use blockdb::database::Database;
 use blockdb::shard::replica::member::Identity;
 use tokio::time::sleep;
 
 use super::contact::Contact;
 use super::joiners::Joiners;
+use super::upgrading;
 
 /// Interval of the checks for changes.
 const EVERY: Duration = Duration::from_millis(500);
 
 /// Logs changes until this node does not belong to the cluster any more.
-pub async fn tell(node: Node<TypeConfig>, identity: Identity, contact: Contact, joiners: Joiners) {
+pub async fn tell(
+    node: Node<TypeConfig>,
+    identity: Identity,
+    database: Arc<Database>,
+    contact: Contact,
+    joiners: Joiners,
+) {
     // A problem is logged when it is seen twice, because it may end at once.
     let (mut leader, mut new, mut told) = (0, Vec::new(), Vec::new());
     while contact.ended().is_none() {
         sleep(EVERY).await;
-        let status = joiners.status(&node, identity);
+        let mut status = joiners.status(&node, identity);
+        status.problems.extend(upgrading::problems(&database, &status));
         if status.leader == 0 && contact.lost().is_zero() {
             // An election is normal when nodes start and after the loss of a leader.
             continue;

@@ -6,6 +6,7 @@ use std::path::Path;
 use blockdb::api::remote::Credentials;
 use blockdb::cluster::data::receiving::ReceivingFolder;
 use blockdb::cluster::peer::{ENCRYPTED, NodeCertificate, line};
+use blockdb::shard::replica::level::Level;
 use blockdb::{Code, Error, Options, Result};
 use blockdb_proto::cluster::{CopyPiece, CopyRequest, JoinRequest, Target};
 use tokio::time::{Duration, Instant, sleep, timeout};
@@ -62,7 +63,8 @@ pub async fn join(
 ) -> Result<()> {
     // Check the folder first, because node numbers are never reused.
     let folder = ReceivingFolder::without_data(dir, options)?;
-    let request = JoinRequest { folder: folder.id().to_vec().into(), ..request.clone() };
+    let (id, level) = (folder.id().to_vec().into(), Level::OWN.number());
+    let request = JoinRequest { folder: id, level, ..request.clone() };
     let deadline = Instant::now() + SEEDS_WITHIN;
     let mut last = Error::invalid("no address of a node was given");
     let mut next: Vec<String> = seeds.to_vec();
@@ -141,7 +143,7 @@ pub async fn try_copy(
     target: &Target,
     certificate: Option<&NodeCertificate>,
 ) -> Result<()> {
-    let request = CopyRequest { target: Some(target.clone()) };
+    let request = CopyRequest { target: Some(target.clone()), level: Level::OWN.number() };
     let pieces =
         line(address, certificate)?.copy(request).await.map_err(|status| failed(&status))?;
     let mut pieces = pieces.into_inner();

@@ -24,6 +24,7 @@ mod reading;
 mod signing;
 mod standing;
 mod starting;
+mod upgrading;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -158,6 +159,7 @@ impl Cluster {
             return status;
         }
         self.describe_light_nodes(&mut status);
+        status.problems.extend(upgrading::problems(&self.database, &status));
         status.problems.extend(self.differing.problems());
         status.problems.extend(self.standing.problems());
         status.problems.extend(self.problems_of_healing.load().iter().cloned());

@@ -33,6 +33,7 @@ use super::leading::{self, Way};
 use super::light;
 use super::raft_thread::RaftThread;
 use super::standing::Standing;
+use super::upgrading::Upgrading;
 use super::{Cluster, LOOK, changes, forwarding_with, listening, reading};
 use crate::config::{ClusterSettings, Config};
 use crate::node::groups::Answering;
@@ -102,11 +103,21 @@ impl Cluster {
         let Cluster { node, database, contact, standing, joiners, way, tasks, .. } = &mut cluster;
         let (tasks, Common { raft, services, answering, is_drained, .. }) =
             (tasks.get_mut(), common);
+        let peers = Peers::new(identity, tls.node.clone());
+        let mut upgrading = Upgrading::new(identity.node, node.clone(), database.clone(), peers);
         raft.spawn(tasks, listening::serve(listener, tls, (services, answering), access));
         tasks.spawn(standing.clone().keep().boxed());
         tasks.spawn(members::promote(node.clone(), database.clone()).boxed());
-        tasks
-            .spawn(changes::tell(node.clone(), identity, contact.clone(), joiners.clone()).boxed());
+        tasks.spawn(
+            changes::tell(
+                node.clone(),
+                identity,
+                database.clone(),
+                contact.clone(),
+                joiners.clone(),
+            )
+            .boxed(),
+        );
         if config.cluster.prefers_lead {
             tasks.spawn(
                 way.clone().prefer_lead(move || !is_drained.load(Ordering::Relaxed)).boxed(),
@@ -114,7 +125,11 @@ impl Cluster {
         }
 
         let missing = cluster.catch_up().await;
-        if !matches!(missing, Ok(None)) {
+        if matches!(missing, Ok(None)) {
+            // The first call of a client may need to know what the other nodes can read.
+            upgrading.round().await;
+            cluster.tasks.get_mut().spawn(upgrading.complete().boxed());
+        } else {
             cluster.stop().await;
         }
         Ok(missing?.map_or(Ok(cluster), Err))

@@ -91,6 +91,7 @@ impl Fleet {
             db.create_collection(name, settings)?.put(KEY, doc! { "n": 0 }, None)?;
         }
         db.close()?;
+        founding::prepare(FOLDER.as_ref(), &self.options(1), [7; 16])?;
         let first = self.machines[&1].disk.clone();
         let members: BTreeMap<u64, Member> = (1..=count).map(|node| (node, member(node))).collect();
         let members = Membership::new(vec![(1..=count).collect()], members).unwrap();

@@ -7,6 +7,7 @@ use std::time::Duration;
 use blockdb::Code;
 use blockdb::cluster::peer::line;
 use blockdb::shard::background::restart::RestartPoint;
+use blockdb::shard::replica::level::Level;
 use blockdb_proto::cluster as wire;
 use tokio::time::sleep;
 use tonic::Status;
@@ -40,7 +41,7 @@ fn a_copy_from_a_starting_node_waits_for_the_same_log_entries() {
         let removed = wire::Target { node: 7, ..target.clone() };
         let mut copies = Vec::new();
         for target in [target, removed] {
-            let copy = wire::CopyRequest { target: Some(target) };
+            let copy = wire::CopyRequest { target: Some(target), level: Level::OWN.number() };
             // The node does not listen yet.
             let mut pieces = loop {
                 match connection.copy(copy.clone()).await {

@@ -10,6 +10,7 @@ use blockdb::api::remote::Credentials;
 use blockdb::cluster::membership::{founding, members, recovering};
 use blockdb::cluster::peer::line;
 use blockdb::cluster::{Member, Membership};
+use blockdb::shard::replica::level::Level;
 use blockdb_proto::cluster as wire;
 use openraft::ChangeMembers;
 use openraft::async_runtime::WatchReceiver;
@@ -40,6 +41,7 @@ fn a_node_that_joins_again_replaces_the_learner_of_its_first_attempt() {
         let request = wire::JoinRequest {
             peer_address: address.to_owned(),
             folder: vec![folder; 16].into(),
+            level: Level::OWN.number(),
             ..wire::JoinRequest::default()
         };
         node.runtime.block_on(async {
@@ -80,6 +82,7 @@ fn a_new_node_does_not_replace_a_running_one_with_the_same_address() {
         client_address: "127.0.0.1:0".to_owned(),
         learner: true,
         folder: vec![1; 16].into(),
+        level: Level::OWN.number(),
     };
     let (dir, seeds) = (node.folder.path().join("learner"), [node.peer_address.clone()]);
     let (options, credentials) = (Options::new(), Credentials::default());
@@ -153,6 +156,7 @@ fn the_number_of_a_first_node_is_not_given_again_after_its_removal() {
     let request = wire::JoinRequest {
         peer_address: free_address(),
         folder: vec![1; 16].into(),
+        level: Level::OWN.number(),
         ..wire::JoinRequest::default()
     };
     let joined = node.runtime.block_on(async {

@@ -8,6 +8,7 @@ mod joining;
 mod leading;
 mod members;
 mod stopping;
+mod upgrading;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::TcpListener;

@@ -1,0 +1,43 @@
+//! Tests of the level of a cluster. `cargo xtask upgrade` runs real earlier programs.
+
+use std::collections::BTreeSet;
+use std::time::Instant;
+
+use blockdb::cluster::membership::members;
+use blockdb::cluster::peer::{identity_target, line};
+use blockdb::shard::replica::level::Level;
+use blockdb::shard::replica::member::Identity;
+use blockdb_proto::cluster as wire;
+
+use super::{Alone, PATIENCE, free_address};
+
+#[test]
+fn the_level_rises_by_itself_and_an_earlier_program_is_refused_then() {
+    let node = Alone::found_with(vec![BTreeSet::from([1])], &[1]);
+    let (db, server) = node.lead();
+    let cluster = server.running().cluster.clone().unwrap();
+    let begun = Instant::now();
+    while !db.database().shard.all_read(Level::OWN) {
+        assert!(begun.elapsed() < PATIENCE);
+        std::thread::sleep(PATIENCE / 1000);
+    }
+    node.runtime.block_on(async {
+        let mut line = line(&node.peer_address, None).unwrap();
+        let (peer_address, folder) = (free_address(), vec![1; 16].into());
+        let join = wire::JoinRequest { peer_address, folder, ..Default::default() };
+        let refused = line.join(join.clone()).await.unwrap_err();
+        assert!(refused.message().contains("an earlier version"), "{refused}");
+        assert_eq!(members::others_of(cluster.node(), 1).len(), 0);
+
+        // A member returns with a program that states no level.
+        line.join(wire::JoinRequest { level: Level::OWN.number(), ..join }).await.unwrap();
+        let from = Some(identity_target(Identity { node: 2, ..cluster.identity() }));
+        let recall = wire::RecallRequest { from: from.clone(), ..Default::default() };
+        let is_listed = || cluster.status().problems.concat().contains("node 2 is refused");
+        assert!(line.recall(recall.clone()).await.is_err() && is_listed());
+        assert!(line.copy(wire::CopyRequest { target: from, level: 0 }).await.is_err());
+        line.recall(wire::RecallRequest { level: Level::OWN.number(), ..recall }).await.unwrap();
+        assert!(!is_listed());
+    });
+    node.runtime.block_on(server.stop()).unwrap();
+}
