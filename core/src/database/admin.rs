@@ -15,6 +15,7 @@ use crate::proof::{self, LeafKind};
 use crate::shard::commit::acts::Act;
 use crate::shard::commit::entry::Actor;
 use crate::shard::erasure::retention::Retention;
+use crate::shard::signing::fetch_signed_leaves;
 use crate::shard::state::View;
 use crate::sorting::ColdSort;
 
@@ -143,6 +144,11 @@ impl Database {
             && missing.code() == Code::CollectionNotFound
         {
             return self.purge_dropped(name, actor)?.ok_or(missing);
+        }
+        // Writers and other operations must not wait for the archive. If it is away, the last blocks are not signed now.
+        match fetch_signed_leaves(self.shard.snapshot().by_name(name)?) {
+            Err(error) if error.code() == Code::Unavailable => {}
+            fetched => fetched?,
         }
         let act = Act::begin(&self.shard)?.by(actor);
         let view = self.shard.snapshot().by_name(name)?.clone();

@@ -1,7 +1,6 @@
-//! The threads of an open database: one sealer, which also runs the timers and writes restart
-//! points, and table workers for flushing and compaction. They hold a reference to the shard but
-//! not to the database, so dropping the last handle still closes the database. No thread wakes up
-//! while no work is pending. Databases can also share their threads (`crew.rs`).
+//! The threads of an open database. Each runs its part of the table of jobs (`shard/background/jobs.rs`). They hold a reference to
+//! the shard but not to the database, so dropping the last handle still closes the database. Without an archive, no thread wakes up
+//! while no work is pending. Databases can also share their sealer and table workers (`crew.rs`).
 
 mod crew;
 
@@ -10,36 +9,25 @@ use std::time::Duration;
 
 use crate::database::encrypt::{continue_encryption, is_interruption};
 use crate::error::{Code, Error, Result};
+use crate::host::cancel::Cancel;
 use crate::host::suspension::Resumable;
 use crate::host::sync::Mutex;
 use crate::host::sync::atomic::{AtomicBool, Ordering};
 use crate::host::sync::thread::JoinHandle;
 use crate::host::threads::not_started;
+use crate::shard::Shard;
+use crate::shard::background::jobs::{Next, RETRY, Thread, note_failure, run_round};
 use crate::shard::environment::Durability;
-use crate::shard::placement::departed::delete_departed;
-use crate::shard::{Shard, archive};
 
 pub(crate) use crew::Crew;
 use crew::Membership;
 
-/// Names of the threads.
-const SEALER: &str = "blockdb-sealer";
-const TABLES: &str = "blockdb-tables";
 /// While one syncs a file, the other can work. A database in memory has only one.
 const TABLE_WORKERS: usize = 2;
-/// Delay before work is repeated that failed because the disk was full.
-const RETRY: Duration = Duration::from_millis(500);
 /// Delay before an interrupted encryption continues. It lists all files again, and may run the program with the master key.
 const ENCRYPTION_RETRY: Duration = Duration::from_secs(10);
 /// Interval at which the encryption checks whether the logs have deleted their outdated segments.
 const SEGMENTS_LOOK: Duration = Duration::from_secs(1);
-
-/// Interval at which due segments are looked for. A command ends before the first look.
-const ARCHIVE_LOOK: Duration = Duration::from_secs(1);
-/// Delay before the next look while a segment waits for a flush or for another replica.
-const ARCHIVE_WAIT: Duration = Duration::from_millis(250);
-/// Delay after a failure.
-const ARCHIVE_RETRY: Duration = Duration::from_secs(3);
 
 /// Running threads.
 #[derive(Debug, Default)]
@@ -47,7 +35,7 @@ pub struct Workers {
     threads: Vec<JoinHandle<()>>,
     /// The threads that this database shares with others, instead of a sealer and table workers of its own.
     shared: Option<Membership>,
-    stop: Arc<AtomicBool>,
+    stop: Arc<Cancel>,
     shard: Option<Arc<Shard>>,
     /// Starts the threads when it is woken.
     start: Option<Arc<Resumable>>,
@@ -85,7 +73,7 @@ impl Workers {
         let start = Resumable::new(move || {
             let (Some(workers), Some(shard)) = (later.upgrade(), of.upgrade()) else { return };
             let mut workers = workers.lock();
-            if workers.stop.load(Ordering::Acquire) {
+            if workers.stop.is_requested() {
                 return;
             }
             workers.shard = Some(shard.clone());
@@ -99,11 +87,11 @@ impl Workers {
     }
 
     fn start_all(&mut self, durability: Durability) -> Result<()> {
-        self.start_one(SEALER, |worker| worker.run(seal))?;
+        self.start_jobs(Thread::Sealer)?;
         let is_in_memory = self.shard.as_ref().is_some_and(|shard| shard.env.is_in_memory);
         let table_workers = if is_in_memory { 1 } else { TABLE_WORKERS };
         for _ in 0..table_workers {
-            self.start_one(TABLES, |worker| worker.run(work_on_tables))?;
+            self.start_jobs(Thread::Tables)?;
         }
         self.start_syncer(durability)
     }
@@ -111,11 +99,10 @@ impl Workers {
     /// Starts the thread that syncs the log at intervals, if the durability needs it. It is never shared, because a delayed
     /// sync would break the promise of the durability.
     fn start_syncer(&mut self, durability: Durability) -> Result<()> {
-        if let Durability::Interval(interval_ms) = durability {
-            let interval = Duration::from_millis(interval_ms);
-            self.start_one("blockdb-sync", move |worker| syncer(worker, interval))?;
+        match durability {
+            Durability::Interval(_) => self.start_jobs(Thread::Syncer),
+            Durability::Sync | Durability::None => Ok(()),
         }
-        Ok(())
     }
 
     /// Starts a thread that encrypts the files of the database, and then ends. Does nothing if it is running.
@@ -134,9 +121,14 @@ impl Workers {
         started.inspect_err(|_| self.is_encrypting.store(false, Ordering::Release))
     }
 
-    /// Starts the thread that moves segments to the archive. It is never shared, because it waits for the network.
+    /// Starts the threads that use the archive. They are never shared, because they wait for the network.
     pub(super) fn archive(&mut self) -> Result<()> {
-        self.start_one("blockdb-archive", archiver)
+        self.start_jobs(Thread::ArchiveWorker)?;
+        self.start_jobs(Thread::Archiver)
+    }
+
+    fn start_jobs(&mut self, thread: Thread) -> Result<()> {
+        self.start_one(thread.name(), move |worker| worker.run(thread))
     }
 
     fn start_one(
@@ -161,7 +153,7 @@ impl Workers {
     /// Stops and joins the threads. A step that has begun is finished, except for a compaction,
     /// which is aborted.
     pub fn stop(&mut self) {
-        self.stop.store(true, Ordering::Release);
+        self.stop.request();
         if let Some(shard) = self.shard.take() {
             shard.env.work.notify();
             shard.env.progress.notify();
@@ -182,30 +174,33 @@ struct Worker {
     /// Its index in [`WorkerHealth`](crate::shard::background::workers::WorkerHealth).
     number: usize,
     shard: Arc<Shard>,
-    stop: Arc<AtomicBool>,
+    stop: Arc<Cancel>,
 }
 
 impl Worker {
-    /// Calls `round` whenever it is due, until the workers are stopped.
-    fn run(&self, round: Round) {
-        let env = &self.shard.env;
-        while !self.is_stopped() {
-            let seen = env.work.seen();
-            let next_us = round(self);
-            if next_us != Some(AT_ONCE) && !self.is_stopped() {
-                let left = |at_us: u64| at_us.saturating_sub(env.host.clock.monotonic_us());
-                env.work.wait(seen, next_us.map(|at_us| Duration::from_micros(left(at_us))));
+    /// Runs the rounds of `thread` whenever they are due, until the workers are stopped.
+    fn run(&self, thread: Thread) {
+        let signal = thread.signal(&self.shard);
+        loop {
+            let seen = signal.seen();
+            if self.is_stopped() {
+                return;
+            }
+            let wait = self.round(thread).wait(&self.shard);
+            if wait != Some(Duration::ZERO) {
+                signal.wait(seen, wait);
             }
         }
     }
 
-    /// Returns when a step that has failed is repeated.
-    fn retry_us(&self) -> u64 {
-        self.shard.env.host.clock.monotonic_us() + RETRY.as_micros() as u64
+    fn round(&self, thread: Thread) -> Next {
+        let retry_us = || self.shard.env.host.clock.monotonic_us() + RETRY.as_micros() as u64;
+        let next = self.step(|shard| run_round(shard, thread, &self.stop));
+        next.unwrap_or_else(|| Next::At(retry_us()))
     }
 
     fn is_stopped(&self) -> bool {
-        self.stop.load(Ordering::Acquire)
+        self.stop.is_requested()
     }
 
     /// Waits, also while other work is due, until the workers are stopped.
@@ -231,33 +226,25 @@ impl Worker {
                 *done = None;
                 Ok(false)
             }
-            encrypted => encrypted,
+            encrypted => encrypted.inspect_err(|error| note_failure(shard, "encrypting", error)),
         });
         ended.unwrap_or(false)
     }
 
-    /// Runs one step. Returns `None` if the step must be repeated: after a full disk, while the archive is away, or in a
-    /// replica while the group cannot be reached. Any other failure disables writes.
+    /// Runs one step, and shows its state to the callers that wait for workers. Returns `None` if it has failed.
     fn step<T>(&self, act: impl FnOnce(&Shard) -> Result<T>) -> Option<T> {
         let env = &self.shard.env;
         env.workers.begin(self.number, env.host.clock.monotonic_us());
         let result = act(&self.shard);
         env.workers.end(self.number);
-        result
-            .inspect_err(|error| match error.code() {
-                Code::StorageFull => {
-                    env.workers.failed(self.number, env.host.clock.monotonic_us(), error);
-                }
-                Code::Closed => {}
-                _ if env.archive.has_caused(error) => {}
-                Code::NotLeader | Code::Unavailable | Code::Timeout if self.shard.is_replica() => {}
-                _ => env.poison(error),
-            })
-            .ok()
+        if let Err(error) = &result
+            && error.code() == Code::StorageFull
+        {
+            env.workers.failed(self.number, env.host.clock.monotonic_us(), error);
+        }
+        result.ok()
     }
-}
 
-impl Worker {
     /// Disables writes, because the panic may have left the state in memory incomplete.
     fn note_panic(&self) {
         let detail = format!("the worker {} ended by a panic", self.name);
@@ -280,107 +267,6 @@ impl Drop for NotedPanic<'_> {
         if std::thread::panicking() {
             self.0.note_panic();
         }
-    }
-}
-
-/// Does due work. Returns when to call this again, in monotonic microseconds, or [`AT_ONCE`]. `None` if there is nothing to do
-/// until the next notification.
-type Round = fn(&Worker) -> Option<u64>;
-
-/// There may be more work already.
-const AT_ONCE: u64 = 0;
-
-/// A round of a sealer.
-fn seal(worker: &Worker) -> Option<u64> {
-    worker.step(sealer_step).unwrap_or_else(|| Some(worker.retry_us()))
-}
-
-/// A round of a table worker.
-fn work_on_tables(worker: &Worker) -> Option<u64> {
-    match worker.step(|shard| shard.work_on_tables(&worker.stop)) {
-        Some(true) => {
-            worker.shard.env.workers.advance();
-            Some(AT_ONCE)
-        }
-        Some(false) => worker.shard.env.archive.rests_until_us(),
-        None => Some(worker.retry_us()),
-    }
-}
-
-/// Runs all due work of the sealer once. Returns the next deadline, if there is one.
-fn sealer_step(shard: &Shard) -> Result<Option<u64>> {
-    if shard.env.check_healthy().is_err() {
-        return Ok(None);
-    }
-    let seal_us = shard.sealer.seal_due(shard)?;
-    shard.write_blocks()?;
-    let sign_us = match shard.signing.sign_due(shard) {
-        // The last checkpoint is so old that its leaves are archived. The other work must not wait for them.
-        Err(error) if shard.env.archive.has_caused(&error) => shard.env.archive.rests_until_us(),
-        sign_us => sign_us?,
-    };
-    let rotate_us = shard.tables.rotate_due(shard)?;
-    shard.purges.purge_agreed(shard)?;
-    let delete_us = delete_departed(shard)?;
-    let remove_us = shard.removals.queue_due(&shard.env);
-    let erase_us = shard.erasure.continue_erasure(shard)?;
-    shard.sealer.make_due_restart_point(shard)?;
-    let render_us = shard.rendering.render_due(shard.context())?;
-    let purge_us = shard.purges.purge_due(shard)?;
-    let expire_us = shard.sessions.expire_due(&shard.env);
-    let due_us = [seal_us, sign_us, rotate_us, remove_us, erase_us, render_us, purge_us, expire_us];
-    Ok(due_us.into_iter().chain([delete_us, shard.env.end_rests()]).flatten().min())
-}
-
-/// Moves due segments. A failure changes no file, so it does not disable writes. The shard keeps it for health checks.
-fn archiver(worker: &Worker) {
-    let (shard, mut pause) = (&*worker.shard, ARCHIVE_LOOK);
-    let proceed = || match worker.is_stopped() {
-        true => Err(Error::new(Code::Closed, "the database is being closed")),
-        false => Ok(()),
-    };
-    loop {
-        let seen = shard.archiving.wake.seen();
-        if !worker.is_stopped() && !pause.is_zero() {
-            shard.archiving.wake.wait(seen, Some(pause));
-        }
-        if worker.is_stopped() {
-            return;
-        }
-        pause = match shard.archive_round(&proceed) {
-            Ok(archive::Round::Moved) => Duration::ZERO,
-            Ok(archive::Round::Waiting) => ARCHIVE_WAIT,
-            Ok(archive::Round::Idle) => ARCHIVE_LOOK,
-            Err(_) => ARCHIVE_RETRY,
-        };
-    }
-}
-
-/// For durability `interval`: syncs the log at most `interval` after a write, and sleeps while
-/// there are no writes.
-fn syncer(worker: &Worker, interval: Duration) {
-    let shard = &*worker.shard;
-    let clock = &shard.env.host.clock;
-    while !worker.is_stopped() {
-        let seen = shard.env.work.seen();
-        if !shard.env.unsynced.load(Ordering::Acquire) {
-            shard.env.work.wait(seen, None);
-            continue;
-        }
-        let deadline_us = clock.monotonic_us() + interval.as_micros() as u64;
-        while !worker.is_stopped() {
-            let seen = shard.env.work.seen();
-            let left_us = deadline_us.saturating_sub(clock.monotonic_us());
-            if left_us == 0 {
-                break;
-            }
-            shard.env.work.wait(seen, Some(Duration::from_micros(left_us)));
-        }
-        if shard.env.check_healthy().is_err() {
-            return;
-        }
-        shard.env.unsynced.store(false, Ordering::Release);
-        worker.step(|shard| shard.sealer.sync_log_now(shard.context()));
     }
 }
 

@@ -252,6 +252,9 @@ impl Database {
         } else if signs || !Keyring::recorded(&self.shard)?.is_empty() {
             self.adopt(Keyring::open(&self.shard, name, &options.keys)?);
         }
+        if self.uses_archive() {
+            self.shard.jobs.use_archive(&self.shard);
+        }
         if options.host.background == Background::Threads {
             if options.encrypts {
                 self.check_may_encrypt()?;
@@ -267,7 +270,7 @@ impl Database {
             if encrypts {
                 workers.encrypt()?;
             }
-            if self.uses_archive() {
+            if self.shard.jobs.uses_archive() {
                 workers.archive()?;
             }
         }
@@ -394,9 +397,9 @@ impl Database {
     }
 
     fn stop_workers(&self) {
-        self.shard.env.is_stopping.store(true, Ordering::Release);
+        self.shard.env.stopping.request();
         self.workers.lock().stop();
-        self.shard.env.is_stopping.store(false, Ordering::Release);
+        self.shard.env.stopping.withdraw();
     }
 
     fn close_writer(&self, completely: bool) -> Result<()> {

@@ -356,6 +356,7 @@ fn failed(index: &IndexDescriptor, errors: &[Violation]) -> Error {
     let code = match errors.first().map(|error| error.rule.as_str()) {
         Some("too_large") => Code::TooLarge,
         Some("invalid_argument") => Code::InvalidArgument,
+        Some("corrupt") => Code::Corrupt,
         _ => Code::DuplicateKey,
     };
     let detail = format!("index {:?} could not be built: {first}", index.name);

@@ -5,8 +5,10 @@
 pub mod arrivals;
 pub mod backoff;
 pub(crate) mod bugs;
+pub mod cancel;
 pub mod command;
 pub mod keys;
+pub mod offline;
 pub mod patience;
 pub mod quick;
 pub mod real;

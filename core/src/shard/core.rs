@@ -3,19 +3,20 @@
 //! Readers use `tables`, `pending` and `ledger`. `progress` is changed by the thread that applies entries, `sealing`
 //! and the end of the ledger by the sealer, and `manifest` by the table workers.
 
+mod gate;
 mod leaves;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
+pub use self::gate::Gate;
 use crate::collection::schema::Schema;
 use crate::collection::settings::BLOCK_BYTES_MAX;
 use crate::collection::{CollectionId, Settings};
 use crate::error::{Code, Error, Result, Storage};
 use crate::host::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use crate::host::sync::{ArcSwap, ArcSwapOption};
-use crate::host::sync::{Mutex, RwLock};
+use crate::host::sync::{ArcSwap, ArcSwapOption, Mutex};
 use crate::ledger::{Ledger, LedgerOptions, LedgerPosition};
 use crate::log::Position;
 use crate::proof::{Erasures, Hash};
@@ -157,7 +158,7 @@ pub struct Core {
     pub head: Mutex<Option<(u64, Hash)>>,
     /// Collection lock. Writers hold it shared from evaluation to acknowledgement; administrative operations hold it
     /// exclusively.
-    pub gate: RwLock<()>,
+    pub gate: Gate,
     /// Whether the memtable is to be replaced by an empty one at the next block boundary.
     pub rotate_wanted: AtomicBool,
     /// Bytes of the newest memtable that are already counted in the memory budget.
@@ -241,7 +242,7 @@ impl Core {
             progress: Mutex::new(progress),
             sealing: Mutex::default(),
             head: Mutex::new(head),
-            gate: RwLock::new(()),
+            gate: Gate::default(),
             rotate_wanted: AtomicBool::new(false),
             memtable_counted: AtomicU64::new(0),
             memtable_since_us: AtomicU64::new(0),

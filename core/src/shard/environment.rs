@@ -15,6 +15,7 @@ use crate::disk::found::read_found;
 use crate::disk::pool::FilePool;
 use crate::error::{Code, Error, Result, Storage};
 use crate::host::Host;
+use crate::host::cancel::Cancel;
 use crate::host::keys::KeySource;
 use crate::host::steady::SteadyClock;
 use crate::host::suspension::{self, Resumable};
@@ -165,8 +166,8 @@ pub struct Environment {
     pub seals_each_write: bool,
     /// Whether the files of the database are in memory.
     pub is_in_memory: bool,
-    /// Whether the worker threads are being stopped. Long work then ends early, and is left to the next opening.
-    pub is_stopping: AtomicBool,
+    /// Requested while the worker threads are being stopped. Long work then ends early, and is left to the next opening.
+    pub stopping: Cancel,
     /// Metrics of background work, and of the time callers had to wait for it.
     pub efforts: Efforts,
     /// State of the worker threads, for callers that wait for them.
@@ -249,7 +250,7 @@ impl Environment {
             unsynced: AtomicBool::new(false),
             seals_each_write: false,
             is_in_memory: false,
-            is_stopping: AtomicBool::new(false),
+            stopping: Cancel::default(),
             efforts: Efforts::default(),
             workers: WorkerHealth::default(),
             poison: Mutex::new(None),
@@ -335,10 +336,7 @@ impl Environment {
 
     /// Fails with `closed` while the worker threads are being stopped. Long work calls this between its steps.
     pub fn check_not_stopping(&self) -> Result<()> {
-        match self.is_stopping.load(Ordering::Acquire) {
-            true => Err(Error::new(Code::Closed, "the database is being closed")),
-            false => Ok(()),
-        }
+        self.stopping.check()
     }
 
     /// Returns the folder of a collection.

@@ -17,7 +17,7 @@
 //! |---|---|
 //! | `commit/` | the path of a write, from the queue to the published state |
 //! | `read/` | reads and queries of one snapshot |
-//! | `background/` | blocks, tables, indexes and restart points |
+//! | `background/` | the table of jobs; blocks, tables, indexes and restart points |
 //! | `columns/` | files with the values of single fields, which make queries fast |
 //! | `maps/` | the runs and statements that prove answers |
 //! | `signing/` | signed and cosigned checkpoints |
@@ -79,10 +79,13 @@ use std::sync::Arc;
 
 use crate::collection::{CollectionId, Descriptor};
 use crate::error::{Code, Error, Result};
-use crate::host::sync::atomic::{AtomicBool, Ordering};
+use crate::host::cancel::Cancel;
+use crate::host::sync::atomic::Ordering;
 use crate::host::sync::{ArcSwap, Mutex};
+use crate::shard::background::jobs::Jobs;
 use crate::shard::background::rendering::Rendering;
 use crate::shard::background::restart::RestartPoint;
+use crate::shard::background::scope::{Scope, Turns};
 use crate::shard::background::sealer::Sealer;
 use crate::shard::background::table_workers::TableWorkers;
 use crate::shard::collections::Collections;
@@ -127,6 +130,7 @@ pub struct Shard {
     pub(crate) departed: placement::departed::Departed,
     /// The moves of segments to the archive.
     pub archiving: archive::Archiving,
+    pub(crate) jobs: Jobs,
     pub(crate) rendering: Rendering,
     pub(crate) opening: Opening,
     /// Held while an administrative operation is evaluated and logged, so that these run one at a time.
@@ -134,7 +138,7 @@ pub struct Shard {
     /// The same for changes of tokens, roles and tenants.
     access_admin: Mutex<()>,
     /// Held by the worker that makes columns or runs.
-    optional_turn: Mutex<()>,
+    optional_turn: Turns,
     /// The parts of two-phase commit that are not replicated, such as lock owners.
     two_phase: Machinery,
 }
@@ -186,11 +190,12 @@ impl Shard {
             heals: Heals::default(),
             departed: placement::departed::Departed::default(),
             archiving: archive::Archiving::default(),
+            jobs: Jobs::default(),
             rendering: Rendering::default(),
             opening,
             admin: Mutex::new(()),
             access_admin: Mutex::new(()),
-            optional_turn: Mutex::new(()),
+            optional_turn: Turns::default(),
             two_phase,
         }
     }
@@ -348,43 +353,15 @@ impl Shard {
         drop((commit::acts::wait_for(&self.admin), commit::acts::wait_for(&self.access_admin)));
     }
 
-    /// Does all background work that is due, on the caller's thread.
-    pub fn run_background(&self) -> Result<()> {
-        let cancel = AtomicBool::new(false);
-        self.sessions.expire_due(&self.env);
-        self.sealer.seal_due(self)?;
-        self.tables.rotate_due(self)?;
-        self.write_blocks()?;
-        self.signing.sign_due(self)?;
-        self.removals.queue_due(&self.env);
-        self.env.end_rests();
-        while self.work_on_tables(&cancel)? {}
-        self.purges.purge_agreed(self)?;
-        self.erasure.continue_erasure(self)?;
-        self.sealer.make_due_restart_point(self)
-    }
-
     /// Completes the hourly round of expiry and purges on the caller's thread, if it is due or has begun.
     pub fn run_expiry(&self) -> Result<()> {
         self.purges.finish_round(self)
     }
 
-    /// Does the most urgent piece of work on tables. Returns false if there is none.
-    pub fn work_on_tables(&self, cancel: &AtomicBool) -> Result<bool> {
-        Ok(self.heals.heal_one(self, cancel)?
-            || self.sealer.sync_ledger_early(self.context())?
-            || self.tables.flush_one(self)?
-            || self.tables.build_one(self, cancel)?
-            || self.tables.forget_one(self)?
-            || self.removals.remove_one(self, cancel)?
-            || self.tables.compact_one(self, cancel)?
-            || self.make_optional_files(cancel)?)
-    }
-
     /// Runs a step of columns or of maps. Only one worker does this at a time, so the other one is free for flushes.
-    fn make_optional_files(&self, cancel: &AtomicBool) -> Result<bool> {
-        let Some(_turn) = self.optional_turn.try_lock() else { return Ok(false) };
-        Ok(self.make_columns(cancel)? || self.build_maps(cancel)?)
+    fn make_optional_files(&self, scope: Scope, cancel: &Cancel) -> Result<bool> {
+        let Some(_turn) = self.optional_turn.try_take(scope) else { return Ok(false) };
+        Ok(self.make_columns(scope, cancel)? || self.build_maps(scope, cancel)?)
     }
 
     /// Waits until all records are in the ledger, all frozen memtables are flushed and no compaction is needed. Then

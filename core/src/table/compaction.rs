@@ -17,7 +17,7 @@
 
 mod choice;
 
-use crate::host::sync::atomic::AtomicBool;
+use crate::host::cancel::Cancel;
 use crate::sorting::ColdSort;
 use std::sync::Arc;
 use std::time::Duration;
@@ -166,7 +166,7 @@ pub fn run(
     files: &TableFiles,
     take_number: &mut dyn FnMut() -> u32,
     options: &TableOptions,
-    cancel: &AtomicBool,
+    cancel: &Cancel,
 ) -> Result<Vec<TableMeta>> {
     let mut options = options.clone();
     if job.level_from == job.level_to {

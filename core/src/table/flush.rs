@@ -2,7 +2,7 @@
 //! compaction. On success, the files and their folder are synced, so a manifest may name them. On
 //! failure, the new files are removed.
 
-use crate::host::sync::atomic::{AtomicBool, Ordering};
+use crate::host::cancel::Cancel;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use super::footer::TableMeta;
 use super::merge::Entries;
 use super::writer::{TableOptions, TableWriter};
 use crate::disk::pool::FilePool;
-use crate::error::{Code, Error, Result, Storage};
+use crate::error::{Result, Storage};
 use crate::host::bugs::bug;
 
 /// Number of entries written between two checks of the cancel flag.
@@ -34,18 +34,18 @@ pub fn write_table(
         next += 1;
         next - 1
     };
-    write_tables(&files, &mut take_number, level, entries, options, &AtomicBool::new(false))
+    write_tables(&files, &mut take_number, level, entries, options, &Cancel::default())
 }
 
-/// Writes `entries` as tables on `level`, with numbers from `take_number`. Returns `unavailable`
-/// soon after `cancel` is set.
+/// Writes `entries` as tables on `level`, with numbers from `take_number`. Returns `closed`
+/// soon after `cancel` is requested.
 pub fn write_tables(
     files: &TableFiles,
     take_number: &mut dyn FnMut() -> u32,
     level: u8,
     entries: impl Entries,
     options: &TableOptions,
-    cancel: &AtomicBool,
+    cancel: &Cancel,
 ) -> Result<Vec<TableMeta>> {
     let mut numbers = Vec::new();
     let mut take_number = || {
@@ -68,14 +68,14 @@ fn write_all(
     level: u8,
     mut entries: impl Entries,
     options: &TableOptions,
-    cancel: &AtomicBool,
+    cancel: &Cancel,
 ) -> Result<Vec<TableMeta>> {
     let mut tables = Vec::new();
     let mut writer: Option<TableWriter<'_>> = None;
     let mut count = 0u64;
     while let Some(entry) = entries.next_entry()? {
-        if count.is_multiple_of(CANCEL_ENTRIES) && cancel.load(Ordering::Relaxed) {
-            return Err(Error::new(Code::Unavailable, "writing tables was cancelled"));
+        if count.is_multiple_of(CANCEL_ENTRIES) {
+            cancel.check()?;
         }
         count += 1;
         if options.omits(&entry) {

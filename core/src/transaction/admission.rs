@@ -8,7 +8,7 @@ use crate::host::suspension;
 use crate::host::sync::RwLockReadGuard;
 use crate::ledger::Slot;
 use crate::shard::Shard;
-use crate::shard::core::Core;
+use crate::shard::core::{Core, Gate};
 use crate::shard::index::Index;
 use crate::transaction::locks::{Deadline, LockManager, Mode, Owner, Wanted, lock_of};
 use crate::transaction::prepare::{Item, Ready};
@@ -19,8 +19,8 @@ const ADMISSIONS_MAX: usize = 16;
 /// Guards held until the write is acknowledged. The gate is declared first so that it is dropped
 /// before the locks. A writer woken by a lock then does not block on the gate.
 pub(super) struct Admitted<'a> {
-    _gate: RwLockReadGuard<'a, ()>,
-    _owner: Owner,
+    gate: RwLockReadGuard<'a, ()>,
+    owner: Owner,
     /// Whether all locks are different. Then no key and no value of a unique index occurs twice.
     pub distinct: bool,
 }
@@ -28,7 +28,14 @@ pub(super) struct Admitted<'a> {
 impl<'a> Admitted<'a> {
     /// The guards of a write whose locks are all different.
     pub fn new(gate: RwLockReadGuard<'a, ()>, owner: Owner) -> Self {
-        Admitted { _gate: gate, _owner: owner, distinct: true }
+        Admitted { gate, owner, distinct: true }
+    }
+
+    /// Runs `read` with the locks, but without the gate ([`Gate::released`]). Returns `None` if the write has to be admitted again.
+    pub fn without_gate<T>(self, gate: &'a Gate, read: impl FnOnce() -> T) -> Option<(Self, T)> {
+        let Admitted { gate: held, owner, distinct } = self;
+        let (gate, found) = gate.released(held, read)?;
+        Some((Admitted { gate, owner, distinct }, found))
     }
 }
 
@@ -76,7 +83,7 @@ impl<'a> Admission<'a> {
                 Ok(Some((gate, wanted))) => {
                     // A resumed call can hold the lock of a key that was generated in its first run.
                     let distinct = !is_resumed && owner.held_count() == wanted;
-                    return Ok(Admitted { _gate: gate, _owner: owner, distinct });
+                    return Ok(Admitted { gate, owner, distinct });
                 }
                 Err(error) if suspension::is_suspended() => {
                     suspension::keep(Suspended { owner, deadline });
@@ -144,6 +151,7 @@ impl<'a> Admission<'a> {
         let locks = ready.locks(core, items);
         let wanted = locks.len();
         owner.lock_all(locks, Mode::Exclusive, deadline)?;
+        let mut replaced: Option<Vec<(&[u8], Document)>> = (!self.replaces).then(Vec::new);
         loop {
             let gate = core.gate.read();
             if !ready.model.is_current(core) {
@@ -154,7 +162,12 @@ impl<'a> Admission<'a> {
             }
             let accepted = items.iter().zip(&ready.items).filter(|(_, prepared)| prepared.is_ok());
             let accepted: Vec<&Item> = accepted.map(|(item, _)| item).collect();
-            let replaced = self.replaced(&accepted)?;
+            let Some(replaced) = &replaced else {
+                // They can be archived. The locks of their keys keep them the newest ones.
+                drop(gate);
+                replaced = Some(self.replaced(&accepted)?);
+                continue;
+            };
             let entering = accepted.iter().map(|item| (item.key.as_bytes(), &item.document));
             let leaving = replaced.iter().map(|(key, document)| (*key, document));
             match owner.check_writes(core.id, entering.chain(leaving)) {
@@ -170,7 +183,7 @@ impl<'a> Admission<'a> {
     /// Reads the committed documents that `items` replace, with their keys.
     fn replaced<'i>(&self, items: &[&'i Item]) -> Result<Vec<(&'i [u8], Document)>> {
         let state = self.shard.snapshot();
-        let view = state.live(self.core.id).filter(|_| self.replaces);
+        let view = state.live(self.core.id);
         let mut replaced = Vec::new();
         let (Some(view), core) = (view, self.core) else { return Ok(replaced) };
         for key in items.iter().map(|item| item.key.as_bytes()) {

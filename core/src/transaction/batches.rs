@@ -118,7 +118,13 @@ pub fn check_batch<'a>(
         items = encoded.items();
         ready = Ready::of(shard, &view.core, &mut items, ready.writers);
     }
-    let rule = Rule { expect: Expect::New, on_error, wait_ms: LOCK_WAIT_MS_MAX, throttles };
+    let rule = Rule {
+        expect: Expect::New,
+        on_error,
+        wait_ms: LOCK_WAIT_MS_MAX,
+        throttles,
+        is_shared: false,
+    };
     let mut evaluated = rule.evaluate(shard, locks, view, items, ready)?;
     let verdicts = std::mem::take(&mut evaluated.verdicts);
     let (items, model) = (&evaluated.items, &evaluated.model);

@@ -7,6 +7,7 @@
 //! - It checks that no other transaction has read a range or filter that the writes would change.
 //!   If one has, the commit releases all gates before it waits for that transaction.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::document::Document;
@@ -182,12 +183,26 @@ impl Session {
     /// change.
     fn pass<'c>(&self, inner: &mut Inner, cores: &'c [Arc<Core>]) -> Result<Passed<'c>> {
         let deadline = self.wait_until();
+        let mut replaced = BTreeMap::new();
         loop {
             let gates: Vec<_> = cores.iter().map(|core| core.gate.read()).collect();
             if !self.is_current(inner)? {
                 return Ok(Passed::Outdated);
             }
-            let blocked = self.blocked(inner)?;
+            let covered =
+                inner.parts.iter().filter(|part| inner.owner.may_be_covered(part.core.id));
+            let covered: Vec<&Part> = covered.collect();
+            if let Some(part) = covered.iter().find(|part| !replaced.contains_key(&part.core.id)) {
+                // They can be archived. The locks of their keys keep them the newest ones.
+                drop(gates);
+                replaced.insert(part.core.id, self.replaced(part)?);
+                continue;
+            }
+            let blocked = covered.iter().find_map(|part| {
+                let writes = part.writes_and(&replaced[&part.core.id]);
+                let checked = inner.owner.check_writes(part.core.id, writes.iter().copied());
+                checked.err().map(|blocked| (&part.name, blocked))
+            });
             let Some((name, blocked)) = blocked else { return Ok(Passed::Yes(gates)) };
             drop(gates);
             inner
@@ -195,23 +210,6 @@ impl Session {
                 .wait_for(blocked, deadline)
                 .map_err(|error| error.note(format!("while writing to collection {name:?}")))?;
         }
-    }
-
-    /// Finds the first collection where another transaction has read a range or filter that the
-    /// writes would change.
-    fn blocked(&self, inner: &Inner) -> Result<Option<(String, super::locks::Blocked)>> {
-        for part in inner.parts.iter() {
-            let id = part.core.id;
-            if !inner.owner.may_be_covered(id) {
-                continue;
-            }
-            let replaced = self.replaced(part)?;
-            let writes = part.writes_and(&replaced);
-            if let Err(blocked) = inner.owner.check_writes(id, writes.iter().copied()) {
-                return Ok(Some((part.name.clone(), blocked)));
-            }
-        }
-        Ok(None)
     }
 
     /// Reads the committed documents that the writes replace, with their keys.

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use crate::collection::CollectionId;
 use crate::document::Document;
 use crate::error::Result;
+use crate::host::offline;
 use crate::limits::BATCH_RECORDS_MAX;
 use crate::proof::LeafKind;
 use crate::shard::Shard;
@@ -206,7 +207,8 @@ pub(super) fn admit<'v>(
         return Ok(None);
     }
     for (batch, _) in batches {
-        if batch.has_stored_key(newest)? {
+        // The record of a personal key can be archived.
+        if offline::attempt(|| batch.has_stored_key(newest)).unwrap_or(Ok(true))? {
             return Ok(None);
         }
     }

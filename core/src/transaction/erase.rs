@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 
 use crate::document::Document;
 use crate::error::{Code, Error, Result, check_limit};
+use crate::host::offline;
 use crate::host::sync::RwLockReadGuard;
 use crate::ledger::Slot;
 use crate::limits::{BATCH_RECORDS_MAX, LOCK_WAIT_MS_MAX};
@@ -19,7 +20,7 @@ use crate::shard::erasure::retention::Retention;
 use crate::shard::state::View;
 use crate::table::Entry;
 use crate::transaction::locks::{Deadline, LockManager, Mode, Owner, lock_of};
-use crate::transaction::write::Caller;
+use crate::transaction::write::{Caller, RELEASES_MAX};
 
 /// How many times an erasure is tried before its `deadlock` error is returned to the caller.
 const ATTEMPTS_MAX: usize = 16;
@@ -86,21 +87,33 @@ pub fn erase(
     let permit = shard.permit()?;
     let mut owner = locks.begin();
     let deadline = locks.deadline_in_ms(LOCK_WAIT_MS_MAX);
-    let mut attempts = 1;
-    let gate = loop {
-        match enter(shard, core, &mut owner, keys, deadline) {
+    let look = || {
+        // The locks are held, so the state of these keys cannot change.
+        let state = shard.snapshot();
+        let view = state.view_of(core, &view.descriptor.name)?;
+        find(view, keys, chosen, &Retention::now(view, shard)?)
+    };
+    let (mut attempts, mut releases) = (1, 0);
+    let (gate, found) = loop {
+        let gate = match enter(shard, core, &mut owner, keys, deadline) {
             Err(error) if error.code() == Code::Deadlock && attempts < ATTEMPTS_MAX => {
                 attempts += 1;
                 owner.restart();
+                continue;
             }
-            entered => break entered?,
+            entered => entered?,
+        };
+        let found = if releases < RELEASES_MAX { offline::attempt(look) } else { Some(look()) };
+        // Writers must not wait for archived records.
+        match found {
+            Some(found) => break (gate, found),
+            None => match core.gate.released(gate, look) {
+                Some(found) => break found,
+                None => releases += 1,
+            },
         }
     };
-    // The locks are held from here on, so the state of these keys cannot change.
-    let state = shard.snapshot();
-    let view = state.view_of(core, &view.descriptor.name)?;
-    let retention = Retention::now(view, shard)?;
-    let (found, retained) = find(view, keys, chosen, &retention)?;
+    let (found, retained) = found?;
     if found.records == 0 {
         return Ok(LoggedErasure { retained, ..LoggedErasure::default() });
     }
@@ -136,12 +149,18 @@ fn enter<'c>(
 ) -> Result<RwLockReadGuard<'c, ()>> {
     let wanted = keys.iter().map(|key| lock_of(core.id, key.as_bytes())).collect();
     owner.lock_all(wanted, Mode::Exclusive, deadline)?;
+    let mut leaving: Option<Vec<(&str, Document)>> = None;
     loop {
         let gate = core.gate.read();
         if !owner.may_be_covered(core.id) {
             return Ok(gate);
         }
-        let leaving = documents(shard, core, keys)?;
+        let Some(leaving) = &leaving else {
+            // They can be archived.
+            drop(gate);
+            leaving = Some(documents(shard, core, keys)?);
+            continue;
+        };
         let leaving = leaving.iter().map(|(key, document)| (key.as_bytes(), document));
         match owner.check_writes(core.id, leaving) {
             Ok(()) => return Ok(gate),

@@ -53,7 +53,7 @@ impl Room {
 
     /// Whether the collection's gate can be acquired exclusively.
     fn gate_is_open(&self) -> bool {
-        self.view.core.gate.try_write_for(Duration::from_secs(60)).is_some()
+        self.view.core.gate.opens_within(Duration::from_secs(60))
     }
 }
 

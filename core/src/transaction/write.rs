@@ -2,13 +2,14 @@
 //! assigns the revision, and commits. `batches.rs` does this for bulk inserts.
 
 use crate::error::{Code, Error, Result};
+use crate::host::offline;
 use crate::limits::{BATCH_RECORDS_MAX, LOCK_WAIT_MS_MAX};
 use crate::proof::LeafKind;
 use crate::shard::Shard;
 use crate::shard::commit::committer::{Committed, Work};
 use crate::shard::commit::entry::{Actor, BatchBuilder, NewRecord};
 use crate::shard::commit::requests::Mark;
-use crate::shard::commit::throttle::throttle;
+use crate::shard::commit::throttle::{may_wait_for_archive, throttle};
 use crate::shard::core::Core;
 use crate::shard::replica::epoch::Permit;
 use crate::shard::state::View;
@@ -56,7 +57,7 @@ pub fn write_one(
     let mut items = vec![item];
     let ready = Ready::of(shard, &view.core, &mut items, Writers::One(caller.actor.clone()));
     let (on_error, wait_ms) = (OnError::Stop, LOCK_WAIT_MS_MAX);
-    let rule = Rule { expect, on_error, wait_ms, throttles: true };
+    let rule = Rule { expect, on_error, wait_ms, throttles: true, is_shared: false };
     let mut evaluated = rule.evaluate(shard, locks, view, items, ready)?;
     let valid = match evaluated.verdicts.pop().expect("one item was evaluated") {
         Verdict::Accepted(valid) => valid,
@@ -69,14 +70,19 @@ pub fn write_one(
     Ok(Written::of(item, revision, &evaluated.model, &committed))
 }
 
+/// How often a write reads archived records without the gate. If others keep closing it, the write keeps it in the next attempt.
+/// The archive has answered each time until then.
+pub(super) const RELEASES_MAX: usize = 3;
+
 /// Result for one of many items, `None` if the caller has to insert it again on its own.
 pub type Outcome = Option<Result<Written>>;
 
 /// Inserts independent items together. They are locked together and committed as one group, but each item is a log entry of
 /// its own, with its own caller.
 ///
-/// This function does not wait for locks. An item that conflicts with another one of these items has the outcome `None`; the
-/// caller inserts it again on its own. If the function returns an error, none of the items was written.
+/// This function waits neither for locks nor for the archive. An item that conflicts with another one of these items, or whose
+/// check needs an archived record, has the outcome `None`. The caller inserts it again on its own.
+/// If the function returns an error, none of the items was written.
 pub fn insert_each(
     shard: &Shard,
     locks: &LockManager,
@@ -84,9 +90,18 @@ pub fn insert_each(
     mut items: Vec<Item>,
     callers: Vec<Caller>,
 ) -> Result<Vec<Outcome>> {
+    if may_wait_for_archive(shard, &view.core) {
+        return Ok(items.iter().map(|_| None).collect());
+    }
     let writers = Writers::Each(callers.iter().map(|caller| caller.actor.clone()).collect());
     let ready = Ready::of(shard, &view.core, &mut items, writers);
-    let rule = Rule { expect: Expect::New, on_error: OnError::Skip, wait_ms: 0, throttles: true };
+    let rule = Rule {
+        expect: Expect::New,
+        on_error: OnError::Skip,
+        wait_ms: 0,
+        throttles: true,
+        is_shared: true,
+    };
     let mut evaluated = rule.evaluate(shard, locks, view, items, ready)?;
     let verdicts = std::mem::take(&mut evaluated.verdicts);
     let mut works = Vec::with_capacity(verdicts.len());
@@ -116,6 +131,7 @@ impl Written {
 }
 
 /// How the items of a call are evaluated.
+#[derive(Clone, Copy)]
 pub(super) struct Rule {
     /// What each item requires of its key.
     pub expect: Expect,
@@ -125,6 +141,8 @@ pub(super) struct Rule {
     pub wait_ms: u64,
     /// Whether the caller is delayed while background work is behind.
     pub throttles: bool,
+    /// Whether the items have different callers. Then an item whose check needs the archive is rejected as uncertain.
+    pub is_shared: bool,
 }
 
 /// Items that were checked against the stored records, and the locks that the accepted ones need until they are
@@ -168,7 +186,7 @@ impl Rule {
         mut items: Vec<Item>,
         mut ready: Ready,
     ) -> Result<Evaluated<'a>> {
-        let Rule { expect, on_error, wait_ms, throttles } = self;
+        let Rule { expect, wait_ms, throttles, .. } = self;
         if items.len() > BATCH_RECORDS_MAX {
             let (limit, found) = ("the number of records in a batch", items.len() as u64);
             return Err(Error::too_large(limit, found, BATCH_RECORDS_MAX as u64));
@@ -182,33 +200,74 @@ impl Rule {
         let permit = shard.permit()?;
         let replaces = expect != Expect::New;
         let admission = Admission { shard, core, name, replaces, wait_ms };
-        let admitted = admission.admit(locks, &mut items, &mut ready)?;
-        let Ready { model, items: prepared, .. } = ready;
-        // The locks are held from here on, so the state of these keys cannot change.
-        let state = shard.current();
-        let view = state.view_of(core, name)?;
-        let mut accepted = Accepted::new(core, &items, admitted.distinct)?;
+        let mut releases = 0;
+        loop {
+            let admitted = admission.admit(locks, &mut items, &mut ready)?;
+            let Ready { model, items: prepared, writers } = ready;
+            // The locks are held from here on, so the state of these keys cannot change.
+            let distinct = admitted.distinct;
+            let judge = |items: &[Item], prepared| {
+                let state = shard.current();
+                self.judge(state.view_of(core, name)?, &model, items, prepared, distinct)
+            };
+            let verdicts = match releases < RELEASES_MAX {
+                true => offline::attempt(|| judge(&items, prepared)),
+                false => Some(judge(&items, prepared)),
+            };
+            if let Some(verdicts) = verdicts {
+                return Ok(Evaluated { permit, core, admitted, model, items, verdicts: verdicts? });
+            }
+
+            // The check needs an archived record. Other writers must not wait for it.
+            let Ready { items: prepared, writers, .. } =
+                Ready::of(shard, core, &mut items, writers);
+            if let Some((admitted, verdicts)) =
+                admitted.without_gate(&core.gate, || judge(&items, prepared))
+            {
+                return Ok(Evaluated { permit, core, admitted, model, items, verdicts: verdicts? });
+            }
+            ready = Ready::of(shard, core, &mut items, writers);
+            releases += 1;
+        }
+    }
+
+    /// Checks the items against the stored records. The caller holds their locks.
+    fn judge(
+        self,
+        view: &View,
+        model: &Model,
+        items: &[Item],
+        prepared: Vec<Result<Prepared>>,
+        distinct: bool,
+    ) -> Result<Vec<Verdict>> {
+        let Rule { expect, on_error, is_shared, .. } = self;
+        let mut accepted = Accepted::new(&view.core, items, distinct)?;
         let mut verdicts = Vec::with_capacity(items.len());
         for (place, (item, prepared)) in items.iter().zip(prepared).enumerate() {
-            let judged = prepared.and_then(|prepared| {
+            let judge = || {
+                let prepared = prepared?;
                 expect.check_settings(view)?;
                 let (indexes, keys) = (&model.indexes, &prepared.keys);
                 let newest = accepted.judge(view, indexes, place, item, keys, expect)?;
                 Ok(Valid { prepared, newest })
-            });
-            match judged {
-                Ok(valid) => verdicts.push(Verdict::Accepted(valid)),
-                Err(error) if !is_refusal(&error) => return Err(error),
-                Err(error) => {
+            };
+            match if is_shared { offline::attempt(judge) } else { Some(judge()) } {
+                Some(Ok(valid)) => verdicts.push(Verdict::Accepted(valid)),
+                Some(Err(error)) if !is_refusal(&error) => return Err(error),
+                Some(Err(error)) => {
                     let is_uncertain = accepted.may_reject(item);
                     verdicts.push(Verdict::Rejected { error, is_uncertain });
                     if on_error == OnError::Stop {
                         break;
                     }
                 }
+                None => {
+                    let error = Error::new(Code::Unavailable, "the check needs an archived record");
+                    verdicts.push(Verdict::Rejected { error, is_uncertain: true });
+                }
             }
         }
-        Ok(Evaluated { permit, core, admitted, model, items, verdicts })
+        Ok(verdicts)
     }
 }
 

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use blockdb::groups::Mover;
-use blockdb::shard::placement::departed::delete_departed;
 use blockdb::shard::two_phase::TxnId;
 use blockdb::{Code, Result};
 
@@ -83,14 +82,14 @@ impl World {
     pub fn work(&self) -> Checked {
         for group in GROUPS {
             for &node in nodes_of(group) {
-                let work = || {
+                let work = || -> blockdb::Result<()> {
                     let Some(replica) = self.open(node, group)? else { return Ok(()) };
                     replica.member.apply()?;
                     unless_deposed(replica.shard().run_background())?;
                     if self.below(4) == 0 {
                         replica.shard().make_restart_point()?;
                     }
-                    unless_deposed(delete_departed(replica.shard()).map(drop))
+                    Ok(())
                 };
                 work().map_err(|error| format!("work of node {node}, group {group}: {error}"))?;
             }

@@ -1,5 +1,5 @@
 //! Inserts of independent callers, as a server receives them. One thread commits all of them together,
-//! without waiting for locks. Each insert has the same effect and result as if it were executed alone.
+//! without waiting for locks or for the archive. Each insert has the same effect and result as if it were executed alone.
 
 use std::sync::Arc;
 
@@ -27,8 +27,8 @@ pub struct Insert {
 pub enum Each {
     /// The insert was executed or rejected.
     Done(Result<Record>),
-    /// Nothing was written. The caller must execute the insert alone. That call waits for locks and for other
-    /// inserts of the same key, or returns the stored result of a repeated request.
+    /// Nothing was written. The caller must execute the insert alone. That call waits for locks, for the archive and
+    /// for other inserts of the same key, or returns the stored result of a repeated request.
     Alone(Insert),
 }
 

@@ -5,19 +5,18 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Round, SEALER, TABLES, Worker, seal, work_on_tables};
+use super::Worker;
 use crate::error::Result;
-use crate::host::sync::atomic::AtomicBool;
+use crate::host::cancel::Cancel;
 use crate::host::sync::thread::JoinHandle;
 use crate::host::sync::{Condvar, Mutex};
 use crate::host::threads::not_started;
 use crate::shard::Shard;
+use crate::shard::background::jobs::{Next, Thread};
 use crate::shard::environment::{Environment, Tuning};
 use crate::shard::resources::Resources;
 
-/// The name of each thread, and the rounds that it does.
-const THREADS: [(&str, Round); 3] =
-    [(SEALER, seal), (TABLES, work_on_tables), (TABLES, work_on_tables)];
+const THREADS: [Thread; 3] = [Thread::Sealer, Thread::Tables, Thread::Tables];
 
 /// Worker threads, and the resources of the databases that use them. The threads start with the first database, and end when
 /// this is dropped.
@@ -63,8 +62,8 @@ struct Post {
     worker: Worker,
     /// Notifications, and shortages of memory, that were known before the last round. `None` before the first one.
     seen: Option<(u64, u64)>,
-    /// When the next round is due without a notification, in monotonic microseconds.
-    next_us: Option<u64>,
+    /// When the next round is due without a notification.
+    next: Next,
     /// Whether a round has ended by a panic. Then there are no further ones.
     has_panicked: bool,
 }
@@ -93,18 +92,18 @@ impl Crew {
     pub(super) fn join(
         self: &Arc<Self>,
         shard: &Arc<Shard>,
-        stop: &Arc<AtomicBool>,
+        stop: &Arc<Cancel>,
     ) -> Result<Membership> {
         let mut state = self.shared.state.lock();
-        while let Some((name, _)) = THREADS.get(state.threads.len()) {
+        while let Some(name) = THREADS.get(state.threads.len()).map(|thread| thread.name()) {
             let (shared, thread) = (self.shared.clone(), state.threads.len());
             let started = shard.env.host.threads.start(name, Box::new(move || shared.run(thread)));
             state.threads.push(started.map_err(|cause| not_started(name, &cause))?);
         }
-        let posts = THREADS.map(|(name, _)| {
+        let posts = THREADS.map(Thread::name).map(|name| {
             let number = shard.env.workers.add(name);
             let worker = Worker { name, number, shard: shard.clone(), stop: stop.clone() };
-            Mutex::new(Post { worker, seen: None, next_us: None, has_panicked: false })
+            Mutex::new(Post { worker, seen: None, next: Next::Idle, has_panicked: false })
         });
         state.last_number += 1;
         let number = state.last_number;
@@ -145,7 +144,7 @@ impl Drop for Membership {
 }
 
 /// What a thread does next.
-enum Next {
+enum Task {
     Round(Arc<Member>),
     Wait(Option<Duration>),
     End,
@@ -153,12 +152,12 @@ enum Next {
 
 impl Shared {
     fn run(&self, thread: usize) {
-        let (_, round) = THREADS[thread];
+        let round = |worker: &Worker| worker.round(THREADS[thread]);
         let mut last = 0;
         loop {
             let seen = self.resources.work.seen();
             match self.next(thread, last) {
-                Next::Round(member) => {
+                Task::Round(member) => {
                     last = member.number;
                     member.posts[thread].lock().work(round, self.resources.shortages());
                     // A database that leaves must have the last reference to its shard.
@@ -166,17 +165,17 @@ impl Shared {
                     self.state.lock().busy[thread] = None;
                     self.ended.notify_all();
                 }
-                Next::Wait(length) => self.resources.work.wait(seen, length),
-                Next::End => return,
+                Task::Wait(length) => self.resources.work.wait(seen, length),
+                Task::End => return,
             }
         }
     }
 
     /// Chooses the next database with work after the one with the number `last`, so that each has its turn.
-    fn next(&self, thread: usize, last: u64) -> Next {
+    fn next(&self, thread: usize, last: u64) -> Task {
         let mut state = self.state.lock();
         if state.is_ending {
-            return Next::End;
+            return Task::End;
         }
         let shortages = self.resources.shortages();
         let first = state.members.partition_point(|member| member.number <= last);
@@ -186,11 +185,11 @@ impl Shared {
             let due = member.posts[thread].lock().due_in(&member.env, shortages);
             if due == Some(Duration::ZERO) {
                 state.busy[thread] = Some(member.number);
-                return Next::Round(member);
+                return Task::Round(member);
             }
             wait = wait.into_iter().chain(due).min();
         }
-        Next::Wait(wait)
+        Task::Wait(wait)
     }
 }
 
@@ -203,14 +202,13 @@ impl Post {
         if self.seen != Some((env.work.seen(), shortages)) {
             return Some(Duration::ZERO);
         }
-        let left_us = |at_us: u64| at_us.saturating_sub(env.host.clock.monotonic_us());
-        self.next_us.map(|at_us| Duration::from_micros(left_us(at_us)))
+        self.next.wait(&self.worker.shard)
     }
 
-    fn work(&mut self, round: Round, shortages: u64) {
+    fn work(&mut self, round: impl FnOnce(&Worker) -> Next, shortages: u64) {
         self.seen = Some((self.worker.shard.env.work.seen(), shortages));
         match catch_unwind(AssertUnwindSafe(|| round(&self.worker))) {
-            Ok(next_us) => self.next_us = next_us,
+            Ok(next) => self.next = next,
             Err(_) => {
                 self.has_panicked = true;
                 self.worker.shard.env.workers.ended(self.worker.number);

@@ -6,7 +6,6 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
-use super::SEALER;
 use crate::disk::encryption::MasterKey;
 use crate::disk::simulated::{Op, SimDisk};
 use crate::host::Host;
@@ -16,6 +15,7 @@ use crate::host::sync::thread::JoinHandle;
 use crate::host::threads::{RealThreads, Threads};
 use crate::{Code, CollectionOptions, Db, Durability, Options, doc};
 
+const SEALER: &str = super::Thread::Sealer.name();
 /// How long the threads of a test wait for each other.
 const PATIENCE: Duration = Duration::from_secs(60);
 

@@ -8,7 +8,8 @@ use crate::disk::simulated::SimDisk;
 use crate::error::Error;
 use crate::host::Host;
 use crate::host::simulated::SimClock;
-use crate::shard::placement::departed::{delete_departed, has_no_trace_of};
+use crate::shard::background::jobs::{Thread, run_round};
+use crate::shard::placement::departed::has_no_trace_of;
 use crate::shard::placement::moving::{MoveSource, Order};
 use crate::{Options, doc};
 
@@ -35,12 +36,12 @@ fn the_files_of_a_collection_that_has_moved_away_are_not_listed_as_damaged() {
         assert_eq!(listed(), files[..1]);
         // Other readers note every damaged file, and a worker removes this one from the list.
         damages.note(&Error::corrupt(&files[1], 0, "the file is missing"));
-        shard.run_background().unwrap();
+        run_round(shard, Thread::Tables, &Default::default()).unwrap();
         assert_eq!(listed(), files[..1]);
     };
     // At first the collection has the status `moved`. After its deletion, the shard does not know it.
     check();
-    delete_departed(shard).unwrap();
+    shard.run_background().unwrap();
     assert!(has_no_trace_of(shard, order.id));
     check();
 }

@@ -1,18 +1,18 @@
-//! Places in memory, for tests. They count their requests, and can be away or fail at a chosen request.
+//! Places in memory, for tests. They count their requests, and can hang, be away or fail at a chosen request.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use super::{ArchiveSettings, ObjectStore, Stores};
 use crate::error::{Code, Error, Result};
 
 /// All places. Clones share them.
 #[derive(Clone, Debug, Default)]
-pub struct MemoryStores(Arc<Mutex<Held>>);
+pub struct MemoryStores(Arc<Mutex<Held>>, Arc<Condvar>);
 
 /// The state of all places.
 #[derive(Debug, Default)]
@@ -27,6 +27,9 @@ pub struct Held {
     pub created: u64,
     /// The request with this number has its effect but fails, and all later ones fail without an effect.
     pub away_from: Option<u64>,
+    /// The number of requests that hang at the moment.
+    pub hanging: u64,
+    hangs: bool,
 }
 
 #[derive(Debug)]
@@ -36,6 +39,12 @@ impl MemoryStores {
     /// The state, to look at it or to change it.
     pub fn held(&self) -> MutexGuard<'_, Held> {
         self.0.lock()
+    }
+
+    /// Lets all requests hang, or lets them continue.
+    pub fn hang(&self, hangs: bool) {
+        self.held().hangs = hangs;
+        self.1.notify_all();
     }
 }
 
@@ -49,6 +58,9 @@ impl MemoryStore {
     fn request<T>(&self, name: &str, act: impl FnOnce(&mut Held, String) -> T) -> Result<T> {
         let away = || Error::new(Code::Unavailable, "no connection");
         let mut held = self.0.held();
+        held.hanging += 1;
+        self.0.1.wait_while(&mut held, |held| held.hangs);
+        held.hanging -= 1;
         held.requests += 1;
         if held.away_from.is_some_and(|from| held.requests > from) {
             return Err(away());

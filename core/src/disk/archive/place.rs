@@ -12,7 +12,7 @@ use super::ObjectStore;
 use crate::error::{Code, Error, Reason, Result};
 use crate::host::sync::Mutex;
 use crate::host::sync::atomic::{AtomicBool, Ordering};
-use crate::host::{Clock, quick, supervision};
+use crate::host::{Clock, offline, quick, supervision};
 
 /// Time between a failed request and the next attempt.
 const PAUSE_US: u64 = 500_000;
@@ -117,6 +117,7 @@ impl Place {
 
     fn ask<T>(&self, request: impl FnOnce(&dyn ObjectStore) -> Result<T>) -> Result<T> {
         quick::check()?;
+        offline::check()?;
         let store = self.store.as_ref().map_err(|error| self.failure(&self.cause(error)))?;
         if let Some((cause, next_us)) = &mut *self.outage.lock() {
             let now_us = self.clock.monotonic_us();

@@ -21,4 +21,4 @@ pub use arc_swap::{ArcSwap, ArcSwapOption, Guard};
 #[cfg(not(all(test, explored)))]
 pub use condvar::Condvar;
 #[cfg(not(all(test, explored)))]
-pub use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard};
+pub use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};

@@ -17,11 +17,13 @@ use crate::collection::query::index_key::OVERFLOW_KEY;
 use crate::collection::{CollectionId, Descriptor, Status};
 use crate::document::Document;
 use crate::error::{Code, Error, Result, Violation};
-use crate::host::sync::atomic::{AtomicBool, Ordering};
+use crate::host::cancel::Cancel;
+use crate::host::sync::atomic::Ordering;
 use crate::ledger::{Slot, StoredLeaf};
 use crate::proof::LeafKind;
 use crate::shard::Shard;
 use crate::shard::background::flusher::{open_tables, write_index_memtable};
+use crate::shard::background::scope::Scope;
 use crate::shard::background::table_workers::TableWorkers;
 use crate::shard::commit::acts::Act;
 use crate::shard::core::Core;
@@ -56,8 +58,8 @@ pub(in crate::shard) struct Builds {
 }
 
 impl Builds {
-    fn begin(&mut self) -> Option<(CollectionId, u32)> {
-        let next = self.waiting.pop_front()?;
+    fn begin(&mut self, place: usize) -> Option<(CollectionId, u32)> {
+        let next = self.waiting.remove(place)?;
         self.running.push(next.0);
         Some(next)
     }
@@ -82,8 +84,8 @@ impl Builds {
 impl TableWorkers {
     /// Runs one step of building an index. Returns false if there was nothing to do, or if a follower has to wait for
     /// the leader.
-    pub fn build_one(&self, shard: &Shard, cancel: &AtomicBool) -> Result<bool> {
-        let Some((id, number)) = self.next_build(shard) else { return Ok(false) };
+    pub fn build_one(&self, shard: &Shard, scope: Scope, cancel: &Cancel) -> Result<bool> {
+        let Some((id, number)) = self.next_build(shard, scope) else { return Ok(false) };
         let built = self.build_index(shard, id, number, cancel);
         self.builds.lock().end(id);
         shard.env.progress.notify();
@@ -92,19 +94,20 @@ impl TableWorkers {
 
     /// Returns the next index to work on. Returns `None` while too many of its tables are not merged, because more
     /// tables would make writers wait.
-    fn next_build(&self, shard: &Shard) -> Option<(CollectionId, u32)> {
-        let mut builds = self.builds.lock();
-        let (id, _) = builds.waiting.front()?;
-        if shard.env.archive.rests_until_us().is_some() {
+    fn next_build(&self, shard: &Shard, scope: Scope) -> Option<(CollectionId, u32)> {
+        if scope.rests(&shard.env) {
             return None;
         }
+        let mut builds = self.builds.lock();
+        let place = builds.waiting.iter().position(|(id, _)| scope.takes_id(shard, *id))?;
+        let (id, _) = &builds.waiting[place];
         let state = shard.current();
         let is_ahead = state.live(*id).is_some_and(|view| shard.env.building_is_ahead(&view.core));
         if is_ahead {
             self.queue_compaction(*id);
             return None;
         }
-        builds.begin()
+        builds.begin(place)
     }
 
     fn build_index(
@@ -112,7 +115,7 @@ impl TableWorkers {
         shard: &Shard,
         id: CollectionId,
         number: u32,
-        cancel: &AtomicBool,
+        cancel: &Cancel,
     ) -> Result<bool> {
         let state = shard.snapshot();
         let Some(view) = state.live(id) else { return Ok(true) };
@@ -164,7 +167,7 @@ impl TableWorkers {
         shard: &Shard,
         view: &View,
         index: &Arc<Index>,
-        cancel: &AtomicBool,
+        cancel: &Cancel,
     ) -> Result<Step> {
         let core = &view.core;
         if core.ledger.position().end_seq < index.since_seq {
@@ -239,7 +242,7 @@ impl TableWorkers {
         shard: &Shard,
         id: CollectionId,
         index: &Index,
-        cancel: &AtomicBool,
+        cancel: &Cancel,
     ) -> Result<bool> {
         let core = shard.core(id)?;
         // Wait for all writers that were checked against the incomplete index. Later writers are checked against the
@@ -377,12 +380,9 @@ fn refusal(record: &str, error: &Error) -> Violation {
 }
 
 /// Reports progress to waiting callers. Fails if the workers have to stop.
-fn go_on_building(env: &Environment, cancel: &AtomicBool) -> Result<()> {
+fn go_on_building(env: &Environment, cancel: &Cancel) -> Result<()> {
     env.workers.advance();
-    match cancel.load(Ordering::Relaxed) {
-        true => Err(Error::new(Code::Unavailable, "building the index was cancelled")),
-        false => Ok(()),
-    }
+    cancel.check()
 }
 
 /// Writes the entries of one step as tables and adds these tables to the manifest.
@@ -426,7 +426,7 @@ fn doubles(
     env: &Environment,
     view: &View,
     index: &Index,
-    cancel: &AtomicBool,
+    cancel: &Cancel,
 ) -> Result<Vec<Violation>> {
     let core = &view.core;
     let revisions = view.descriptor.settings.revisions;

@@ -9,7 +9,8 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 
 use crate::error::{Code, Error, Result};
-use crate::host::sync::atomic::{AtomicBool, Ordering};
+use crate::host::cancel::Cancel;
+use crate::host::sync::atomic::Ordering;
 use crate::shard::Shard;
 use crate::shard::background::table_workers::TableWorkers;
 use crate::shard::core::{Core, FlushUnit, TableWork};
@@ -170,7 +171,7 @@ impl TableWorkers {
     }
 
     /// Runs one compaction if one is worthwhile. Returns false if there was none.
-    pub fn compact_one(&self, shard: &Shard, cancel: &AtomicBool) -> Result<bool> {
+    pub fn compact_one(&self, shard: &Shard, cancel: &Cancel) -> Result<bool> {
         let queued = self.to_compact();
         let state = shard.snapshot();
         let mut candidates: Vec<&View> =
@@ -197,7 +198,9 @@ impl TableWorkers {
             match result {
                 // The collection was purged meanwhile, so its tables may be missing.
                 Err(_) if view.core.purged.load(Ordering::Acquire) => return Ok(true),
-                Err(error) if error.code() == Code::Unavailable => return Ok(false),
+                Err(error) if matches!(error.code(), Code::Closed | Code::Unavailable) => {
+                    return Ok(false);
+                }
                 // The tables are rebuilt before the next compaction of this collection.
                 Err(error) if error.code() == Code::Corrupt => {
                     shard.heals.note_tables(&shard.env, &view.core);
@@ -325,7 +328,7 @@ fn write_memtable(
         0,
         memtable.entries(),
         options,
-        &AtomicBool::new(false),
+        &Cancel::default(),
     )?;
     env.efforts.flushes.wrote(metas.iter().map(|meta| meta.file_bytes).sum());
     Ok(metas)
@@ -371,7 +374,7 @@ pub(in crate::shard) fn compact(
     view: &View,
     index: Option<&Index>,
     job: &Job,
-    cancel: &AtomicBool,
+    cancel: &Cancel,
 ) -> Result<()> {
     let core = &view.core;
     let (files, tables) = match index {

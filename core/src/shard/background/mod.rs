@@ -1,12 +1,16 @@
 //! What the threads of a database do for a shard after a commit: blocks, tables, indexes, restart points, and the files
-//! with statistics and rendered texts. `database/background.rs` runs these threads.
+//! with statistics and rendered texts. `jobs.rs` lists all jobs, and `database/background.rs` has the threads.
 
+mod archiver;
 pub mod builder;
 pub mod flusher;
+pub mod jobs;
 pub mod paced;
 pub mod rendering;
 pub mod restart;
+pub mod scope;
 pub mod sealer;
 pub mod statistics;
+mod syncer;
 pub(super) mod table_workers;
 pub mod workers;

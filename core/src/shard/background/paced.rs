@@ -26,7 +26,8 @@ pub struct PacedQueue {
 struct Queue {
     /// Each collection, and whether a caller waits for the result.
     waiting: VecDeque<(CollectionId, bool)>,
-    is_running: bool,
+    /// The number of steps in progress.
+    running: usize,
     /// The end of the rest, in monotonic microseconds.
     rests_until_us: Option<u64>,
 }
@@ -65,17 +66,20 @@ impl PacedQueue {
         due.into_iter().for_each(|(id, is_urgent)| self.add(id, is_urgent));
     }
 
-    /// Calls `step` for the next collection, if one is due. It returns whether that collection needs another step. Returns
-    /// `None` if nothing was due.
+    /// Calls `step` for the next due collection that `takes` accepts. It returns whether that collection needs another step.
+    /// Returns `None` if nothing was due.
     pub(in crate::shard) fn run<E>(
         &self,
+        takes: impl Fn(CollectionId) -> bool,
         step: impl FnOnce(CollectionId) -> Result<bool, E>,
     ) -> Option<Result<(), E>> {
         let (id, is_urgent) = {
             let mut queue = self.queue.lock();
-            let is_due = |(_, is_urgent): &(_, bool)| *is_urgent || queue.rests_until_us.is_none();
-            let at = queue.waiting.iter().position(is_due).filter(|_| !queue.is_running)?;
-            queue.is_running = true;
+            let is_due = |(id, is_urgent): &(CollectionId, bool)| {
+                (*is_urgent || queue.rests_until_us.is_none()) && takes(*id)
+            };
+            let at = queue.waiting.iter().position(is_due)?;
+            queue.running += 1;
             queue.waiting.remove(at)?
         };
         let began_us = self.clock.monotonic_us();
@@ -86,7 +90,7 @@ impl PacedQueue {
         let now_us = self.clock.monotonic_us();
         let rest_us = now_us.saturating_sub(began_us) * self.rest_factor;
         let mut queue = self.queue.lock();
-        queue.is_running = false;
+        queue.running -= 1;
         queue.rests_until_us = (!is_urgent && rest_us > 0).then_some(now_us + rest_us);
         Some(has_more.map(drop))
     }
@@ -108,6 +112,6 @@ impl PacedQueue {
     pub fn hurry(&self) -> bool {
         let mut queue = self.queue.lock();
         queue.waiting.iter_mut().for_each(|(_, is_urgent)| *is_urgent = true);
-        queue.waiting.is_empty() && !queue.is_running
+        queue.waiting.is_empty() && queue.running == 0
     }
 }

@@ -15,10 +15,12 @@ use crate::disk::found::remove_found;
 use crate::disk::replace::{Replacement, Synced};
 use crate::document::{Document, Value};
 use crate::error::{Code, Error, Result, Storage};
-use crate::host::sync::atomic::{AtomicBool, Ordering};
+use crate::host::cancel::Cancel;
+use crate::host::sync::atomic::Ordering;
 use crate::ledger::{Slot, StoredLeaf};
 use crate::proof::LeafKind;
 use crate::shard::Shard;
+use crate::shard::background::scope::Scope;
 use crate::shard::core::Core;
 use crate::shard::environment::Environment;
 use crate::shard::read::find::encoded;
@@ -46,12 +48,14 @@ pub fn replaced_distance(leaf: &StoredLeaf) -> Reached<'static> {
 
 impl Shard {
     /// Runs one step of making columns. Returns false if none is due.
-    pub(in crate::shard) fn make_columns(&self, cancel: &AtomicBool) -> Result<bool> {
+    pub(in crate::shard) fn make_columns(&self, scope: Scope, cancel: &Cancel) -> Result<bool> {
         let step = |id| match self.snapshot().live(id) {
             Some(view) => view.make_columns(&self.env, false, cancel),
             None => Ok(false),
         };
-        let Some(made) = self.env.columns.queue.run(step) else { return Ok(false) };
+        let Some(made) = self.env.columns.queue.run(|id| scope.takes_id(self, id), step) else {
+            return Ok(false);
+        };
         // The sealer learns when the rest ends.
         self.env.work.notify();
         self.env.progress.notify();
@@ -60,7 +64,7 @@ impl Shard {
 
     /// Completes the columns that settings name, until the deadline in monotonic microseconds. No worker may run.
     pub(crate) fn make_named_columns(&self, deadline_us: u64) -> Result<()> {
-        let (state, cancel) = (self.snapshot(), AtomicBool::new(false));
+        let (state, cancel) = (self.snapshot(), Cancel::default());
         let views = state.names.values().filter_map(|id| state.live(*id));
         for view in views.filter(|view| view.descriptor.settings.columns.is_some()) {
             while self.env.host.clock.monotonic_us() < deadline_us
@@ -96,12 +100,7 @@ impl Core {
 
 impl View {
     /// Returns whether another step is needed. While the database is closed, only named fields get files.
-    fn make_columns(
-        &self,
-        env: &Environment,
-        is_closing: bool,
-        cancel: &AtomicBool,
-    ) -> Result<bool> {
+    fn make_columns(&self, env: &Environment, is_closing: bool, cancel: &Cancel) -> Result<bool> {
         let core = &self.core;
         let _turn = core.columns.turn.lock();
         // A purge may have deleted the files since the view was taken.
@@ -120,7 +119,7 @@ impl View {
         &self,
         env: &Environment,
         is_closing: bool,
-        cancel: &AtomicBool,
+        cancel: &Cancel,
     ) -> Result<bool> {
         let core = &self.core;
         let choice = ColumnChoice::parse(self.descriptor.settings.columns.as_deref())?;
@@ -231,7 +230,7 @@ impl Core {
             .or_else(|| lacking(last.clone(), &is_last_due)))
     }
 
-    fn make_files(&self, seqs: &Range<u64>, wanted: &[Wanted], cancel: &AtomicBool) -> Result<()> {
+    fn make_files(&self, seqs: &Range<u64>, wanted: &[Wanted], cancel: &Cancel) -> Result<()> {
         // The ledger hides the documents of these. If more are erased meanwhile, their removal deletes the files.
         let erased = erased_in(&self.erasures_for_table(), seqs);
         let builders = self.collect_rows(seqs, wanted, cancel)?;
@@ -260,15 +259,13 @@ impl Core {
         &self,
         seqs: &Range<u64>,
         wanted: &[Wanted],
-        cancel: &AtomicBool,
+        cancel: &Cancel,
     ) -> Result<Vec<Builder>> {
         let bytes_max = self.columns.stripe_rows() as usize * ROW_VALUE_BYTES;
         let mut builders: Vec<Builder> = wanted.iter().map(|_| Builder::new(bytes_max)).collect();
         let mut leaves = self.ledger.iter(seqs.start, true);
         for seq in seqs.clone() {
-            if cancel.load(Ordering::Relaxed) {
-                return Err(Error::new(Code::Closed, "the database is being closed"));
-            }
+            cancel.check()?;
             let leaf = leaves.next().transpose()?.filter(|leaf| leaf.seq == seq);
             let leaf = leaf.ok_or_else(|| self.ends_early(seqs))?;
             let document = match (leaf.kind, &leaf.slot) {

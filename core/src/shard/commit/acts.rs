@@ -6,22 +6,27 @@
 //! descriptor, and the same entry adds a leaf to the collection itself. The operation takes effect when the entry is
 //! applied.
 
-use crate::collection::Descriptor;
+use std::cell::RefCell;
+use std::sync::Arc;
+
+use crate::collection::{CollectionId, Descriptor};
 use crate::document::Document;
 use crate::error::Result;
-use crate::host::supervision;
 use crate::host::sync::{Mutex, MutexGuard};
+use crate::host::{offline, supervision};
 use crate::proof::LeafKind;
 use crate::shard::Shard;
 use crate::shard::commit::committer::Work;
 use crate::shard::commit::entry::{Actor, BatchBuilder, NewRecord};
 use crate::shard::environment::Environment;
 use crate::shard::replica::epoch::Permit;
+use crate::shard::state::View;
 
 /// An administrative operation in progress, with the write permit under which it is evaluated.
 pub struct Act<'a> {
     pub(in crate::shard) shard: &'a Shard,
-    _turn: MutexGuard<'a, ()>,
+    /// `None` while the operation waits for the archive.
+    turn: RefCell<Option<MutexGuard<'a, ()>>>,
     pub(in crate::shard) permit: Permit,
     actor: Actor,
 }
@@ -31,20 +36,42 @@ impl<'a> Act<'a> {
     /// evaluates writes.
     pub fn begin(shard: &'a Shard) -> Result<Self> {
         let turn = wait_for(&shard.admin);
-        Ok(Act { shard, permit: shard.permit()?, _turn: turn, actor: None })
+        Ok(Act { shard, permit: shard.permit()?, turn: Some(turn).into(), actor: None })
     }
 
     /// Begins a change of tokens, roles or tenants, when no other such change is running. It does not wait for operations
     /// on collections, because checking a schema or purging documents can take long. Their records have other keys.
     pub fn begin_access(shard: &'a Shard) -> Result<Self> {
         let turn = wait_for(&shard.access_admin);
-        Ok(Act { shard, permit: shard.permit()?, _turn: turn, actor: None })
+        Ok(Act { shard, permit: shard.permit()?, turn: Some(turn).into(), actor: None })
     }
 
     /// Begins an administrative operation. Returns `None` if another one is running.
     pub(in crate::shard) fn try_begin(shard: &'a Shard) -> Result<Option<Self>> {
         let Some(turn) = shard.admin.try_lock() else { return Ok(None) };
-        Ok(Some(Act { shard, permit: shard.permit()?, _turn: turn, actor: None }))
+        Ok(Some(Act { shard, permit: shard.permit()?, turn: Some(turn).into(), actor: None }))
+    }
+
+    /// Runs `read` on a live collection. If it needs the archive, other operations run meanwhile, and it is repeated if one of
+    /// them has changed the descriptor. Returns the result and its view, or `None` if the collection is not live.
+    pub(in crate::shard) fn read_collection<T>(
+        &self,
+        id: CollectionId,
+        read: impl Fn(&View) -> Result<T>,
+    ) -> Result<Option<(View, T)>> {
+        let live = || self.shard.snapshot().live(id).cloned();
+        while let Some(view) = live() {
+            let found = offline::attempt(|| read(&view)).unwrap_or_else(|| {
+                drop(self.turn.take());
+                let found = read(&view);
+                self.turn.replace(Some(wait_for(&self.shard.admin)));
+                found
+            });
+            if live().is_some_and(|now| Arc::ptr_eq(&now.descriptor, &view.descriptor)) {
+                return found.map(|found| Some((view, found)));
+            }
+        }
+        Ok(None)
     }
 
     /// Sets the principal that the records of this operation name.

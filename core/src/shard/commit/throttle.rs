@@ -52,25 +52,33 @@ fn wait_for_unique_indexes<'c>(
     shard: &Shard,
     cores: impl Iterator<Item = &'c Core> + Clone,
 ) -> Result<()> {
-    let lacks = |core: &Core| {
-        let indexes = core.indexes.load();
-        let mut missing =
-            indexes.iter().filter(|index| index.unique && !index.is_complete()).peekable();
-        if missing.peek().is_none() {
-            return false;
-        }
-        let state = shard.current();
-        let Some(view) = state.live(core.id) else { return false };
-        missing.any(|index| {
-            let known = view.descriptor.indexes.iter().find(|known| known.id == index.id);
-            known.is_some_and(|known| known.state == IndexState::Ready)
-        })
-    };
+    let lacks = |core: &Core| lacks_unique_index(shard, core);
     if !cores.clone().any(lacks) {
         return Ok(());
     }
     let look = || Ok((!cores.clone().any(lacks)).then_some(()));
     shard.env.wait_for_workers("a unique index", look, || shard.run_background())
+}
+
+fn lacks_unique_index(shard: &Shard, core: &Core) -> bool {
+    let indexes = core.indexes.load();
+    let mut missing =
+        indexes.iter().filter(|index| index.unique && !index.is_complete()).peekable();
+    if missing.peek().is_none() {
+        return false;
+    }
+    let state = shard.current();
+    let Some(view) = state.live(core.id) else { return false };
+    missing.any(|index| {
+        let known = view.descriptor.indexes.iter().find(|known| known.id == index.id);
+        known.is_some_and(|known| known.state == IndexState::Ready)
+    })
+}
+
+/// Whether [`throttle`] would wait for work that can need the archive: a unique index, or the rebuild of damaged tables.
+pub fn may_wait_for_archive(shard: &Shard, core: &Core) -> bool {
+    let is_stopped = shard.env.compaction_pressure(std::iter::once(core)) == Pressure::Stop;
+    (is_stopped || shard.is_replica() && lacks_unique_index(shard, core)) && core.has_archived()
 }
 
 fn wait_for_background<'c>(

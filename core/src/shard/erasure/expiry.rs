@@ -18,7 +18,7 @@ use crate::shard::commit::committer::Work;
 use crate::shard::commit::entry::BatchBuilder;
 use crate::shard::erasure::postponed;
 use crate::shard::erasure::retention::{Retention, days_us};
-use crate::shard::state::{ShardState, View};
+use crate::shard::state::View;
 use crate::shard::trace::Destroyed;
 
 /// Leaves that one step examines.
@@ -184,18 +184,16 @@ impl Expired {
     }
 }
 
-/// The view of a live collection whose records expire.
-fn expiring(state: &ShardState, id: CollectionId) -> Option<&View> {
-    state.live(id).filter(|view| view.descriptor.settings.retain_max_days > 0)
-}
-
 /// Erases the next expired records of a collection from `from_seq` on. Returns where to continue, or `None` at the end.
 fn erase_expired_of(act: &Act<'_>, id: CollectionId, from_seq: u64) -> Result<Option<u64>> {
     let shard = act.shard;
-    let (core, state) = (shard.core(id)?, shard.snapshot());
-    let Some(view) = expiring(&state, id) else { return Ok(None) };
     let Some(times) = shard.trusted_times() else { return Ok(None) };
-    let expired = Expired::find(view, from_seq, times)?;
+    let find = |view: &View| {
+        let expires = view.descriptor.settings.retain_max_days > 0;
+        expires.then(|| Expired::find(view, from_seq, times)).transpose()
+    };
+    let Some((view, Some(expired))) = act.read_collection(id, find)? else { return Ok(None) };
+    let (view, core) = (&view, &view.core);
     if expired.records == 0 {
         return Ok(expired.next_seq);
     }

@@ -9,6 +9,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use bytes::Bytes;
+
 use crate::collection::{CollectionId, Descriptor};
 use crate::document::{Document, Object, Value};
 use crate::error::Result;
@@ -92,10 +94,11 @@ pub fn postponed_positions(view: &View) -> Result<Positions> {
 
 /// Logs that the records at `positions` are to be erased as soon as no rule protects them. A repetition logs nothing.
 pub fn postpone(act: &Act<'_>, view: &View, mut positions: Positions, reason: &str) -> Result<()> {
-    let _gate = view.core.gate.read();
     let state = act.shard.snapshot();
     let view = state.view_of(&view.core, &view.descriptor.name)?;
+    // They can be archived. `act` excludes new ones.
     let requests = open_requests(view)?;
+    let _gate = view.core.gate.read();
     for request in requests.iter().filter(|request| request.reason == reason) {
         positions.remove(&request.positions);
     }
@@ -125,17 +128,24 @@ fn name_newest(act: &Act<'_>, view: &View, postponed_seq: Option<u64>) -> Result
 
 /// Erases the records of a collection whose erasure was postponed, and which no rule protects any more.
 pub fn erase_due(act: &Act<'_>, id: CollectionId) -> Result<()> {
-    let (shard, state) = (act.shard, act.shard.snapshot());
-    let Some(view) = state.live(id).filter(|view| view.descriptor.postponed_seq.is_some()) else {
+    if act.shard.snapshot().live(id).is_none_or(|view| view.descriptor.postponed_seq.is_none()) {
         return Ok(());
+    }
+    let Some(times) = act.shard.trusted_times() else { return Ok(()) };
+    let find = |view: &View| {
+        let retention = Retention::of(view, times.minimum_us)?;
+        let (end_seq, mut found) = (first_too_young(view, times.minimum_us)?, Vec::new());
+        for request in open_requests(view)? {
+            let due = due_of(view, &request.positions.within(0, end_seq), &retention)?;
+            let with_key = |seq| Ok((seq, view.core.read_leaf(seq)?.key.unwrap_or_default()));
+            found.push((due.into_iter().map(with_key).collect::<Result<Vec<_>>>()?, request));
+        }
+        Ok(found)
     };
-    let Some(times) = shard.trusted_times() else { return Ok(()) };
     // The rules stay as they are, because `act` excludes changes of settings and holds.
-    let retention = Retention::of(view, times.minimum_us)?;
-    let end_seq = first_too_young(view, times.minimum_us)?;
-    let mut newest_open_seq = None;
-    for request in open_requests(view)? {
-        let due = due_of(view, &request.positions.within(0, end_seq), &retention)?;
+    let Some((view, found)) = act.read_collection(id, find)? else { return Ok(()) };
+    let (view, mut newest_open_seq) = (&view, None);
+    for (due, request) in found {
         if !due.is_empty() {
             erase(act, view, &due, &request)?;
         }
@@ -192,8 +202,8 @@ fn due_of(view: &View, positions: &Positions, retention: &Retention<'_>) -> Resu
     Ok(due)
 }
 
-/// Logs the erasure of `due` with the reason and the user of the request.
-fn erase(act: &Act<'_>, view: &View, due: &BTreeSet<u64>, request: &Request) -> Result<()> {
+/// Logs the erasure of the records `due`, given with their keys, with the reason and the user of the request.
+fn erase(act: &Act<'_>, view: &View, due: &[(u64, Bytes)], request: &Request) -> Result<()> {
     let (shard, core) = (act.shard, &view.core);
     let _gate = core.gate.write();
     let state = shard.snapshot();
@@ -203,14 +213,14 @@ fn erase(act: &Act<'_>, view: &View, due: &BTreeSet<u64>, request: &Request) -> 
         return Ok(());
     }
     // A user can have erased some of them meanwhile.
-    let positions: Positions = due.iter().copied().filter(|seq| !core.is_erased(*seq)).collect();
+    let positions: Positions =
+        due.iter().map(|(seq, _)| *seq).filter(|seq| !core.is_erased(*seq)).collect();
     if positions.is_empty() {
         return Ok(());
     }
     let mut keys = 0;
-    for seq in positions.iter() {
-        let key = core.read(seq)?.key.unwrap_or_default();
-        keys += u64::from(core.is_newest_of(&key, seq, now.end_seq)?);
+    for (seq, key) in due.iter().filter(|(seq, _)| positions.contains(*seq)) {
+        keys += u64::from(core.is_newest_of(key, *seq, now.end_seq)?);
     }
     core.check_end()?;
     let (records, reason) = (positions.count(), request.reason.clone());

@@ -16,6 +16,7 @@ use crate::host::sync::atomic::{AtomicU64, Ordering};
 use crate::ledger::Slot;
 use crate::proof::LeafKind;
 use crate::shard::Shard;
+use crate::shard::background::scope::Scope;
 use crate::shard::commit::acts::Act;
 use crate::shard::core::Core;
 use crate::shard::environment::Environment;
@@ -66,8 +67,10 @@ impl Purges {
     }
 
     /// Purges the collections that the replicas have agreed to purge, unless this node has done so already.
-    pub fn purge_agreed(&self, shard: &Shard) -> Result<()> {
-        let ids = std::mem::take(&mut *self.agreed.lock());
+    pub fn purge_agreed(&self, shard: &Shard, scope: Scope) -> Result<()> {
+        // A purge waits for the work on the derived files of its collection.
+        let ids: Vec<_> =
+            self.agreed.lock().extract_if(.., |id| scope.takes_id(shard, *id)).collect();
         for id in ids {
             if !shard.core(id)?.purged.load(Ordering::Acquire) {
                 accept_damage(self.purge(shard, id))?;
@@ -80,7 +83,11 @@ impl Purges {
     /// Purges collections whose retention is over, and erases expired records. Begins with this once an hour, and erases a
     /// limited number of records in each call. Returns when to call this again, in monotonic microseconds, or `None` if no
     /// collection waits for it.
-    pub fn purge_due(&self, shard: &Shard) -> Result<Option<u64>> {
+    pub fn purge_due(&self, shard: &Shard, scope: Scope) -> Result<Option<u64>> {
+        // The oldest records are the first ones in the archive.
+        if scope == Scope::Local {
+            return Ok(None);
+        }
         if !shard.leads() {
             shard.expiring.end_round();
             return Ok(None);

@@ -20,10 +20,11 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use super::tables::clean_tables;
 use crate::collection::CollectionId;
 use crate::error::{Code, Error, Result};
+use crate::host::cancel::Cancel;
 use crate::host::sync::Mutex;
-use crate::host::sync::atomic::{AtomicBool, Ordering};
 use crate::proof::Positions;
 use crate::shard::Shard;
+use crate::shard::background::scope::Scope;
 use crate::shard::core::Core;
 use crate::shard::environment::Environment;
 use crate::shard::state::{ShardState, View};
@@ -108,8 +109,9 @@ impl Removals {
     }
 
     /// Removes the erased documents of one collection from its files. Returns false if no collection is due.
-    pub fn remove_one(&self, shard: &Shard, cancel: &AtomicBool) -> Result<bool> {
-        let Some(id) = self.ready.lock().pop_first() else { return Ok(false) };
+    pub fn remove_one(&self, shard: &Shard, scope: Scope, cancel: &Cancel) -> Result<bool> {
+        let takes = |id: &CollectionId| scope.takes_if(|| may_have_objects(shard, *id));
+        let Some(id) = self.ready.lock().extract_if(.., takes).next() else { return Ok(false) };
         let again = || self.add(id, shard.env.host.clock.monotonic_us() + LOOK_AGAIN_US);
         match remove_documents(shard, id, cancel) {
             Ok(Removed::Nothing | Removed::All) => {}
@@ -135,6 +137,14 @@ impl Removals {
     }
 }
 
+/// Whether a removal has to ask the archive. A move that was interrupted can leave objects of a local segment.
+fn may_have_objects(shard: &Shard, id: CollectionId) -> bool {
+    let has_place = !shard.env.archive.settings().place.is_empty();
+    let has_objects =
+        |core: &Core| has_place && core.ledger.position().segment > 1 || core.has_archived();
+    shard.snapshot().collections.get(&id).is_some_and(|view| has_objects(&view.core))
+}
+
 /// The result of an attempt to remove documents.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::shard) enum Removed {
@@ -153,7 +163,7 @@ pub(in crate::shard) enum Removed {
 ///
 /// Returns `corrupt` if damaged files keep some documents.
 pub fn finish_erasures(shard: &Shard, id: CollectionId) -> Result<bool> {
-    let cancel = AtomicBool::new(false);
+    let cancel = Cancel::default();
     let look = || match remove_documents(shard, id, &cancel) {
         Ok(Removed::Later) => Ok(None),
         Ok(_) => Ok(Some(Ok(()))),
@@ -188,7 +198,7 @@ fn is_obstacle(shard: &Shard, error: &Error) -> bool {
 pub(in crate::shard) fn remove_documents(
     shard: &Shard,
     id: CollectionId,
-    cancel: &AtomicBool,
+    cancel: &Cancel,
 ) -> Result<Removed> {
     let removed = remove_from_files(shard, id, cancel);
     // Damaged files and an archive that is away keep their documents, but the log must not.
@@ -198,7 +208,7 @@ pub(in crate::shard) fn remove_documents(
     removed
 }
 
-fn remove_from_files(shard: &Shard, id: CollectionId, cancel: &AtomicBool) -> Result<Removed> {
+fn remove_from_files(shard: &Shard, id: CollectionId, cancel: &Cancel) -> Result<Removed> {
     let state = shard.snapshot();
     let view = state.collections.get(&id);
     let Some(view) = view.filter(|view| !view.descriptor.status.is_emptied()) else {
@@ -246,7 +256,7 @@ fn clean_derived(
     view: &View,
     due: &Positions,
     last: u64,
-    cancel: &AtomicBool,
+    cancel: &Cancel,
 ) -> Result<bool> {
     let core = &view.core;
     // Blocks that end from now on have no documents of erased records.
@@ -258,10 +268,7 @@ fn clean_derived(
         return Ok(false);
     }
     core.remove_erased_columns()?;
-    let proceed = || match cancel.load(Ordering::Relaxed) {
-        true => Err(Error::new(Code::Closed, "the database is being closed")),
-        false => view.check_live().map(|()| shard.env.workers.advance()),
-    };
+    let proceed = || cancel.check().and(view.check_live()).map(|()| shard.env.workers.advance());
     if !core.remove_erased_entries(&shard.env, &proceed)? {
         return Ok(false);
     }

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::document::Document;
-use crate::error::{Code, Error, Result};
+use crate::error::{Code, Result};
 use crate::host::bugs::bug;
-use crate::host::sync::atomic::{AtomicBool, Ordering};
+use crate::host::cancel::Cancel;
 use crate::ledger::{Slot, StoredLeaf};
 use crate::proof::Positions;
 use crate::shard::Shard;
@@ -25,7 +25,7 @@ pub(super) fn clean_tables(
     shard: &Shard,
     view: &View,
     due: &Positions,
-    cancel: &AtomicBool,
+    cancel: &Cancel,
 ) -> Result<bool> {
     let core = &view.core;
     let indexes = core.indexes.load_full();
@@ -94,7 +94,7 @@ fn tables_with(
     core: &Core,
     indexes: &[Arc<Index>],
     due: &Positions,
-    cancel: &AtomicBool,
+    cancel: &Cancel,
 ) -> Result<Vec<FoundTable>> {
     let mut sets: Vec<_> = indexes.iter().map(|index| index.tables.load_full()).collect();
     sets.push(core.tables.load_full());
@@ -104,7 +104,7 @@ fn tables_with(
     let archived_end = core.ledger.archived_end()?;
     let mut unknown = Positions::default();
     for seq in due.iter() {
-        check_not_cancelled(cancel)?;
+        cancel.check()?;
         if unknown.contains(seq) {
             continue;
         }
@@ -166,21 +166,14 @@ fn tables_with(
 }
 
 /// Whether a table has an entry of one of the `records`. This reads all of it.
-fn has_any_entry(table: &Arc<Table>, records: &Positions, cancel: &AtomicBool) -> Result<bool> {
+fn has_any_entry(table: &Arc<Table>, records: &Positions, cancel: &Cancel) -> Result<bool> {
     let (meta, mut is_found) = (table.meta(), false);
     if records.meets(meta.min_seq, meta.max_seq + 1) {
-        check_not_cancelled(cancel)?;
+        cancel.check()?;
         table.verify(&mut |entry| {
             is_found |= records.contains(entry.seq) && entry.key != ARRAY_MARK;
             Ok(())
         })?;
     }
     Ok(is_found)
-}
-
-fn check_not_cancelled(cancel: &AtomicBool) -> Result<()> {
-    match cancel.load(Ordering::Relaxed) {
-        true => Err(Error::new(Code::Unavailable, "removing documents was cancelled")),
-        false => Ok(()),
-    }
 }

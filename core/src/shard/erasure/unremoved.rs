@@ -7,8 +7,9 @@
 use crate::collection::CollectionId;
 use crate::error::{Code, Result};
 use crate::host::bugs::bug;
-use crate::host::sync::atomic::AtomicBool;
+use crate::host::cancel::Cancel;
 use crate::shard::Shard;
+use crate::shard::background::scope::Scope;
 use crate::shard::erasure::removal::{Removed, remove_documents};
 use crate::shard::state::View;
 
@@ -89,10 +90,10 @@ impl Shard {
     }
 
     fn remove_now(&self, id: CollectionId) -> Result<()> {
-        let cancel = AtomicBool::new(false);
+        let cancel = Cancel::default();
         // Without workers, only damaged tables or the call of another thread can delay a removal.
         while remove_documents(self, id, &cancel)? == Removed::Later
-            && self.heals.heal_one(self, &cancel)?
+            && self.heals.heal_one(self, Scope::All, &cancel)?
         {}
         Ok(())
     }

@@ -7,11 +7,12 @@ use std::sync::Arc;
 
 use crate::collection::Descriptor;
 use crate::error::{Code, Error, Result, Storage};
-use crate::host::sync::atomic::{AtomicBool, Ordering};
+use crate::host::cancel::Cancel;
 use crate::maps::{Builder, Run};
 use crate::proof::Positions;
 use crate::proof::answer::Definition;
 use crate::shard::Shard;
+use crate::shard::background::scope::Scope;
 use crate::shard::core::Core;
 use crate::shard::environment::Environment;
 use crate::shard::state::View;
@@ -89,14 +90,12 @@ fn next_run(
 
 impl Shard {
     /// Builds one full run. Returns false if none is due.
-    pub(in crate::shard) fn build_maps(&self, cancel: &AtomicBool) -> Result<bool> {
+    pub(in crate::shard) fn build_maps(&self, scope: Scope, cancel: &Cancel) -> Result<bool> {
         let step = |id| {
             let state = self.snapshot();
             let Some(view) = state.collections.get(&id) else { return Ok(false) };
-            let proceed = || match cancel.load(Ordering::Relaxed) {
-                true => Err(Error::new(Code::Closed, "the database is being closed")),
-                false => view.check_live().map(|()| self.env.workers.advance()),
-            };
+            let proceed =
+                || cancel.check().and(view.check_live()).map(|()| self.env.workers.advance());
             // A caller that has the turn builds the same runs, but may leave long merges.
             let Some(_turn) = view.core.maps.building.try_lock() else { return Ok(false) };
             let built = self.build_run(view, false, &proceed);
@@ -106,7 +105,9 @@ impl Shard {
             }
             Ok(built.unwrap_or(false))
         };
-        let Some(built) = self.env.maps.run(step) else { return Ok(false) };
+        let Some(built) = self.env.maps.run(|id| scope.takes_id(self, id), step) else {
+            return Ok(false);
+        };
         // The sealer learns when the rest ends.
         self.env.work.notify();
         self.env.progress.notify();

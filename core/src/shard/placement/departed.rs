@@ -16,6 +16,7 @@ use crate::disk::found::list_found;
 use crate::error::{Result, Storage};
 use crate::host::sync::Mutex;
 use crate::shard::Shard;
+use crate::shard::background::scope::Scope;
 use crate::shard::environment::Environment;
 use crate::shard::state::ShardState;
 
@@ -48,8 +49,10 @@ pub fn has_no_trace_of(shard: &Shard, id: CollectionId) -> bool {
 }
 
 /// Deletes what can be deleted now. Returns when to call this again, in monotonic microseconds.
-pub fn delete_departed(shard: &Shard) -> Result<Option<u64>> {
-    let departed = shard.departed.0.lock().clone();
+pub fn delete_departed(shard: &Shard, scope: Scope) -> Result<Option<u64>> {
+    let mut departed = shard.departed.0.lock().clone();
+    // Step 2 waits for the work on the derived files of the collection.
+    departed.retain(|id, _| scope.takes_id(shard, *id));
     let mut is_left = false;
     for (id, index) in departed {
         if !remove_departed(shard, id, index)? {

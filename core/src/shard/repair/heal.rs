@@ -13,10 +13,12 @@ use std::sync::Arc;
 
 use crate::collection::CollectionId;
 use crate::error::{Code, Error, Result};
+use crate::host::cancel::Cancel;
 use crate::host::sync::Mutex;
-use crate::host::sync::atomic::{AtomicBool, Ordering};
+use crate::host::sync::atomic::Ordering;
 use crate::shard::Shard;
 use crate::shard::background::rendering::METADATA_NAME;
+use crate::shard::background::scope::{Scope, Turns};
 use crate::shard::core::Core;
 use crate::shard::environment::Environment;
 use crate::shard::index::Index;
@@ -37,7 +39,7 @@ struct Needs {
 pub(in crate::shard) struct Heals {
     waiting: Mutex<BTreeMap<CollectionId, Needs>>,
     /// Held by the worker that rebuilds files. Only one does, because a rebuild needs much memory.
-    turn: Mutex<()>,
+    turn: Turns,
 }
 
 impl Heals {
@@ -63,14 +65,14 @@ impl Heals {
 
     /// Rebuilds the damaged files of one collection. Returns false if there are none, or if they have to wait for other
     /// work on the same collection.
-    pub fn heal_one(&self, shard: &Shard, cancel: &AtomicBool) -> Result<bool> {
+    pub fn heal_one(&self, shard: &Shard, scope: Scope, cancel: &Cancel) -> Result<bool> {
         self.sort_damages(shard);
-        if self.is_idle() || shard.env.archive.rests_until_us().is_some() {
+        if self.is_idle() || scope.rests(&shard.env) {
             return Ok(false);
         }
-        let Some(_turn) = self.turn.try_lock() else { return Ok(false) };
+        let Some(_turn) = self.turn.try_take(scope) else { return Ok(false) };
         let waiting = self.waiting.lock().clone();
-        for (id, needs) in waiting {
+        for (id, needs) in waiting.into_iter().filter(|(id, _)| scope.takes_id(shard, *id)) {
             let state = shard.snapshot();
             let view = state.collections.get(&id);
             let view = view.filter(|view| !view.descriptor.status.is_emptied());
@@ -121,7 +123,7 @@ impl Heals {
         }
     }
 
-    fn heal(&self, shard: &Shard, view: &View, needs: Needs, cancel: &AtomicBool) -> Result<bool> {
+    fn heal(&self, shard: &Shard, view: &View, needs: Needs, cancel: &Cancel) -> Result<bool> {
         let core = &view.core;
         if needs.tiles {
             match core.ledger.rebuild_tiles() {
@@ -160,7 +162,7 @@ pub(in crate::shard) fn of_tiles(core: &Core, error: &Error) -> Error {
 }
 
 /// Replaces all tables of a collection and its indexes. Returns false if another worker is changing them.
-fn rebuild_in_use(shard: &Shard, view: &View, cancel: &AtomicBool) -> Result<bool> {
+fn rebuild_in_use(shard: &Shard, view: &View, cancel: &Cancel) -> Result<bool> {
     let core = &view.core;
     let indexes = core.indexes.load_full();
     let turns: Vec<_> = indexes.iter().map_while(|index| index.building.try_lock()).collect();

@@ -13,7 +13,7 @@ use bytes::Bytes;
 
 use crate::collection::{Descriptor, IndexState, Status};
 use crate::error::{Code, Error, Result};
-use crate::host::sync::atomic::{AtomicBool, Ordering};
+use crate::host::cancel::Cancel;
 use crate::ledger::{Slot, StoredLeaf};
 use crate::proof::{Erasures, LeafKind};
 use crate::shard::Shard;
@@ -85,8 +85,8 @@ pub(in crate::shard) struct Content<'a> {
     pub end_seq: u64,
     /// Names the tables from which the entries of unreadable leaves are taken.
     pub old: &'a Manifest,
-    /// Set to true to stop.
-    pub cancel: &'a AtomicBool,
+    /// Ends the work early.
+    pub cancel: &'a Cancel,
 }
 
 /// New tables of a collection and its indexes.
@@ -235,7 +235,7 @@ impl Opening {
             next_number += 1;
             next_number - 1
         };
-        let cancel = AtomicBool::new(false);
+        let cancel = Cancel::default();
         let content = Content { indexes: &indexes, end_seq, old: &old, cancel: &cancel };
         let written =
             self.write_all_tables(&shard.env, core, descriptor, &content, &mut take_number)?;
@@ -342,7 +342,7 @@ impl Opening {
         rebuild: &mut Rebuild<'_>,
         end_seq: u64,
         unreadable: &mut Unreadable,
-        cancel: &AtomicBool,
+        cancel: &Cancel,
     ) -> Result<u64> {
         let share = if self.is_running() { CHUNK_SHARE } else { SHARE_IN_USE };
         let bytes_max = env.tuning.memtable_bytes_max() / share;
@@ -379,12 +379,7 @@ impl Opening {
             }
             next_seq = leaf.seq + 1;
             if leaf.kind == LeafKind::BlockHeader {
-                if cancel.load(Ordering::Relaxed) {
-                    return Err(Error::new(
-                        Code::Unavailable,
-                        "rebuilding the tables was cancelled",
-                    ));
-                }
+                cancel.check()?;
                 if rebuild.memtable_bytes() >= bytes_max {
                     rebuild.write_out()?;
                 }

@@ -17,7 +17,7 @@ pub mod cosigned;
 pub(super) mod note_file;
 pub mod signed;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::sync::Arc;
 
@@ -27,6 +27,7 @@ use crate::host::sync::Mutex;
 use crate::host::sync::atomic::Ordering;
 use crate::proof::{self, Checkpoint, Note};
 use crate::shard::Shard;
+use crate::shard::background::scope::Scope;
 use crate::shard::commit::committer::Work;
 use crate::shard::core::Core;
 use crate::shard::environment::{Durability, Environment};
@@ -118,18 +119,18 @@ impl Signing {
 
     /// Signs checkpoints of all waiting collections if one has waited long enough. Returns when to call this again, in
     /// monotonic microseconds.
-    pub fn sign_due(&self, shard: &Shard) -> Result<Option<u64>> {
+    pub fn sign_due(&self, shard: &Shard, scope: Scope) -> Result<Option<u64>> {
         let now_us = shard.env.host.clock.monotonic_us();
         if !shard.leads() || self.signer().is_none() {
             return Ok(None);
         }
-        let since_us = shard.sealer.unsigned.lock().values().min().copied();
+        let since_us = waiting_in(shard, scope).into_values().min();
         match since_us.map(|since_us| since_us + SIGN_INTERVAL_US) {
             None => Ok(None),
             Some(due_us) if due_us > now_us => Ok(Some(due_us)),
             Some(_) => {
                 // One entry for all is cheaper than one for each.
-                self.sign_unsigned(shard, u64::MAX)?;
+                self.sign_waiting(shard, scope, u64::MAX)?;
                 Ok(Some(now_us + SIGN_INTERVAL_US))
             }
         }
@@ -138,10 +139,14 @@ impl Signing {
     /// Signs checkpoints of all waiting collections, until `deadline_us`. If the key is not available now, they continue to
     /// wait. Leaves out collections with damaged ledgers or tiles: an error would disable the writes of all others.
     pub fn sign_unsigned(&self, shard: &Shard, deadline_us: u64) -> Result<()> {
+        self.sign_waiting(shard, Scope::All, deadline_us)
+    }
+
+    fn sign_waiting(&self, shard: &Shard, scope: Scope, deadline_us: u64) -> Result<()> {
         let waiting: Vec<CollectionId> = {
             // Another thread removes collections from the list before their signatures are logged. Wait for its result.
             let _turn = self.turn.lock();
-            shard.sealer.unsigned.lock().keys().copied().collect()
+            waiting_in(shard, scope).into_keys().collect()
         };
         let state = shard.snapshot();
         let end = |view: &View| view.core.check_end();
@@ -266,7 +271,10 @@ impl Signing {
         match self.sign(shard, ids) {
             Err(error) if error.code() == Code::Unavailable => {
                 let now_us = shard.env.host.clock.monotonic_us();
-                shard.sealer.unsigned.lock().values_mut().for_each(|since_us| *since_us = now_us);
+                let mut unsigned = shard.sealer.unsigned.lock();
+                for id in ids {
+                    unsigned.entry(*id).and_modify(|since_us| *since_us = now_us);
+                }
                 Ok(())
             }
             signed => signed,
@@ -288,20 +296,21 @@ impl Signing {
         {
             shard.write_blocks()?;
         }
+        let later =
+            |_: &Error| ids.iter().for_each(|id| shard.sealer.note_unsigned(&shard.env, *id));
+        let state = shard.snapshot();
+        let mut views = ids.iter().filter_map(|id| state.collections.get(id));
+        views.try_for_each(fetch_signed_leaves).inspect_err(later)?;
         let _turn = self.turn.lock();
         let state = shard.snapshot();
         let mut due = Vec::new();
         for id in ids {
-            let later =
-                |_: &Error| ids.iter().for_each(|id| shard.sealer.note_unsigned(&shard.env, *id));
             shard.env.check_not_stopping().inspect_err(later)?;
             shard.sealer.unsigned.lock().remove(id);
             // Only one group signs the log of a collection that moves.
             let may_sign = |view: &&View| view.descriptor.status.is_own();
             let Some(view) = state.collections.get(id).filter(may_sign) else { continue };
-            let next = self
-                .next_signed(shard, view)
-                .inspect_err(|_| shard.sealer.note_unsigned(&shard.env, *id))?;
+            let next = self.next_signed(shard, view).inspect_err(later)?;
             if let Some(next) = next {
                 let is_new = view.signed != Some(next);
                 if !is_new && view.core.note.load().is_none() {
@@ -413,6 +422,31 @@ impl Signing {
             view.core.note.store(Some(note.clone()));
         }
         Ok(Some(note))
+    }
+}
+
+/// The collections of `scope` that wait for a signature, and since when.
+fn waiting_in(shard: &Shard, scope: Scope) -> BTreeMap<CollectionId, u64> {
+    let (state, mut waiting) = (shard.snapshot(), shard.sealer.unsigned.lock().clone());
+    waiting.retain(|id, _| scope.takes_if(|| state.collections.get(id).is_some_and(needs_archive)));
+    waiting
+}
+
+/// Whether the next signature needs the archive, because the last signed tree ends in an archived segment.
+fn needs_archive(view: &View) -> bool {
+    let is_archived =
+        |size| view.core.ledger.archived_end().is_ok_and(|end| (1..end).contains(&size));
+    view.signed.is_some_and(|signed| is_archived(signed.size))
+}
+
+/// Brings the archived leaves that the next signature needs into the cache. Call this before taking a lock that others need.
+pub(crate) fn fetch_signed_leaves(view: &View) -> Result<()> {
+    let Some(last) = view.signed.filter(|_| needs_archive(view)) else { return Ok(()) };
+    let tiles = view.core.ledger.tiles();
+    match proof::consistency_path(&tiles, last.size, tiles.size()) {
+        // The check before the signature meets this damage again, and may be able to correct it.
+        Err(error) if is_doubtful(&error) => Ok(()),
+        path => path.map(drop),
     }
 }
 

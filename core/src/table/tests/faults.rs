@@ -1,7 +1,7 @@
 //! Tests of durability: the order of syncs, and the remaining files after a full disk, a cancelled
 //! compaction, or an obsolete table.
 
-use crate::host::sync::atomic::AtomicBool;
+use crate::host::cancel::Cancel;
 use std::ops::Bound;
 
 use super::*;
@@ -64,14 +64,15 @@ fn a_cancelled_compaction_gives_up_and_leaves_nothing() {
     let before = room.disk.names();
     let inputs = tables.iter().map(|table| table.meta().number).collect();
     let job = Job { level_from: 0, level_to: 1, inputs, trivial_move: false };
-    let (options, cancel) = (small_options(), AtomicBool::new(true));
+    let (options, cancel) = (small_options(), Cancel::default());
+    cancel.request();
     let mut number = 100;
     let mut take_number = || {
         number += 1;
         number
     };
     let result = compaction::run(&job, &tables, &room.files, &mut take_number, &options, &cancel);
-    assert_eq!(result.unwrap_err().code(), Code::Unavailable);
+    assert_eq!(result.unwrap_err().code(), Code::Closed);
     assert_eq!(room.disk.names(), before);
 }
 

@@ -13,7 +13,6 @@ use blockdb::cluster::membership::returning::Returning;
 use blockdb::cluster::{Announced, RaftLog};
 use blockdb::groups::placement::replicas::Needed;
 use blockdb::groups::{Change, Healer, Hub, Lead, Members, Mover, RaftLead, Started};
-use blockdb::shard::placement::departed::delete_departed;
 use blockdb::shard::placement::directory::ReplicaId;
 use blockdb::shard::replica::epoch::Permit;
 use blockdb::shard::two_phase::TxnId;
@@ -170,7 +169,7 @@ impl Node {
             let shard = &replica.db.database().shard;
             results.push(hub.settle(*group, &mut replica.prepared));
             results.push(hub.keep_members(*group).map(drop));
-            results.push(shard.run_background().and_then(|()| delete_departed(shard).map(drop)));
+            results.push(shard.run_background());
         }
         results.push(hub.delete_stray_copies());
         results.push(self.healer.round(&hub, patience));

@@ -105,7 +105,7 @@ fn a_database_with_a_failure_does_not_stop_the_others() {
         shard: shard.clone(),
         stop: Arc::default(),
     };
-    let mut post = Post { worker, seen: None, next_us: None, has_panicked: false };
+    let mut post = Post { worker, seen: None, next: super::Next::Idle, has_panicked: false };
     post.work(|_| panic!("a defect"), 0);
     assert_eq!(post.due_in(&shard.env, 1), None);
     let error = failed.create_collection("events", Default::default()).unwrap_err();

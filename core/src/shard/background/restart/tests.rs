@@ -119,10 +119,10 @@ fn long_work_is_given_up_while_the_database_is_being_closed() {
     records.insert(("a", doc! {})).unwrap();
     let shard = &db.database().shard;
     shard.seal_all().unwrap();
-    shard.env.is_stopping.store(true, std::sync::atomic::Ordering::Relaxed);
+    shard.env.stopping.request();
     assert_eq!(shard.make_restart_point().unwrap_err().code(), Code::Closed);
     assert_eq!(shard.signing.sign_unsigned(shard, u64::MAX).unwrap_err().code(), Code::Closed);
-    shard.env.is_stopping.store(false, std::sync::atomic::Ordering::Relaxed);
+    shard.env.stopping.withdraw();
     records.insert(("b", doc! {})).unwrap();
     db.close().unwrap();
     let db = options(&disk).read_only(true).open("/db").unwrap();

@@ -7,8 +7,9 @@ use bytes::Bytes;
 
 use crate::disk::simulated::SimDisk;
 use crate::host::Host;
+use crate::host::cancel::Cancel;
 use crate::host::simulated::SimClock;
-use crate::host::sync::atomic::AtomicBool;
+use crate::shard::background::jobs::{Next, Thread, run_round};
 use crate::shard::replica::agreement::Agreement;
 use crate::{Code, CollectionOptions, Db, Error, Options, Result, Tuning, doc};
 
@@ -77,7 +78,7 @@ fn a_worker_flushes_while_another_one_syncs_a_ledger() {
     let core = shard.snapshot().by_name("c").unwrap().core.clone();
     shard.sealer.unsynced.lock().insert(core.id);
     let syncing = shard.sealer.syncing.lock();
-    assert!(shard.work_on_tables(&AtomicBool::new(false)).unwrap());
+    assert_eq!(run_round(shard, Thread::Tables, &Cancel::default()).unwrap(), Next::Again);
     assert_eq!(core.tables.load().level(0).len(), 1, "the memtable was flushed");
     drop(syncing);
     assert!(

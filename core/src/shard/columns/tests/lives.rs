@@ -5,8 +5,9 @@ use std::ops::Range;
 use super::{ROWS, column_files, erase, open, options, used, verify};
 use crate::disk::header::{HEADER_BYTES, with_body};
 use crate::disk::simulated::{CrashMode, SimDisk};
+use crate::host::cancel::Cancel;
 use crate::host::simulated::SimClock;
-use crate::host::sync::atomic::AtomicBool;
+use crate::shard::background::scope::Scope;
 use crate::{Aggregate, Code, Collection, CollectionOptions, Db, MasterKey, Result, doc};
 
 const RECORDS: i64 = 600;
@@ -102,7 +103,7 @@ fn a_worker_that_runs_before_a_setting_is_published_does_not_miss_it() {
     let (events, shard) = (filled(&db, "kind"), db.database().shard.clone());
     for (columns, files) in [("-*", 0), ("kind", 3)] {
         let worker = shard.clone();
-        let look = move || while worker.make_columns(&AtomicBool::new(false)).unwrap() {};
+        let look = move || while worker.make_columns(Scope::All, &Cancel::default()).unwrap() {};
         *shard.committer.before_publish.lock() = Some(Box::new(look));
         events.configure(&[("columns".into(), columns.into())]).unwrap();
         db.settle().unwrap();

@@ -1,0 +1,228 @@
+//! The table of all background jobs, and the loop that runs them. The threads of a database (`database/background.rs`) and
+//! simulations ([`Shard::run_background`]) both use it.
+//!
+//! A job is a function that does one step, and returns when it is due again. A *round* runs the jobs of one kind of thread in the
+//! order of the table. It ends after the first job that returns [`Next::Again`], so earlier jobs have priority.
+//!
+//! Writers wait for the sealer and for the table workers. So these threads never wait for the archive: they leave such steps to the
+//! archive worker (`scope.rs`).
+
+use std::time::Duration;
+
+use super::scope::Scope;
+use super::{archiver, syncer};
+use crate::error::{Code, Error, Result};
+use crate::host::cancel::Cancel;
+use crate::host::sync::atomic::{AtomicBool, Ordering};
+use crate::shard::Shard;
+use crate::shard::environment::Signal;
+use crate::shard::placement::departed::delete_departed;
+
+use self::Thread::{ArchiveWorker, Archiver, Sealer, Syncer, Tables};
+
+/// Delay before a round is repeated after a failure.
+pub const RETRY: Duration = Duration::from_millis(500);
+
+#[rustfmt::skip]
+const JOBS: &[Job] = &[
+    job("sealing", Sealer, |s, _, _| s.sealer.seal_due(s).map(Next::from)),
+    job("writing blocks", Sealer, |s, _, _| s.write_blocks().map(|_| Next::Idle)),
+    job("signing", Sealer, |s, scope, _| s.signing.sign_due(s, scope).map(Next::from)).reads_archive(),
+    job("freezing memtables", Sealer, |s, _, _| s.tables.rotate_due(s).map(Next::from)),
+    job("purging a replica", Sealer, |s, scope, _| s.purges.purge_agreed(s, scope).map(|()| Next::Idle)).reads_archive(),
+    job("deleting moved collections", Sealer, |s, scope, _| delete_departed(s, scope).map(Next::from)).reads_archive(),
+    job("queueing removals", Sealer, |s, _, _| Ok(s.removals.queue_due(&s.env).into())),
+    job("erasing in the log", Sealer, |s, _, _| s.erasure.continue_erasure(s).map(Next::from)),
+    job("making a restart point", Sealer, |s, _, _| s.sealer.make_due_restart_point(s).map(|()| Next::Idle)),
+    job("writing TOML files", Sealer, |s, _, _| s.rendering.render_due(s.context()).map(Next::from)),
+    job("expiring records", Sealer, |s, scope, _| s.purges.purge_due(s, scope).map(Next::from)).reads_archive(),
+    job("ending idle transactions", Sealer, |s, _, _| Ok(s.sessions.expire_due(&s.env).into())),
+    job("ending rests", Sealer, |s, _, _| Ok(s.env.end_rests().into())),
+
+    job("replacing damaged files", Tables, |s, scope, cancel| s.heals.heal_one(s, scope, cancel).map(Next::from)).reads_archive(),
+    job("syncing a ledger", Tables, |s, _, _| s.sealer.sync_ledger_early(s.context()).map(Next::from)),
+    job("flushing", Tables, |s, _, _| s.tables.flush_one(s).map(Next::from)),
+    job("building an index", Tables, |s, scope, cancel| s.tables.build_one(s, scope, cancel).map(Next::from)).reads_archive(),
+    job("deleting an index", Tables, |s, _, _| s.tables.forget_one(s).map(Next::from)),
+    job("removing documents", Tables, |s, scope, cancel| s.removals.remove_one(s, scope, cancel).map(Next::from)).reads_archive(),
+    job("compacting", Tables, |s, _, cancel| s.tables.compact_one(s, cancel).map(Next::from)),
+    job("making optional files", Tables, |s, scope, cancel| s.make_optional_files(scope, cancel).map(Next::from)).reads_archive(),
+
+    job("syncing the log", Syncer, |s, _, _| s.jobs.syncer.sync_due(s)),
+    job("archiving", Archiver, |s, _, cancel| Ok(s.jobs.archiver.archive_due(s, cancel))),
+];
+
+/// The kinds of threads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Thread {
+    /// Writes blocks and restart points, and runs the timers.
+    Sealer,
+    /// Flushes, compacts and makes derived files. There can be several.
+    Tables,
+    /// Syncs the log in the durability mode `interval`.
+    Syncer,
+    /// Runs the steps of the sealer and of the table workers that can wait for the archive.
+    ArchiveWorker,
+    /// Moves segments to the archive and back.
+    Archiver,
+}
+
+impl Thread {
+    /// Its name in the operating system and in errors.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Sealer => "blockdb-sealer",
+            Tables => "blockdb-tables",
+            Syncer => "blockdb-sync",
+            ArchiveWorker => "blockdb-fetch",
+            Archiver => "blockdb-archive",
+        }
+    }
+
+    /// The signal that starts a round before its time.
+    pub fn signal(self, shard: &Shard) -> &Signal {
+        if self == Archiver { &shard.archiving.wake } else { &shard.env.work }
+    }
+}
+
+/// When a job, or a round, is due again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Next {
+    /// It has done a step, and there may be more work.
+    Again,
+    /// At this time, in monotonic microseconds, or after a notification.
+    At(u64),
+    /// After a notification.
+    Idle,
+}
+
+impl Next {
+    /// How long to wait for a notification. `None` means without a limit.
+    pub fn wait(self, shard: &Shard) -> Option<Duration> {
+        let left_us = |at_us: u64| at_us.saturating_sub(shard.env.host.clock.monotonic_us());
+        match self {
+            Next::Again => Some(Duration::ZERO),
+            Next::At(at_us) => Some(Duration::from_micros(left_us(at_us))),
+            Next::Idle => None,
+        }
+    }
+}
+
+impl From<Option<u64>> for Next {
+    fn from(at_us: Option<u64>) -> Next {
+        at_us.map_or(Next::Idle, Next::At)
+    }
+}
+
+impl From<bool> for Next {
+    fn from(has_worked: bool) -> Next {
+        if has_worked { Next::Again } else { Next::Idle }
+    }
+}
+
+/// One step of a job. [`note_failure`] is the rule for its errors. A job whose failure must not disable writes keeps the error
+/// for health checks, and does not return it.
+type Step = fn(&Shard, Scope, &Cancel) -> Result<Next>;
+
+struct Job {
+    /// Completes the words "while …" in errors.
+    name: &'static str,
+    thread: Thread,
+    /// Whether a step can wait for the archive. Then the job does only the steps of its [`Scope`].
+    reads_archive: bool,
+    step: Step,
+}
+
+const fn job(name: &'static str, thread: Thread, step: Step) -> Job {
+    Job { name, thread, reads_archive: false, step }
+}
+
+impl Job {
+    const fn reads_archive(self) -> Job {
+        Job { reads_archive: true, ..self }
+    }
+}
+
+/// The state of the jobs that have no other owner.
+#[derive(Debug, Default)]
+pub(crate) struct Jobs {
+    /// Whether the archiver and the archive worker run.
+    uses_archive: AtomicBool,
+    archiver: archiver::Timer,
+    syncer: syncer::Timer,
+}
+
+impl Jobs {
+    /// Adds the archiver and the archive worker. Call this before any job runs.
+    pub fn use_archive(&self, shard: &Shard) {
+        self.archiver.start(shard);
+        self.uses_archive.store(true, Ordering::Release);
+    }
+
+    /// Whether [`Jobs::use_archive`] was called.
+    pub fn uses_archive(&self) -> bool {
+        self.uses_archive.load(Ordering::Acquire)
+    }
+}
+
+/// Runs one round of `thread`. After an error, the round is due again in [`RETRY`].
+pub fn run_round(shard: &Shard, thread: Thread, cancel: &Cancel) -> Result<Next> {
+    let env = &shard.env;
+    let scope = match (shard.jobs.uses_archive(), thread) {
+        (false, ArchiveWorker | Archiver) => return Ok(Next::Idle),
+        (false, _) => Scope::All,
+        (true, ArchiveWorker) => Scope::Archived,
+        (true, _) => Scope::Local,
+    };
+    let is_own = |job: &&Job| job.thread == thread || job.reads_archive && thread == ArchiveWorker;
+    let mut next = Next::Idle;
+    for job in JOBS.iter().filter(is_own) {
+        // While writes are disabled, readers still need the table workers to replace damaged files.
+        if job.thread != Tables && env.check_healthy().is_err() {
+            continue;
+        }
+        match (job.step)(shard, scope, cancel) {
+            Ok(Next::Again) => {
+                env.workers.advance();
+                return Ok(Next::Again);
+            }
+            Ok(due) => next = next.min(due),
+            // The other jobs must not wait until the archive is back.
+            Err(error) if env.archive.has_caused(&error) => {}
+            Err(error) => {
+                note_failure(shard, job.name, &error);
+                return Err(error);
+            }
+        }
+    }
+    Ok(next.min(env.archive.rests_until_us().into()))
+}
+
+/// The rule for errors of background work. A step is repeated after a full disk, while the archive is away, and in a replica while
+/// its group cannot be reached. Any other failure disables writes, because it leaves the state of a file unknown.
+pub fn note_failure(shard: &Shard, job: &str, error: &Error) {
+    match error.code() {
+        Code::StorageFull | Code::Closed => {}
+        _ if shard.env.archive.has_caused(error) => {}
+        Code::NotLeader | Code::Unavailable | Code::Timeout if shard.is_replica() => {}
+        _ => shard.env.poison(&error.again().note(format!("while {job}"))),
+    }
+}
+
+impl Shard {
+    /// Runs all jobs on the caller's thread, until none is due. Returns the first error.
+    pub fn run_background(&self) -> Result<()> {
+        let (cancel, mut has_worked) = (Cancel::default(), !self.env.read_only);
+        while std::mem::take(&mut has_worked) {
+            for thread in [Sealer, Syncer, Tables, ArchiveWorker, Archiver] {
+                while run_round(self, thread, &cancel)?.wait(self) == Some(Duration::ZERO) {
+                    has_worked = true;
+                }
+            }
+        }
+        self.env.check_healthy()
+    }
+}
+
+#[cfg(all(test, not(explored)))]
+mod tests;

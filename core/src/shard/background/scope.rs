@@ -1,0 +1,64 @@
+//! Divides the steps of a job between its usual thread and the archive worker. So a bucket that hangs delays only the background
+//! work on collections with archived segments.
+
+use crate::collection::CollectionId;
+use crate::host::sync::{Mutex, MutexGuard};
+use crate::shard::Shard;
+use crate::shard::core::Core;
+use crate::shard::environment::Environment;
+
+/// The steps of a job that the current thread does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Scope {
+    /// All of them. The database has no archive worker, or a caller does the work itself.
+    All,
+    /// Those that do not need the archive.
+    Local,
+    /// Those that can wait for the archive.
+    Archived,
+}
+
+impl Scope {
+    /// Whether the thread does a step that reads the ledger of this collection.
+    pub fn takes(self, core: &Core) -> bool {
+        self.takes_if(|| core.has_archived())
+    }
+
+    /// [`Scope::takes`] for a collection that may not exist any more.
+    pub fn takes_id(self, shard: &Shard, id: CollectionId) -> bool {
+        self.takes_if(|| {
+            shard.snapshot().collections.get(&id).is_some_and(|view| view.core.has_archived())
+        })
+    }
+
+    /// Whether long reads have to wait, because the archive has not answered a moment ago.
+    pub fn rests(self, env: &Environment) -> bool {
+        self != Scope::Local && env.archive.rests_until_us().is_some()
+    }
+
+    /// Whether the thread does a step for which `needs_archive` decides.
+    pub fn takes_if(self, needs_archive: impl FnOnce() -> bool) -> bool {
+        self == Scope::All || needs_archive() == (self == Scope::Archived)
+    }
+}
+
+/// Lets one table worker at a time do a kind of work. The archive worker has its own turn, because it can keep it for long.
+#[derive(Debug, Default)]
+pub(in crate::shard) struct Turns([Mutex<()>; 2]);
+
+impl Turns {
+    /// Returns `None` if another thread has the turn.
+    pub fn try_take(&self, scope: Scope) -> Option<MutexGuard<'_, ()>> {
+        self.0[usize::from(scope == Scope::Archived)].try_lock()
+    }
+}
+
+impl Core {
+    /// Whether a read of the ledger can wait for the archive. If the segments cannot be read, that read reports the error.
+    pub fn has_archived(&self) -> bool {
+        self.ledger.archived_end().is_ok_and(|end_seq| end_seq > 0)
+    }
+}
+
+#[cfg(all(test, not(explored)))]
+mod tests;

@@ -1,0 +1,32 @@
+//! The job for the durability mode `interval`. It syncs the log at most one interval after a write, and is idle without writes.
+
+use super::jobs::Next;
+use crate::error::Result;
+use crate::host::sync::Mutex;
+use crate::host::sync::atomic::Ordering;
+use crate::shard::Shard;
+use crate::shard::environment::Durability;
+
+/// The time of the next sync, in monotonic microseconds. `None` while no write waits for one.
+#[derive(Debug, Default)]
+pub(super) struct Timer(Mutex<Option<u64>>);
+
+impl Timer {
+    pub fn sync_due(&self, shard: &Shard) -> Result<Next> {
+        let env = &shard.env;
+        let Durability::Interval(interval_ms) = env.durability else { return Ok(Next::Idle) };
+        if !env.unsynced.load(Ordering::Acquire) {
+            return Ok(Next::Idle);
+        }
+        let now_us = env.host.clock.monotonic_us();
+        let first_us = now_us.saturating_add(interval_ms.saturating_mul(1000));
+        let due_us = *self.0.lock().get_or_insert(first_us);
+        if now_us < due_us {
+            return Ok(Next::At(due_us));
+        }
+        *self.0.lock() = None;
+        env.unsynced.store(false, Ordering::Release);
+        // The next write notifies the thread again.
+        shard.sealer.sync_log_now(shard.context()).map(|()| Next::Idle)
+    }
+}
