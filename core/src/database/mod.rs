@@ -43,9 +43,9 @@ use crate::error::{Code, Error, Result};
 use crate::host::Background;
 use crate::host::sync::Mutex;
 use crate::host::sync::atomic::{AtomicBool, Ordering};
-use crate::shard::Shard;
 use crate::shard::environment::Durability;
 use crate::shard::incarnation::begin_incarnation;
+use crate::shard::{Shard, derived};
 use crate::transaction::LockManager;
 
 pub use background::Workers;
@@ -427,7 +427,7 @@ impl Database {
         // After the signatures, because this has no time limit, and the process may be killed.
         shard.complete_removals()?;
         shard.tables.flush_at_close(shard, deadline_us())?;
-        shard.make_named_columns(if self.is_of_command { u64::MAX } else { deadline_us() })?;
+        derived::make_at_close(shard, if self.is_of_command { u64::MAX } else { deadline_us() });
         shard.rendering.render_at_close(shard.context(), deadline_us())?;
         shard.sealer.close_log(shard, deadline_us())
     }

@@ -312,6 +312,19 @@ impl Core {
         Ok(())
     }
 
+    /// Fails with `storage_full` if `work` needs more bytes than are free.
+    pub(super) fn check_space(&self, env: &Environment, work: &str, needed: u64) -> Result<()> {
+        match env.host.vfs.free_bytes(&self.dir) {
+            Ok(Some(free)) if (1..needed).contains(&free) => {
+                let detail =
+                    format!("{work} needs {needed} bytes, and {free} are free; free some space");
+                Err(Error::new(Code::StorageFull, detail))
+            }
+            // Some file systems always report 0, or nothing. If the disk is really full, the work fails at its first write.
+            _ => Ok(()),
+        }
+    }
+
     /// Returns the number of sealed blocks, including those that are not in the ledger yet.
     pub fn sealed_blocks(&self) -> u64 {
         let sealing = self.sealing.lock();

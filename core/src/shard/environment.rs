@@ -25,6 +25,7 @@ use crate::host::trusted::TrustedClock;
 use crate::shard::background::paced::PacedQueue;
 use crate::shard::background::workers::WorkerHealth;
 use crate::shard::columns::ColumnWork;
+use crate::shard::derived;
 use crate::shard::operations::Efforts;
 use crate::shard::repair::rebuild::RepairScope;
 use crate::shard::resources::{Resources, Usage};
@@ -265,15 +266,14 @@ impl Environment {
         env
     }
 
-    /// Notes that a state of the shard was published, for work on columns and maps that waits for a new descriptor.
+    /// Notes that a state of the shard was published, for work on optional files that waits for a new descriptor.
     pub(in crate::shard) fn note_published(&self) {
-        self.columns.queue.note_published();
-        self.maps.note_published();
+        derived::queues(self).for_each(PacedQueue::note_published);
     }
 
-    /// Ends the rests of the work on columns and maps that are over. Returns when to call this again, in monotonic microseconds.
+    /// Ends the rests of the work on optional files that are over. Returns when to call this again, in monotonic microseconds.
     pub fn end_rests(&self) -> Option<u64> {
-        self.columns.queue.end_rest().into_iter().chain(self.maps.end_rest()).min()
+        derived::queues(self).filter_map(PacedQueue::end_rest).min()
     }
 
     /// Replaces the archive, which has no settings at first.

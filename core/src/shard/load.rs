@@ -17,11 +17,13 @@ use crate::proof::LeafKind;
 use crate::shard::Shard;
 use crate::shard::columns;
 use crate::shard::core::Core;
+use crate::shard::derived::{DerivedFiles, Tables};
 use crate::shard::environment::Environment;
 use crate::shard::index::{Index, enter_recovered};
 use crate::shard::opening::Opening;
 use crate::shard::pending;
-use crate::shard::repair::rebuild::{RepairScope, RepairedCollection, has_lost_tables, is_derived};
+use crate::shard::repair::rebuild::{RepairScope, RepairedCollection, has_lost_tables};
+
 use crate::table::{Manifest, MemTable, TableFiles, TableSet};
 
 /// Number of entries that a rebuilt memtable gets at once. Large batches are faster than single entries.
@@ -97,7 +99,7 @@ impl Opening {
         error: &Error,
     ) -> Result<bool> {
         let Some((file, _)) = error.place() else { return Ok(false) };
-        match is_derived(core, file) {
+        match Tables.owns(core, file) {
             true if is_behind_tables(&shard.env, core) => Ok(false),
             true => Ok(!is_damaged(self.rebuild_tables(shard, core, descriptor))?),
             false => core.ledger.mend(error),

@@ -18,6 +18,7 @@
 //! | `commit/` | the path of a write, from the queue to the published state |
 //! | `read/` | reads and queries of one snapshot |
 //! | `background/` | the table of jobs; blocks, tables, indexes and restart points |
+//! | `derived/` | the list of the kinds of files that are derived from the ledger |
 //! | `columns/` | files with the values of single fields, which make queries fast |
 //! | `maps/` | the runs and statements that prove answers |
 //! | `signing/` | signed and cosigned checkpoints |
@@ -55,6 +56,7 @@ pub mod columns;
 pub mod commit;
 pub mod context;
 pub mod core;
+pub(crate) mod derived;
 pub mod environment;
 pub mod erasure;
 pub mod incarnation;
@@ -79,13 +81,12 @@ use std::sync::Arc;
 
 use crate::collection::{CollectionId, Descriptor};
 use crate::error::{Code, Error, Result};
-use crate::host::cancel::Cancel;
 use crate::host::sync::atomic::Ordering;
 use crate::host::sync::{ArcSwap, Mutex};
 use crate::shard::background::jobs::Jobs;
 use crate::shard::background::rendering::Rendering;
 use crate::shard::background::restart::RestartPoint;
-use crate::shard::background::scope::{Scope, Turns};
+use crate::shard::background::scope::Turns;
 use crate::shard::background::sealer::Sealer;
 use crate::shard::background::table_workers::TableWorkers;
 use crate::shard::collections::Collections;
@@ -137,7 +138,7 @@ pub struct Shard {
     admin: Mutex<()>,
     /// The same for changes of tokens, roles and tenants.
     access_admin: Mutex<()>,
-    /// Held by the worker that makes columns or runs.
+    /// Held by the worker that makes optional files.
     optional_turn: Turns,
     /// The parts of two-phase commit that are not replicated, such as lock owners.
     two_phase: Machinery,
@@ -358,12 +359,6 @@ impl Shard {
         self.purges.finish_round(self)
     }
 
-    /// Runs a step of columns or of maps. Only one worker does this at a time, so the other one is free for flushes.
-    fn make_optional_files(&self, scope: Scope, cancel: &Cancel) -> Result<bool> {
-        let Some(_turn) = self.optional_turn.try_take(scope) else { return Ok(false) };
-        Ok(self.make_columns(scope, cancel)? || self.build_maps(scope, cancel)?)
-    }
-
     /// Waits until all records are in the ledger, all frozen memtables are flushed and no compaction is needed. Then
     /// makes a restart point that covers everything.
     pub fn settle(&self) -> Result<()> {
@@ -380,7 +375,7 @@ impl Shard {
     }
 
     fn tables_idle(&self) -> bool {
-        self.env.columns.queue.hurry() & self.env.maps.hurry()
+        derived::queues(&self.env).filter(|queue| !queue.hurry()).count() == 0
             && self.tables.is_idle()
             && self.heals.is_idle()
             && self.removals.is_idle()

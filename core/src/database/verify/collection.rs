@@ -1,10 +1,9 @@
 //! Verification of one collection. It reads the ledger once, and passes each leaf to the checks of signatures, erasures,
 //! tables, indexes, columns and maps.
 
-use super::{Fault, Interrupted, Run, VerifiedCollection, VerifyReport, add_error};
+use super::{Fault, Interrupted, Run, VerifiedCollection, VerifyReport, add_error, of_error};
 use crate::collection::{Descriptor, Status};
 use crate::database::Database;
-use crate::database::verify::columns::ColumnCheck;
 use crate::database::verify::erasures::{ErasureCheck, unremoved};
 use crate::database::verify::indexes;
 use crate::database::verify::maps::MapCheck;
@@ -14,6 +13,7 @@ use crate::document::Document;
 use crate::error::Result;
 use crate::ledger::{self, FaultKind, Slot, StoredLeaf, VerifyScope, VerifySummary};
 use crate::limits::LEDGER_FAULTS_MAX;
+use crate::shard::derived::{Flaw, KINDS};
 use crate::shard::state::View;
 use crate::text::hex;
 
@@ -41,7 +41,8 @@ impl Database {
             let erasures = ErasureCheck::new(view, work.manifest.erasures.clone(), watermark_seq);
             (KeyCheck::new(view, watermark_seq), checks, erasures)
         };
-        let mut columns = ColumnCheck::new(view)?;
+        let derived = KINDS.iter().filter_map(|kind| kind.check(view).transpose());
+        let mut derived = derived.collect::<Result<Vec<_>>>()?;
         let mut maps = MapCheck::default();
         let pending = PendingCheck::begin(view);
         let position = core.ledger.position();
@@ -50,7 +51,7 @@ impl Database {
         let mut each = |leaf: &StoredLeaf| {
             key_check.add_leaf(leaf);
             indexes::add_leaf(&mut index_checks, leaf);
-            columns.add_leaf(leaf);
+            derived.iter_mut().for_each(|check| check.add_leaf(leaf));
             erasures.add_leaf(leaf);
             maps.add_leaf(leaf);
             signatures.add_leaf(leaf);
@@ -78,7 +79,9 @@ impl Database {
             faults.push(Fault::of_file(view, core.dir.clone(), None, what));
         }
         let is_sound = faults.is_empty() && summary.from_seq == 0 && summary.next_block.is_none();
-        columns.finish(&mut faults)?;
+        for Flaw { file, seq, error } in derived.into_iter().flat_map(|check| check.finish()) {
+            faults.push(Fault { seq, ..of_error(name, &file, error)? });
+        }
         run.held.check_leaf(view, &mut faults)?;
         match run.held.erased_by(view) {
             Ok(erased_by) => report.erased_by = erased_by,

@@ -14,7 +14,6 @@
 
 pub(super) mod claims;
 mod collection;
-pub(super) mod columns;
 mod erasures;
 pub(super) mod folder;
 pub(super) mod indexes;

@@ -27,9 +27,9 @@ use crate::shard::background::scope::Scope;
 use crate::shard::background::table_workers::TableWorkers;
 use crate::shard::commit::acts::Act;
 use crate::shard::core::Core;
+use crate::shard::derived::{DerivedFiles, Tables};
 use crate::shard::environment::{Durability, Environment};
 use crate::shard::index::{Index, check_comparable, record_keys};
-use crate::shard::repair::rebuild::is_derived;
 use crate::shard::state::View;
 use crate::table::MemTable;
 
@@ -223,7 +223,7 @@ impl TableWorkers {
     ) -> Result<()> {
         let core = &view.core;
         let file = error.place().map(|(file, _)| file);
-        if file.is_some_and(|file| is_derived(core, file)) {
+        if file.is_some_and(|file| Tables.owns(core, file)) {
             shard.heals.note_tables(&shard.env, core);
         } else if !core.ledger.mend(error)? {
             self.builds.lock().waiting.retain(|waiting| *waiting != (core.id, index.id));

@@ -8,7 +8,7 @@
 use std::cmp::Reverse;
 use std::sync::Arc;
 
-use crate::error::{Code, Error, Result};
+use crate::error::{Code, Result};
 use crate::host::cancel::Cancel;
 use crate::host::sync::atomic::Ordering;
 use crate::shard::Shard;
@@ -353,22 +353,6 @@ pub(in crate::shard) fn open_tables(
     metas.iter().map(|meta| Table::new(files, &env.cache, meta.clone())).collect()
 }
 
-/// Fails if a merge of `inputs` needs more space than is free. Otherwise each attempt would fill the disk for a
-/// while, and writers could not use the last free space for the log.
-fn check_space(env: &Environment, core: &Core, inputs: &[Arc<Table>]) -> Result<()> {
-    let needed: u64 = inputs.iter().map(|table| table.meta().file_bytes).sum();
-    match env.host.vfs.free_bytes(&core.dir) {
-        // Some file systems always report 0. If the disk is really full, the merge fails at its first write.
-        Ok(Some(free)) if (1..needed).contains(&free) => {
-            let detail = format!(
-                "merging tables needs {needed} bytes, and {free} are free; free some space"
-            );
-            Err(Error::new(Code::StorageFull, detail))
-        }
-        _ => Ok(()),
-    }
-}
-
 pub(in crate::shard) fn compact(
     env: &Environment,
     view: &View,
@@ -387,7 +371,9 @@ pub(in crate::shard) fn compact(
     let added = match job.trivial_move {
         true => Vec::new(),
         false => {
-            check_space(env, core, &inputs)?;
+            // Otherwise each attempt would fill the disk for a while, and writers could not use the last free space for the log.
+            let needed = inputs.iter().map(|table| table.meta().file_bytes).sum();
+            core.check_space(env, "merging tables", needed)?;
             let mut options = table_options(env, view, index.is_some());
             // More tables on level 0 would slow reads and writes.
             if job.level_to > 0 && (index.is_some() || core.has_personal_keys) {

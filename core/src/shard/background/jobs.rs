@@ -14,9 +14,9 @@ use super::{archiver, syncer};
 use crate::error::{Code, Error, Result};
 use crate::host::cancel::Cancel;
 use crate::host::sync::atomic::{AtomicBool, Ordering};
-use crate::shard::Shard;
 use crate::shard::environment::Signal;
 use crate::shard::placement::departed::delete_departed;
+use crate::shard::{Shard, derived};
 
 use self::Thread::{ArchiveWorker, Archiver, Sealer, Syncer, Tables};
 
@@ -46,7 +46,7 @@ const JOBS: &[Job] = &[
     job("deleting an index", Tables, |s, _, _| s.tables.forget_one(s).map(Next::from)),
     job("removing documents", Tables, |s, scope, cancel| s.removals.remove_one(s, scope, cancel).map(Next::from)).reads_archive(),
     job("compacting", Tables, |s, _, cancel| s.tables.compact_one(s, cancel).map(Next::from)),
-    job("making optional files", Tables, |s, scope, cancel| s.make_optional_files(scope, cancel).map(Next::from)).reads_archive(),
+    job("making optional files", Tables, |s, scope, cancel| Ok(derived::make_one(s, scope, cancel).into())).reads_archive(),
 
     job("syncing the log", Syncer, |s, _, _| s.jobs.syncer.sync_due(s)),
     job("archiving", Archiver, |s, _, cancel| Ok(s.jobs.archiver.archive_due(s, cancel))),

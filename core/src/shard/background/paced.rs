@@ -67,24 +67,24 @@ impl PacedQueue {
     }
 
     /// Calls `step` for the next due collection that `takes` accepts. It returns whether that collection needs another step.
-    /// Returns `None` if nothing was due.
-    pub(in crate::shard) fn run<E>(
+    /// Returns false if nothing was due.
+    pub(in crate::shard) fn run(
         &self,
         takes: impl Fn(CollectionId) -> bool,
-        step: impl FnOnce(CollectionId) -> Result<bool, E>,
-    ) -> Option<Result<(), E>> {
-        let (id, is_urgent) = {
+        step: impl FnOnce(CollectionId) -> bool,
+    ) -> bool {
+        let next = || {
             let mut queue = self.queue.lock();
             let is_due = |(id, is_urgent): &(CollectionId, bool)| {
                 (*is_urgent || queue.rests_until_us.is_none()) && takes(*id)
             };
             let at = queue.waiting.iter().position(is_due)?;
             queue.running += 1;
-            queue.waiting.remove(at)?
+            queue.waiting.remove(at)
         };
+        let Some((id, is_urgent)) = next() else { return false };
         let began_us = self.clock.monotonic_us();
-        let has_more = step(id);
-        if matches!(has_more, Ok(true)) {
+        if step(id) {
             self.add(id, is_urgent);
         }
         let now_us = self.clock.monotonic_us();
@@ -92,7 +92,7 @@ impl PacedQueue {
         let mut queue = self.queue.lock();
         queue.running -= 1;
         queue.rests_until_us = (!is_urgent && rest_us > 0).then_some(now_us + rest_us);
-        Some(has_more.map(drop))
+        true
     }
 
     /// Ends the rest if it is over. Returns when to call this again, in monotonic microseconds.

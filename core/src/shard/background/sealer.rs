@@ -15,6 +15,7 @@ use crate::shard::background::restart::RestartPoint;
 use crate::shard::background::statistics::Statistics;
 use crate::shard::context::Context;
 use crate::shard::core::{Core, SealJob};
+use crate::shard::derived::KINDS;
 use crate::shard::environment::{Durability, Environment};
 use crate::shard::pending;
 use crate::shard::replica::member::Member;
@@ -236,8 +237,7 @@ impl Sealer {
         // A setting may have named columns while the block was written.
         if let Some(view) = cx.current().collections.get(&id) {
             let seqs = job.first_seq..job.first_seq + job.count + 1;
-            core.note_block_for_maps(cx.env, &view.descriptor, seqs.clone());
-            core.note_block(&view.descriptor, seqs);
+            KINDS.iter().for_each(|kind| kind.note_block(cx.env, view, seqs.clone()));
         }
         core.sealing.lock().pop_front();
         self.note_dirty([id]);

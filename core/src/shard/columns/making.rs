@@ -19,8 +19,6 @@ use crate::host::cancel::Cancel;
 use crate::host::sync::atomic::Ordering;
 use crate::ledger::{Slot, StoredLeaf};
 use crate::proof::LeafKind;
-use crate::shard::Shard;
-use crate::shard::background::scope::Scope;
 use crate::shard::core::Core;
 use crate::shard::environment::Environment;
 use crate::shard::read::find::encoded;
@@ -46,82 +44,27 @@ pub fn replaced_distance(leaf: &StoredLeaf) -> Reached<'static> {
     Reached::One(Cow::Owned(distance.map_or(Value::Null, Value::Int)))
 }
 
-impl Shard {
-    /// Runs one step of making columns. Returns false if none is due.
-    pub(in crate::shard) fn make_columns(&self, scope: Scope, cancel: &Cancel) -> Result<bool> {
-        let step = |id| match self.snapshot().live(id) {
-            Some(view) => view.make_columns(&self.env, false, cancel),
-            None => Ok(false),
-        };
-        let Some(made) = self.env.columns.queue.run(|id| scope.takes_id(self, id), step) else {
-            return Ok(false);
-        };
-        // The sealer learns when the rest ends.
-        self.env.work.notify();
-        self.env.progress.notify();
-        made.map(|()| true)
-    }
-
-    /// Completes the columns that settings name, until the deadline in monotonic microseconds. No worker may run.
-    pub(crate) fn make_named_columns(&self, deadline_us: u64) -> Result<()> {
-        let (state, cancel) = (self.snapshot(), Cancel::default());
-        let views = state.names.values().filter_map(|id| state.live(*id));
-        for view in views.filter(|view| view.descriptor.settings.columns.is_some()) {
-            while self.env.host.clock.monotonic_us() < deadline_us
-                && view.make_columns(&self.env, true, &cancel)?
-            {}
-        }
-        Ok(())
-    }
-}
-
 impl Core {
     /// Whether the collection has columns, or `descriptor` names some.
-    fn may_have_columns(&self, descriptor: &Descriptor) -> bool {
+    pub(in crate::shard) fn may_have_columns(&self, descriptor: &Descriptor) -> bool {
         descriptor.settings.columns.is_some() || self.columns.has_folder.load(Ordering::Relaxed)
-    }
-
-    /// Lets a worker look at the columns as soon as the new `descriptor` is published.
-    pub(in crate::shard) fn review_columns(&self, descriptor: &Descriptor, is_urgent: bool) {
-        if self.may_have_columns(descriptor) {
-            self.columns.work.queue.add_when_published(self.id, is_urgent);
-        }
-    }
-
-    /// Notes a new block with these leaves. It may complete a stripe, or make the collection large enough for columns.
-    pub(in crate::shard) fn note_block(&self, descriptor: &Descriptor, seqs: Range<u64>) {
-        let (rows, rows_min) = (self.columns.stripe_rows(), self.columns.rows_min());
-        let is_due = seqs.start / rows != seqs.end / rows || seqs.contains(&(rows_min - 1));
-        if is_due && self.may_have_columns(descriptor) {
-            self.columns.work.queue.add(self.id, false);
-        }
     }
 }
 
 impl View {
     /// Returns whether another step is needed. While the database is closed, only named fields get files.
-    fn make_columns(&self, env: &Environment, is_closing: bool, cancel: &Cancel) -> Result<bool> {
-        let core = &self.core;
-        let _turn = core.columns.turn.lock();
-        // A purge may have deleted the files since the view was taken.
-        if core.dropped.load(Ordering::Acquire) {
-            return Ok(false);
-        }
-        match self.make_next_stripe(env, is_closing, cancel) {
-            // The next query that misses the columns asks for them again.
-            Err(error) if matches!(error.code(), Code::StorageFull | Code::Closed) => Ok(false),
-            Err(error) if env.archive.has_caused(&error) => Ok(false),
-            made => made,
-        }
-    }
-
-    fn make_next_stripe(
+    pub(in crate::shard) fn make_columns(
         &self,
         env: &Environment,
         is_closing: bool,
         cancel: &Cancel,
     ) -> Result<bool> {
         let core = &self.core;
+        let _turn = core.columns.turn.lock();
+        // A purge may have deleted the files since the view was taken.
+        if core.dropped.load(Ordering::Acquire) {
+            return Ok(false);
+        }
         let choice = ColumnChoice::parse(self.descriptor.settings.columns.as_deref())?;
         let used = self.used_fields(env, &choice)?;
         let mut wanted: Vec<Wanted> =
@@ -140,11 +83,7 @@ impl View {
             core.columns.demand.lock().missed = 0;
             return Ok(false);
         };
-        let free_bytes =
-            env.host.vfs.free_bytes(&core.dir).during("check the space of", &core.dir)?;
-        if free_bytes.is_some_and(|bytes| bytes / FREE_LOGS_MIN < env.tuning.log_bytes_max) {
-            return Ok(false);
-        }
+        core.check_space(env, "making columns", FREE_LOGS_MIN * env.tuning.log_bytes_max)?;
         let one_bytes = core.columns.stripe_rows() * ROW_MEMORY_BYTES;
         missing.truncate((env.tuning.memory_bytes / MEMORY_SHARE / one_bytes).max(1) as usize);
         match core.make_files(&seqs, &missing, cancel) {

@@ -16,8 +16,10 @@
 //! | `file.rs` | names and contents of the files |
 //! | `demand.rs` | which fields are used, and which of them fit into the budget |
 //! | `queue.rs` | what all collections share |
-//! | `making.rs` | what it does then |
+//! | `making.rs` | making the files |
+//! | `check.rs` | comparing them with the ledger |
 
+mod check;
 mod demand;
 mod file;
 mod making;
@@ -44,6 +46,7 @@ use crate::shard::core::Core;
 use crate::sorting::ColdSort;
 use crate::table::cache::Kind;
 
+pub(in crate::shard) use check::ColumnCheck;
 pub use file::{ColumnFile, Content, field_id};
 pub use making::replaced_distance;
 pub use queue::ColumnWork;

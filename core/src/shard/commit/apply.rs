@@ -21,6 +21,7 @@ use crate::shard::commit::requests::Mark;
 use crate::shard::commit::stage::Staged;
 use crate::shard::commit::state::CommitState;
 use crate::shard::core::{CompiledSchema, Core, SealJob};
+use crate::shard::derived::KINDS;
 use crate::shard::index::{Index, enter_recovered};
 use crate::shard::pending::PendingPart;
 use crate::shard::placement::directory::Listing;
@@ -323,12 +324,7 @@ impl Shard {
         let expires = Descriptor::awaits_expiry;
         let had_expiring = state.collections.get(&id).is_some_and(|view| expires(&view.descriptor));
         self.expiring.note(had_expiring, expires(&descriptor));
-        let changes_columns = state.collections.get(&id).is_some_and(|view| {
-            let (old, new) = (&view.descriptor.settings, &descriptor.settings);
-            (&old.columns, old.revisions) != (&new.columns, new.revisions)
-        });
-        let had_maps =
-            state.collections.get(&id).is_some_and(|view| view.descriptor.settings.provable);
+        let old = state.collections.get(&id).map(|view| view.descriptor.clone());
         match state.collections.get_mut(&id) {
             Some(view) => {
                 if state.names.get(&view.descriptor.name) == Some(&id) {
@@ -385,8 +381,9 @@ impl Shard {
         }
         if let Some(view) = state.collections.get(&id) {
             self.tables.queue_builds(&self.env, &view.core, &descriptor);
-            view.core.review_columns(&descriptor, changes_columns);
-            view.core.review_maps(&self.env, &descriptor, had_maps);
+            for kind in KINDS {
+                kind.note_descriptor(&self.env, &view.core, old.as_deref(), &descriptor);
+            }
         }
         // This also wakes the thread that deletes a collection that has moved.
         self.rendering.note_stale(&self.env, id);

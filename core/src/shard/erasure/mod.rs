@@ -8,5 +8,5 @@ pub mod postponed;
 pub mod purge;
 pub mod removal;
 pub mod retention;
-mod tables;
+pub(super) mod tables;
 pub mod unremoved;

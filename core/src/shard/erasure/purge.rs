@@ -15,12 +15,12 @@ use crate::host::sync::Mutex;
 use crate::host::sync::atomic::{AtomicU64, Ordering};
 use crate::ledger::Slot;
 use crate::proof::LeafKind;
-use crate::shard::Shard;
 use crate::shard::background::scope::Scope;
 use crate::shard::commit::acts::Act;
 use crate::shard::core::Core;
 use crate::shard::environment::Environment;
 use crate::shard::trace::Destroyed;
+use crate::shard::{Shard, derived};
 use crate::table::{Manifest, MemTable, Table, TableFiles, TableSet};
 
 /// How long the record bodies of a dropped collection are kept.
@@ -199,45 +199,10 @@ impl Purges {
         )?;
         *restart = next;
         drop(restart);
-        self.purge_tables(shard, &core)?;
+        derived::clear(shard, &core)?;
         erased.map_err(|error| {
             error.note("the collection was dropped, but documents in this file were not deleted")
         })
-    }
-
-    /// Deletes the columns, maps, tables and memtables of a collection.
-    pub(in crate::shard) fn purge_tables(&self, shard: &Shard, core: &Core) -> Result<()> {
-        core.make_folder(&shard.env)?;
-        // The manifest shows that a purge is complete, so it comes last.
-        core.remove_columns()?;
-        core.remove_maps()?;
-        let mut work = core.table_work.lock();
-        // A running flush or compaction checks this flag when it gets the lock, and then discards its files.
-        core.purged.store(true, Ordering::Release);
-        let manifest = Manifest {
-            watermark_seq: core.ledger.position().end_seq,
-            next_number: work.manifest.next_number,
-            ..Manifest::default()
-        };
-        manifest.store(&shard.env.host.vfs, &core.dir, core.id.0)?;
-        work.manifest = manifest;
-        let sets = |files: &Arc<TableFiles>, set: Arc<TableSet>| (files.clone(), set);
-        let mut old = vec![sets(&core.files, core.tables.load_full())];
-        let indexes = core.indexes.load_full();
-        old.extend(indexes.iter().map(|index| sets(&index.files, index.tables.load_full())));
-        core.indexes.store(Arc::default());
-        drop(indexes);
-        let empty = || Ok(TableSet::default().with_memtable(Arc::new(MemTable::new())));
-        core.replace_tables(&core.tables, |_| empty())?;
-        let units = std::mem::take(&mut core.flushing.lock().units);
-        let waiting: u64 =
-            units.iter().map(|unit| unit.counted_bytes.swap(0, Ordering::Relaxed)).sum();
-        let counted = core.memtable_counted.swap(0, Ordering::Relaxed);
-        shard.env.memtables.remove(waiting + counted);
-        shard.env.lend_memory();
-        core.memtable_since_us.store(0, Ordering::Relaxed);
-        drop((work, units));
-        delete_tables(shard, core, old)
     }
 
     /// Completes purges that a crash has interrupted, and removes the documents from the log.
@@ -264,6 +229,36 @@ impl Purges {
 pub(crate) fn is_due(descriptor: &Descriptor, retention: Duration, now_us: i64) -> bool {
     let dropped = descriptor.tombstone.as_ref().filter(|_| descriptor.status == Status::Dropped);
     dropped.is_some_and(|it| it.dropped_us.saturating_add(retention.as_micros() as i64) <= now_us)
+}
+
+/// Deletes the tables and memtables of a collection.
+pub(in crate::shard) fn purge_tables(shard: &Shard, core: &Core) -> Result<()> {
+    let mut work = core.table_work.lock();
+    // A running flush or compaction checks this flag when it gets the lock, and then discards its files.
+    core.purged.store(true, Ordering::Release);
+    let manifest = Manifest {
+        watermark_seq: core.ledger.position().end_seq,
+        next_number: work.manifest.next_number,
+        ..Manifest::default()
+    };
+    manifest.store(&shard.env.host.vfs, &core.dir, core.id.0)?;
+    work.manifest = manifest;
+    let sets = |files: &Arc<TableFiles>, set: Arc<TableSet>| (files.clone(), set);
+    let mut old = vec![sets(&core.files, core.tables.load_full())];
+    let indexes = core.indexes.load_full();
+    old.extend(indexes.iter().map(|index| sets(&index.files, index.tables.load_full())));
+    core.indexes.store(Arc::default());
+    drop(indexes);
+    let empty = || Ok(TableSet::default().with_memtable(Arc::new(MemTable::new())));
+    core.replace_tables(&core.tables, |_| empty())?;
+    let units = std::mem::take(&mut core.flushing.lock().units);
+    let waiting: u64 = units.iter().map(|unit| unit.counted_bytes.swap(0, Ordering::Relaxed)).sum();
+    let counted = core.memtable_counted.swap(0, Ordering::Relaxed);
+    shard.env.memtables.remove(waiting + counted);
+    shard.env.lend_memory();
+    core.memtable_since_us.store(0, Ordering::Relaxed);
+    drop((work, units));
+    delete_tables(shard, core, old)
 }
 
 /// Deletes the files of tables that no manifest names any more. They contain keys and indexed values.

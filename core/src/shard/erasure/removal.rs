@@ -17,17 +17,16 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use super::tables::clean_tables;
 use crate::collection::CollectionId;
 use crate::error::{Code, Error, Result};
 use crate::host::cancel::Cancel;
 use crate::host::sync::Mutex;
 use crate::proof::Positions;
-use crate::shard::Shard;
 use crate::shard::background::scope::Scope;
 use crate::shard::core::Core;
 use crate::shard::environment::Environment;
 use crate::shard::state::{ShardState, View};
+use crate::shard::{Shard, derived};
 
 /// Time between an erasure and the removal of the documents from the files.
 const GATHER_US: u64 = 5_000_000;
@@ -249,7 +248,7 @@ fn remove_from_files(shard: &Shard, id: CollectionId, cancel: &Cancel) -> Result
     Ok(Removed::All)
 }
 
-/// Removes the entries of the records `due`, of which `last` is the last one, from tables, columns and maps. Returns false if this has to
+/// Removes the entries of the records `due`, of which `last` is the last one, from the derived files. Returns false if this has to
 /// wait for other work.
 fn clean_derived(
     shard: &Shard,
@@ -264,12 +263,7 @@ fn clean_derived(
         shard.seal(core.id)?;
         shard.write_blocks()?;
     }
-    if !core.pending.is_below_floor(last) || !clean_tables(shard, view, due, cancel)? {
-        return Ok(false);
-    }
-    core.remove_erased_columns()?;
-    let proceed = || cancel.check().and(view.check_live()).map(|()| shard.env.workers.advance());
-    if !core.remove_erased_entries(&shard.env, &proceed)? {
+    if !core.pending.is_below_floor(last) || !derived::erase(shard, view, due, cancel)? {
         return Ok(false);
     }
     // Records after the watermark are in memtables. A new one has no erased keys.

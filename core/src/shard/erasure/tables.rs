@@ -21,7 +21,7 @@ type FoundTable = (Option<Arc<Index>>, u8, u32);
 
 /// Writes the tables again that contain entries of the records `due`: those of indexes, and those of personal keys.
 /// Returns false if this has to wait for other work.
-pub(super) fn clean_tables(
+pub(in crate::shard) fn clean_tables(
     shard: &Shard,
     view: &View,
     due: &Positions,

@@ -5,14 +5,12 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use crate::collection::Descriptor;
-use crate::error::{Code, Error, Result, Storage};
+use crate::error::{Code, Error, Result};
 use crate::host::cancel::Cancel;
 use crate::maps::{Builder, Run};
 use crate::proof::Positions;
 use crate::proof::answer::Definition;
 use crate::shard::Shard;
-use crate::shard::background::scope::Scope;
 use crate::shard::core::Core;
 use crate::shard::environment::Environment;
 use crate::shard::state::View;
@@ -89,29 +87,18 @@ fn next_run(
 }
 
 impl Shard {
-    /// Builds one full run. Returns false if none is due.
-    pub(in crate::shard) fn build_maps(&self, scope: Scope, cancel: &Cancel) -> Result<bool> {
-        let step = |id| {
-            let state = self.snapshot();
-            let Some(view) = state.collections.get(&id) else { return Ok(false) };
-            let proceed =
-                || cancel.check().and(view.check_live()).map(|()| self.env.workers.advance());
-            // A caller that has the turn builds the same runs, but may leave long merges.
-            let Some(_turn) = view.core.maps.building.try_lock() else { return Ok(false) };
-            let built = self.build_run(view, false, &proceed);
-            // A run is never needed to write or to open the database, so a failure only shows in `describe`, and in the next answer.
-            if let Some(held) = &mut *view.core.maps.held.lock() {
-                held.problem = built.as_ref().err().map(Error::to_string);
-            }
-            Ok(built.unwrap_or(false))
-        };
-        let Some(built) = self.env.maps.run(|id| scope.takes_id(self, id), step) else {
-            return Ok(false);
-        };
-        // The sealer learns when the rest ends.
-        self.env.work.notify();
-        self.env.progress.notify();
-        built.map(|()| true)
+    /// Builds one full run in the background. Returns false if none is due.
+    pub(in crate::shard) fn build_next_run(&self, view: &View, cancel: &Cancel) -> Result<bool> {
+        // A caller that has the turn builds the same runs, but may leave long merges.
+        let Some(_turn) = view.core.maps.building.try_lock() else { return Ok(false) };
+        let built = self.build_run(view, false, &|| view.go_on_mapping(&self.env, cancel));
+        if let Some(held) = &mut *view.core.maps.held.lock() {
+            held.problem = built.as_ref().err().map(Error::to_string);
+        }
+        // `describe` shows each failure. Only that of the disk is damage.
+        built.or_else(
+            |error| if error.code() == Code::StorageFailed { Err(error) } else { Ok(false) },
+        )
     }
 
     /// Builds the next full run of a collection, and deletes those that are not needed any more. Returns false if none was due. The
@@ -134,7 +121,10 @@ impl Shard {
             // A purge may have deleted the files since the view was taken.
             view.check_live()?;
             self.sealer.note_maps(env)?;
-            check_space(env, core, &known, &seqs)?;
+            // Runs must not be what fills the disk.
+            let inputs = known.iter().filter(|run| seqs.contains(&run.seqs().start));
+            let needed = inputs.map(|run| run.bytes).sum::<u64>() + 2 * env.tuning.log_bytes_max;
+            core.check_space(env, "building the maps", needed)?;
             let builder = Builder::new(
                 (&core.ledger, &core.maps.folder),
                 definition,
@@ -164,22 +154,10 @@ impl Shard {
     }
 }
 
-/// Runs must not be what fills the disk.
-fn check_space(
-    env: &Environment,
-    core: &Core,
-    known: &[Arc<Run>],
-    seqs: &Range<u64>,
-) -> Result<()> {
-    let inputs = known.iter().filter(|run| seqs.contains(&run.seqs().start));
-    let needed = inputs.map(|run| run.bytes).sum::<u64>() + 2 * env.tuning.log_bytes_max;
-    match env.host.vfs.free_bytes(&core.dir).during("check the space of", &core.dir)? {
-        // Some file systems always report 0.
-        Some(free) if (1..needed).contains(&free) => Err(Error::new(
-            Code::StorageFull,
-            format!("the maps need {needed} free bytes, and the disk has {free}; free some space"),
-        )),
-        _ => Ok(()),
+impl View {
+    /// Reports progress to waiting callers. Fails if the work on the maps has to end.
+    pub(in crate::shard) fn go_on_mapping(&self, env: &Environment, cancel: &Cancel) -> Result<()> {
+        cancel.check().and(self.check_live()).map(|()| env.workers.advance())
     }
 }
 
@@ -197,32 +175,6 @@ impl Core {
             env.pool.damages().note(&error);
         }
         if is_erased || self.discard_run(env, &error)? { Ok(()) } else { Err(error) }
-    }
-
-    /// Lets a worker look at the maps as soon as a new descriptor is published, if it or the one before it has any.
-    pub(in crate::shard) fn review_maps(
-        &self,
-        env: &Environment,
-        descriptor: &Descriptor,
-        had_maps: bool,
-    ) {
-        if had_maps || descriptor.settings.provable {
-            env.maps.add_when_published(self.id, false);
-        }
-    }
-
-    /// Notes a new block with these leaves. It may complete a unit.
-    pub(in crate::shard) fn note_block_for_maps(
-        &self,
-        env: &Environment,
-        descriptor: &Descriptor,
-        seqs: Range<u64>,
-    ) {
-        if descriptor.settings.provable
-            && seqs.start / self.unit_leaves() != seqs.end / self.unit_leaves()
-        {
-            env.maps.add(self.id, false);
-        }
     }
 
     /// How far a map is built.

@@ -13,12 +13,12 @@ use std::path::Path;
 
 use crate::collection::CollectionId;
 use crate::disk::found::list_found;
-use crate::error::{Result, Storage};
+use crate::error::{Code, Result, Storage};
 use crate::host::sync::Mutex;
-use crate::shard::Shard;
 use crate::shard::background::scope::Scope;
 use crate::shard::environment::Environment;
 use crate::shard::state::ShardState;
+use crate::shard::{Shard, derived};
 
 /// Delay before the next attempt if other work has to end first.
 const LOOK_AGAIN_US: u64 = 100_000;
@@ -86,7 +86,11 @@ fn remove_departed(shard: &Shard, id: CollectionId, index: u64) -> Result<bool> 
         shard.make_restart_point()?;
     }
     let Some(_no_erasure_runs) = core.removal_turn.try_lock() else { return Ok(false) };
-    shard.purges.purge_tables(shard, &core)?;
+    match derived::clear(shard, &core) {
+        // An optional file cannot be deleted. This is noted as damage, and must not disable writes.
+        Err(error) if error.code() == Code::Corrupt => return Ok(false),
+        cleared => cleared?,
+    }
     if core.flushing.lock().running || !core.table_work.lock().busy.is_empty() {
         return Ok(false);
     }

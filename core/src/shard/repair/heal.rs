@@ -8,7 +8,8 @@
 //! Segments of the ledger are not changed here. A writer corrects them only if it cannot continue otherwise, because they
 //! are the evidence of what was written.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use crate::collection::CollectionId;
@@ -20,24 +21,19 @@ use crate::shard::Shard;
 use crate::shard::background::rendering::METADATA_NAME;
 use crate::shard::background::scope::{Scope, Turns};
 use crate::shard::core::Core;
+use crate::shard::derived::{DerivedFiles, KINDS, Tables, Tiles, contained};
 use crate::shard::environment::Environment;
 use crate::shard::index::Index;
-use crate::shard::repair::rebuild::{Content, Written, is_derived};
+use crate::shard::repair::rebuild::{Content, Written};
 use crate::shard::signing::note_path;
 use crate::shard::state::View;
 use crate::table::{Manifest, TableFiles, TableMeta, TableSet};
 
-/// What has to be rebuilt of a collection.
-#[derive(Clone, Copy, Debug, Default)]
-struct Needs {
-    tables: bool,
-    tiles: bool,
-}
-
 /// The collections with damaged files.
 #[derive(Default)]
 pub(in crate::shard) struct Heals {
-    waiting: Mutex<BTreeMap<CollectionId, Needs>>,
+    /// The files of each collection, by the place of their kind in [`KINDS`].
+    waiting: Mutex<BTreeMap<(CollectionId, usize), BTreeSet<PathBuf>>>,
     /// Held by the worker that rebuilds files. Only one does, because a rebuild needs much memory.
     turn: Turns,
 }
@@ -53,17 +49,28 @@ impl Heals {
     /// Notes that the tables of a collection have to be rebuilt. Compactions of the collection wait for this.
     pub(in crate::shard) fn note_tables(&self, env: &Environment, core: &Core) {
         core.table_work.lock().are_damaged = true;
-        self.waiting.lock().entry(core.id).or_default().tables = true;
-        env.work.notify();
+        self.note(env, core, core.dir.join(Tables.folder()));
     }
 
     /// Notes that the tiles of a collection have to be rebuilt.
     pub(in crate::shard) fn note_tiles(&self, env: &Environment, core: &Core) {
-        self.waiting.lock().entry(core.id).or_default().tiles = true;
-        env.work.notify();
+        self.note(env, core, core.dir.join(Tiles.folder()));
     }
 
-    /// Rebuilds the damaged files of one collection. Returns false if there are none, or if they have to wait for other
+    fn note(&self, env: &Environment, core: &Core, file: PathBuf) {
+        // Damage of an optional folder is the fault of a step, and names no file to delete.
+        let is_fault = |kind: &dyn DerivedFiles| {
+            kind.queue(env).is_some() && file == core.dir.join(kind.folder())
+        };
+        if let Some(place) =
+            KINDS.iter().position(|kind| kind.owns(core, &file) && !is_fault(*kind))
+        {
+            self.waiting.lock().entry((core.id, place)).or_default().insert(file);
+            env.work.notify();
+        }
+    }
+
+    /// Replaces the damaged files of one kind in one collection. Returns false if there are none, or if they have to wait for other
     /// work on the same collection.
     pub fn heal_one(&self, shard: &Shard, scope: Scope, cancel: &Cancel) -> Result<bool> {
         self.sort_damages(shard);
@@ -72,24 +79,32 @@ impl Heals {
         }
         let Some(_turn) = self.turn.try_take(scope) else { return Ok(false) };
         let waiting = self.waiting.lock().clone();
-        for (id, needs) in waiting.into_iter().filter(|(id, _)| scope.takes_id(shard, *id)) {
-            let state = shard.snapshot();
-            let view = state.collections.get(&id);
-            let view = view.filter(|view| !view.descriptor.status.is_emptied());
-            let healed = match view {
-                Some(view) => self.heal(shard, view, needs, cancel),
-                None => Ok(true),
+        for ((id, place), damaged) in
+            waiting.into_iter().filter(|((id, _), _)| scope.takes_id(shard, *id))
+        {
+            let (state, kind) = (shard.snapshot(), KINDS[place]);
+            let is_optional = kind.queue(&shard.env).is_some();
+            let view =
+                state.collections.get(&id).filter(|view| !view.descriptor.status.is_emptied());
+            let discard = |view: &View| {
+                contained(&shard.env, kind, &view.core, kind.discard(shard, view, &damaged, cancel))
             };
-            match healed {
+            match view.map_or(Ok(true), discard) {
+                Ok(true) => {}
                 Ok(false) => continue,
                 Err(error) if error.code() == Code::Unavailable => return Ok(false),
+                // The file cannot be deleted, so its damage stays noted.
+                Err(_) if is_optional => {}
                 Err(error) => return Err(error),
-                Ok(true) => {
-                    self.waiting.lock().remove(&id);
-                    shard.env.progress.notify();
-                    return Ok(true);
-                }
             }
+            let mut waiting = self.waiting.lock();
+            // A rebuild also replaces the files whose damage was found meanwhile.
+            if !is_optional || waiting.get(&(id, place)) == Some(&damaged) {
+                waiting.remove(&(id, place));
+            }
+            drop(waiting);
+            shard.env.progress.notify();
+            return Ok(true);
         }
         Ok(false)
     }
@@ -104,48 +119,15 @@ impl Heals {
             }
             let Some(view) = state.owner_of(&damage.file) else { continue };
             let core = &view.core;
-            if is_derived(core, &damage.file) {
-                self.note_tables(&shard.env, core);
-            } else if damage.file.starts_with(core.dir.join("tiles"))
-                && !core.are_tiles_rebuilt.load(Ordering::Acquire)
-            {
-                self.note_tiles(&shard.env, core);
+            if KINDS.iter().any(|kind| kind.owns(core, &damage.file)) {
+                self.note(&shard.env, core, damage.file);
             } else if damage.file == note_path(core) {
                 // The checkpoint is signed again.
                 core.note.store(None);
                 shard.sealer.note_unsigned(&shard.env, core.id);
-            } else if damage.file.starts_with(core.maps.folder.dir()) {
-                // If the file cannot be deleted, its damage stays noted.
-                core.discard_run_file(&shard.env, &damage.file).unwrap_or_default();
             } else if damage.file.ends_with(METADATA_NAME) {
                 shard.rendering.note_stale(&shard.env, core.id);
             }
-        }
-    }
-
-    fn heal(&self, shard: &Shard, view: &View, needs: Needs, cancel: &Cancel) -> Result<bool> {
-        let core = &view.core;
-        if needs.tiles {
-            match core.ledger.rebuild_tiles() {
-                // The ledger is damaged, too. Proofs that need the damaged tiles fail.
-                Err(error) if error.code() == Code::Corrupt => {}
-                rebuilt => {
-                    rebuilt?;
-                    core.are_tiles_rebuilt.store(true, Ordering::Release);
-                    shard.sealer.note_unsigned(&shard.env, core.id);
-                }
-            }
-        }
-        if !needs.tables {
-            return Ok(true);
-        }
-        match rebuild_in_use(shard, view, cancel) {
-            Err(error) if error.code() == Code::Corrupt => {
-                // The ledger does not contain all keys any more, and neither do the tables.
-                core.lose_keys(error);
-                Ok(true)
-            }
-            rebuilt => rebuilt,
         }
     }
 }
@@ -158,11 +140,15 @@ fn replace(tables: &mut Vec<TableMeta>, old: &[TableMeta], new: &[TableMeta]) {
 
 /// The error for tiles that differ from the ledger, so that they are rebuilt.
 pub(in crate::shard) fn of_tiles(core: &Core, error: &Error) -> Error {
-    Error::corrupt(&core.dir.join("tiles"), 0, error.detail())
+    Error::corrupt(&core.dir.join(Tiles.folder()), 0, error.detail())
 }
 
 /// Replaces all tables of a collection and its indexes. Returns false if another worker is changing them.
-fn rebuild_in_use(shard: &Shard, view: &View, cancel: &Cancel) -> Result<bool> {
+pub(in crate::shard) fn rebuild_in_use(
+    shard: &Shard,
+    view: &View,
+    cancel: &Cancel,
+) -> Result<bool> {
     let core = &view.core;
     let indexes = core.indexes.load_full();
     let turns: Vec<_> = indexes.iter().map_while(|index| index.building.try_lock()).collect();
@@ -196,7 +182,7 @@ fn rebuild_in_use(shard: &Shard, view: &View, cancel: &Cancel) -> Result<bool> {
     }
     is_used?;
     drop(turns);
-    shard.env.pool.damages().repaired(|file| is_derived(core, file));
+    shard.env.pool.damages().repaired(|file| Tables.owns(core, file));
     let state = shard.snapshot();
     if let Some(view) = state.live(core.id) {
         shard.tables.queue_builds(&shard.env, core, &view.descriptor);

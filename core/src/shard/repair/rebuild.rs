@@ -18,13 +18,13 @@ use crate::ledger::{Slot, StoredLeaf};
 use crate::proof::{Erasures, LeafKind};
 use crate::shard::Shard;
 use crate::shard::core::Core;
+use crate::shard::derived::{DerivedFiles, KINDS, Tables};
 use crate::shard::environment::Environment;
 use crate::shard::index::{Index, enter_recovered};
 use crate::shard::load::{REBUILT_AT_ONCE, move_to};
 use crate::shard::opening::Opening;
 pub use crate::shard::repair::unreadable::Lost;
 use crate::shard::repair::unreadable::Unreadable;
-use crate::table::manifest::MANIFEST_NAME;
 use crate::table::{Manifest, MemTable, Sorter, Table, TableFiles, TableMeta, TableOptions};
 
 /// The memtables may use `1 / CHUNK_SHARE` of the memtable memory before they are written as tables.
@@ -179,7 +179,7 @@ impl Rebuild<'_> {
 }
 
 impl Opening {
-    /// Rebuilds tiles, tables and indexes of a collection, and deletes its columns and maps. Called while the collection is loaded,
+    /// Rebuilds tiles, tables and indexes of a collection, and deletes its optional files. Called while the collection is loaded,
     /// before its ledger is cut.
     pub(in crate::shard) fn rebuild(
         &self,
@@ -187,8 +187,8 @@ impl Opening {
         core: &Core,
         descriptor: &Descriptor,
     ) -> Result<()> {
-        core.remove_columns()?;
-        core.remove_maps()?;
+        let mut optional = KINDS.iter().filter(|kind| kind.queue(&shard.env).is_some());
+        optional.try_for_each(|kind| kind.clear(shard, core))?;
         if shard.env.repair != Some(RepairScope::Restored) {
             core.ledger.mend_stubs()?;
             let mut rebuilt = core.ledger.rebuild_tiles();
@@ -242,7 +242,7 @@ impl Opening {
         let manifest = Manifest { next_number, ..written.manifest };
         core.store_manifest(&shard.env, &manifest)?;
         self.note_repaired(written.repaired);
-        shard.env.pool.damages().repaired(|file| is_derived(core, file));
+        shard.env.pool.damages().repaired(|file| Tables.owns(core, file));
         Ok(())
     }
 
@@ -392,14 +392,6 @@ impl Opening {
         }
         Ok(records)
     }
-}
-
-/// Whether a file of the collection can be rebuilt from its ledger by a rebuild of its tables.
-pub(in crate::shard) fn is_derived(core: &Core, file: &std::path::Path) -> bool {
-    let name = file.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-    file.starts_with(core.dir.join("indexes"))
-        || (file.parent() == Some(&core.dir)
-            && (name == MANIFEST_NAME || core.files.number(name).is_some()))
 }
 
 /// Whether a collection without a manifest has lost its tables. Otherwise no memtable was flushed yet, and all

@@ -103,7 +103,9 @@ fn a_worker_that_runs_before_a_setting_is_published_does_not_miss_it() {
     let (events, shard) = (filled(&db, "kind"), db.database().shard.clone());
     for (columns, files) in [("-*", 0), ("kind", 3)] {
         let worker = shard.clone();
-        let look = move || while worker.make_columns(Scope::All, &Cancel::default()).unwrap() {};
+        let look = move || {
+            while crate::shard::derived::make_one(&worker, Scope::All, &Cancel::default()) {}
+        };
         *shard.committer.before_publish.lock() = Some(Box::new(look));
         events.configure(&[("columns".into(), columns.into())]).unwrap();
         db.settle().unwrap();

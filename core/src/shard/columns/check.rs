@@ -5,24 +5,23 @@ use std::sync::Arc;
 
 use crate::collection::query::column::{Column, Row};
 use crate::collection::query::{Source, Target};
-use crate::database::verify::{Fault, add_error};
 use crate::document::Document;
-use crate::error::{Error, Result};
+use crate::error::{Code, Error, Result};
 use crate::ledger::{Slot, StoredLeaf};
 use crate::proof::LeafKind;
 use crate::shard::columns::{ColumnFile, REPLACES, replaced_distance};
+use crate::shard::derived::{Check, Flaw};
 use crate::shard::read::find::encoded;
 use crate::shard::state::View;
 use crate::sorting::ColdSort;
 
 /// The comparison for one collection. It holds the columns of one stripe at a time.
-pub(super) struct ColumnCheck<'v> {
+pub(in crate::shard) struct ColumnCheck<'v> {
     view: &'v View,
     /// The files that were not begun, the first ones last.
     waiting: Vec<Arc<ColumnFile>>,
     open: Vec<Open>,
-    faults: Vec<Fault>,
-    errors: Vec<Error>,
+    flaws: Vec<Flaw>,
 }
 
 /// A column that is being compared.
@@ -41,31 +40,7 @@ impl<'v> ColumnCheck<'v> {
     pub fn new(view: &'v View) -> Result<Self> {
         let mut waiting: Vec<_> = view.core.column_files()?.values().cloned().collect();
         waiting.cold_sort_by_key(|file| std::cmp::Reverse(file.seqs.start));
-        Ok(ColumnCheck { view, waiting, open: Vec::new(), faults: Vec::new(), errors: Vec::new() })
-    }
-
-    /// Adds the next leaf.
-    pub fn add_leaf(&mut self, leaf: &StoredLeaf) {
-        self.open.retain(|open| leaf.seq < open.file.seqs.end);
-        while let Some(file) = self.waiting.pop_if(|file| file.seqs.start <= leaf.seq) {
-            if leaf.seq < file.seqs.end
-                && let Err(error) = self.begin(&file)
-            {
-                self.view.core.discard_column(&file);
-                self.errors.push(error);
-            }
-        }
-        let core = &self.view.core;
-        for open in self.open.extract_if(.., |open| !open.agrees(self.view, leaf)) {
-            let what = format!("the column of {} differs from the record", open.field);
-            self.faults.push(Fault::of_file(
-                self.view,
-                core.column_path(&open.file),
-                Some(leaf.seq),
-                what,
-            ));
-            core.discard_column(&open.file);
-        }
+        Ok(ColumnCheck { view, waiting, open: Vec::new(), flaws: Vec::new() })
     }
 
     fn begin(&mut self, file: &Arc<ColumnFile>) -> Result<()> {
@@ -84,12 +59,37 @@ impl<'v> ColumnCheck<'v> {
         self.open.push(Open { file: file.clone(), field, target, column, is_gap });
         Ok(())
     }
+}
 
-    /// Reports the faults. A file that has one is not used any more, and a writer makes it again.
-    pub fn finish(self, faults: &mut Vec<Fault>) -> Result<()> {
-        faults.extend(self.faults);
-        let (name, dir) = (&self.view.descriptor.name, &self.view.core.dir);
-        self.errors.into_iter().try_for_each(|error| add_error(name, dir, error, faults))
+impl Check for ColumnCheck<'_> {
+    /// A file with a flaw is not used any more, and a writer makes it again.
+    fn add_leaf(&mut self, leaf: &StoredLeaf) {
+        let core = &self.view.core;
+        self.open.retain(|open| leaf.seq < open.file.seqs.end);
+        while let Some(file) = self.waiting.pop_if(|file| file.seqs.start <= leaf.seq) {
+            if leaf.seq < file.seqs.end
+                && let Err(error) = self.begin(&file)
+            {
+                self.flaws.push(Flaw { file: core.column_path(&file), seq: None, error });
+                core.discard_column(&file);
+            }
+        }
+        for open in self.open.extract_if(.., |open| !open.agrees(self.view, leaf)) {
+            let error = Error::new(
+                Code::Corrupt,
+                format!("the column of {} differs from the record", open.field),
+            );
+            self.flaws.push(Flaw {
+                file: core.column_path(&open.file),
+                seq: Some(leaf.seq),
+                error,
+            });
+            core.discard_column(&open.file);
+        }
+    }
+
+    fn finish(self: Box<Self>) -> Vec<Flaw> {
+        self.flaws
     }
 }
 

@@ -1,0 +1,77 @@
+//! The runs of maps as derived files. `shard/maps` does the work.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::path::PathBuf;
+
+use super::{Check, DerivedFiles};
+use crate::collection::Descriptor;
+use crate::error::Result;
+use crate::host::cancel::Cancel;
+use crate::proof::Positions;
+use crate::shard::Shard;
+use crate::shard::background::paced::PacedQueue;
+use crate::shard::core::Core;
+use crate::shard::environment::Environment;
+use crate::shard::state::View;
+
+pub(super) struct Maps;
+
+impl DerivedFiles for Maps {
+    fn folder(&self) -> &'static str {
+        crate::maps::FOLDER
+    }
+
+    fn queue<'e>(&self, env: &'e Environment) -> Option<&'e PacedQueue> {
+        Some(&env.maps)
+    }
+
+    /// The block may complete a unit.
+    fn note_block(&self, env: &Environment, view: &View, seqs: Range<u64>) {
+        let unit = view.core.unit_leaves();
+        if view.descriptor.settings.provable && seqs.start / unit != seqs.end / unit {
+            env.maps.add(view.core.id, false);
+        }
+    }
+
+    fn note_descriptor(
+        &self,
+        env: &Environment,
+        core: &Core,
+        old: Option<&Descriptor>,
+        new: &Descriptor,
+    ) {
+        if new.settings.provable || old.is_some_and(|old| old.settings.provable) {
+            env.maps.add_when_published(core.id, false);
+        }
+    }
+
+    fn make(&self, shard: &Shard, view: &View, cancel: &Cancel) -> Result<bool> {
+        shard.build_next_run(view, cancel)
+    }
+
+    fn erase(&self, shard: &Shard, view: &View, _: &Positions, cancel: &Cancel) -> Result<bool> {
+        view.core.remove_erased_entries(&shard.env, &|| view.go_on_mapping(&shard.env, cancel))
+    }
+
+    fn clear(&self, _: &Shard, core: &Core) -> Result<()> {
+        core.remove_maps()
+    }
+
+    fn discard(
+        &self,
+        shard: &Shard,
+        view: &View,
+        damaged: &BTreeSet<PathBuf>,
+        _: &Cancel,
+    ) -> Result<bool> {
+        damaged
+            .iter()
+            .try_for_each(|file| view.core.discard_run_file(&shard.env, file))
+            .map(|()| true)
+    }
+
+    fn check<'v>(&self, _: &'v View) -> Result<Option<Box<dyn Check + 'v>>> {
+        Ok(None)
+    }
+}

@@ -1,0 +1,209 @@
+//! The kinds of files that are derived from the ledger of a collection. Each kind implements [`DerivedFiles`] and is listed in
+//! [`KINDS`]. Background work, erasures, purges, repairs and verification go through this list, and so does `tests.rs`.
+//!
+//! | kind | made by | an erasure | damage |
+//! |---|---|---|---|
+//! | tiles | the sealer | keeps them, because they have only hashes | rebuilt |
+//! | tables | flushes, compactions and index builds | writes them again | rebuilt |
+//! | columns | their queue | deletes them | deleted, and made again |
+//! | maps | their queue | writes them again | deleted, and made again |
+//!
+//! A kind with a queue is *optional*: no write needs its files. So its faults never disable writes. They are noted as damage of its
+//! folder, which health checks report.
+
+mod columns;
+mod maps;
+mod tables;
+#[cfg(all(test, not(explored)))]
+mod tests;
+mod tiles;
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+
+use crate::collection::{CollectionId, Descriptor};
+use crate::error::{Code, Error, Result};
+use crate::host::cancel::Cancel;
+use crate::ledger::StoredLeaf;
+use crate::proof::Positions;
+use crate::shard::Shard;
+use crate::shard::background::paced::PacedQueue;
+use crate::shard::background::scope::Scope;
+use crate::shard::core::Core;
+use crate::shard::environment::Environment;
+use crate::shard::state::View;
+
+pub(in crate::shard) use tables::Tables;
+pub(in crate::shard) use tiles::Tiles;
+
+/// All kinds, in the order in which they are rebuilt and erased. They are deleted in the opposite order, because the manifest of
+/// the tables shows that a purge is complete.
+pub(crate) const KINDS: &[&dyn DerivedFiles] = &[&Tiles, &Tables, &columns::Columns, &maps::Maps];
+
+/// One kind of derived files.
+pub(crate) trait DerivedFiles {
+    /// The name of their folder, in that of the collection.
+    fn folder(&self) -> &'static str;
+
+    /// Whether `file` is of this kind.
+    fn owns(&self, core: &Core, file: &Path) -> bool {
+        file.starts_with(core.dir.join(self.folder()))
+    }
+
+    /// The collections that wait for [`DerivedFiles::make`]. `None` if the files are not optional.
+    fn queue<'e>(&self, _env: &'e Environment) -> Option<&'e PacedQueue> {
+        None
+    }
+
+    /// Notes a new block with the leaves `seqs`.
+    fn note_block(&self, _env: &Environment, _view: &View, _seqs: Range<u64>) {}
+
+    /// Notes a descriptor that is about to be published.
+    fn note_descriptor(
+        &self,
+        _env: &Environment,
+        _core: &Core,
+        _old: Option<&Descriptor>,
+        _new: &Descriptor,
+    ) {
+    }
+
+    /// Does one step of making optional files. Returns whether another one is needed.
+    fn make(&self, _shard: &Shard, _view: &View, _cancel: &Cancel) -> Result<bool> {
+        Ok(false)
+    }
+
+    /// Removes all data of the erased records `due`, durably. Returns false if this has to wait for other work.
+    fn erase(&self, shard: &Shard, view: &View, due: &Positions, cancel: &Cancel) -> Result<bool>;
+
+    /// Deletes all files with data of records, durably.
+    fn clear(&self, shard: &Shard, core: &Core) -> Result<()>;
+
+    /// Rebuilds the `damaged` files, or deletes them if they are optional. Returns false if this has to wait for other work.
+    fn discard(
+        &self,
+        shard: &Shard,
+        view: &View,
+        damaged: &BTreeSet<PathBuf>,
+        cancel: &Cancel,
+    ) -> Result<bool>;
+
+    /// Begins to compare the files with the ledger. `None` if `database/verify` has its own check, which adds figures to the report.
+    fn check<'v>(&self, view: &'v View) -> Result<Option<Box<dyn Check + 'v>>>;
+}
+
+/// Compares the files of one kind with the leaves of a collection.
+pub(crate) trait Check {
+    /// Adds the next leaf.
+    fn add_leaf(&mut self, leaf: &StoredLeaf);
+
+    /// Returns the files that differ or cannot be read.
+    fn finish(self: Box<Self>) -> Vec<Flaw>;
+}
+
+/// A file that has failed its [`Check`].
+pub(crate) struct Flaw {
+    pub file: PathBuf,
+    /// The leaf from which it differs.
+    pub seq: Option<u64>,
+    pub error: Error,
+}
+
+/// The queues of the optional kinds.
+pub(in crate::shard) fn queues(env: &Environment) -> impl Iterator<Item = &PacedQueue> {
+    KINDS.iter().filter_map(|kind| kind.queue(env))
+}
+
+/// Runs one step of making optional files. Returns false if none is due. Only one table worker does this at a time, so the other
+/// one is free for flushes.
+pub(in crate::shard) fn make_one(shard: &Shard, scope: Scope, cancel: &Cancel) -> bool {
+    let Some(_turn) = shard.optional_turn.try_take(scope) else { return false };
+    let env = &*shard.env;
+    let has_worked = KINDS.iter().any(|kind| {
+        let step = |id: CollectionId| {
+            let state = shard.snapshot();
+            let Some(view) = state.collections.get(&id) else { return false };
+            note_made(env, *kind, &view.core, kind.make(shard, view, cancel))
+        };
+        kind.queue(env).is_some_and(|queue| queue.run(|id| scope.takes_id(shard, id), step))
+    });
+    if has_worked {
+        // The sealer learns when the rest ends.
+        env.work.notify();
+        env.progress.notify();
+    }
+    has_worked
+}
+
+/// Completes the columns that settings name, until the deadline in monotonic microseconds. No worker may run.
+pub(crate) fn make_at_close(shard: &Shard, deadline_us: u64) {
+    let (env, state, cancel) = (&*shard.env, shard.snapshot(), Cancel::default());
+    let views = state.names.values().filter_map(|id| state.live(*id));
+    for view in views.filter(|view| view.descriptor.settings.columns.is_some()) {
+        while env.host.clock.monotonic_us() < deadline_us
+            && note_made(env, &columns::Columns, &view.core, view.make_columns(env, true, &cancel))
+        {
+        }
+    }
+}
+
+/// Notes the result of a step, and returns whether another one is needed. After an error, the next block or query asks again.
+fn note_made(env: &Environment, kind: &dyn DerivedFiles, core: &Core, made: Result<bool>) -> bool {
+    match made {
+        Ok(has_more) => {
+            let folder = core.dir.join(kind.folder());
+            env.pool.damages().repaired(|file| file == folder);
+            return has_more;
+        }
+        // Health checks report a full disk and an archive that is away by themselves.
+        Err(error)
+            if matches!(error.code(), Code::StorageFull | Code::Closed | Code::Unavailable) => {}
+        Err(error) => drop(note_fault(env, kind, core, &error)),
+    }
+    false
+}
+
+/// Notes a fault of optional files as damage of their folder, and returns this damage.
+fn note_fault(env: &Environment, kind: &dyn DerivedFiles, core: &Core, error: &Error) -> Error {
+    let damage = Error::corrupt(&core.dir.join(kind.folder()), 0, error.to_string());
+    env.pool.damages().note(&damage);
+    damage
+}
+
+/// Converts an error of the disk into `corrupt` if it concerns optional files. Callers continue after damage.
+pub(in crate::shard) fn contained<T>(
+    env: &Environment,
+    kind: &dyn DerivedFiles,
+    core: &Core,
+    result: Result<T>,
+) -> Result<T> {
+    result.map_err(|error| match error.code() == Code::StorageFailed && kind.queue(env).is_some() {
+        true => note_fault(env, kind, core, &error),
+        false => error,
+    })
+}
+
+/// Removes the data of the erased records `due` from all derived files. Returns false if this has to wait for other work.
+pub(in crate::shard) fn erase(
+    shard: &Shard,
+    view: &View,
+    due: &Positions,
+    cancel: &Cancel,
+) -> Result<bool> {
+    for kind in KINDS {
+        if !contained(&shard.env, *kind, &view.core, kind.erase(shard, view, due, cancel))? {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+/// Deletes the derived files of a collection that is purged or has moved.
+pub(in crate::shard) fn clear(shard: &Shard, core: &Core) -> Result<()> {
+    core.make_folder(&shard.env)?;
+    KINDS
+        .iter()
+        .rev()
+        .try_for_each(|kind| contained(&shard.env, *kind, core, kind.clear(shard, core)))
+}

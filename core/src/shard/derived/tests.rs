@@ -1,0 +1,176 @@
+//! What holds for each kind in [`KINDS`]. A new kind must get files in [`filled`], or these tests fail.
+
+use std::io::ErrorKind;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use super::{DerivedFiles, KINDS};
+use crate::disk::Vfs;
+use crate::disk::simulated::{Fault, Op, SimDisk};
+use crate::host::Host;
+use crate::host::simulated::SimClock;
+use crate::{Code, CollectionOptions, Db, EraseOptions, MasterKey, Options, Result, Tuning, doc};
+
+const RECORDS: i64 = 600;
+const SECRET: &str = "name-0123";
+
+fn options(disk: &SimDisk) -> Options {
+    let tuning = Tuning { ledger_segment_bytes: 256 * 128, ..Tuning::for_memory(4 << 20) };
+    Options::new().host(Host::simulated(Arc::new(disk.clone()), SimClock::new(0), 1)).tuning(tuning)
+}
+
+/// Opens a database whose records will be in files of all kinds, without compression, after its background work.
+fn filled(options: &Options) -> Db {
+    let db = options.open("/db").unwrap();
+    let settings = CollectionOptions::new().set("compression", "none").set("columns", "name");
+    let events = db.create_collection("events", settings).unwrap();
+    events.create_index("by_name", &["name"], Default::default()).unwrap();
+    events.make_provable("by_name", None).unwrap();
+    // Tables store only the part of a value that differs from the one before it.
+    let name = |n: i64| if n == 123 { SECRET.to_owned() } else { format!("{n:04}") };
+    events.insert_many((0..RECORDS).map(|n| (format!("k{n}"), doc! { "name": name(n) }))).unwrap();
+    db.rotate("events").unwrap();
+    db
+}
+
+fn files(db: &Db, disk: &SimDisk, kind: &dyn DerivedFiles) -> Vec<PathBuf> {
+    let state = db.database().shard.snapshot();
+    let view = state.collections.values().find(|view| view.descriptor.name == "events").unwrap();
+    disk.files().into_iter().filter(|file| kind.owns(&view.core, file)).collect()
+}
+
+/// The kinds with a file that has the text of the secret record.
+fn with_secret(db: &Db, disk: &SimDisk) -> Vec<&'static str> {
+    let has = |file: &PathBuf| {
+        disk.read_file(file).windows(SECRET.len()).any(|it| it == SECRET.as_bytes())
+    };
+    KINDS
+        .iter()
+        .filter(|kind| files(db, disk, **kind).iter().any(has))
+        .map(|kind| kind.folder())
+        .collect()
+}
+
+fn erase(db: &Db) -> Result<()> {
+    let options = EraseOptions { reason: "asked".into(), ..Default::default() };
+    db.collection("events").erase(&["k123"], &options).map(drop)
+}
+
+#[track_caller]
+fn assert_sound(db: &Db, disk: &SimDisk) {
+    db.settle().unwrap();
+    let faults = db.verify(&Default::default(), &|_, _| {}).unwrap().faults;
+    assert!(faults.is_empty(), "{faults:?}");
+    KINDS.iter().for_each(|kind| assert!(!files(db, disk, *kind).is_empty(), "{}", kind.folder()));
+}
+
+/// Lets `fault` begin after each operation in the folder of `kind`.
+fn fail_in(disk: &SimDisk, kind: &dyn DerivedFiles, fault: Fault) {
+    let folder = kind.folder();
+    disk.observe(Some(Arc::new(move |disk: &SimDisk, op: &Op| {
+        if op.path.iter().any(|part| part == folder) {
+            disk.observe(None);
+            disk.fail_at(disk.ops(), fault);
+        }
+    })));
+}
+
+#[test]
+fn an_erasure_and_a_purge_leave_the_text_in_no_kind() {
+    let purge = |db: &Db| db.database().drop_collection("events", true, &None).map(drop);
+    for remove in [erase, purge] {
+        let disk = SimDisk::new();
+        let db = filled(&options(&disk));
+        assert_sound(&db, &disk);
+        let others = KINDS.iter().map(|kind| kind.folder()).filter(|folder| *folder != "tiles");
+        assert_eq!(with_secret(&db, &disk), others.collect::<Vec<_>>());
+        remove(&db).unwrap();
+        assert_eq!(with_secret(&db, &disk), [""; 0]);
+        db.settle().unwrap();
+        assert_eq!(with_secret(&db, &disk), [""; 0]);
+    }
+}
+
+#[test]
+fn encryption_covers_each_kind() {
+    let (disk, key) = (SimDisk::new(), MasterKey::generate());
+    let db = filled(&options(&disk));
+    assert_sound(&db, &disk);
+    db.close().unwrap();
+    let db = options(&disk).master_key(MasterKey::new(&key)).open("/db").unwrap();
+    assert_eq!(db.encrypt().unwrap().files_left, 0);
+    assert_sound(&db, &disk);
+    assert_eq!(with_secret(&db, &disk), [""; 0]);
+}
+
+#[test]
+fn a_damaged_file_of_each_kind_is_found_and_replaced() {
+    for kind in KINDS {
+        let disk = SimDisk::new();
+        let db = filled(&options(&disk));
+        assert_sound(&db, &disk);
+        let file = files(&db, &disk, *kind)
+            .into_iter()
+            .max_by_key(|file| disk.read_file(file).len())
+            .unwrap();
+        disk.flip(&file, disk.read_file(&file).len() as u64 / 2, 1);
+        let report = db.verify(&Default::default(), &|_, _| {}).unwrap();
+        assert!(
+            report.faults.iter().any(|fault| fault.file == file),
+            "{file:?}: {:?}",
+            report.faults
+        );
+        db.database().note_damages(&report);
+        db.collection("events").insert(doc! {}).unwrap();
+        assert_sound(&db, &disk);
+    }
+}
+
+#[test]
+fn each_kind_is_made_when_a_full_disk_has_space_again() {
+    for kind in KINDS {
+        let disk = SimDisk::new();
+        let db = filled(&options(&disk));
+        fail_in(&disk, *kind, Fault::NoSpace);
+        assert!(db.settle().err().is_none_or(|error| error.code() == Code::StorageFull));
+        assert_eq!(disk.free_bytes("/db".as_ref()).unwrap(), Some(0), "{}", kind.folder());
+        disk.clear_faults();
+        db.collection("events").insert_many((0..300).map(|_| doc! {})).unwrap();
+        assert_sound(&db, &disk);
+    }
+}
+
+#[test]
+fn each_kind_is_made_on_a_file_system_that_reports_no_free_space() {
+    let disk = SimDisk::new();
+    disk.set_free_bytes(Some(0));
+    assert_sound(&filled(&options(&disk)), &disk);
+}
+
+#[test]
+fn a_fault_in_an_optional_file_is_reported_and_stops_no_write() {
+    for (kind, is_erasing) in KINDS.iter().flat_map(|kind| [(*kind, false), (*kind, true)]) {
+        let disk = SimDisk::new();
+        let db = filled(&options(&disk));
+        let env = &db.database().shard.env;
+        if kind.queue(env).is_none() {
+            continue;
+        }
+        if is_erasing {
+            db.settle().unwrap();
+        }
+        fail_in(&disk, kind, Fault::Once(ErrorKind::Other));
+        let erased = if is_erasing { erase(&db) } else { Ok(()) };
+        db.settle().unwrap();
+        // A run that cannot be written again is deleted, which completes the erasure too.
+        let is_complete = is_erasing && erased.is_ok();
+        let is_noted =
+            env.pool.damages().list().iter().any(|damage| damage.file.ends_with(kind.folder()));
+        assert!(is_noted || is_complete, "{}", kind.folder());
+        assert!(erased.err().is_none_or(|error| error.code() == Code::Corrupt));
+        db.collection("events").insert_many((0..300).map(|_| doc! {})).unwrap();
+        erase(&db).unwrap();
+        assert_sound(&db, &disk);
+        assert_eq!(with_secret(&db, &disk), [""; 0]);
+    }
+}

@@ -1,0 +1,55 @@
+//! The tiles of the Merkle tree as derived files. `ledger/tree` writes and reads them.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
+use super::{Check, DerivedFiles};
+use crate::error::{Code, Result};
+use crate::host::cancel::Cancel;
+use crate::host::sync::atomic::Ordering;
+use crate::proof::Positions;
+use crate::shard::Shard;
+use crate::shard::core::Core;
+use crate::shard::state::View;
+
+pub(in crate::shard) struct Tiles;
+
+impl DerivedFiles for Tiles {
+    fn folder(&self) -> &'static str {
+        "tiles"
+    }
+
+    fn erase(&self, _: &Shard, _: &View, _: &Positions, _: &Cancel) -> Result<bool> {
+        Ok(true)
+    }
+
+    /// Proofs of a purged collection still need them.
+    fn clear(&self, _: &Shard, _: &Core) -> Result<()> {
+        Ok(())
+    }
+
+    fn discard(
+        &self,
+        shard: &Shard,
+        view: &View,
+        _: &BTreeSet<PathBuf>,
+        _: &Cancel,
+    ) -> Result<bool> {
+        let core = &view.core;
+        if core.are_tiles_rebuilt.load(Ordering::Acquire) {
+            return Ok(true);
+        }
+        match core.ledger.rebuild_tiles() {
+            // The ledger is damaged, too. Proofs that need the damaged tiles fail.
+            Err(error) if error.code() == Code::Corrupt => return Ok(true),
+            rebuilt => rebuilt?,
+        }
+        core.are_tiles_rebuilt.store(true, Ordering::Release);
+        shard.sealer.note_unsigned(&shard.env, core.id);
+        Ok(true)
+    }
+
+    fn check<'v>(&self, _: &'v View) -> Result<Option<Box<dyn Check + 'v>>> {
+        Ok(None)
+    }
+}

@@ -1,0 +1,95 @@
+//! Measures what a bucket that hangs costs the writers that do not need it. Rounds with and without such a bucket take turns. While
+//! it hangs, one more thread repeats the insert of an archived key, in the collection of the other writers.
+//!
+//! ```console
+//! $ cargo run --release -p blockdb-storage --example archive_hanging -- [THREADS] [SECONDS]
+//! ```
+#![allow(clippy::disallowed_methods, reason = "a benchmark needs the real clock")]
+
+use std::error::Error;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use blockdb::disk::archive::memory::MemoryStores;
+use blockdb::{ArchiveSettings, Code, Db, Options, Value, doc};
+
+const ROUNDS: usize = 9;
+const DOCUMENT_BYTES: usize = 500;
+/// These fill more than one segment.
+const OLD_RECORDS: u64 = 40_000;
+
+fn document() -> blockdb::Document {
+    let mut value = vec![0; DOCUMENT_BYTES];
+    blockdb::host::Host::real().random.fill(&mut value);
+    doc! { "value": Value::Binary(value) }
+}
+
+/// Inserts new records for `length`, and returns their number per second.
+fn rate(db: &Db, threads: u64, length: Duration) -> blockdb::Result<f64> {
+    let (events, begun, document) = (db.collection("events"), Instant::now(), document());
+    let before = events.count()?;
+    let write = || -> blockdb::Result<()> {
+        while begun.elapsed() < length {
+            events.insert(document.clone())?;
+        }
+        Ok(())
+    };
+    std::thread::scope(|scope| {
+        let writers: Vec<_> = (0..threads).map(|_| scope.spawn(write)).collect();
+        writers.into_iter().try_for_each(|writer| writer.join().expect("no panic"))
+    })?;
+    Ok((events.count()? - before) as f64 / begun.elapsed().as_secs_f64())
+}
+
+fn main() -> Result<(), Box<dyn Error>> {
+    let mut arguments = std::env::args().skip(1);
+    let threads: u64 = arguments.next().map_or(Ok(8), |word| word.parse())?;
+    let length =
+        Duration::try_from_secs_f64(arguments.next().map_or(Ok(3.0), |word| word.parse())?)?;
+    let (stores, folder) = (MemoryStores::default(), tempfile::tempdir_in(".")?);
+    let options = Options::new().archive_stores(Arc::new(stores.clone()));
+    let settings =
+        ArchiveSettings { place: "s3://old".into(), after: "0s".into(), ..Default::default() };
+    let db = options.clone().archive(settings).open(folder.path())?;
+    let events = db.create_collection("events", Default::default())?;
+    events.insert_many((0..OLD_RECORDS).map(|n| (format!("old-{n}"), document())))?;
+    db.database().archive_due(&mut || {})?;
+    db.close()?;
+
+    let (mut ratios, mut sums) = (Vec::new(), [0.0; 2]);
+    for number in 0..ROUNDS {
+        let mut rates = [0.0; 2];
+        for hangs in [number % 2 == 0, number % 2 == 1] {
+            // After an opening, no cache has the archived record. Without settings, no further segment moves.
+            let db = options.open(folder.path())?;
+            stores.hang(hangs);
+            let repeat = || db.collection("events").insert(("old-5", document())).err();
+            let (measured, hanging, refusal) = std::thread::scope(|scope| {
+                let repeated = scope.spawn(repeat);
+                let measured = rate(&db, threads, length);
+                let hanging = stores.held().hanging;
+                stores.hang(false);
+                (measured, hanging, repeated.join().expect("no panic"))
+            });
+            if hangs != (hanging > 0)
+                || refusal.is_none_or(|error| error.code() != Code::DuplicateKey)
+            {
+                return Err(
+                    "the repeated insert has not waited for the bucket, or was not refused".into(),
+                );
+            }
+            rates[usize::from(hangs)] = measured?;
+            db.close()?;
+        }
+        sums = [0, 1].map(|side| sums[side] + rates[side] / ROUNDS as f64);
+        ratios.push(rates[1] / rates[0]);
+    }
+    ratios.sort_by(f64::total_cmp);
+    let [low, median, high] = [1, 2, 3].map(|quarter| ratios[(ROUNDS - 1) * quarter / 4]);
+    println!(
+        "{threads} threads: {:.0} durable inserts per second, {:.0} while the bucket hangs",
+        sums[0], sums[1]
+    );
+    println!("ratio {median:.2} ({low:.2} to {high:.2})");
+    Ok(())
+}
