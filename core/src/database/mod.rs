@@ -43,9 +43,9 @@ use crate::error::{Code, Error, Result};
 use crate::host::Background;
 use crate::host::sync::Mutex;
 use crate::host::sync::atomic::{AtomicBool, Ordering};
-use crate::shard::Shard;
 use crate::shard::environment::Durability;
 use crate::shard::incarnation::begin_incarnation;
+use crate::shard::{Shard, derived};
 use crate::transaction::LockManager;
 
 pub use background::Workers;
@@ -252,6 +252,9 @@ impl Database {
         } else if signs || !Keyring::recorded(&self.shard)?.is_empty() {
             self.adopt(Keyring::open(&self.shard, name, &options.keys)?);
         }
+        if self.uses_archive() {
+            self.shard.jobs.use_archive(&self.shard);
+        }
         if options.host.background == Background::Threads {
             if options.encrypts {
                 self.encryption_layer()?;
@@ -267,7 +270,7 @@ impl Database {
             if encrypts {
                 workers.encrypt()?;
             }
-            if self.uses_archive() {
+            if self.shard.jobs.uses_archive() {
                 workers.archive()?;
             }
         }
@@ -394,9 +397,9 @@ impl Database {
     }
 
     fn stop_workers(&self) {
-        self.shard.env.is_stopping.store(true, Ordering::Release);
+        self.shard.env.stopping.request();
         self.workers.lock().stop();
-        self.shard.env.is_stopping.store(false, Ordering::Release);
+        self.shard.env.stopping.withdraw();
     }
 
     fn close_writer(&self, completely: bool) -> Result<()> {
@@ -424,7 +427,7 @@ impl Database {
         // After the signatures, because this has no time limit, and the process may be killed.
         shard.complete_removals()?;
         shard.tables.flush_at_close(shard, deadline_us())?;
-        shard.make_named_columns(if self.is_of_command { u64::MAX } else { deadline_us() })?;
+        derived::make_at_close(shard, if self.is_of_command { u64::MAX } else { deadline_us() });
         shard.rendering.render_at_close(shard.context(), deadline_us())?;
         shard.sealer.close_log(shard, deadline_us())
     }

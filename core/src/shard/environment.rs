@@ -15,6 +15,7 @@ use crate::disk::found::read_found;
 use crate::disk::pool::FilePool;
 use crate::error::{Code, Error, Result, Storage};
 use crate::host::Host;
+use crate::host::cancel::Cancel;
 use crate::host::keys::KeySource;
 use crate::host::steady::SteadyClock;
 use crate::host::suspension::{self, Resumable};
@@ -24,6 +25,7 @@ use crate::host::trusted::TrustedClock;
 use crate::shard::background::paced::PacedQueue;
 use crate::shard::background::workers::WorkerHealth;
 use crate::shard::columns::ColumnWork;
+use crate::shard::derived;
 use crate::shard::operations::Efforts;
 use crate::shard::repair::rebuild::RepairScope;
 use crate::shard::replica::level::Levels;
@@ -168,8 +170,8 @@ pub struct Environment {
     pub seals_each_write: bool,
     /// Whether the files of the database are in memory.
     pub is_in_memory: bool,
-    /// Whether the worker threads are being stopped. Long work then ends early, and is left to the next opening.
-    pub is_stopping: AtomicBool,
+    /// Requested while the worker threads are being stopped. Long work then ends early, and is left to the next opening.
+    pub stopping: Cancel,
     /// Metrics of background work, and of the time callers had to wait for it.
     pub efforts: Efforts,
     /// State of the worker threads, for callers that wait for them.
@@ -253,7 +255,7 @@ impl Environment {
             unsynced: AtomicBool::new(false),
             seals_each_write: false,
             is_in_memory: false,
-            is_stopping: AtomicBool::new(false),
+            stopping: Cancel::default(),
             efforts: Efforts::default(),
             workers: WorkerHealth::default(),
             poison: Mutex::new(None),
@@ -268,15 +270,14 @@ impl Environment {
         env
     }
 
-    /// Notes that a state of the shard was published, for work on columns and maps that waits for a new descriptor.
+    /// Notes that a state of the shard was published, for work on optional files that waits for a new descriptor.
     pub(in crate::shard) fn note_published(&self) {
-        self.columns.queue.note_published();
-        self.maps.note_published();
+        derived::queues(self).for_each(PacedQueue::note_published);
     }
 
-    /// Ends the rests of the work on columns and maps that are over. Returns when to call this again, in monotonic microseconds.
+    /// Ends the rests of the work on optional files that are over. Returns when to call this again, in monotonic microseconds.
     pub fn end_rests(&self) -> Option<u64> {
-        self.columns.queue.end_rest().into_iter().chain(self.maps.end_rest()).min()
+        derived::queues(self).filter_map(PacedQueue::end_rest).min()
     }
 
     /// Replaces the archive, which has no settings at first.
@@ -339,10 +340,7 @@ impl Environment {
 
     /// Fails with `closed` while the worker threads are being stopped. Long work calls this between its steps.
     pub fn check_not_stopping(&self) -> Result<()> {
-        match self.is_stopping.load(Ordering::Acquire) {
-            true => Err(Error::new(Code::Closed, "the database is being closed")),
-            false => Ok(()),
-        }
+        self.stopping.check()
     }
 
     /// Returns the folder of a collection.

@@ -17,7 +17,8 @@
 //! |---|---|
 //! | `commit/` | the path of a write, from the queue to the published state |
 //! | `read/` | reads and queries of one snapshot |
-//! | `background/` | blocks, tables, indexes and restart points |
+//! | `background/` | the table of jobs; blocks, tables, indexes and restart points |
+//! | `derived/` | the list of the kinds of files that are derived from the ledger |
 //! | `columns/` | files with the values of single fields, which make queries fast |
 //! | `maps/` | the runs and statements that prove answers |
 //! | `signing/` | signed and cosigned checkpoints |
@@ -55,6 +56,7 @@ pub mod columns;
 pub mod commit;
 pub mod context;
 pub mod core;
+pub(crate) mod derived;
 pub mod environment;
 pub mod erasure;
 pub mod incarnation;
@@ -79,10 +81,12 @@ use std::sync::Arc;
 
 use crate::collection::{CollectionId, Descriptor};
 use crate::error::{Code, Error, Result};
-use crate::host::sync::atomic::{AtomicBool, Ordering};
+use crate::host::sync::atomic::Ordering;
 use crate::host::sync::{ArcSwap, Mutex};
+use crate::shard::background::jobs::Jobs;
 use crate::shard::background::rendering::Rendering;
 use crate::shard::background::restart::RestartPoint;
+use crate::shard::background::scope::Turns;
 use crate::shard::background::sealer::Sealer;
 use crate::shard::background::table_workers::TableWorkers;
 use crate::shard::collections::Collections;
@@ -127,14 +131,15 @@ pub struct Shard {
     pub(crate) departed: placement::departed::Departed,
     /// The moves of segments to the archive.
     pub archiving: archive::Archiving,
+    pub(crate) jobs: Jobs,
     pub(crate) rendering: Rendering,
     pub(crate) opening: Opening,
     /// Held while an administrative operation is evaluated and logged, so that these run one at a time.
     admin: Mutex<()>,
     /// The same for changes of tokens, roles and tenants.
     access_admin: Mutex<()>,
-    /// Held by the worker that makes columns or runs.
-    optional_turn: Mutex<()>,
+    /// Held by the worker that makes optional files.
+    optional_turn: Turns,
     /// The parts of two-phase commit that are not replicated, such as lock owners.
     two_phase: Machinery,
 }
@@ -186,11 +191,12 @@ impl Shard {
             heals: Heals::default(),
             departed: placement::departed::Departed::default(),
             archiving: archive::Archiving::default(),
+            jobs: Jobs::default(),
             rendering: Rendering::default(),
             opening,
             admin: Mutex::new(()),
             access_admin: Mutex::new(()),
-            optional_turn: Mutex::new(()),
+            optional_turn: Turns::default(),
             two_phase,
         }
     }
@@ -348,43 +354,9 @@ impl Shard {
         drop((commit::acts::wait_for(&self.admin), commit::acts::wait_for(&self.access_admin)));
     }
 
-    /// Does all background work that is due, on the caller's thread.
-    pub fn run_background(&self) -> Result<()> {
-        let cancel = AtomicBool::new(false);
-        self.sessions.expire_due(&self.env);
-        self.sealer.seal_due(self)?;
-        self.tables.rotate_due(self)?;
-        self.write_blocks()?;
-        self.signing.sign_due(self)?;
-        self.removals.queue_due(&self.env);
-        self.env.end_rests();
-        while self.work_on_tables(&cancel)? {}
-        self.purges.purge_agreed(self)?;
-        self.erasure.continue_erasure(self)?;
-        self.sealer.make_due_restart_point(self)
-    }
-
     /// Completes the hourly round of expiry and purges on the caller's thread, if it is due or has begun.
     pub fn run_expiry(&self) -> Result<()> {
         self.purges.finish_round(self)
-    }
-
-    /// Does the most urgent piece of work on tables. Returns false if there is none.
-    pub fn work_on_tables(&self, cancel: &AtomicBool) -> Result<bool> {
-        Ok(self.heals.heal_one(self, cancel)?
-            || self.sealer.sync_ledger_early(self.context())?
-            || self.tables.flush_one(self)?
-            || self.tables.build_one(self, cancel)?
-            || self.tables.forget_one(self)?
-            || self.removals.remove_one(self, cancel)?
-            || self.tables.compact_one(self, cancel)?
-            || self.make_optional_files(cancel)?)
-    }
-
-    /// Runs a step of columns or of maps. Only one worker does this at a time, so the other one is free for flushes.
-    fn make_optional_files(&self, cancel: &AtomicBool) -> Result<bool> {
-        let Some(_turn) = self.optional_turn.try_lock() else { return Ok(false) };
-        Ok(self.make_columns(cancel)? || self.build_maps(cancel)?)
     }
 
     /// Waits until all records are in the ledger, all frozen memtables are flushed and no compaction is needed. Then
@@ -403,7 +375,7 @@ impl Shard {
     }
 
     fn tables_idle(&self) -> bool {
-        self.env.columns.queue.hurry() & self.env.maps.hurry()
+        derived::queues(&self.env).filter(|queue| !queue.hurry()).count() == 0
             && self.tables.is_idle()
             && self.heals.is_idle()
             && self.removals.is_idle()

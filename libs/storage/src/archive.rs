@@ -111,7 +111,11 @@ impl ObjectStore for ArchivePlace {
     }
 
     fn list(&self, folder: &str) -> Result<Vec<(String, u64)>> {
-        Ok(self.wait(|| self.place.list(folder))?.into_iter().map(|it| (it.name, it.bytes)).collect())
+        Ok(self
+            .wait(|| self.place.list(folder))?
+            .into_iter()
+            .map(|it| (it.name, it.bytes))
+            .collect())
     }
 
     fn folders(&self, folder: &str) -> Result<Vec<String>> {

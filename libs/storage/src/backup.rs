@@ -265,7 +265,7 @@ fn to_json(value: &impl Serialize) -> Result<Bytes> {
 }
 
 /// A random text for names.
-pub pub(crate) fn random_id() -> Result<String> {
+pub fn random_id() -> Result<String> {
     let mut bytes = [0; 8];
     let filled = SystemRandom::new().fill(&mut bytes);
     filled.map_err(|_| Error::new(Code::Internal, "the system has no random numbers"))?;

@@ -8,8 +8,9 @@
 use std::cmp::Reverse;
 use std::sync::Arc;
 
-use crate::error::{Code, Error, Result};
-use crate::host::sync::atomic::{AtomicBool, Ordering};
+use crate::error::{Code, Result};
+use crate::host::cancel::Cancel;
+use crate::host::sync::atomic::Ordering;
 use crate::shard::Shard;
 use crate::shard::background::table_workers::TableWorkers;
 use crate::shard::core::{Core, FlushUnit, TableWork};
@@ -170,7 +171,7 @@ impl TableWorkers {
     }
 
     /// Runs one compaction if one is worthwhile. Returns false if there was none.
-    pub fn compact_one(&self, shard: &Shard, cancel: &AtomicBool) -> Result<bool> {
+    pub fn compact_one(&self, shard: &Shard, cancel: &Cancel) -> Result<bool> {
         let queued = self.to_compact();
         let state = shard.snapshot();
         let mut candidates: Vec<&View> =
@@ -197,7 +198,9 @@ impl TableWorkers {
             match result {
                 // The collection was purged meanwhile, so its tables may be missing.
                 Err(_) if view.core.purged.load(Ordering::Acquire) => return Ok(true),
-                Err(error) if error.code() == Code::Unavailable => return Ok(false),
+                Err(error) if matches!(error.code(), Code::Closed | Code::Unavailable) => {
+                    return Ok(false);
+                }
                 // The tables are rebuilt before the next compaction of this collection.
                 Err(error) if error.code() == Code::Corrupt => {
                     shard.heals.note_tables(&shard.env, &view.core);
@@ -325,7 +328,7 @@ fn write_memtable(
         0,
         memtable.entries(),
         options,
-        &AtomicBool::new(false),
+        &Cancel::default(),
     )?;
     env.efforts.flushes.wrote(metas.iter().map(|meta| meta.file_bytes).sum());
     Ok(metas)
@@ -350,28 +353,12 @@ pub(in crate::shard) fn open_tables(
     metas.iter().map(|meta| Table::new(files, &env.cache, meta.clone())).collect()
 }
 
-/// Fails if a merge of `inputs` needs more space than is free. Otherwise each attempt would fill the disk for a
-/// while, and writers could not use the last free space for the log.
-fn check_space(env: &Environment, core: &Core, inputs: &[Arc<Table>]) -> Result<()> {
-    let needed: u64 = inputs.iter().map(|table| table.meta().file_bytes).sum();
-    match env.host.vfs.free_bytes(&core.dir) {
-        // Some file systems always report 0. If the disk is really full, the merge fails at its first write.
-        Ok(Some(free)) if (1..needed).contains(&free) => {
-            let detail = format!(
-                "merging tables needs {needed} bytes, and {free} are free; free some space"
-            );
-            Err(Error::new(Code::StorageFull, detail))
-        }
-        _ => Ok(()),
-    }
-}
-
 pub(in crate::shard) fn compact(
     env: &Environment,
     view: &View,
     index: Option<&Index>,
     job: &Job,
-    cancel: &AtomicBool,
+    cancel: &Cancel,
 ) -> Result<()> {
     let core = &view.core;
     let (files, tables) = match index {
@@ -384,7 +371,9 @@ pub(in crate::shard) fn compact(
     let added = match job.trivial_move {
         true => Vec::new(),
         false => {
-            check_space(env, core, &inputs)?;
+            // Otherwise each attempt would fill the disk for a while, and writers could not use the last free space for the log.
+            let needed = inputs.iter().map(|table| table.meta().file_bytes).sum();
+            core.check_space(env, "merging tables", needed)?;
             let mut options = table_options(env, view, index.is_some());
             // More tables on level 0 would slow reads and writes.
             if job.level_to > 0 && (index.is_some() || core.has_personal_keys) {

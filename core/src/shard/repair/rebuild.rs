@@ -13,18 +13,18 @@ use bytes::Bytes;
 
 use crate::collection::{Descriptor, IndexState, Status};
 use crate::error::{Code, Error, Result};
-use crate::host::sync::atomic::{AtomicBool, Ordering};
+use crate::host::cancel::Cancel;
 use crate::ledger::{Slot, StoredLeaf};
 use crate::proof::{Erasures, LeafKind};
 use crate::shard::Shard;
 use crate::shard::core::Core;
+use crate::shard::derived::{DerivedFiles, KINDS, Tables};
 use crate::shard::environment::Environment;
 use crate::shard::index::{Index, enter_recovered};
 use crate::shard::load::{REBUILT_AT_ONCE, move_to};
 use crate::shard::opening::Opening;
 pub use crate::shard::repair::unreadable::Lost;
 use crate::shard::repair::unreadable::Unreadable;
-use crate::table::manifest::MANIFEST_NAME;
 use crate::table::{Manifest, MemTable, Sorter, Table, TableFiles, TableMeta, TableOptions};
 
 /// The memtables may use `1 / CHUNK_SHARE` of the memtable memory before they are written as tables.
@@ -85,8 +85,8 @@ pub(in crate::shard) struct Content<'a> {
     pub end_seq: u64,
     /// Names the tables from which the entries of unreadable leaves are taken.
     pub old: &'a Manifest,
-    /// Set to true to stop.
-    pub cancel: &'a AtomicBool,
+    /// Ends the work early.
+    pub cancel: &'a Cancel,
 }
 
 /// New tables of a collection and its indexes.
@@ -179,7 +179,7 @@ impl Rebuild<'_> {
 }
 
 impl Opening {
-    /// Rebuilds tiles, tables and indexes of a collection, and deletes its columns and maps. Called while the collection is loaded,
+    /// Rebuilds tiles, tables and indexes of a collection, and deletes its optional files. Called while the collection is loaded,
     /// before its ledger is cut.
     pub(in crate::shard) fn rebuild(
         &self,
@@ -187,8 +187,8 @@ impl Opening {
         core: &Core,
         descriptor: &Descriptor,
     ) -> Result<()> {
-        core.remove_columns()?;
-        core.remove_maps()?;
+        let mut optional = KINDS.iter().filter(|kind| kind.queue(&shard.env).is_some());
+        optional.try_for_each(|kind| kind.clear(shard, core))?;
         if shard.env.repair != Some(RepairScope::Restored) {
             core.ledger.mend_stubs()?;
             let mut rebuilt = core.ledger.rebuild_tiles();
@@ -235,14 +235,14 @@ impl Opening {
             next_number += 1;
             next_number - 1
         };
-        let cancel = AtomicBool::new(false);
+        let cancel = Cancel::default();
         let content = Content { indexes: &indexes, end_seq, old: &old, cancel: &cancel };
         let written =
             self.write_all_tables(&shard.env, core, descriptor, &content, &mut take_number)?;
         let manifest = Manifest { next_number, ..written.manifest };
         core.store_manifest(&shard.env, &manifest)?;
         self.note_repaired(written.repaired);
-        shard.env.pool.damages().repaired(|file| is_derived(core, file));
+        shard.env.pool.damages().repaired(|file| Tables.owns(core, file));
         Ok(())
     }
 
@@ -342,7 +342,7 @@ impl Opening {
         rebuild: &mut Rebuild<'_>,
         end_seq: u64,
         unreadable: &mut Unreadable,
-        cancel: &AtomicBool,
+        cancel: &Cancel,
     ) -> Result<u64> {
         let share = if self.is_running() { CHUNK_SHARE } else { SHARE_IN_USE };
         let bytes_max = env.tuning.memtable_bytes_max() / share;
@@ -379,12 +379,7 @@ impl Opening {
             }
             next_seq = leaf.seq + 1;
             if leaf.kind == LeafKind::BlockHeader {
-                if cancel.load(Ordering::Relaxed) {
-                    return Err(Error::new(
-                        Code::Unavailable,
-                        "rebuilding the tables was cancelled",
-                    ));
-                }
+                cancel.check()?;
                 if rebuild.memtable_bytes() >= bytes_max {
                     rebuild.write_out()?;
                 }
@@ -397,14 +392,6 @@ impl Opening {
         }
         Ok(records)
     }
-}
-
-/// Whether a file of the collection can be rebuilt from its ledger by a rebuild of its tables.
-pub(in crate::shard) fn is_derived(core: &Core, file: &std::path::Path) -> bool {
-    let name = file.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-    file.starts_with(core.dir.join("indexes"))
-        || (file.parent() == Some(&core.dir)
-            && (name == MANIFEST_NAME || core.files.number(name).is_some()))
 }
 
 /// Whether a collection without a manifest has lost its tables. Otherwise no memtable was flushed yet, and all

@@ -16,8 +16,8 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    FORMAT_COPIES, FORMAT_DIRECT, List, PARTS_AT_ONCE, complete, held_parts, newest, newest_of, random_id, send,
-    to_json,
+    FORMAT_COPIES, FORMAT_DIRECT, List, PARTS_AT_ONCE, complete, held_parts, newest, newest_of,
+    random_id, send, to_json,
 };
 use crate::runtime::OwnRuntime;
 use crate::{Place, PlaceOptions};
@@ -183,7 +183,10 @@ impl Bucket for BlockingBucket {
                 // An archive without these settings uses the variables, and not the service of the backup.
                 let set = |text: &str| (!text.is_empty()).then(|| text.to_owned());
                 let (endpoint, region) = (set(source.endpoint()), set(source.region()));
-                Place::open(source.address(), &PlaceOptions { endpoint, region, retain_days: None, ..self.options.clone() })?
+                Place::open(
+                    source.address(),
+                    &PlaceOptions { endpoint, region, retain_days: None, ..self.options.clone() },
+                )?
             }
         };
         let (_, place) = known.insert((source.address().to_owned(), place));
