@@ -124,8 +124,9 @@ impl Place {
 
     /// See [`ObjectStore::read`].
     pub fn read(&self, name: &str, range: Option<Range<u64>>) -> Result<Option<(Bytes, u64)>> {
-        let note = |_: &Error| {
-            if !quick::has_failed() {
+        let note = |error: &Error| {
+            // A thread that must not wait has not asked.
+            if error.reason() == Some(Reason::ArchiveUnavailable) {
                 *self.refused.lock() = Some(name.to_owned());
             }
         };

@@ -235,7 +235,7 @@ impl Shard {
     ) -> Result<Round> {
         let (env, core) = (&self.env, &view.core);
         let oldest = match core.ledger.oldest_local()? {
-            _ if !self.all_read(crate::shard::replica::level::Level::Archives) => {
+            _ if !self.all_read(Level::Archives) => {
                 return Ok(Round::Idle);
             }
             Some(oldest) if is_due(env.archive.settings(), &oldest, env.times.now_us())? => oldest,

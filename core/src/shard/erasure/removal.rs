@@ -137,7 +137,7 @@ impl Removals {
 
 /// Whether a removal has to ask the archive. A move that was interrupted can leave objects of a local segment.
 fn may_have_objects(shard: &Shard, id: CollectionId) -> bool {
-    let has_place = !shard.env.archive.settings().place.is_empty();
+    let has_place = shard.env.archive.has_places();
     let has_objects =
         |core: &Core| has_place && core.ledger.position().segment > 1 || core.has_archived();
     shard.snapshot().collections.get(&id).is_some_and(|view| has_objects(&view.core))

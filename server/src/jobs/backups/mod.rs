@@ -218,6 +218,9 @@ impl Backups {
             done = plan.run(database, stored) => done,
             () = stopping => Err(Error::new(Code::Unavailable, "the server is stopping")),
         };
+        if let Some(warning) = done.as_ref().ok().and_then(|(report, _)| report.warning()) {
+            tracing::warn!("{warning}");
+        }
         let now_us = clock.wall_us();
         let mut state = self.lock();
         match self.plan.load_full() {

@@ -206,6 +206,9 @@ impl fmt::Display for SubjectReport {
         if !self.unconfirmed_nodes.is_empty() {
             writeln!(f, "\nNot complete: {}", describe_unconfirmed(&self.unconfirmed_nodes))?;
         }
+        if !self.is_dry_run && self.records() > 0 {
+            writeln!(f, "\nEach backup keeps the documents until its next run, also archived ones.")?;
+        }
         if !self.not_searched.is_empty() {
             let names = self.not_searched.join(", ");
             writeln!(
