@@ -184,11 +184,11 @@ fn one_collection_is_restored_to_an_earlier_block() {
 }
 
 #[test]
-fn a_flipped_byte_in_the_backup_is_named_and_nothing_is_restored() {
+fn a_flipped_byte_in_the_backup_is_named_and_the_rest_is_restored() {
     let machine = machine(3);
     filled(&machine, 40).backup(BACKUP).expect("a backup");
     let ledgers = Path::new(BACKUP).join("collections");
-    let (mut named, mut made_anew) = (0, 0);
+    let (mut named, mut salvaged, mut made_anew) = (0, 0, 0);
     for path in machine.disk.files().into_iter().filter(|path| path.starts_with(&ledgers)) {
         for place in 1..6 {
             let image = machine.disk.process_crash_image();
@@ -199,10 +199,21 @@ fn a_flipped_byte_in_the_backup_is_named_and_nothing_is_restored() {
                 Err(error) => {
                     assert_eq!(error.code(), Code::Corrupt, "{error}");
                     assert_eq!(error.place().map(|(path, _)| path), Some(&*path), "{error}");
-                    let refused = other.options().create(false).open(RESTORED).err();
-                    let refused = refused.expect("an incomplete restore cannot be opened");
-                    let begun = refused.detail().contains("repeat the restore");
-                    assert!(begun || refused.code() == Code::NotFound, "{refused}");
+                    match other.options().create(false).open(RESTORED) {
+                        Ok(db) => {
+                            assert!(error.detail().contains("was restored"), "{error}");
+                            let is_whole = error.detail().contains("all its records could be read");
+                            assert!(!is_whole || records(&db, "things").len() >= 40, "{error}");
+                            salvaged += 1;
+                        }
+                        Err(refused) => {
+                            let begun = refused.detail().contains("repeat the restore");
+                            assert!(
+                                begun || refused.code() == Code::NotFound,
+                                "{refused}\n{error}"
+                            );
+                        }
+                    }
                     named += 1;
                 }
                 // Tiles and the index at the end of a segment are rebuilt.
@@ -213,6 +224,7 @@ fn a_flipped_byte_in_the_backup_is_named_and_nothing_is_restored() {
             }
         }
     }
+    assert!(salvaged > 0);
     assert!(named > 20 && made_anew >= 10, "{named} named, {made_anew} made again");
 }
 

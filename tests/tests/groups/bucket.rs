@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use blockdb::database::Database;
 use blockdb::database::backup::direct::{Attempt, Bucket, Head, Sent};
+use blockdb::disk::archive::Place;
 use blockdb::{Code, Error, Keep, Result};
 use bytes::Bytes;
 
@@ -20,6 +21,8 @@ pub struct Content {
     pub objects: BTreeMap<String, Bytes>,
     /// The number of calls of `put` before one fails, after it has stored its objects.
     pub puts_until_failure: Option<u64>,
+    /// The number of objects that the service has copied from an archive. `None` if it is another service.
+    pub copies: Option<u64>,
     head: Option<Head>,
     /// The progress of an interrupted attempt, and the groups that it has left out.
     begun: Option<(Head, Vec<u32>)>,
@@ -88,6 +91,14 @@ impl Bucket for SimBucket {
             Some(0) => Err(Error::new(Code::Unavailable, "the bucket does not answer")),
             _ => Ok(()),
         }
+    }
+
+    fn copy(&self, source: &Place, from: &str, to: &str) -> Result<bool> {
+        let mut content = self.content();
+        let Some(copies) = content.copies else { return Ok(false) };
+        content.objects.extend(source.read(from, None)?.map(|(bytes, _)| (to.to_owned(), bytes)));
+        content.copies = Some(copies + 1);
+        Ok(true)
     }
 
     fn pause(&self, _: Duration) {}

@@ -134,11 +134,6 @@ impl Mirror {
         Ok(&self.growing(id)?.ledger)
     }
 
-    /// The new records of the log `id` without a document, for which it has no erasure.
-    pub(super) fn unexplained(&self, id: CollectionId) -> Positions {
-        self.growing.get(&id).map(|growing| growing.unexplained.clone()).unwrap_or_default()
-    }
-
     /// The number of leaves that the folder has of a log.
     pub fn size(&self, id: CollectionId) -> u64 {
         match self.growing.get(&id) {

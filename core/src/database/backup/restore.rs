@@ -60,15 +60,8 @@ pub(super) struct Source<'a> {
     pub promised: RestartPoint,
     /// The collections of the state that other groups restore.
     pub elsewhere: Vec<Original>,
-    /// The logs that the folder has only up to a lost part.
-    pub shortened: BTreeMap<CollectionId, Shortened>,
-}
-
-/// A log of which a later part is lost.
-pub(super) struct Shortened {
-    pub cause: Error,
-    /// The records without a document whose erasures are in that part.
-    pub unexplained: Positions,
+    /// The logs that the folder has only up to a lost part, with its error.
+    pub shortened: BTreeMap<CollectionId, Error>,
 }
 
 /// What a restore creates.

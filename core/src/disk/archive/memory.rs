@@ -56,7 +56,7 @@ impl MemoryStores {
 
 impl Stores for MemoryStores {
     fn open(&self, address: &str, _: &ArchiveSettings) -> Result<Arc<dyn ObjectStore>> {
-        Ok(Arc::new(MemoryStore(self.clone(), address.to_owned())))
+        Ok(Arc::new(MemoryStore(self.clone(), address.trim_end_matches('/').to_owned())))
     }
 }
 

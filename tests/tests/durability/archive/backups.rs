@@ -1,6 +1,7 @@
-//! Backups refer to archived segments. A restored database never shares objects with its original.
+//! Backups copy archived segments, or refer to them on request. A restored database never shares objects with its original.
 
-use blockdb::{ArchiveSettings, Code, Db};
+use blockdb::{ArchiveSettings, Code, Db, doc};
+use blockdb_tests::simulation::FOLDER;
 
 use super::erasing::erase;
 use super::{
@@ -22,13 +23,98 @@ fn in_backup(site: &Site, n: i64) -> bool {
     site.traces_of(&text_of(n)).iter().any(|path| path.starts_with(BACKUP))
 }
 
+fn referring() -> ArchiveSettings {
+    ArchiveSettings { backups: "references".into(), ..at_once() }
+}
+
+/// Like [`Site::archived`], with backups that have references.
+fn archived_referring(site: &Site, count: i64) -> Db {
+    site.archived(count).close().unwrap();
+    site.open_with(referring())
+}
+
+/// The same machine without an archive.
+fn alone(site: &Site) -> Site {
+    Site { stores: Default::default(), ..site.clone() }
+}
+
 #[test]
-fn a_backup_fetches_no_archived_segment_and_drops_the_copies_that_it_has() {
-    for site in [Site::new(1), Site::encrypted(2)] {
+fn a_backup_is_restored_without_the_archive_and_loses_erased_documents_with_its_next_run() {
+    for site in [Site::new(21), Site::encrypted(22)] {
         let (db, is_plain) = (site.archived(200), site.machine.masters.is_empty());
+        assert_eq!(db.backup(BACKUP).unwrap().referred, 0);
         let requests = site.requests();
+        assert_eq!((db.backup(BACKUP).unwrap().bytes, site.requests()), (0, requests));
+
+        erase(&db, "k17");
+        assert_eq!(in_backup(&site, 17), is_plain);
+        add(&db, 200..300);
+        archive(&db);
         db.backup(BACKUP).unwrap();
-        assert_eq!(site.requests(), requests);
+        assert!(!in_backup(&site, 17));
+        let before = records(&db).unwrap();
+        db.drop_collection("things", true).unwrap();
+        assert_eq!(records(&restored(&alone(&site), "/restored")).unwrap(), before);
+    }
+}
+
+#[test]
+fn a_backup_with_references_gets_copies_only_if_they_fit() {
+    let site = Site::new(23);
+    archived_referring(&site, 200).backup(BACKUP).unwrap();
+    let db = site.open();
+    erase(&db, "k17");
+    for free_bytes in [None, Some(10 << 20)] {
+        site.machine.disk.set_free_bytes(free_bytes);
+        assert!(db.backup(BACKUP).unwrap().warning().unwrap().contains("needs the archive"));
+    }
+    site.machine.disk.set_free_bytes(Some(1 << 30));
+    assert_eq!(db.backup(BACKUP).unwrap().warning(), None);
+    assert!(!in_backup(&site, 17));
+    assert_eq!(records(&restored(&alone(&site), "/restored")).unwrap(), records(&db).unwrap());
+}
+
+#[test]
+fn a_backup_that_a_restored_database_continues_does_not_need_the_objects_of_the_original() {
+    let site = Site::new(24);
+    let db = archived_referring(&site, 150);
+    db.backup(BACKUP).unwrap();
+    let given_up = site.names();
+    site.options().archive(referring()).restore(BACKUP, "/again", &[]).unwrap();
+    let again = site.options().archive(referring()).open("/again").unwrap();
+    archive(&again);
+    assert!(again.backup(BACKUP).unwrap().referred > 0);
+    site.stores.held().objects.retain(|name, _| !given_up.contains(name));
+    assert_eq!(records(&restored(&site, "/third")).unwrap().len(), 150);
+}
+
+#[test]
+fn a_backup_keeps_the_last_copy_of_a_lost_or_changed_object() {
+    for is_lost in [true, false] {
+        let site = Site::new(25);
+        let db = site.options().open(FOLDER).unwrap();
+        create(&db);
+        add(&db, 0..200);
+        db.backup(BACKUP).unwrap();
+        db.close().unwrap();
+        let db = site.open_with(referring());
+        archive(&db);
+        let name = site.names().remove(0);
+        let zeros = vec![0; site.stores.held().objects.remove(&name).unwrap().len()];
+        site.stores.held().objects.extend((!is_lost).then(|| (name.clone(), zeros.into())));
+        let error = db.backup(BACKUP).unwrap_err();
+        assert!(error.to_string().contains(&name), "{error}");
+        assert_eq!(records(&restored(&site, "/restored")).unwrap().len(), 200);
+    }
+}
+
+#[test]
+fn a_backup_with_references_fetches_no_archived_segment_and_drops_the_copies_that_it_has() {
+    for site in [Site::new(1), Site::encrypted(2)] {
+        let (db, is_plain) = (archived_referring(&site, 200), site.machine.masters.is_empty());
+        let read_bytes = site.stores.held().read_bytes;
+        assert!(db.backup(BACKUP).unwrap().referred > 150);
+        assert_eq!(site.stores.held().read_bytes, read_bytes);
         assert!(!in_backup(&site, 17));
 
         add(&db, 200..300);
@@ -65,30 +151,48 @@ fn a_restore_with_an_archive_gets_objects_of_its_own() {
 }
 
 #[test]
-fn a_backup_is_restored_after_an_erasure_or_a_purge_has_replaced_its_objects() {
+fn a_restore_reports_what_an_erasure_or_a_purge_has_taken_from_its_references() {
     for site in [Site::new(4), Site::encrypted(5)] {
-        let db = site.archived(150);
+        let db = archived_referring(&site, 150);
         erase(&db, "k5");
+        db.backup("/short").unwrap();
+        add(&db, 150..168);
+        db.collection("things").put("last", doc! {}, None).unwrap();
         db.backup(BACKUP).unwrap();
         erase(&db, "k17");
-        let copy = restored(&site, "/erased");
+        let error = site.options().restore(BACKUP, "/erased", &[]).unwrap_err();
+        assert!(error.detail().contains("the documents of 1 records of \"things\""), "{error}");
+        let copy = site.options().open("/erased").unwrap();
+        assert_clean(&copy);
         assert_eq!(copy.collection("things").get("k17").unwrap_err().code(), Code::Erased);
         assert_eq!(records(&copy).unwrap(), records(&db).unwrap());
+        let accepted = site.options().accept_partial(true).restore(BACKUP, "/accepted", &[]);
+        assert!(accepted.unwrap().lacks.unwrap().contains("1 records"));
 
         db.drop_collection("things", true).unwrap();
-        assert_eq!(restored(&site, "/purged").collections("").unwrap().len(), 0);
+        let error = site.options().restore(BACKUP, "/purged", &[]).unwrap_err();
+        assert!(
+            error.detail().contains("purged") && error.detail().contains("numbers 0 to"),
+            "{error}"
+        );
+        site.options().open("/purged").unwrap().collection("things").get("last").unwrap().unwrap();
+        // With so few local leaves, the tree may not be able to grow. The restore then leaves out the collection.
+        let error = site.options().restore("/short", "/little", &[]).unwrap_err();
+        assert!(error.detail().contains("can be used, but it lacks"), "{error}");
+        site.options()
+            .open("/little")
+            .unwrap()
+            .create_collection("new", Default::default())
+            .unwrap();
     }
 }
 
 #[test]
 fn a_backup_copies_the_segments_that_were_brought_back() {
     let site = Site::new(6);
-    let db = site.archived(150);
-    db.backup(BACKUP).unwrap();
-    db.close().unwrap();
+    archived_referring(&site, 150).backup(BACKUP).unwrap();
     archive(&site.open_with(back()));
-    // Without settings, this erasure does not reach the objects.
-    let db = site.options().open(blockdb_tests::simulation::FOLDER).unwrap();
+    let db = site.options().open(FOLDER).unwrap();
     erase(&db, "k17");
 
     let objects = std::mem::take(&mut site.stores.held().objects);
@@ -104,7 +208,7 @@ fn a_backup_copies_the_segments_that_were_brought_back() {
 #[test]
 fn a_crash_at_every_step_of_a_backup_with_references_leaves_a_whole_one() {
     let site = Site::new(7);
-    let db = site.open();
+    let db = site.open_with(referring());
     create(&db);
     add(&db, 0..50);
     db.backup(BACKUP).unwrap();
@@ -121,15 +225,41 @@ fn a_crash_at_every_step_of_a_backup_with_references_leaves_a_whole_one() {
 }
 
 #[test]
-fn the_blocks_before_a_lost_object_are_restored() {
+fn all_records_around_a_lost_object_are_restored() {
     let site = Site::new(11);
-    let db = site.archived(200);
+    let db = archived_referring(&site, 200);
     erase(&db, "k5");
+    add(&db, 200..218);
+    db.create_collection("others", Default::default()).unwrap().insert(("o", doc! {})).unwrap();
     db.backup(BACKUP).unwrap();
     let name = site.names().remove(3);
     site.stores.held().objects.remove(&name);
+    db.close().unwrap();
+    let db = site.open_with(referring());
+    assert!(db.backup(BACKUP).unwrap_err().to_string().contains(&name));
+
     let error = site.options().restore(BACKUP, "/whole", &[]).unwrap_err();
-    assert!(error.to_string().contains(&name), "{error}");
+    assert_eq!(error.code(), Code::Corrupt);
+    assert!(
+        error.to_string().contains(&name) && error.detail().contains("sequence numbers"),
+        "{error}"
+    );
+    let whole = site.options().open("/whole").unwrap();
+    let readable = |db: &Db| {
+        let found = (1..200).map(|n| db.collection("things").get(&format!("k{n}")));
+        found.filter_map(|it| it.ok().flatten()).collect::<Vec<_>>()
+    };
+    assert_eq!(readable(&whole), readable(&db));
+    assert!((150..180).contains(&readable(&whole).len()));
+    whole.collection("others").get("o").unwrap().unwrap();
+    add(&whole, 300..310);
+    assert!(!super::verify(&whole).unwrap().is_clean());
+
+    site.stores.held().away_from = Some(0);
+    assert_eq!(site.options().restore(BACKUP, "/away", &[]).unwrap_err().code(), Code::Unavailable);
+    site.options().accept_partial(true).restore(BACKUP, "/away", &[]).unwrap_err();
+    site.options().open("/away").unwrap().collection("others").get("o").unwrap().unwrap();
+    site.reconnect();
     site.options().restore(BACKUP, "/early", &[("things", 2)]).unwrap();
     let early = site.options().open("/early").unwrap();
     assert_clean(&early);
@@ -139,13 +269,11 @@ fn the_blocks_before_a_lost_object_are_restored() {
 #[test]
 fn the_database_and_its_next_backup_follow_objects_to_another_place() {
     let site = Site::new(12);
-    let db = site.archived(150);
-    db.backup(BACKUP).unwrap();
-    db.close().unwrap();
+    archived_referring(&site, 150).backup(BACKUP).unwrap();
     let objects = std::mem::take(&mut site.stores.held().objects).into_iter();
     site.stores.held().objects =
         objects.map(|(name, it)| (name.replace(PLACE, "s3://new"), it)).collect();
-    let db = site.open_with(ArchiveSettings { place: "s3://new".into(), ..at_once() });
+    let db = site.open_with(ArchiveSettings { place: "s3://new".into(), ..referring() });
     archive(&db);
     assert_eq!(part(&db).unwrap().place, "s3://new");
     db.backup(BACKUP).unwrap();

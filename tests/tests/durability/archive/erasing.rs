@@ -1,4 +1,4 @@
-//! Erasures and purges. A copy of the disk is a second replica: it has the same stubs, and shares the objects.
+//! Erasures and purges. A copy of the disk is like a second replica: it has the same stubs, and shares the objects.
 
 use std::sync::{Arc, mpsc};
 
@@ -9,20 +9,15 @@ use blockdb::shard::replica::renewal::renew_logs;
 use blockdb::shard::state::View;
 use blockdb::{Code, CollectionOptions, Db, EraseOptions, doc};
 
-use super::{Site, add, archive, assert_clean, back, create, part, records, text_of};
+use blockdb_tests::simulation::FOLDER;
+
+use super::{Site, add, archive, assert_clean, back, create, part, records, take_over, text_of};
 use crate::backup::{images, moments};
 
 pub(super) fn erase(db: &Db, key: &str) {
     db.collection("things")
         .erase(&[key], &EraseOptions { reason: "asked".into(), ..Default::default() })
         .unwrap();
-}
-
-fn twin(site: &Site) -> Site {
-    Site {
-        machine: site.machine.with_disk(site.machine.disk.process_crash_image(), 1),
-        ..site.clone()
-    }
 }
 
 #[test]
@@ -32,8 +27,9 @@ fn an_object_that_comes_back_with_an_erased_document_is_named() {
     let copy = site.stores.held().objects.clone();
     erase(&db, "k17");
     let names = site.names();
-    let old = copy.keys().find(|name| !names.contains(name)).unwrap().clone();
-    site.stores.held().objects.extend(copy);
+    let old =
+        copy.keys().find(|name| name.ends_with(".1") && !names.contains(name)).unwrap().clone();
+    site.stores.held().objects.insert(old.clone(), copy[&old].clone());
     let faults = super::verify(&db).unwrap().faults;
     assert!(faults.len() == 1 && faults[0].file.to_str() == Some(&old), "{faults:?}");
     site.stores.held().objects.remove(&old);
@@ -57,7 +53,7 @@ fn an_erasure_replaces_one_object_and_keeps_all_proofs() {
 
         let db = site.open_with(back());
         archive(&db);
-        // The objects stay for earlier backups, and erasures still reach them.
+        // The objects stay, and erasures still reach them.
         erase(&db, "k33");
         assert_eq!(site.traces_of(&text_of(33)), [""; 0]);
         assert_eq!(records(&db).unwrap().len(), 198);
@@ -89,19 +85,64 @@ fn a_crash_at_every_step_of_an_erasure_is_completed_by_the_next_opening() {
     }
 }
 
+/// Continues the logs under new origins, and opens the database again.
+fn recovered(site: &Site) -> Db {
+    let (db, none) = (site.open(), &mut |_: &View| Ok(Positions::default()));
+    renew_logs(&db.database().shard, 5, &Directory::default(), none).unwrap();
+    db.close().unwrap();
+    site.open()
+}
+
+#[test]
+fn a_recovered_replica_repeats_what_was_removed_from_segments_that_it_has_not_moved() {
+    for purges in [false, true] {
+        let site = Site::new(14);
+        let db = site.options().open(FOLDER).unwrap();
+        create(&db);
+        add(&db, 0..100);
+        db.close().unwrap();
+        let (stale, db) = (site.copy(), site.open());
+        archive(&db);
+        match purges {
+            true => drop(db.drop_collection("things", true).unwrap()),
+            false => erase(&db, "k17"),
+        }
+        let db = recovered(&stale);
+        take_over(&db);
+        archive(&db);
+        assert_eq!(db.collections("").unwrap().is_empty(), purges);
+        assert!(purges || part(&db).is_some());
+        assert_eq!(stale.traces_of(&text_of(17)), [""; 0]);
+        assert_clean(&db);
+    }
+}
+
+#[test]
+fn neither_side_of_a_recovery_changes_objects_until_one_takes_over() {
+    let site = Site::new(15);
+    site.archived(100).close().unwrap();
+    let (old, names) = (site.snapshot(), site.names());
+    let (new, old) = (recovered(&site), old.open());
+    for db in [&new, &old] {
+        assert!(db.drop_collection("things", true).unwrap_err().detail().contains("--take-over"));
+    }
+    assert_eq!(site.names(), names);
+    take_over(&new);
+    archive(&new);
+    assert_eq!(site.traces_of("-secret-"), [""; 0]);
+}
+
 #[test]
 fn a_recovered_replica_logs_the_erasures_that_the_lost_ones_have_made_in_the_archive() {
     for site in [Site::new(12), Site::encrypted(13)] {
         site.archived(100).close().unwrap();
-        let stale = twin(&site);
+        let stale = site.copy();
         erase(&site.open(), "k17");
-        let db = stale.open();
+        let db = recovered(&stale);
         let things = db.collection("things");
-        assert_eq!(things.get("k16").unwrap_err().code(), Code::Unavailable);
-        let (shard, none) = (&db.database().shard, &mut |_: &View| Ok(Positions::default()));
-        renew_logs(shard, 5, &Directory::default(), none).unwrap();
         assert_eq!(things.get("k17").unwrap_err().code(), Code::Erased);
         things.get("k16").unwrap().unwrap();
+        take_over(&db);
         erase(&db, "k18");
         assert_eq!(records(&db).unwrap().len(), 98);
         db.close().unwrap();
@@ -113,26 +154,22 @@ fn a_recovered_replica_logs_the_erasures_that_the_lost_ones_have_made_in_the_arc
 #[test]
 fn a_late_replica_takes_an_object_only_when_it_has_the_erasure_that_explains_it() {
     let first = Site::new(4);
-    let db = first.open();
+    let db = first.options().open(FOLDER).unwrap();
     create(&db);
     add(&db, 0..100);
     db.close().unwrap();
-    let local = twin(&first);
+    let local = first.copy();
     archive(&first.open());
-    let late = twin(&first);
     erase(&first.open(), "k17");
 
-    let error = local.open().database().archive_due(&mut || {}).unwrap_err();
+    let (db, objects) = (local.open(), first.names());
+    take_over(&db);
+    let error = db.database().archive_due(&mut || {}).unwrap_err();
     assert!(error.detail().contains("has no erasure of it"), "{error}");
-    let error = late.open().collection("things").get("k18").unwrap_err();
-    assert!(error.detail().contains("was replaced"), "{error}");
-
-    let objects = first.stores.held().objects.clone();
-    let db = local.open();
     erase(&db, "k17");
     archive(&db);
     assert_eq!(part(&db).unwrap().segments, part(&first.open()).unwrap().segments);
-    assert_eq!(first.stores.held().objects, objects, "the other replica's objects are used");
+    assert_eq!(first.names(), objects, "the other replica's objects are used");
     assert_eq!(local.traces_of(&text_of(17)), [""; 0]);
     assert_clean(&db);
 }

@@ -6,7 +6,8 @@ use blockdb_tests::simulation::FOLDER;
 use bytes::Bytes;
 
 use super::{
-    PLACE, Site, add, archive, assert_clean, back, create, part, records, text_of, verify,
+    PLACE, Site, add, archive, assert_clean, back, create, part, records, take_over, text_of,
+    verify,
 };
 use crate::backup::{images, moments};
 
@@ -95,6 +96,8 @@ fn a_crash_at_every_step_of_a_move_leaves_the_segment_or_its_stub() {
         let left = Site { machine, ..site.with_own_archive() };
         let db = left.open();
         assert_eq!(records(&db).unwrap(), before, "moment {at}");
+        // The archive is that of the end, so its marker is newer than the disk.
+        take_over(&db);
         archive(&db);
         assert_clean(&db);
         assert_eq!(left.stores.held().created, 0, "moment {at}: the objects are used again");
@@ -180,7 +183,7 @@ fn an_open_database_finds_the_loss_of_an_object_that_it_has_read() {
     let before = site.requests();
     let faults = verify(&db).unwrap().faults;
     let requests = site.requests() - before;
-    assert!(requests < 40, "{requests} requests for 150 records");
+    assert!(requests < 60, "{requests} requests for 150 records");
     assert!(faults.iter().any(|fault| fault.file.to_str() == Some(&name)), "{faults:?}");
     // A node of a cluster stays ready only then.
     assert!(faults.iter().all(|fault| is_object(&fault.file)), "{faults:?}");

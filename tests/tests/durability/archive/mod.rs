@@ -3,19 +3,22 @@
 #![allow(clippy::unwrap_used, reason = "the tests share their steps")]
 
 mod backups;
+mod encrypting;
 mod erasing;
 mod faults;
+mod owning;
 
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
+use blockdb::disk::archive::is_object;
 use blockdb::disk::archive::memory::MemoryStores;
 use blockdb::disk::simulated::SimDisk;
 use blockdb::proof::VerifierKeys;
 use blockdb::{
-    ArchiveInfo, ArchiveSettings, Code, CollectionOptions, Db, Durability, IndexOptions, Options,
-    Record, Result, VerifyOptions, VerifyReport, check, doc,
+    ArchiveInfo, ArchiveOptions, ArchiveSettings, CollectionOptions, Db, Durability, IndexOptions,
+    Options, Record, Result, VerifyOptions, VerifyReport, check, doc,
 };
 use blockdb_tests::simulation::search::files_with;
 use blockdb_tests::simulation::{FOLDER, Machine, mixed, tiny};
@@ -84,8 +87,22 @@ impl Site {
         Site { stores, ..self.clone() }
     }
 
+    /// A machine with a snapshot of the disk, and the same archive.
+    fn snapshot(&self) -> Site {
+        let disk = self.machine.disk.process_crash_image();
+        Site { machine: self.machine.with_disk(disk, 1), ..self.clone() }
+    }
+
+    /// The same with a copy of the files.
+    fn copy(&self) -> Site {
+        let copy = self.snapshot();
+        copy.machine.disk.set_volume(1);
+        copy
+    }
+
+    /// The addresses of the objects with blocks.
     fn names(&self) -> Vec<String> {
-        self.stores.held().objects.keys().cloned().collect()
+        self.stores.held().objects.keys().filter(|it| is_object(it.as_ref())).cloned().collect()
     }
 
     fn requests(&self) -> u64 {
@@ -101,7 +118,8 @@ impl Site {
     /// The objects and local files that contain `text`.
     fn traces_of(&self, text: &str) -> Vec<String> {
         let objects = SimDisk::new();
-        for (name, bytes) in &self.stores.held().objects {
+        let held = self.stores.held();
+        for (name, bytes) in held.objects.iter().chain(&held.remains) {
             objects.write_file(name.replace('/', "_"), bytes);
         }
         let found = [&objects, &self.machine.disk].map(|disk| files_with(disk, text)).concat();
@@ -129,6 +147,10 @@ fn add(db: &Db, numbers: Range<i64>) {
 
 fn archive(db: &Db) {
     db.database().archive_due(&mut || {}).unwrap();
+}
+
+fn take_over(db: &Db) {
+    db.archive(&ArchiveOptions { take_over: true, ..Default::default() }).unwrap();
 }
 
 fn part(db: &Db) -> Option<ArchiveInfo> {
@@ -273,18 +295,6 @@ fn the_file_in_the_folder_names_the_archive_and_objects_can_move_to_another_plac
     site.stores.held().objects =
         objects.map(|(name, it)| (name.replace(PLACE, "s3://new"), it)).collect();
     assert_eq!(records(&site.open_with(elsewhere())).unwrap(), before);
-}
-
-#[test]
-fn a_database_with_a_plain_archive_is_not_encrypted() {
-    let site = Site::new(6);
-    site.archived(100).close().unwrap();
-    let site = Site { machine: Machine { masters: vec![1], ..site.machine }, ..site };
-    assert_eq!(site.open().encrypt().unwrap_err().code(), Code::PreconditionFailed);
-    let db = site.open_with(back());
-    archive(&db);
-    assert!(db.encrypt().unwrap().is_encrypted);
-    assert_clean(&db);
 }
 
 #[test]

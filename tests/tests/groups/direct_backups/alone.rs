@@ -145,7 +145,7 @@ fn a_changed_swapped_or_missing_object_is_named_and_a_missing_piece_is_sent_agai
             sent_again += 1;
         }
     }
-    assert_eq!(sent_again, objects.len() - 1, "only the catalog cannot be replaced");
+    assert_eq!(sent_again, objects.len());
 }
 
 /// A bucket that fails once at one request for objects, and gets the next backup meanwhile.

@@ -1,56 +1,177 @@
 //! Direct backups of a database with an archive.
 
+use std::ops::Range;
 use std::sync::Arc;
 
+use blockdb::disk::archive::is_object;
 use blockdb::disk::archive::memory::MemoryStores;
 use blockdb::{
-    ArchiveSettings, CollectionOptions, Db, Durability, EraseOptions, Keep, Record, doc,
+    ArchiveSettings, BackupReport, Code, CollectionOptions, Db, Durability, EraseOptions, Keep,
+    Options, Record, Result, doc,
 };
 use blockdb_tests::simulation::{FOLDER, Machine, tiny};
 
 use super::restored_with;
 use crate::bucket::SimBucket;
 
+/// A machine with its archive, and the bucket of its backups.
+struct Site {
+    machine: Machine,
+    stores: MemoryStores,
+    bucket: SimBucket,
+}
+
+fn settings(backups: &str) -> ArchiveSettings {
+    ArchiveSettings {
+        place: "s3://old".into(),
+        after: "0s".into(),
+        backups: backups.into(),
+        ..Default::default()
+    }
+}
+
+impl Site {
+    fn new(masters: Vec<u8>) -> Site {
+        let machine = Machine { masters, ..Machine::new(tiny(), Durability::Sync, 1) };
+        let site = Site { machine, stores: MemoryStores::default(), bucket: SimBucket::default() };
+        let db = site.machine.open().unwrap();
+        db.create_collection("things", CollectionOptions::new().block_records(5)).unwrap();
+        add(&db, 0..100);
+        db.close().unwrap();
+        site
+    }
+
+    fn open(&self, settings: ArchiveSettings) -> Db {
+        self.machine
+            .options()
+            .archive_stores(Arc::new(self.stores.clone()))
+            .archive(settings)
+            .open(FOLDER)
+            .unwrap()
+    }
+
+    fn back_up(&self, db: &Db) -> Result<BackupReport> {
+        self.bucket.back_up(db.database(), &Keep::default(), &[]).map(|sent| sent.report)
+    }
+
+    /// The options of another machine, which reaches `stores`.
+    fn elsewhere(&self, stores: &MemoryStores) -> Options {
+        let masters = self.machine.masters.clone();
+        Machine { masters, ..Machine::new(tiny(), Durability::Sync, 2) }
+            .options()
+            .archive_stores(Arc::new(stores.clone()))
+    }
+
+    fn restored(&self, stores: &MemoryStores) -> Vec<Record> {
+        records(&restored_with(&self.elsewhere(stores), &self.bucket, None).unwrap())
+    }
+
+    fn objects(&self) -> Vec<String> {
+        self.stores.held().objects.keys().filter(|it| is_object(it.as_ref())).cloned().collect()
+    }
+}
+
+fn add(db: &Db, numbers: Range<i64>) {
+    numbers.for_each(|n| {
+        drop(db.collection("things").insert((format!("k{n}"), doc! { "n": n })).unwrap())
+    });
+}
+
+fn archive(db: &Db) {
+    db.database().archive_due(&mut || {}).unwrap();
+}
+
+fn erase(db: &Db, key: &str) {
+    db.collection("things")
+        .erase(&[key], &EraseOptions { reason: "asked".into(), ..Default::default() })
+        .unwrap();
+}
+
 fn records(db: &Db) -> Vec<Record> {
     db.collection("things").changes(None, None).unwrap().map(Result::unwrap).collect()
 }
 
 #[test]
-fn the_bucket_has_references_to_the_segments_that_are_archived_and_copies_of_the_others() {
-    let (stores, bucket) = (MemoryStores::default(), SimBucket::default());
-    let options = |machine: &Machine| machine.options().archive_stores(Arc::new(stores.clone()));
-    let machine = |seed| Machine::new(tiny(), Durability::Sync, seed);
-    let settings =
-        ArchiveSettings { place: "s3://old".into(), after: "0s".into(), ..Default::default() };
-    let original = options(&machine(1));
-    let db = original.clone().archive(settings.clone()).open(FOLDER).unwrap();
-    let things = db.create_collection("things", CollectionOptions::new().block_records(5)).unwrap();
-    let add = |n: i64| drop(things.insert((format!("k{n}"), doc! { "n": n })).unwrap());
-    let back_up = |db: &Db| bucket.back_up(db.database(), &Keep::default(), &[]).unwrap().report;
-    let is_restored = |db: &Db| {
-        records(&restored_with(&options(&machine(2)), &bucket, None).unwrap()) == records(db)
-    };
+fn a_backup_copies_each_object_once_and_is_restored_without_the_archive() {
+    for (masters, copies) in [(vec![], Some(0)), (vec![1], Some(0)), (vec![], None)] {
+        let site = Site::new(masters);
+        site.bucket.content().copies = copies;
+        let db = site.open(settings(""));
+        archive(&db);
+        let count = site.objects().len() as u64;
+        assert_eq!(site.back_up(&db).unwrap().referred, 0);
+        let requests = site.stores.held().requests;
+        assert_eq!((site.back_up(&db).unwrap().blocks, site.stores.held().requests), (0, requests));
+        assert_eq!(site.bucket.content().copies, copies.and(Some(count)));
 
-    (0..100).for_each(add);
-    let copied = back_up(&db).blocks;
-    (100..300).for_each(add);
-    db.database().archive_due(&mut || {}).unwrap();
-    let requests = stores.held().requests;
-    let report = back_up(&db);
-    assert!(report.blocks < copied && report.records > 300, "{report:?}");
-    assert!(stores.held().requests <= requests + 1, "only the end of the last backup is compared");
-    assert!(is_restored(&db));
+        erase(&db, "k17");
+        site.back_up(&db).unwrap();
+        assert_eq!(site.bucket.content().copies, copies.and(Some(count + 1)));
+        assert_eq!(site.restored(&MemoryStores::default()), records(&db));
+    }
+}
 
-    things.erase(&["k17"], &EraseOptions { reason: "asked".into(), ..Default::default() }).unwrap();
-    assert!(is_restored(&db), "before the next backup");
-    back_up(&db);
-    assert!(is_restored(&db));
-
+#[test]
+fn references_replace_copies_on_request_and_stay_until_copies_are_asked_for() {
+    let site = Site::new(vec![]);
+    let db = site.open(settings("references"));
+    let copied = site.back_up(&db).unwrap().blocks;
+    add(&db, 100..300);
+    archive(&db);
+    let report = site.back_up(&db).unwrap();
+    assert!(report.blocks < copied && report.referred > 250, "{report:?}");
+    erase(&db, "k17");
+    site.back_up(&db).unwrap();
+    assert_eq!(site.restored(&site.stores), records(&db));
     db.close().unwrap();
-    let db =
-        original.archive(ArchiveSettings { bring_back: true, ..settings }).open(FOLDER).unwrap();
-    db.database().archive_due(&mut || {}).unwrap();
-    back_up(&db);
-    stores.held().objects.clear();
-    assert!(is_restored(&db));
+
+    let db = site.open(settings(""));
+    assert!(site.back_up(&db).unwrap().referred > 250);
+    db.close().unwrap();
+    let db = site.open(settings("copies"));
+    assert_eq!(site.back_up(&db).unwrap().referred, 0);
+    assert_eq!(site.restored(&MemoryStores::default()), records(&db));
+}
+
+#[test]
+fn a_lost_object_fails_a_backup_with_references_which_keeps_its_copy() {
+    let site = Site::new(vec![]);
+    let db = site.open(settings("references"));
+    site.back_up(&db).unwrap();
+    let before = records(&db);
+    add(&db, 100..101);
+    archive(&db);
+    let name = site.objects().remove(0);
+    let lost = site.stores.held().objects.remove(&name).unwrap();
+    assert_eq!(site.back_up(&db).unwrap_err().code(), Code::Corrupt);
+    assert_eq!(site.restored(&site.stores), before);
+
+    site.stores.held().objects.insert(name.clone(), lost);
+    site.back_up(&db).unwrap();
+    site.stores.held().objects.remove(&name);
+    assert!(site.back_up(&db).unwrap_err().to_string().contains(&name));
+}
+
+#[test]
+fn a_lost_piece_costs_only_the_rest_of_its_collection() {
+    let site = Site::new(vec![]);
+    site.bucket.content().copies = Some(0);
+    let db = site.open(settings(""));
+    db.create_collection("others", Default::default()).unwrap().insert(("o", doc! {})).unwrap();
+    archive(&db);
+    site.back_up(&db).unwrap();
+    for lost in [3, 0] {
+        let content = site.stores.held().objects[&site.objects()[lost]].clone();
+        site.bucket.content().objects.retain(|_, it| *it != content);
+        let options = site.elsewhere(&site.stores);
+        let error = restored_with(&options, &site.bucket, None).unwrap_err();
+        assert!(
+            error.detail().contains("lacks") && error.detail().contains("\"things\""),
+            "{error}"
+        );
+        let again = super::verified(&options).unwrap();
+        again.collection("others").get("o").unwrap().unwrap();
+        assert_eq!(again.collections("").unwrap().len(), if lost == 0 { 1 } else { 2 });
+        assert!(lost == 0 || records(&db).starts_with(&records(&again)));
+    }
 }

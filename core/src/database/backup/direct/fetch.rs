@@ -17,7 +17,7 @@ use crate::collection::CollectionId;
 use crate::database::Options;
 use crate::database::backup::mirror::Mirror;
 use crate::database::backup::original::{Original, Originals};
-use crate::database::backup::restore::{RestoreReport, Scope, Shortened, Source, load_backup};
+use crate::database::backup::restore::{RestoreReport, Scope, Source, load_backup};
 use crate::database::backup::states::none_until;
 use crate::document::Timestamp;
 use crate::error::{Code, Error, Result};
@@ -162,8 +162,7 @@ impl<'a> Fetch<'a> {
 
         // The folder gets the newest ends and descriptors. They decide which documents are erased.
         let needed: Vec<&(u32, Original)> = self.needed(&originals, database_id).collect();
-        let shorten = |(id, cause)| (id, Shortened { cause, unexplained: mirror.unexplained(id) });
-        let shortened: BTreeMap<_, _> = received.shortened.into_iter().map(shorten).collect();
+        let shortened = received.shortened;
         let whole = needed.iter().filter(|(_, it)| !shortened.contains_key(&it.descriptor.id));
         let newest = whole.map(|(_, it)| &catalog.logs[&it.descriptor.id].original);
         let others = catalog.logs.iter().filter(|(id, _)| **id != database_id);

@@ -139,13 +139,15 @@ impl<'a> Run<'a> {
         attempt: &'a Attempt<'a>,
     ) -> Result<Self> {
         let (database_id, address) = (env.database_id, attempt.bucket.address());
+        // Without its catalog, nothing of the last backup can be used, so this one begins again.
+        let base = attempt.base.filter(|head| is_held(attempt, &head.catalog));
         let mut run = Run {
             env,
             leaders,
             attempt,
             catalog: Catalog { database_id, logs: BTreeMap::new(), states: BTreeMap::new() },
             packer: Packer { prefix: attempt.prefix.to_owned(), key: None },
-            wrapped_key: attempt.base.and_then(|head| head.key.clone()),
+            wrapped_key: base.and_then(|head| head.key.clone()),
             report: BackupReport::default(),
             has_references: false,
             refers: false,
@@ -154,7 +156,7 @@ impl<'a> Run<'a> {
             progress_us: env.host.clock.monotonic_us() + PROGRESS_US,
         };
         let mut earlier = None;
-        if let Some(head) = attempt.base {
+        if let Some(head) = base {
             let unpacker = Unpacker::new(&env.host, attempt.bucket, head, false)?;
             run.catalog = unpacker.read(&head.catalog)?;
             run.has_references = run.catalog.pieces().any(Piece::is_reference);

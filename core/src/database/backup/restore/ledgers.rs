@@ -4,10 +4,9 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use super::losses::Losses;
-use super::one::{OneLedger, count_records, explain_outage};
+use super::one::{OneLedger, Restored, count_records, explain_outage};
 use super::{
-    RestoreReport, RestoredCollection, Scope, Shortened, Source, descriptors, erasures_from,
-    unfinished,
+    RestoreReport, RestoredCollection, Scope, Source, descriptors, erasures_from, unfinished,
 };
 use crate::collection::{CollectionId, Descriptor, SYSTEM_NAME, Status};
 use crate::database::backup::copy::{Copy, take_folder};
@@ -79,27 +78,10 @@ impl Options {
             descriptors.get(id).is_some_and(|each| each.status == Status::Purged)
         };
         let ends = ends(&descriptors, blocks, ledger)?;
-        let mut emptied = Vec::new();
-        for (id, Shortened { cause, .. }) in &shortened {
-            let (end_seq, descriptor) = (ledger(id).position().end_seq, &descriptors[id]);
-            let wanted = ends.get(id).copied().unwrap_or(promised.collections[id].end_seq);
-            if end_seq < wanted {
-                losses.note_end(&descriptor.name, end_seq, cause);
-            }
-            promised
-                .collections
-                .entry(*id)
-                .and_modify(|end| end.end_seq = end.end_seq.min(end_seq));
-            if end_seq == 0 {
-                promised.collections.remove(id);
-                promised.described.retain(|it| it.id != *id);
-                emptied.push(Descriptor { status: Status::Moved, ..descriptor.clone() });
-            }
-        }
 
         let vfs = &*self.host.vfs;
         let mut next = RestartPoint { copied: Some(Copied::Unfinished), ..RestartPoint::default() };
-        let (lock, system_id, incarnation, abandoned) = match scope {
+        let (lock, system_id, incarnation, mut abandoned) = match scope {
             Scope::Group { incarnation } => {
                 // The caller has emptied the folder, and its keys are those of the node.
                 let lock = take_lock(vfs, dir, true)?;
@@ -116,8 +98,7 @@ impl Options {
                 }
                 let absent = descriptors.values();
                 let absent = absent.filter(|it| !promised.collections.contains_key(&it.id));
-                let abandoned = spread::abandoned(absent).into_iter().chain(emptied).collect();
-                (lock, database_id, self.next_incarnation(&newest), abandoned)
+                (lock, database_id, self.next_incarnation(&newest), spread::abandoned(absent))
             }
         };
         if self.parent.is_none() {
@@ -136,6 +117,7 @@ impl Options {
         let lacks = promised.partial.as_ref().map(partial::lacking);
         let (mut report, mut requested) =
             (RestoreReport { time, lacks, ..RestoreReport::default() }, Vec::new());
+        let mut unsigned = Vec::new();
         for (id, promised) in &promised.collections {
             let from = ledger(id);
             // The log of a purged collection does not grow, and its last checkpoint stays valid.
@@ -171,16 +153,29 @@ impl Options {
                 target: &target,
                 archive: &archive,
                 id: *id,
+                name: descriptor.map_or(SYSTEM_NAME, |it| &it.name),
                 from: &from,
                 end_seq,
                 // Each opening reads all of the system collection.
                 now_us: descriptor.map(|_| self.host.clock.wall_us()),
                 is_lost: (descriptor.is_some() && matches!(scope, Scope::Whole))
                     .then_some(&is_lost),
+                shortened: shortened.get(id),
+                is_purged: status == Some(Status::Purged),
+                has_purged_objects: lacking.is_purged,
             };
-            let was_purged = lacking.is_purged && status != Some(Status::Purged);
-            let (copied_end, holes) = one.copy(was_purged, &mut losses)?;
+            let Restored { end: copied_end, holes, cut } = one.copy(&mut losses)?;
             from.release();
+            let end_seq = copied_end.end_seq;
+            if end_seq < promised.end_seq && cut.is_some() {
+                // Its last checkpoint is for more leaves.
+                unsigned.push(*id);
+            }
+            if let Some(descriptor) = descriptor.filter(|_| end_seq == 0) {
+                abandoned.push(Descriptor { status: Status::Moved, ..descriptor.clone() });
+                requested.retain(|(other, _)| other != id);
+                continue;
+            }
             // The backup may have been interrupted before it erased the documents of purged
             // collections.
             let end = match status {
@@ -193,7 +188,11 @@ impl Options {
                 next.lost_erasures.insert(*id, Positions::all());
             } else if let Some(removed_seq) = whole.removed.get(id) {
                 next.removed.insert(*id, *removed_seq);
-                let lost = erasures_after(&from, end_seq)?;
+                let lost = if cut.is_some() {
+                    Positions::default()
+                } else {
+                    erasures_after(&from, end_seq)?
+                };
                 if !lost.is_empty() {
                     next.lost_erasures.insert(*id, lost);
                 }
@@ -212,9 +211,7 @@ impl Options {
                 }
                 listed.add(&lacking.missing.within(0, end_seq));
             }
-            listed.add(
-                &shortened.get(id).map(|it| it.unexplained.within(0, end_seq)).unwrap_or_default(),
-            );
+            listed.add(&cut.filter(|_| status != Some(Status::Purged)).unwrap_or_default());
             listed.remove(&holes);
             if !listed.is_empty() {
                 next.removed.entry(*id).or_insert(0);
@@ -231,7 +228,7 @@ impl Options {
             }
         }
         report.collections.cold_sort_by(|a, b| a.name.cmp(&b.name));
-        for (id, signed) in &whole.signed {
+        for (id, signed) in whole.signed.iter().filter(|(id, _)| !unsigned.contains(*id)) {
             // Of the others, the log continues under a new origin.
             if promised.signed.contains_key(id)
                 || next.lost_erasures.get(id).is_some_and(Positions::is_all)
@@ -246,6 +243,7 @@ impl Options {
             next.collections.values().map(|end| end.last_time_us).max().unwrap_or_default();
         next.clock = promised.clock;
         next.described = promised.described;
+        next.described.retain(|it| abandoned.iter().all(|other| other.id != it.id));
         next.described.extend(abandoned.iter().cloned());
         next.copied = Some(Copied::Whole { incarnation });
         target.store(&next, system_id)?;

@@ -61,8 +61,8 @@ impl Losses {
     }
 
     /// Notes that the collection `name` ends with `end_seq`, because of `cause`.
-    pub fn note_end(&mut self, name: &str, end_seq: u64, cause: &Error) {
-        self.cause.get_or_insert_with(|| cause.again());
+    pub fn note_end(&mut self, name: &str, end_seq: u64, cause: Error) {
+        self.cause.get_or_insert(cause);
         self.damaged.push(match end_seq {
             0 => format!("the collection {name:?}"),
             _ => format!("all records of {name:?} from the sequence number {end_seq} on"),
@@ -87,17 +87,18 @@ impl Losses {
         if self.cause.is_none() && (accepts_erased || erased.is_none()) {
             return Ok(erased);
         }
-        let mut lacks: Vec<String> = self.damaged.into_iter().chain(erased).collect();
-        lacks.extend(lacks.is_empty().then(|| "what `blockdb verify` names".to_owned()));
-        let summary = format!(
-            "the database in {} was restored and can be used, but it lacks {}",
-            dir.display(),
-            lacks.join("; ")
-        );
+        let lacks: Vec<String> = self.damaged.into_iter().chain(erased).collect();
+        let restored = format!("the database in {} was restored and can be used", dir.display());
+        let summary = format!("{restored}, but it lacks {}", lacks.join("; "));
         Err(match self.cause {
             None => Error::new(Code::PreconditionFailed, summary).note("--partial accepts this"),
+            // The opening can correct a single byte.
+            Some(cause) if lacks.is_empty() => cause.note(format!(
+                "{restored}, and all its records could be read. Check it with `blockdb verify`, and back up to a new place"
+            )),
             Some(cause) if self.has_holes => cause.note(summary).note(
-                "a collection with lost records cannot be backed up, so export it, and import it under a new name",
+                "a key whose last revision is lost shows an earlier one. Such a collection cannot be backed up, so export it, and import \
+                 it under a new name",
             ),
             Some(cause) => cause.note(summary),
         })

@@ -1,11 +1,11 @@
-//! Copies one ledger of a backup into the new database: block by block, or with holes if parts of it are lost.
+//! Copies one ledger of a backup into the new database: block by block, or, if parts of it are lost, with holes or up to the first of them.
 
 use super::losses::Losses;
 use crate::collection::CollectionId;
 use crate::database::backup::copy::{Archived, Copy};
 use crate::disk::archive::Archive;
 use crate::error::{Code, Error, Reason, Result};
-use crate::ledger::{Destination, Ledger, LedgerPosition, OldestLocal};
+use crate::ledger::{Destination, Ledger, LedgerPosition, OldestLocal, Slot};
 use crate::proof::{LeafKind, Positions};
 use crate::shard::archive::is_due;
 
@@ -15,47 +15,83 @@ pub(super) struct OneLedger<'a> {
     /// The archive of the new database.
     pub archive: &'a Archive,
     pub id: CollectionId,
+    /// The name of its collection.
+    pub name: &'a str,
     pub from: &'a Ledger,
     pub end_seq: u64,
     /// The time by which its segments are due to move there. `None` if they stay local.
     pub now_us: Option<i64>,
     /// Which errors mean that bytes are lost. `None` if the restore has to fail then.
     pub is_lost: Option<&'a dyn Fn(&Error) -> bool>,
+    /// Why `from` ends early, if a part of the backup is lost.
+    pub shortened: Option<&'a Error>,
+    /// Whether the collection is purged, and whether its objects are. If only these are, they were purged after the backup. The
+    /// records that the backup has itself are restored then.
+    pub is_purged: bool,
+    pub has_purged_objects: bool,
+}
+
+/// The result.
+pub(super) struct Restored {
+    pub end: LedgerPosition,
+    /// The archived leaves before the end that are lost.
+    pub holes: Positions,
+    /// If later leaves are lost: the records without a document, whose erasures may be among them.
+    pub cut: Option<Positions>,
 }
 
 impl OneLedger<'_> {
-    /// Returns the end of the copy, and the archived leaves that it lacks. `was_purged` says that its objects were purged after the
-    /// backup. The records that the backup has itself are restored then too.
-    pub fn copy(
-        &self,
-        was_purged: bool,
-        losses: &mut Losses,
-    ) -> Result<(LedgerPosition, Positions)> {
-        let purged = || {
-            Error::new(
+    /// Copies all that is intact, and adds the rest to `losses`.
+    pub fn copy(&self, losses: &mut Losses) -> Result<Restored> {
+        let was_purged = self.has_purged_objects && !self.is_purged;
+        let copied = match self.shortened {
+            Some(cause) => Err(cause.again()),
+            None if was_purged => Err(Error::new(
                 Code::Corrupt,
                 "the backup refers to archived records that were purged since",
-            )
+            )),
+            None => self.copy_blocks(),
         };
-        let cause = match if was_purged { Err(purged()) } else { self.copy_blocks() } {
-            Ok(end) => return Ok((end, Positions::default())),
+        let cause = match copied {
+            Ok(end) => return Ok(Restored { end, holes: Positions::default(), cut: None }),
             Err(error) => error,
         };
         let Some(is_lost) = self.is_lost.filter(|is_lost| is_lost(&cause)) else {
             return Err(explain_outage(cause));
         };
+
+        // Only the end of the whole ledger is known without reading its blocks.
         let end = self.from.position();
-        if self.end_seq < end.end_seq {
-            return Err(cause.note("only the newest state is restored around damage; restore this, or an earlier block"));
+        if self.shortened.is_none() && !self.is_purged && self.end_seq == end.end_seq {
+            let holes = self.target.salvage(self.id, self.from, is_lost)?;
+            match self.target.ledger(self.id, end).root() {
+                // The tree cannot grow without the hashes of its last leaves.
+                Err(error) if error.code() == Code::Corrupt => {}
+                root => {
+                    losses.note_holes(cause);
+                    return root.map(|_| Restored { end, holes, cut: None });
+                }
+            }
         }
-        let holes = self.target.salvage(self.id, self.from, is_lost)?;
-        // The next block continues the last one.
-        self.target
-            .ledger(self.id, end)
-            .root()
-            .map_err(|_| cause.again().note("restore an earlier state or block"))?;
-        losses.note_holes(cause);
-        Ok((end, holes))
+
+        let ledger = self.target.begin(self.id, LedgerPosition::default())?;
+        match ledger
+            .copy_blocks(self.from, if was_purged { 0 } else { self.end_seq.min(end.end_seq) })
+        {
+            Err(error) if !is_lost(&error) => return Err(error),
+            _ => {}
+        }
+        let (end, mut missing) = (ledger.sync()?, Positions::default());
+        for leaf in ledger.iter(0, true).for_hashing() {
+            let leaf = leaf?;
+            if matches!(leaf.slot, Slot::Erased(_)) {
+                missing.push_last(leaf.seq);
+            }
+        }
+        if end.end_seq < self.end_seq {
+            losses.note_end(self.name, end.end_seq, cause);
+        }
+        Ok(Restored { end, holes: Positions::default(), cut: Some(missing) })
     }
 
     fn copy_blocks(&self) -> Result<LedgerPosition> {

@@ -207,7 +207,10 @@ impl fmt::Display for SubjectReport {
             writeln!(f, "\nNot complete: {}", describe_unconfirmed(&self.unconfirmed_nodes))?;
         }
         if !self.is_dry_run && self.records() > 0 {
-            writeln!(f, "\nEach backup keeps the documents until its next run, also archived ones.")?;
+            writeln!(
+                f,
+                "\nEach backup keeps the documents until its next run, also archived ones."
+            )?;
         }
         if !self.not_searched.is_empty() {
             let names = self.not_searched.join(", ");
