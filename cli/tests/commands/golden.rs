@@ -7,23 +7,20 @@
     reason = "a test, which looks at files and processes itself"
 )]
 
+mod features;
+
 use std::fs;
-use std::io::{Cursor, Read};
 use std::net::UdpSocket;
-use std::path::Path;
 use std::time::{Duration, Instant};
 
 use blockdb::host::Host;
 use blockdb_audit::witness::{Witness, WitnessOptions};
 use blockdb_storage::runtime::block_on;
 use blockdb_storage::{Place, backup};
-use flate2::read::DeflateDecoder;
 use tokio::runtime::Runtime;
-use zip::ZipArchive;
 
-use crate::shell::PATIENCE;
-use crate::shell::Shell;
 use crate::shell::server::Server;
+use crate::shell::{PATIENCE, Shell, golden};
 
 const SHOP: [&str; 4] = ["orders", "users", "notes", "events"];
 
@@ -32,34 +29,10 @@ struct Golden(Shell);
 
 /// Unpacks each archive into a new folder.
 fn archives() -> Vec<Golden> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden");
-    let paths = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
-    let paths = paths.filter(|path| path.extension().is_some_and(|ending| ending == "zip"));
-    let archives: Vec<Golden> = paths.map(|path| Golden::unpack(&path)).collect();
-    assert!(!archives.is_empty());
-    archives
+    golden::unpack("", "").into_iter().map(Golden).collect()
 }
 
 impl Golden {
-    fn unpack(path: &Path) -> Golden {
-        let shell = Shell::new();
-        let mut archive = ZipArchive::new(Cursor::new(fs::read(path).unwrap())).unwrap();
-        for index in 0..archive.len() {
-            let entry = archive.by_index_raw(index).unwrap();
-            let name = String::from_utf8(entry.name_raw().to_vec()).unwrap();
-            if name.ends_with('/') {
-                fs::create_dir_all(shell.path(&name)).unwrap();
-                continue;
-            }
-            let mut bytes = Vec::new();
-            DeflateDecoder::new(entry).read_to_end(&mut bytes).unwrap();
-            shell.write(&name, bytes);
-        }
-        // An archive does not keep the permissions of keys.
-        shell.ok("chmod -R go-rwx .");
-        Golden(shell)
-    }
-
     /// Runs a command line with the master key, on the database `db`. Returns its status and all its output.
     fn run(&self, db: &str, line: &str) -> (i32, String) {
         let ran =

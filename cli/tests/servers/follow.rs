@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use crate::postgres::Server as Postgres;
 use crate::shell::server::Server;
-use crate::shell::{PATIENCE, Shell};
+use crate::shell::{PATIENCE, Shell, golden};
 
 const GUIDE: &str = include_str!("../../../docs/guides/postgres.md");
 const GUIDE_URL: &str = "postgres://audit@localhost/shop";
@@ -108,6 +108,34 @@ fn the_example_of_the_guide_works_and_shows_no_password() {
         [refused.stderr, denied.stderr, surplus.stderr, compared.stderr, log(&shell), journal]
     {
         assert!(!text.contains("horse"), "{text}");
+    }
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn the_history_of_an_earlier_build_continues_with_its_tables_and_excluded_columns() {
+    for shell in golden::unpack("features", "followed/") {
+        // The server of that history is gone, so the follower must notice a gap.
+        let postgres = Postgres::start();
+        postgres.psql(
+            "CREATE TABLE users (id int PRIMARY KEY, name text, password text);
+             INSERT INTO users VALUES (1, 'Ada', 'horse'), (2, 'Bea', 'horse'), (4, 'Dan', 'horse')",
+        );
+        let url = postgres.url();
+        shell.ok("blockdb verify");
+        let ran = shell.run(&format!("blockdb follow {url} --tables users"));
+        assert!(ran.status == 1 && ran.stderr.contains("another server"), "{ran:?}");
+
+        let follower = start(&shell, &format!("follow {url} --resync"));
+        wait(&shell, || log(&shell).contains("following"));
+        postgres.psql("UPDATE users SET name = 'Ann' WHERE id = 1");
+        wait(&shell, || shell.ok("blockdb get users 1").contains("Ann"));
+        shell.ok(&format!("blockdb compare {url}"));
+        assert!(follower.terminate().success());
+        // The earlier build has stored five revisions. Only the new row and the update are added.
+        let revisions = shell.ok("blockdb export users --after 0");
+        assert!(revisions.lines().count() == 7 && !revisions.contains("horse"), "{revisions}");
+        shell.ok("blockdb verify");
     }
 }
 

@@ -10,6 +10,8 @@
 pub mod cluster;
 #[cfg(windows)]
 mod filters;
+#[cfg(unix)]
+pub mod golden;
 #[cfg(windows)]
 mod portable;
 pub mod process;

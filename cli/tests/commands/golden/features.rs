@@ -1,0 +1,93 @@
+//! The archives, derived files and proofs of an earlier build.
+
+use blockdb::MasterKey;
+use blockdb::proof::answer::hashes::hash;
+use blockdb::text::hex;
+use blockdb_storage::backup::BlockingBucket;
+
+use crate::shell::{Shell, golden};
+
+/// Runs a command line on the database `db`, with the master key if there is one.
+fn ok(shell: &Shell, db: &str, line: &str) -> String {
+    let has_key = shell.path("master.key").exists();
+    let key = if has_key { "BLOCKDB_MASTER_KEY=master.key" } else { "" };
+    shell.ok(&format!("export BLOCKDB_DB={db} {key}; {line}"))
+}
+
+/// The export of a collection has the hash in the file `expected`.
+fn check_export(shell: &Shell, db: &str, name: &str, expected: &str) {
+    let found = ok(shell, db, &format!("blockdb export {name} --after 0"));
+    let found = hex(&hash(found.as_bytes()));
+    assert_eq!(found.as_bytes(), shell.read(expected).trim_ascii(), "{db}: {name}");
+}
+
+/// Restores the objects of a bucket from the folder `bucket`. The command takes a folder for another kind of backup.
+fn restore_bucket(shell: &Shell, db: &str) {
+    let mut options = blockdb_storage::options();
+    if shell.path("master.key").exists() {
+        options = options.master_key(MasterKey::file(shell.path("master.key")));
+    }
+    let bucket = shell.path("bucket").display().to_string();
+    let bucket = BlockingBucket::open(&bucket, &Default::default()).unwrap();
+    options.restore_direct(&bucket, &shell.path("fetched"), &shell.path(db), &[], None).unwrap();
+}
+
+#[test]
+fn a_database_with_an_archive_opens_whole_and_its_backups_with_references_are_restored() {
+    for shell in ["plain", "encrypted"].into_iter().flat_map(golden::unpack_archived) {
+        // Stubs and backups name the place at which they were made.
+        for db in ["from-folder", "from-bucket", "from-later"] {
+            ok(&shell, db, "blockdb archive --to archive --after 36500d");
+        }
+        ok(&shell, "from-folder", "blockdb restore backup");
+        restore_bucket(&shell, "from-bucket");
+        ok(&shell, "data", "blockdb backup later");
+        ok(&shell, "from-later", "blockdb restore later");
+        for db in ["data", "from-folder", "from-bucket", "from-later"] {
+            check_export(&shell, db, "events", "export.sha256");
+            ok(&shell, db, "blockdb verify --verifier-key auditor.key --expect e4.receipt");
+            ok(&shell, db, "blockdb get events e3 2>&1 | grep erased");
+            ok(&shell, db, "blockdb hold list events | grep case-7");
+            let count = ok(&shell, db, r#"blockdb count events '{"text": "5-secret-5."}'"#);
+            assert_eq!(count, "1\n", "{db}");
+        }
+    }
+}
+
+#[test]
+fn columns_words_maps_answers_and_evidence_stay_valid() {
+    for shell in golden::unpack("features", "derived/") {
+        let check = "blockdb check --verifier-key auditor.key";
+        let customer = r#"--filter '{"customer": 1}'"#;
+        shell.ok(&format!("{check} filter.answer {customer}"));
+        shell.ok(&format!("{check} sum.answer {customer} --sum amount"));
+        shell.ok(&format!("{check} absent.answer --key p-99 --newest"));
+        shell.ok(&format!("{check} evidence.html"));
+
+        // These commands only read, so they use the files of the earlier build.
+        let plan = &shell.json(r#"find visits '{"page": 3}' --explain"#, 0)[0];
+        assert!(plan["plan"]["column_rows"].as_u64().unwrap() > 4000, "{plan}");
+        let plan = shell.ok(r#"blockdb find payments '{"note": {"$words": "Brücke1"}}' --explain"#);
+        assert!(plan.contains("by_words"), "{plan}");
+
+        ok(&shell, "again", "blockdb restore backup");
+        for db in ["data", "again"] {
+            for name in ["visits", "payments"] {
+                check_export(&shell, db, name, &format!("{name}.sha256"));
+            }
+            let count = |arguments: &str| ok(&shell, db, &format!("blockdb count {arguments}"));
+            assert_eq!(count(r#"visits '{"page": 3}'"#), "600\n");
+            assert_eq!(count(r#"payments '{"note": {"$words": "Brücke1"}}'"#), "4\n");
+            ok(&shell, db, "blockdb verify --verifier-key auditor.key");
+            ok(&shell, db, "blockdb verify --verifier-key auditor.key --expect filter.answer");
+        }
+
+        // The maps continue.
+        shell.ok(r#"blockdb put payments p-10 '{"customer": 1, "amount": 100}'"#);
+        shell.ok("blockdb erase payments p-1 --reason 'request 3' --yes");
+        shell.ok(&format!("blockdb prove payments {customer} -o new.answer"));
+        let records = shell.ok(&format!("{check} new.answer {customer}"));
+        assert!(records.contains("p-10") && records.contains("p-7"), "{records}");
+        shell.ok("blockdb verify --verifier-key auditor.key --expect new.answer");
+    }
+}
