@@ -29,8 +29,19 @@ fn segments_move_to_a_folder_and_back() {
     assert!(ran.status == 1 && ran.stderr.contains("/old is not available"), "{ran:?}");
     shell.ok("mv away old && blockdb erase events e3 --reason asked --yes && blockdb backup copy");
 
+    shell.ok("cp -a data staging");
+    let ran = shell.run("blockdb --db staging erase events e4 --reason asked --yes");
+    assert!(ran.status != 0 && ran.stderr.contains("archive --take-over"), "{ran:?}");
+    shell.ok("blockdb get events e4");
+
     shell.ok("blockdb --db again archive --to other --after 0s && blockdb --db again restore copy");
     assert!(shell.json("archive --back", 0).is_empty());
+    assert_eq!(shell.json("archive --clean", 0)[0]["objects"], segments);
+    assert_eq!(shell.json("archive --clean --yes", 0)[0]["objects"], segments);
+    assert_eq!(shell.ok("find old -type f"), "");
     shell.ok("rm -r old && blockdb verify && blockdb --db again verify");
+    shell.ok("blockdb erase events e5 --reason asked --yes");
+    shell.ok("mv again moved && blockdb --db moved archive --take-over && mv moved again");
+    shell.ok("blockdb --db again archive --take-over");
     assert_eq!(shell.json("--db again archive", 0).len(), 1);
 }

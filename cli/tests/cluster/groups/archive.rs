@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use blockdb::{Code, ConnectOptions, Db, Reads, doc};
+use blockdb::{Code, ConnectOptions, Db, EraseOptions, Reads, doc};
 
 use super::Stage;
 
@@ -24,7 +24,7 @@ fn wait_until(stage: &Stage, what: &str, is_true: impl Fn() -> bool) {
 
 /// The names of the objects.
 fn objects(stage: &Stage) -> Vec<String> {
-    let listed = stage.shell.run("find old -type f").stdout;
+    let listed = stage.shell.run("find old -type f -not -path '*/owner/*'").stdout;
     let mut names: Vec<String> = listed.lines().map(str::to_owned).collect();
     names.sort();
     names
@@ -63,6 +63,14 @@ fn replicas_share_objects_through_an_erasure_a_move_a_new_node_and_a_backup() {
     assert_eq!(first.len(), 2, "{first:?}");
     assert_eq!(events.describe().unwrap().archive.unwrap().segments, 2);
 
+    // Each of two erasures in a row is confirmed by all nodes.
+    for key in ["e1", "e2"] {
+        let options = EraseOptions { reason: "asked".into(), ..EraseOptions::default() };
+        wait_until(&stage, "the removal is confirmed", || events.erase(&[key], &options).unwrap().is_removed);
+    }
+    assert_eq!(stage.shell.run("grep -rlE '(^|[^0-9])[12]-secret' old").stdout, "");
+    let first = objects(&stage);
+
     // A follower misses the erasure until the object with the document is gone.
     let late = stage.leader_of(1) % 3 + 1;
     stage.cluster.kill(late);
@@ -81,7 +89,7 @@ fn replicas_share_objects_through_an_erasure_a_move_a_new_node_and_a_backup() {
     wait_until(&stage, "the target has stubs", || (1..=3).all(|node| stubs(&stage, node, 2) == 2));
     assert_eq!(objects(&stage), erased);
 
-    // A new replica and a backup need no object.
+    // A new replica needs no object, and neither does the restore of a backup.
     stage.shell.ok("mv old away");
     let new = stage.cluster.join(&[]);
     stage.ok(&format!("cluster remove {late}"));
@@ -91,13 +99,16 @@ fn replicas_share_objects_through_an_erasure_a_move_a_new_node_and_a_backup() {
             on(&stage, new).find(doc! { "text": secret(COUNT - 1) }).and_then(|it| it.count());
         found.is_ok_and(|count| count == 1)
     });
-    stage.ok(&format!("backup {}", stage.shell.path("backup").display()));
     stage.shell.ok("mv away old");
+    let backup = format!("backup {}", stage.shell.path("backup").display());
+    wait_until(&stage, "a backup is made", || stage.run(&backup).status == 0);
+    wait_until(&stage, "all nodes use all objects", || stage.run("archive --clean --yes").status == 0);
+    assert_eq!(objects(&stage), erased);
 
-    stage.shell.ok("blockdb --db again restore backup");
+    stage.shell.ok("mv old away && blockdb --db again restore backup && mv away old");
     stage.shell.ok("blockdb --db again verify");
     let again = Db::open(stage.shell.path("again")).unwrap().collection("events");
-    assert_eq!(again.count().unwrap(), COUNT as u64 - 1);
+    assert_eq!(again.count().unwrap(), COUNT as u64 - 3);
     stage.cluster.terminate();
     stage.shell.ok(&format!("blockdb --db node-{new}/data verify"));
 }

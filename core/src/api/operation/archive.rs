@@ -1,6 +1,8 @@
 //! The ownership of the archive, and its unused objects.
 
-use schemars::JsonSchema;
+use std::borrow::Cow;
+
+use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::{Deserialize, Serialize};
 
 use super::{Answer, Context, Facts, Offer, Operation, on_database};
@@ -12,9 +14,20 @@ use crate::error::{Code, Result};
 pub const OPERATIONS: &[Offer] = &[Offer::generic::<Archive>()];
 
 /// Takes the ownership of the archive, or finds and deletes its unused objects.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Archive(pub ArchiveOptions);
+
+// A derived schema would only refer to that of the options, but HTTP routes need the fields.
+impl JsonSchema for Archive {
+    fn schema_name() -> Cow<'static, str> {
+        "Archive".into()
+    }
+
+    fn json_schema(generator: &mut SchemaGenerator) -> Schema {
+        ArchiveOptions::json_schema(generator)
+    }
+}
 
 impl Answer for ArchiveReport {}
 
