@@ -74,7 +74,7 @@ impl PlaceOptions {
             }
             (None, None) => Ok(None),
             _ => Err(Error::invalid(
-                "the credentials for the bucket are incomplete; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY",
+                "no credentials for the bucket, but only a part of them; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY",
             )),
         }
     }
