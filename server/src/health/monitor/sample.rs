@@ -4,7 +4,7 @@
 //! A sample consists of parts of several collections. The collection that has waited longest comes first, and none gets
 //! more than a quarter of a sample while others wait. A pass over a collection ends with the blocks that existed when it
 //! began. So a collection that grows quickly delays neither the others nor its own next pass. The last part of a pass
-//! also compares tables and indexes with the ledger.
+//! also compares tables and indexes with the ledger. While a part cannot be read because the archive is away, its pass waits.
 //!
 //! A part with faults is verified a second time, and only faults in the same files count. A fault ends when its file is
 //! repaired, or when a later pass over its collection does not find it.
@@ -46,6 +46,8 @@ pub struct Sample {
     pub faults: Vec<Fault>,
     /// Duration in seconds.
     pub seconds: f64,
+    /// A collection whose pass waits for the archive.
+    waiting: Option<String>,
     /// The passes that began or ended in it.
     passes: Passes,
 }
@@ -58,6 +60,8 @@ pub struct OldestCheck {
     /// Time since the beginning of its last complete verification. If there was none, time since the server has known
     /// the collection.
     pub age_ms: u64,
+    /// Whether there was a complete verification.
+    pub was_verified: bool,
 }
 
 /// When each collection was verified last, as the number of the turn. Collections without a number come first.
@@ -145,7 +149,7 @@ impl Sampler {
 
     /// The result of all samples so far.
     pub fn check(&self) -> Check {
-        let Sample { collection, records, seconds, .. } = &self.last;
+        let Sample { collection, records, seconds, waiting, .. } = &self.last;
         let complaint = self.faults.complaint();
         let ok = complaint.is_none() && self.failure.is_none();
         let detail = match (complaint, &self.failure) {
@@ -157,9 +161,20 @@ impl Sampler {
             (None, None) => {
                 let oldest = self.oldest.as_ref().map_or(String::new(), |oldest| {
                     let age = span(i64::try_from(oldest.age_ms).unwrap_or(i64::MAX));
-                    format!("; {} was verified completely {age} ago", oldest.collection)
+                    let name = &oldest.collection;
+                    match oldest.was_verified {
+                        true => format!("; {name} was verified completely {age} ago"),
+                        false => {
+                            format!("; {name} has waited {age} for its first complete verification")
+                        }
+                    }
                 });
-                format!("{records} records verified last, those of {collection} at the end{oldest}")
+                let waiting = waiting.as_ref().map_or(String::new(), |name| {
+                    format!("; the verification of {name} waits for the archive")
+                });
+                format!(
+                    "{records} records verified last, those of {collection} at the end{waiting}{oldest}"
+                )
             }
         };
         Check { ok, detail, took_ms: seconds * 1000.0 }
@@ -192,11 +207,13 @@ fn oldest_check(database: &Database) -> Option<OldestCheck> {
     let now_ms = wall_ms(database);
     let state = shard.snapshot();
     let ages = state.names.iter().filter_map(|(name, id)| {
-        let since_ms = state.collections.get(id)?.core.operations.pass.lock().since_ms;
-        Some((now_ms.saturating_sub(since_ms), name)).filter(|_| since_ms > 0)
+        let pass = *state.collections.get(id)?.core.operations.pass.lock();
+        let was_verified = pass.since_ms > 0;
+        let since_ms = if was_verified { pass.since_ms } else { pass.begun_ms };
+        Some((now_ms.saturating_sub(since_ms), name, was_verified)).filter(|_| since_ms > 0)
     });
-    let (age_ms, name) = ages.max()?;
-    Some(OldestCheck { collection: name.clone(), age_ms })
+    let (age_ms, name, was_verified) = ages.max()?;
+    Some(OldestCheck { collection: name.clone(), age_ms, was_verified })
 }
 
 fn wall_ms(database: &Database) -> u64 {
@@ -214,8 +231,9 @@ fn next(databases: &[Db], turns: &mut Turns, records_max: u64) -> Result<Sample>
         for (name, id) in &state.names {
             let Some(view) = state.collections.get(id) else { continue };
             let mut pass = view.core.operations.pass.lock();
-            if pass.since_ms == 0 {
-                pass.since_ms = now_ms;
+            // The first pass counts from now, also if it has to wait.
+            if pass.since_ms == 0 && pass.begun_ms == 0 {
+                pass.begun_ms = now_ms;
             }
             waiting.insert((turns.get(id).copied().unwrap_or(0), name, *id, at));
         }
@@ -231,7 +249,9 @@ fn next(databases: &[Db], turns: &mut Turns, records_max: u64) -> Result<Sample>
         left = left.saturating_sub(part.records.max(records_max / PARTS_MAX).max(1));
         turn += 1;
         turns.insert(id, turn);
-        if !part.ends_pass {
+        if part.lacks_archive {
+            sample.waiting = Some(name.clone());
+        } else if !part.ends_pass {
             waiting.insert((turn, name, id, at));
         }
         sample.collection.clone_from(name);
@@ -250,6 +270,8 @@ struct Part {
     seconds: f64,
     /// Whether the collection was read completely.
     ends_pass: bool,
+    /// Whether the archive was away, so that the part has to be verified again.
+    lacks_archive: bool,
 }
 
 impl Part {
@@ -279,14 +301,15 @@ fn verify_part(
     let blocks = || of_collection.ledger.position().blocks;
     let mut pass = *of_collection.operations.pass.lock();
     if pass.end_block == 0 || pass.next_block >= blocks() {
-        let begun_ms = wall_ms(database);
+        let is_first = pass.since_ms == 0 && pass.begun_ms > 0;
+        let begun_ms = if is_first { pass.begun_ms } else { wall_ms(database) };
         pass = Pass { begun_ms, next_block: 0, end_block: blocks().max(1), ..pass };
         passes.begun.push((name.to_owned(), of_collection.dir.clone()));
     }
     let from_block = Some(pass.next_block).filter(|block| *block > 0);
     // The collection can be dropped at any time. Then its files may be missing.
     let Some(report) = verified(db, name, from_block, records_max, || core().is_some())? else {
-        return Ok(part);
+        return Ok(Part { lacks_archive: core().is_some(), ..part });
     };
     let next = report.interrupted.as_ref().map(|interrupted| interrupted.from_block);
     part.add(report);
@@ -302,8 +325,10 @@ fn verify_part(
         Some(_) => {
             // Newer blocks belong to the next pass. Compare the tables and indexes, which are read with the last block.
             let last = Some(blocks() - 1).filter(|block| *block > 0);
-            let report = verified(db, name, last, u64::MAX, || core().is_some())?;
-            report.into_iter().for_each(|report| part.add(report));
+            let Some(report) = verified(db, name, last, u64::MAX, || core().is_some())? else {
+                return Ok(Part { lacks_archive: core().is_some(), ..part });
+            };
+            part.add(report);
         }
         None => {}
     }
@@ -377,7 +402,8 @@ fn find_faults(
 mod tests {
     use std::slice::from_ref;
 
-    use blockdb::{Collection, Durability, Options, doc};
+    use blockdb::disk::archive::memory::MemoryStores;
+    use blockdb::{ArchiveSettings, Collection, Durability, Options, Tuning, doc};
 
     use super::*;
 
@@ -449,6 +475,42 @@ mod tests {
         assert_eq!(oldest.complaint(0), None);
         let young = OldestCheck { age_ms: 30 * 86_400_000, ..oldest };
         assert_eq!(young.complaint(30), None);
+    }
+
+    /// The detail of the health check after the next sample.
+    fn detail_after_sample(db: &Db, records_max: u64) -> String {
+        let last = next(from_ref(db), &mut Turns::new(), records_max).unwrap();
+        Sampler { last, oldest: oldest_check(db.database()), ..Sampler::default() }.check().detail
+    }
+
+    #[test]
+    fn the_time_of_the_start_is_not_reported_as_a_complete_verification() {
+        let folder = tempfile::tempdir().unwrap();
+        let db = open(&folder);
+        create(&db, "events", 50);
+        let first = detail_after_sample(&db, 10);
+        assert!(first.contains("events has waited") && !first.contains("completely"), "{first}");
+        let later = detail_after_sample(&db, 1000);
+        assert!(later.contains("was verified completely"), "{later}");
+    }
+
+    #[test]
+    fn a_pass_does_not_end_while_the_archive_is_away() {
+        let (folder, stores) = (tempfile::tempdir().unwrap(), MemoryStores::default());
+        let settings =
+            ArchiveSettings { place: "s3://old".into(), after: "0s".into(), ..Default::default() };
+        let tuning = Tuning { ledger_segment_bytes: 4 << 10, ..Tuning::for_memory(4 << 20) };
+        let options = Options::new().durability(Durability::None).tuning(tuning);
+        let options = options.archive_stores(Arc::new(stores.clone())).archive(settings);
+        let db = options.open(folder.path()).unwrap();
+        let events = create(&db, "events", 50);
+        db.database().archive_due(&mut || {}).unwrap();
+        assert!(events.describe().unwrap().archive.is_some());
+        stores.held().away_from = Some(0);
+        let detail = detail_after_sample(&db, 1000);
+        assert!(detail.contains("of events waits for the archive"), "{detail}");
+        assert!(detail.contains("events has waited") && !detail.contains("completely"), "{detail}");
+        assert_eq!(pass(&events, &db).since_ms, 0);
     }
 
     #[test]
