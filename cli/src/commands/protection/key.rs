@@ -30,8 +30,9 @@ Example:
 
 A new database gets two signing keys: one for checkpoints and one for COSE receipts. By default they
 are files in the database folder, readable only by their owner. --signing-key and --cose-key name
-other files. --signing-command names an external program that holds the keys. Its command line is
-split at white space and run without a shell, with two more arguments:
+other files, which can also come from `openssl genpkey -algorithm ed25519`. --signing-command names
+an external program that holds the keys. Its command line is split at white space and run without a
+shell, with two more arguments:
   CMD public log|cose   prints the verifier key in the format of signed-note.
                         Its name is ignored. A non-zero exit status for cose
                         means that there is no such key

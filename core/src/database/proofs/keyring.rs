@@ -107,11 +107,11 @@ impl Keyring {
     /// Loads the available secrets from the source and from the key folder. Refuses a source whose
     /// key does not belong to the database, because an attacker may have replaced it.
     fn find_secrets(&mut self, vfs: &dyn Vfs, dir: &Path, source: &KeySource) -> Result<()> {
-        let brought = given(vfs, source)?;
+        let brought = given(vfs, source, &self.name)?;
         for pair in self.pairs.iter().filter(|pair| pair.revocation.is_none()) {
             let found = match &brought {
                 Some(secrets) if secrets.log.verifier() == pair.log => Some(secrets.clone()),
-                _ => read_pair(vfs, dir, pair.number)?,
+                _ => read_pair(vfs, dir, pair)?,
             };
             let is_newest = pair.number == self.newest().number;
             let found = found.or_else(|| behind_command(source, pair).filter(|_| is_newest));

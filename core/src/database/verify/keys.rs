@@ -165,7 +165,7 @@ impl Database {
                 path.display()
             ));
         }
-        let what = match keyring::read_key(vfs, path) {
+        let what = match keyring::read_key(vfs, path, key.name(), key.kind()) {
             Ok(Some(found)) if found.verifier() == *key => return,
             Ok(Some(_)) => format!("it is not signing key {number} of the system collection"),
             Ok(None) => return,

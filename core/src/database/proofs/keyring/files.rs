@@ -39,7 +39,13 @@ pub(super) fn make_key(host: &Host, path: &Path, name: &str, kind: KeyKind) -> R
     Ok(key)
 }
 
-pub(in crate::database) fn read_key(vfs: &dyn Vfs, path: &Path) -> Result<Option<SigningKey>> {
+/// Reads a key. One in PEM gets this `name` and `kind`, so it can be created before its database, whose id is a part of the name.
+pub(in crate::database) fn read_key(
+    vfs: &dyn Vfs,
+    path: &Path,
+    name: &str,
+    kind: KeyKind,
+) -> Result<Option<SigningKey>> {
     let file = found(vfs.open(path, Access::Read)).during("open", path)?;
     let Some(file) = file else { return Ok(None) };
     let read = || {
@@ -49,7 +55,10 @@ pub(in crate::database) fn read_key(vfs: &dyn Vfs, path: &Path) -> Result<Option
     };
     let bytes = read().during("read", path)?;
     let text = crate::text::decode(&bytes).map_err(|_| Error::invalid("not text"));
-    let key = text.and_then(|text| SigningKey::parse(&Zeroizing::new(text.replace("\r\n", "\n"))));
+    let key = text.and_then(|text| match text.starts_with("-----") {
+        true => SigningKey::from_pem(name, kind, &text),
+        false => SigningKey::parse(&Zeroizing::new(text.replace("\r\n", "\n"))),
+    });
     key.map(Some).map_err(|error| {
         Error::invalid(format!("{} holds no signing key: {}", path.display(), error.detail()))
     })

@@ -18,7 +18,8 @@ pub enum KeySource {
     /// In the database folder. Missing keys are created.
     #[default]
     Folder,
-    /// In these files. Missing files are created.
+    /// In these files. Missing files are created. A file can also have an Ed25519 key in PEM, which the database uses under
+    /// its own key name.
     Files {
         /// The key for checkpoints.
         log: PathBuf,
@@ -55,8 +56,8 @@ pub(super) fn made(
 ) -> Result<Secrets> {
     let (log, cose) = match source {
         KeySource::Signers { .. } => {
-            let secrets =
-                given(&*host.vfs, source)?.expect("`given` returns the secrets of this source");
+            let secrets = given(&*host.vfs, source, name)?
+                .expect("`given` returns the secrets of this source");
             check_name(&secrets, name)?;
             return Ok(secrets);
         }
@@ -75,7 +76,7 @@ pub(super) fn made(
         }
     };
     let key = |path: &Path, kind: KeyKind| -> Result<Arc<dyn Signer>> {
-        let key = match read_key(&*host.vfs, path)? {
+        let key = match read_key(&*host.vfs, path, name, kind)? {
             Some(key) => key,
             None => make_key(host, path, name, kind)?,
         };
@@ -117,23 +118,23 @@ pub(super) fn behind_command(source: &KeySource, pair: &KeyPair) -> Option<Secre
 
 /// The secrets that the source holds now; `None` for sources without files of their own and for
 /// missing files.
-pub(super) fn given(vfs: &dyn Vfs, source: &KeySource) -> Result<Option<Secrets>> {
+pub(super) fn given(vfs: &dyn Vfs, source: &KeySource, name: &str) -> Result<Option<Secrets>> {
     match source {
         KeySource::Folder | KeySource::Command(_) => Ok(None),
         KeySource::Signers { log, cose } => {
             Ok(Some(Secrets { log: log.clone(), cose: cose.clone() }))
         }
         KeySource::Files { log, cose } => {
-            let Some(key) = read_key(vfs, log)? else { return Ok(None) };
-            let cose = cose.as_ref().map(|path| read_key(vfs, path)).transpose()?.flatten();
-            let cose = cose.map(|key| Arc::new(key) as Arc<dyn Signer>);
+            let Some(key) = read_key(vfs, log, name, KeyKind::Log)? else { return Ok(None) };
+            let cose = cose.as_ref().map(|path| read_key(vfs, path, name, KeyKind::Cose));
+            let cose = cose.transpose()?.flatten().map(|key| Arc::new(key) as Arc<dyn Signer>);
             Ok(Some(Secrets { log: Arc::new(key), cose }))
         }
     }
 }
 
-pub(super) fn read_pair(vfs: &dyn Vfs, dir: &Path, number: u32) -> Result<Option<Secrets>> {
-    let [log, cose] = key_paths(dir, number);
+pub(super) fn read_pair(vfs: &dyn Vfs, dir: &Path, pair: &KeyPair) -> Result<Option<Secrets>> {
+    let [log, cose] = key_paths(dir, pair.number);
     let source = KeySource::Files { log, cose: Some(cose) };
-    given(vfs, &source)
+    given(vfs, &source, pair.log.name())
 }
