@@ -1,4 +1,4 @@
-# The image of a BlockDB server. docs/operate/deployment.md shows how to run it. In the root of the source tree:
+# The image of a BlockDB server. docs/operate/containers.md shows how to run it. In the root of the source tree:
 #   docker build --file deploy/Dockerfile --tag blockdb .
 #
 # To use a command that is already built, name it, and the distribution that it was built on:

@@ -1,5 +1,5 @@
-# A cluster of three BlockDB nodes. docs/operate/deployment.md shows how to found it with found.yaml first, and how to create the
-# secret with its certificates.
+# A cluster of three BlockDB nodes. docs/operate/containers.md shows how to found it with found.yaml first, and how to create the
+# secrets with its certificates and keys.
 
 # For clients: the nodes that are ready.
 apiVersion: v1
@@ -124,6 +124,17 @@ spec:
               value: /certs/node.crt
             - name: BLOCKDB_TLS_NODE_KEY
               value: /certs/node.key
+            - name: BLOCKDB_MASTER_KEY
+              value: /keys/master.key
+            - name: BLOCKDB_SIGNING_KEY
+              value: /keys/log.key
+            - name: BLOCKDB_COSE_KEY
+              value: /keys/cose.key
+          # Further settings, and the access key of a bucket.
+          envFrom:
+            - secretRef:
+                name: blockdb-settings
+                optional: true
           ports:
             - name: client
               containerPort: 7420
@@ -170,11 +181,23 @@ spec:
             - name: certs
               mountPath: /certs
               readOnly: true
+            - name: keys
+              mountPath: /keys
+              readOnly: true
+            - name: tmp
+              mountPath: /tmp
       volumes:
         - name: certs
           secret:
             secretName: blockdb-certs
             defaultMode: 0440
+        - name: keys
+          secret:
+            secretName: blockdb-keys
+            defaultMode: 0440
+        # `verify` builds the maps of large collections here.
+        - name: tmp
+          emptyDir: {}
   volumeClaimTemplates:
     - metadata:
         name: data

@@ -46,6 +46,12 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.namespace
+            - name: BLOCKDB_MASTER_KEY
+              value: /keys/master.key
+            - name: BLOCKDB_SIGNING_KEY
+              value: /keys/log.key
+            - name: BLOCKDB_COSE_KEY
+              value: /keys/cose.key
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
@@ -54,7 +60,18 @@ spec:
           volumeMounts:
             - name: data
               mountPath: /data
+            - name: keys
+              mountPath: /keys
+              readOnly: true
+            - name: tmp
+              mountPath: /tmp
       volumes:
         - name: data
           persistentVolumeClaim:
             claimName: data-blockdb-0
+        - name: keys
+          secret:
+            secretName: blockdb-keys
+            defaultMode: 0440
+        - name: tmp
+          emptyDir: {}

@@ -14,7 +14,14 @@ use blockdb_server::Config;
 use crate::shell::Shell;
 use crate::shell::server::Server;
 
-const MANIFESTS: [&str; 2] = ["kubernetes/cluster.yaml", "kubernetes/found.yaml"];
+const MANIFESTS: [&str; 4] = [
+    "kubernetes/cluster.yaml",
+    "kubernetes/found.yaml",
+    "kubernetes/restore.yaml",
+    "kubernetes/recover.yaml",
+];
+/// The variables that name the files of keys.
+const KEYS: [&str; 3] = ["BLOCKDB_MASTER_KEY", "BLOCKDB_SIGNING_KEY", "BLOCKDB_COSE_KEY"];
 
 /// Reads a file in `deploy/`.
 fn read(name: &str) -> String {
@@ -24,7 +31,8 @@ fn read(name: &str) -> String {
 
 /// The environment variables that the command reads and that the files may use.
 fn variables() -> BTreeSet<String> {
-    let mut names = BTreeSet::from(["BLOCKDB_DB", "BLOCKDB_MASTER_KEY"].map(str::to_owned));
+    let mut names = BTreeSet::from(KEYS.map(str::to_owned));
+    names.insert("BLOCKDB_DB".to_owned());
     let settings = Config::default().to_documented_toml();
     let mut section = String::new();
     for line in settings.lines().filter(|line| !line.starts_with('#')) {
@@ -50,17 +58,61 @@ fn deployments_set_only_variables_that_exist() {
     }
 }
 
-/// Returns the list `args` of the container in a manifest of Kubernetes, as one line.
-fn arguments(manifest: &str) -> String {
-    let (_, list) = manifest.split_once(" args:\n").unwrap();
-    let items = list.lines().map_while(|line| line.trim_start().strip_prefix("- "));
-    items.map(|item| format!(" '{item}'")).collect()
+#[test]
+fn each_container_gets_the_keys_and_a_writable_temporary_folder() {
+    for file in ["compose.yaml"].iter().chain(&MANIFESTS) {
+        let text = read(file);
+        let containers = text.matches("image: blockdb").count();
+        for needed in KEYS.into_iter().chain(["/tmp\n"]) {
+            assert_eq!(text.matches(needed).count(), containers, "{file}: {needed}");
+        }
+    }
+}
+
+/// An Ed25519 key in PEM, whose seed ends with this base64.
+fn pem(end: &str) -> String {
+    let key = format!("MC4CAQAwBQYDK2VwBCIEI{end:A>43}");
+    format!("-----BEGIN PRIVATE KEY-----\n{key}\n-----END PRIVATE KEY-----\n")
+}
+
+#[test]
+fn signing_keys_from_before_the_database_sign_it_and_its_restore() {
+    let shell = Shell::new();
+    shell.write("log.key", pem("log"));
+    shell.write("cose.key", pem("cose").replace('\n', "\r\n"));
+    let with_keys = "blockdb --signing-key log.key --cose-key cose.key";
+    for words in ["create events", "insert events --key e-1 '{}'", "backup copy"] {
+        shell.ok(&format!("{with_keys} {words}"));
+    }
+    shell.write("verifier", shell.ok("blockdb verifier-key"));
+    shell.ok(&format!("{with_keys} --db again restore copy"));
+    for (db, option) in [("data", ""), ("again", ""), ("again", "--cose")] {
+        shell.ok(&format!("{with_keys} --db {db} prove events e-1 {option} -o receipt"));
+        shell.ok("blockdb check receipt --verifier-key verifier && rm receipt");
+    }
+    assert!(!shell.path("data/global_metadata/keys").exists());
+
+    // X25519 has the same form with another identifier.
+    let x25519 = pem("log").replace("K2Vw", "K2Vu");
+    for (key, why) in [(pem("other"), "the database signs with"), (x25519, "Ed25519")] {
+        shell.write("wrong.key", key);
+        let ran = shell.run("blockdb --signing-key wrong.key create other");
+        assert!(ran.status == 2 && ran.stderr.contains(why), "{ran:?}");
+    }
+}
+
+/// Returns the command of each container in a manifest of Kubernetes.
+fn commands(file: &str) -> Vec<String> {
+    let command = |list: &str| {
+        let items = list.lines().map_while(|line| line.trim_start().strip_prefix("- "));
+        items.fold("blockdb".to_owned(), |line, item| format!("{line} '{item}'"))
+    };
+    read(file).split(" args:\n").skip(1).map(command).collect()
 }
 
 #[test]
 fn deployments_run_commands_with_valid_options() {
-    let mut lines: Vec<String> =
-        MANIFESTS.iter().map(|file| format!("blockdb{}", arguments(&read(file)))).collect();
+    let mut lines: Vec<String> = MANIFESTS.into_iter().flat_map(commands).collect();
     let unit = read("blockdb.service");
     let start = unit.lines().find_map(|line| line.strip_prefix("ExecStart=/usr/local/bin/"));
     lines.push(start.unwrap().to_owned());
@@ -69,7 +121,7 @@ fn deployments_run_commands_with_valid_options() {
         let words: Vec<String> = serde_json::from_str(command).unwrap();
         lines.push(format!("blockdb {}", words.join(" ").trim_start_matches("blockdb ")));
     }
-    assert_eq!(lines.len(), 5, "{lines:?}");
+    assert_eq!(lines.len(), 8, "{lines:?}");
     let shell = Shell::new();
     for line in lines {
         // With `--help`, the command only parses its arguments.
