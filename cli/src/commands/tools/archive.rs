@@ -32,7 +32,7 @@ Example:
 The settings go into the file archive.toml in the folder of the database. From then on, each program
 that has the database open moves due segments in the background, and this command moves them at
 once. All records stay readable, and all proofs valid. A server uses the table [archive] of its
-settings instead. The credentials of a bucket are in AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
+settings instead. A bucket needs AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or a role of AWS.
 
 Only the folder that has written the objects replaces or deletes them. A copy of it, or a folder that
 was moved, only reads them until --take-over.")]

@@ -66,7 +66,9 @@ fn replicas_share_objects_through_an_erasure_a_move_a_new_node_and_a_backup() {
     // Each of two erasures in a row is confirmed by all nodes.
     for key in ["e1", "e2"] {
         let options = EraseOptions { reason: "asked".into(), ..EraseOptions::default() };
-        wait_until(&stage, "the removal is confirmed", || events.erase(&[key], &options).unwrap().is_removed);
+        wait_until(&stage, "the removal is confirmed", || {
+            events.erase(&[key], &options).unwrap().is_removed
+        });
     }
     assert_eq!(stage.shell.run("grep -rlE '(^|[^0-9])[12]-secret' old").stdout, "");
     let first = objects(&stage);
@@ -102,7 +104,9 @@ fn replicas_share_objects_through_an_erasure_a_move_a_new_node_and_a_backup() {
     stage.shell.ok("mv away old");
     let backup = format!("backup {}", stage.shell.path("backup").display());
     wait_until(&stage, "a backup is made", || stage.run(&backup).status == 0);
-    wait_until(&stage, "all nodes use all objects", || stage.run("archive --clean --yes").status == 0);
+    wait_until(&stage, "all nodes use all objects", || {
+        stage.run("archive --clean --yes").status == 0
+    });
     assert_eq!(objects(&stage), erased);
 
     stage.shell.ok("mv old away && blockdb --db again restore backup && mv away old");

@@ -59,8 +59,16 @@ fn a_backup_with_references_gets_copies_and_a_copied_database_erases_after_a_tak
     for shell in ["plain", "encrypted"].into_iter().flat_map(golden::unpack_archived) {
         let erase = "blockdb erase events e6 --reason asked --yes";
         ok(&shell, "data", &format!("{erase} 2>&1 | grep take-over"));
-        ok(&shell, "data", &format!("blockdb archive --take-over && {erase} | grep 'is_removed.*true'"));
-        ok(&shell, "data", "blockdb backup backup | grep 'referred.*0' && blockdb export events --after 0 > now.jsonl");
+        ok(
+            &shell,
+            "data",
+            &format!("blockdb archive --take-over && {erase} | grep 'is_removed.*true'"),
+        );
+        ok(
+            &shell,
+            "data",
+            "blockdb backup backup | grep 'referred.*0' && blockdb export events --after 0 > now.jsonl",
+        );
         ok(&shell, "again", "rm -r archive data && blockdb restore backup && blockdb verify");
         ok(&shell, "again", "blockdb export events --after 0 | cmp - now.jsonl");
     }

@@ -446,21 +446,6 @@ impl SigningKey {
         Ok(key)
     }
 
-    /// Parses an Ed25519 key in PEM, as `openssl genpkey -algorithm ed25519` writes it (RFC 8410, section 7). This form has no
-    /// name and no purpose. Errors never contain any part of the secret.
-    pub fn from_pem(name: &str, kind: KeyKind, text: &str) -> Result<Self> {
-        /// The DER before the seed.
-        const HEAD: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
-        let key = || {
-            let rest = text.trim().strip_prefix("-----BEGIN PRIVATE KEY-----")?;
-            let encoded = rest.strip_suffix("-----END PRIVATE KEY-----")?.trim();
-            let bytes = Zeroizing::new(from_base64(encoded, "the key").ok()?);
-            Some(SigningKey::from_seed(name, kind, bytes.strip_prefix(HEAD)?.try_into().ok()?))
-        };
-        let why = "the PEM is not an unencrypted Ed25519 key; create one with `openssl genpkey -algorithm ed25519`";
-        key().ok_or_else(|| Error::invalid(why))?
-    }
-
     /// The text form without a newline, wiped when dropped. Use it only for the key's file.
     pub fn to_text(&self) -> Zeroizing<String> {
         let bytes = Zeroizing::new([self.kind.prefix(), &self.secret.as_bytes()[..]].concat());

@@ -17,8 +17,12 @@ pub fn waiting(databases: &[Db]) -> WaitingRemovals {
 /// Describes removals that take unusually long.
 pub fn problem(databases: &[Db], config: &Config) -> Option<String> {
     let oldest_ms = waiting(databases).oldest_ms;
-    let grace_ms = || databases.iter().map(|db| db.database().shard.removal_grace_ms()).max();
-    (oldest_ms > USUAL_MS_MAX && oldest_ms > USUAL_MS_MAX + grace_ms().unwrap_or(0)).then(|| {
+    (oldest_ms > USUAL_MS_MAX).then(|| {
+        let mut problems = databases.iter().filter_map(|db| db.database().shard.archive_problem());
+        if let Some((_, cause)) = problems.next() {
+            let seconds = oldest_ms / 1000;
+            return format!("erased documents have been waiting for their removal for {seconds} s, and the archive has a problem: {cause}");
+        }
         format!(
             "erased documents have been waiting for their removal from the files for {} s: if a node does not answer, start \
              or remove it. The leader keeps its log for such a node for {} s (`cluster.erasure_wait_s`)",

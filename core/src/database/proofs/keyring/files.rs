@@ -2,6 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use zeroize::Zeroizing;
 
 use crate::disk::found::found;
@@ -56,10 +58,25 @@ pub(in crate::database) fn read_key(
     let bytes = read().during("read", path)?;
     let text = crate::text::decode(&bytes).map_err(|_| Error::invalid("not text"));
     let key = text.and_then(|text| match text.starts_with("-----") {
-        true => SigningKey::from_pem(name, kind, &text),
+        true => from_pem(name, kind, &text),
         false => SigningKey::parse(&Zeroizing::new(text.replace("\r\n", "\n"))),
     });
     key.map(Some).map_err(|error| {
         Error::invalid(format!("{} holds no signing key: {}", path.display(), error.detail()))
     })
+}
+
+/// Parses an Ed25519 key in PEM, as `openssl genpkey -algorithm ed25519` writes it (RFC 8410, section 7). Errors never contain any
+/// part of the secret.
+fn from_pem(name: &str, kind: KeyKind, text: &str) -> Result<SigningKey> {
+    /// The DER before the seed.
+    const HEAD: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
+    let key = || {
+        let rest = text.trim().strip_prefix("-----BEGIN PRIVATE KEY-----")?;
+        let encoded = rest.strip_suffix("-----END PRIVATE KEY-----")?.trim();
+        let bytes = Zeroizing::new(STANDARD.decode(encoded).ok()?);
+        Some(SigningKey::from_seed(name, kind, bytes.strip_prefix(HEAD)?.try_into().ok()?))
+    };
+    let why = "the PEM is not an unencrypted Ed25519 key; create one with `openssl genpkey -algorithm ed25519`";
+    key().ok_or_else(|| Error::invalid(why))?
 }
