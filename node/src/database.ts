@@ -4,6 +4,7 @@ import { checkOptions, keyOf, namesOf, optionalWholeOf, textOf } from './argumen
 import { Collection } from './collection.js'
 import { invalid } from './errors.js'
 import {
+  type ArchiveReport,
   type BackupReport,
   type CollectionInfo,
   type Dropped,
@@ -54,6 +55,18 @@ import {
   readPreview,
 } from './transfer.js'
 import { type Argument, Encoded } from './writer.js'
+
+/** What to do with the archive of a database. A call needs `takeOver` or `clean`. */
+export interface ArchiveOptions {
+  /** Make this database the owner of its objects. Other copies of it cannot change them any more. */
+  takeOver?: boolean
+  /** With `takeOver`: the folder of a copy that was given up, as the notes name it. Its objects then count as unused. */
+  folder?: string
+  /** Find the unused objects, and read all others. */
+  clean?: boolean
+  /** With `clean`: delete the unused objects. Read the `notes` of a report without it first. */
+  confirm?: boolean
+}
 
 /** Settings and schema of a new collection. */
 export interface CollectionOptions extends Settings {
@@ -341,9 +354,21 @@ export class Database<M extends Mode = 'async'> {
     return this.#perform('stats', options)
   }
 
-  /** Writes a backup to a folder, or adds new data to an existing one. The database remains usable. */
+  /**
+   * Writes a backup to a folder, or adds new data to an existing one. The database remains usable. A process warning
+   * named `BackupWarning` reports that the backup only refers to archived records, so that a restore needs the archive.
+   */
   backup(folder: string, options: Waiting = {}): Answer<M, BackupReport> {
-    return this.#ask('backup', readInfo<BackupReport>, () => [textOf('folder', folder)], options)
+    return this.#ask('backup', readBackup, () => [textOf('folder', folder)], options)
+  }
+
+  /** Takes the ownership of the archive, or finds and deletes its unused objects. In a cluster, all nodes must run. */
+  archive(options: ArchiveOptions & Waiting = {}): Answer<M, ArchiveReport> {
+    return this.#perform('archive', options, () => {
+      checkOptions(options, 'takeOver', 'folder', 'clean', 'confirm')
+      const { takeOver, folder, clean, confirm } = options
+      return { take_over: takeOver, folder, clean, confirm }
+    })
   }
 
   /** Returns the positions of all erased records, as a text for the option `erasures` of `restore`. It names nobody. */
@@ -431,6 +456,14 @@ function listed(operation: Operation, index: number): Argument[] {
     default:
       throw invalid(`${place}op is ${JSON.stringify(op)}, expected "insert", "put" or "get"`)
   }
+}
+
+/** Decodes the report of a backup, and emits its warning. */
+function readBackup(answer: Reader): BackupReport {
+  const report = readInfo<BackupReport>(answer)
+  const warning = answer.value() as string | null
+  if (warning !== null) process.emitWarning(warning, 'BackupWarning')
+  return report
 }
 
 function readResults(answer: Reader): OperationResults {

@@ -446,6 +446,33 @@ export interface BackupReport {
   blocks: number
   /** Bytes of the copied blocks. */
   bytes: number
+  /**
+   * Records that are not in the backup, because it only refers to them in the archive. A restore then needs the
+   * archive.
+   */
+  referred: number
+}
+
+/** The result of work on the archive. */
+export interface ArchiveReport {
+  /** The number of used objects that were read and found intact. */
+  checked: number
+  /** The objects that nothing uses, by the folders of their collections. */
+  unused: UnusedObjects[]
+  /** Whether they were deleted. */
+  isDeleted: boolean
+  /** What the caller should know, as sentences. */
+  notes: string[]
+}
+
+/** The unused objects of one collection in one place. */
+export interface UnusedObjects {
+  /** The address of their folder. */
+  folder: string
+  /** Their number, with the files of interrupted writes and the versions of deleted objects. */
+  objects: number
+  /** Their length, without such files and versions. */
+  bytes: number
 }
 
 /** Whether the files of a database are encrypted. Each node of a cluster has its own files and its own master key. */
@@ -454,7 +481,7 @@ export interface EncryptionStatus {
   isEncrypted: boolean
   /** The id of the master key. `null` if the database is not encrypted. */
   masterKey: string | null
-  /** Files that are not encrypted yet, or that an earlier master key can still open. */
+  /** Files and archived segments that are not encrypted yet, or that an earlier master key can still open. */
   filesLeft: number
   /** Their length in bytes. */
   bytesLeft: number

@@ -45,6 +45,9 @@ export function connect(
 /**
  * Creates a database in a new folder from a backup: a folder, or `s3://bucket/prefix`. The variables of AWS in the
  * environment say how to reach a bucket.
+ *
+ * If records in the backup are damaged, it creates the database with all that is intact. Then it fails with `corrupt`,
+ * and the error lists what is missing.
  */
 export function restore(
   backup: string,

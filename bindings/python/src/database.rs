@@ -429,10 +429,12 @@ impl Database {
         self.0.get().or_raise(py)?.db.recovery().map(told).transpose().or_raise(py)
     }
 
+    /// Returns the report and its warning.
     fn backup(&self, py: Python<'_>, path: Arg<PathBuf>) -> Given {
         self.call(py, move |db| {
             check_output(&path.0)?;
-            told(&db.backup(&path.0)?)
+            let report = db.backup(&path.0)?;
+            Ok((told(&report)?, report.warning()))
         })
     }
 

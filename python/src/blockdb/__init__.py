@@ -19,7 +19,7 @@ from collections.abc import Mapping as _Mapping
 from blockdb import _native
 from blockdb._native import Record
 from blockdb.collection import Collection
-from blockdb.database import Database
+from blockdb.database import BackupWarning, Database
 from blockdb.errors import (
     Closed,
     CollectionExists,
@@ -66,6 +66,7 @@ from blockdb.transfer import ExportOptions, ImportOptions
 __version__ = _native.VERSION
 
 __all__ = [
+    "BackupWarning",
     "Closed",
     "Collection",
     "CollectionExists",

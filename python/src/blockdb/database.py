@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import warnings
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
@@ -22,6 +23,12 @@ if TYPE_CHECKING:
     from typing_extensions import Unpack
 
 _T = TypeVar("_T")
+
+
+class BackupWarning(UserWarning):
+    """A backup only refers to archived records, so it cannot be restored without the archive."""
+
+    __module__ = "blockdb"
 
 
 class Database(Transfers):
@@ -343,9 +350,34 @@ class Database(Transfers):
     def backup(self, path: str | os.PathLike[str]) -> results.BackupReport:
         """Writes a backup to a folder, or updates an existing one. The database remains usable.
 
-        For a database on a server, the folder is on the server's machine.
+        For a database on a server, the folder is on the server's machine. A `BackupWarning` reports
+        that the backup only refers to archived records, so that a restore needs the archive.
         """
-        return results.read(results.BackupReport, self._native.backup(path))
+        return then(self._native.backup(path), _backed_up)
+
+    def archive(
+        self,
+        *,
+        take_over: bool = False,
+        folder: str | None = None,
+        clean: bool = False,
+        confirm: bool = False,
+    ) -> results.ArchiveReport:
+        """Takes the ownership of the archive, or finds its unused objects.
+
+        After `take_over`, other copies of this database cannot change its objects. With `folder`,
+        it takes over the folder of a copy that was given up, whose objects then count as unused.
+        `clean` finds the unused objects and reads all others. With `confirm`, it deletes the unused
+        ones. Read the `notes` of the report first. In a cluster, all nodes must run.
+        """
+        answer = self._perform(
+            "archive",
+            take_over=flag("take_over", take_over),
+            folder=None if folder is None else text("folder", folder),
+            clean=flag("clean", clean),
+            confirm=flag("confirm", confirm),
+        )
+        return results.read(results.ArchiveReport, answer)
 
     def expire(self, *, confirm: bool = False) -> results.ExpiryReport:
         """Counts the records older than `retain_max_days`, and dropped collections that are due.
@@ -403,6 +435,15 @@ class Database(Transfers):
 
     def __repr__(self) -> str:
         return f"<blockdb database {self._place}>"
+
+
+def _backed_up(told: tuple[str, str | None]) -> results.BackupReport:
+    """Converts the result of `backup`, and emits its warning."""
+    report, warning = told
+    if warning is not None:
+        # The level is that of the caller of `backup`, also in `blockdb.aio`.
+        warnings.warn(warning, BackupWarning, stacklevel=4)
+    return results.read(results.BackupReport, report)
 
 
 def _ran(told: tuple[str, str | None, list[str | Record | None]]) -> results.RunResult:

@@ -108,6 +108,9 @@ def restore(
     restored as the last backup until this time found it. `erasures` is a text that
     `Database.erasures` has returned: these records are erased again.
 
+    If records in the backup are damaged, it creates the database with all that is intact. Then it
+    raises `Corrupt`, which lists what is missing.
+
     >>> _ = db.backup("./copy")
     >>> blockdb.restore("./copy", "./again").collections[0].records
     2

@@ -7,7 +7,9 @@ use blockdb::access::BUILT_IN;
 use blockdb::api::catalogue::{OPERATIONS, Operation};
 use blockdb::api::witness::store;
 use blockdb::proof::{Note, VerifierKey, WitnessKey};
-use blockdb::{Aggregate, Code, Db, EraseOptions, IndexOptions, OperationList, Result, doc};
+use blockdb::{
+    Aggregate, ArchiveOptions, Code, Db, EraseOptions, IndexOptions, OperationList, Result, doc,
+};
 use serde_json::{Value, json};
 
 use crate::guarded::add_master_key;
@@ -22,6 +24,7 @@ database.drop_collection      - - - - - +
 database.erase_subject        - - - - - +
 database.export_subject       + + - - - -
 database.expire               - - - - - +
+database.archive              - - - - - +
 database.erasures             - - - - - +
 database.run                  + + + + + +
 database.begin                + + + + + +
@@ -137,6 +140,13 @@ fn call(served: &Served, db: &Db, operation: &Operation) -> Result<()> {
         "database.erase_subject" => db.erase_subject("nobody", REASON).map(drop),
         "database.export_subject" => db.export_subject("nobody", &Default::default()).map(drop),
         "database.expire" => db.expire(true).map(drop),
+        // The database has no archive. Only a caller with the permission gets this error.
+        "database.archive" => {
+            match db.archive(&ArchiveOptions { clean: true, ..Default::default() }) {
+                Err(error) if error.code() == Code::PreconditionFailed => Ok(()),
+                other => other.map(drop),
+            }
+        }
         "database.run" => db.run(&OperationList::default(), Default::default()).map(drop),
         "database.begin" => db.begin(Default::default()).map(drop),
         "database.changes" => db.changes("", None)?.try_for_each(|event| event.map(drop)),
@@ -265,6 +275,7 @@ fn request(served: &Served, token: &str, operation: &Operation) -> Option<u16> {
         "database.erase_subject" => json!({ "subject": "nobody", "reason": REASON }),
         "database.export_subject" => json!({ "subject": "nobody" }),
         "database.expire" => json!({ "confirm": true }),
+        "database.archive" => json!({ "clean": true }),
         "database.run" => json!([]),
         "database.backup" => json!({ "folder": served.dir().join(fresh("backup")) }),
         "database.rotate_master_key" => {
@@ -380,7 +391,8 @@ fn every_operation_is_allowed_to_the_roles_that_have_its_permission_and_to_no_ot
                 wrong.push(format!("{role} {name}: {called:?}"));
             }
             let status = request(&served, &token, operation);
-            if status.is_some_and(|status| (status < 400) != is_allowed) {
+            let has_passed = |status| status < 400 || (name == "database.archive" && status == 412);
+            if status.is_some_and(|status| has_passed(status) != is_allowed) {
                 wrong.push(format!("{role} {name} over HTTP: {status:?}"));
             }
             // A refused rotation leaves a new master key that is not in use, which `encrypt` refuses.

@@ -7,10 +7,10 @@ use std::time::Duration;
 use blockdb::proof::{CheckOptions, VerifierKeys};
 use blockdb::text::hex;
 use blockdb::{
-    AnswerOptions, Collection, CollectionOptions, Db, Document, EraseOptions, ErasedRevisions,
-    Find, FindVerifiedOptions, IndexOptions, InsertMany, LogBound, Object, OnError, OperationList,
-    OperationResult, Options, ProveFindOptions, ProveOptions, Record, Result, Timestamp,
-    Transaction, Value, VerifyOptions, Watch,
+    AnswerOptions, ArchiveOptions, Collection, CollectionOptions, Db, Document, EraseOptions,
+    ErasedRevisions, Find, FindVerifiedOptions, IndexOptions, InsertMany, LogBound, Object,
+    OnError, OperationList, OperationResult, Options, ProveFindOptions, ProveOptions, Record,
+    Result, Timestamp, Transaction, Value, VerifyOptions, Watch,
 };
 use blockdb_audit::cosigning::ask_now;
 
@@ -208,6 +208,12 @@ impl<'a> Play<'a> {
             "stats" => Answer::of(&db.stats()?),
             "backup" => Answer::of(&db.backup(a.needed("dir"))?),
             "expire" => Answer::of(&db.expire(a.flag("confirm").unwrap_or_default())?),
+            "archive" => Answer::of(&db.archive(&ArchiveOptions {
+                take_over: a.flag("take_over").unwrap_or_default(),
+                folder: a.text("folder"),
+                clean: a.flag("clean").unwrap_or_default(),
+                confirm: a.flag("confirm").unwrap_or_default(),
+            })?),
             "encryption" => Answer::of(&db.encryption()?),
             "encrypt" => Answer::of(&db.encrypt()?),
             "rotate_master_key" => Answer::of(&db.rotate_master_key()?),

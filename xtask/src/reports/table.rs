@@ -162,7 +162,9 @@ pub const REPORTS: &[Row] = &[
         Doc("The recovery report of opening a database."),
         Note("warnings", "Python and Node also emit each as a warning of the process."),
     ]),
-    ("BackupReport", "BackupReport", &[]),
+    ("BackupReport", "BackupReport", &[Added("referred"), Type("referred", Swift, "Int64")]),
+    ("ArchiveReport", "ArchiveReport", &[]),
+    ("UnusedObjects", "UnusedObjects", &[]),
     ("EncryptionStatus", "getEncryption", &[]),
 
     // Statistics

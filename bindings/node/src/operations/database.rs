@@ -61,7 +61,10 @@ pub fn carry_out(db: &Db, operation: &str, mut ask: Request<'_>) -> Result<Answe
             Items::new().text(&transfer(&mut ask)?.export_file(db, Path::new(ask.text()?))?).into()
         }
         "recovery" => Items::new().info(&db.recovery()).into(),
-        "backup" => Items::new().info(&db.backup(ask.output_path()?)?).into(),
+        "backup" => {
+            let report = db.backup(ask.output_path()?)?;
+            Items::new().info(&report).optional(report.warning().as_deref()).into()
+        }
         "close" => db.close()?.into(),
         _ => return Err(unknown(operation)),
     })

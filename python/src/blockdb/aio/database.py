@@ -38,6 +38,7 @@ class Database:
     verify_published = awaited(blockdb.Database.verify_published)
     stats = awaited(blockdb.Database.stats)
     backup = awaited(blockdb.Database.backup)
+    archive = awaited(blockdb.Database.archive)
     expire = awaited(blockdb.Database.expire)
     erasures = awaited(blockdb.Database.erasures)
     encryption = awaited(blockdb.Database.encryption)

@@ -615,6 +615,35 @@ class BackupReport:
     """Blocks that this call copied."""
     bytes: int
     """Bytes of the copied blocks."""
+    referred: int = 0
+    """Records that are not in the backup, because it only refers to them in the archive. A restore
+    then needs the archive."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ArchiveReport:
+    """The result of work on the archive."""
+
+    checked: int
+    """The number of used objects that were read and found intact."""
+    unused: list[UnusedObjects]
+    """The objects that nothing uses, by the folders of their collections."""
+    is_deleted: bool
+    """Whether they were deleted."""
+    notes: list[str]
+    """What the caller should know, as sentences."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class UnusedObjects:
+    """The unused objects of one collection in one place."""
+
+    folder: str
+    """The address of their folder."""
+    objects: int
+    """Their number, with the files of interrupted writes and the versions of deleted objects."""
+    bytes: int
+    """Their length, without such files and versions."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -627,7 +656,8 @@ class EncryptionStatus:
     master_key: str | None
     """The id of the master key. `None` if the database is not encrypted."""
     files_left: int
-    """Files that are not encrypted yet, or that an earlier master key can still open."""
+    """Files and archived segments that are not encrypted yet, or that an earlier master key can
+    still open."""
     bytes_left: int
     """Their length in bytes."""
 

@@ -1,4 +1,4 @@
-"""The results of proofs, verifications, backups and repairs."""
+"""The results of proofs, verifications, backups, repairs and work on the archive."""
 
 from __future__ import annotations
 
@@ -8,11 +8,13 @@ from typing import Literal
 
 from blockdb._native import Record
 from blockdb.results.generated import (
+    ArchiveReport,
     BackupReport,
     ErasedBy,
     Fault,
     Interrupted,
     NotCompared,
+    UnusedObjects,
     VerifiedCollection,
     VerifyReportFields,
 )
@@ -20,6 +22,7 @@ from blockdb.results.generated import (
 __all__ = [
     "AgainstReport",
     "AppliedErasures",
+    "ArchiveReport",
     "BackupReport",
     "Checked",
     "ConsistencyProof",
@@ -34,6 +37,7 @@ __all__ = [
     "RepairedCollection",
     "RestoreReport",
     "RestoredCollection",
+    "UnusedObjects",
     "VerifiedCollection",
     "VerifyReport",
     "WitnessFailure",

@@ -269,11 +269,26 @@ public final class Database: Sendable {
         try Value.document(await perform("stats"))
     }
 
-    /// Writes a backup to the folder `dir`, or adds new data to an existing one. The database remains usable.
+    /// Writes a backup to the folder `dir`, or adds new data to an existing one. The database remains usable. If
+    /// `referred` in the report is not 0, a restore needs the archive.
     @discardableResult
     public func backup(dir: String) async throws -> BackupReport {
         let native = native
         return try await away { try report(native.backup(path: dir)) }
+    }
+
+    /// Takes the ownership of the archive, or finds its unused objects. After `takeOver`, other copies of this database
+    /// cannot change its objects. With `folder`, it takes over the folder of a copy that was given up, whose objects
+    /// then count as unused. `clean` finds the unused objects and reads all others. With `confirm`, it deletes the
+    /// unused ones. Read the notes of the report first. In a cluster, all nodes must run. Packages for phones reach an
+    /// archive only through a server.
+    @discardableResult
+    public func archive(
+        takeOver: Bool = false, folder: String? = nil, clean: Bool = false, confirm: Bool = false
+    ) async throws -> ArchiveReport {
+        var arguments: Document = ["take_over": .bool(takeOver), "clean": .bool(clean), "confirm": .bool(confirm)]
+        arguments["folder"] = folder.map(Value.string)
+        return try report(await perform("archive", arguments))
     }
 
     /// Returns whether the files are encrypted, and how many are not yet.
@@ -344,6 +359,9 @@ public final class Database: Sendable {
     /// Creates a database in the folder `to` from a backup. `blocks` maps collections to the last block to restore. With
     /// `at`, the whole database is restored as the last backup until this time found it. `erasures` is a text that
     /// ``erasures()`` has returned: these records are erased again.
+    ///
+    /// If records in the backup are damaged, it creates the database with all that is intact. Then it fails with
+    /// `corrupt`, and the error lists what is missing.
     @discardableResult
     public static func restore(
         from backup: String, to path: String, blocks: [String: Int64] = [:], at time: Timestamp? = nil,

@@ -514,6 +514,31 @@ public struct BackupReport: Codable, Hashable, Sendable {
     public let blocks: Int64
     /// Bytes of the copied blocks.
     public let bytes: Int64
+    /// Records that are not in the backup, because it only refers to them in the archive. A restore then needs the
+    /// archive.
+    public let referred: Int64
+}
+
+/// The result of work on the archive.
+public struct ArchiveReport: Codable, Hashable, Sendable {
+    /// The number of used objects that were read and found intact.
+    public let checked: Int64
+    /// The objects that nothing uses, by the folders of their collections.
+    public let unused: [UnusedObjects]
+    /// Whether they were deleted.
+    public let isDeleted: Bool
+    /// What the caller should know, as sentences.
+    public let notes: [String]
+}
+
+/// The unused objects of one collection in one place.
+public struct UnusedObjects: Codable, Hashable, Sendable {
+    /// The address of their folder.
+    public let folder: String
+    /// Their number, with the files of interrupted writes and the versions of deleted objects.
+    public let objects: Int64
+    /// Their length, without such files and versions.
+    public let bytes: Int64
 }
 
 /// Whether the files of a database are encrypted. Each node of a cluster has its own files and its own master key.
@@ -522,7 +547,7 @@ public struct EncryptionStatus: Codable, Hashable, Sendable {
     public let isEncrypted: Bool
     /// The id of the master key. `nil` if the database is not encrypted.
     public let masterKey: String?
-    /// Files that are not encrypted yet, or that an earlier master key can still open.
+    /// Files and archived segments that are not encrypted yet, or that an earlier master key can still open.
     public let filesLeft: Int64
     /// Their length in bytes.
     public let bytesLeft: Int64

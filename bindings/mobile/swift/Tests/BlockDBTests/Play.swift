@@ -168,6 +168,11 @@ final class Play {
         case "stats": return .value(.object(try await db.stats()))
         case "backup": return .value(try told(try await db.backup(dir: a.text("dir")!)))
         case "expire": return .value(try told(try await db.expire(confirm: a.flag("confirm") ?? false)))
+        case "archive":
+            let report = try await db.archive(
+                takeOver: a.flag("take_over") ?? false, folder: a.text("folder"), clean: a.flag("clean") ?? false,
+                confirm: a.flag("confirm") ?? false)
+            return .value(try told(report))
         case "encryption": return .value(try told(try await db.encryption()))
         case "encrypt": return .value(try told(try await db.encrypt()))
         case "rotate_master_key": return .value(try told(try await db.rotateMasterKey()))

@@ -165,8 +165,25 @@ class Database internal constructor(val blocking: blockdb.sync.Database) {
     /** Returns statistics, with the names used in all interfaces. */
     suspend fun stats(): Map<String, Any?> = away { blocking.stats() }
 
-    /** Writes a backup to the folder [dir], or adds new data to an existing one. The database remains usable. */
+    /**
+     * Writes a backup to the folder [dir], or adds new data to an existing one. The database remains usable. If
+     * [BackupReport.referred] is not 0, a restore needs the archive.
+     */
     suspend fun backup(dir: String): BackupReport = away { blocking.backup(dir) }
+
+    /**
+     * Takes the ownership of the archive, or finds its unused objects. After [takeOver], other copies of this database
+     * cannot change its objects. With [folder], it takes over the folder of a copy that was given up, whose objects then
+     * count as unused. [clean] finds the unused objects and reads all others. With [confirm], it deletes the unused
+     * ones. Read the notes of the report first. In a cluster, all nodes must run. Packages for phones reach an archive
+     * only through a server.
+     */
+    suspend fun archive(
+        takeOver: Boolean = false,
+        folder: String? = null,
+        clean: Boolean = false,
+        confirm: Boolean = false,
+    ): ArchiveReport = away { blocking.archive(takeOver, folder, clean, confirm) }
 
     /** Returns whether the files are encrypted, and how many are not yet. */
     suspend fun encryption(): EncryptionStatus = away { blocking.encryption() }
@@ -321,6 +338,9 @@ class Database internal constructor(val blocking: blockdb.sync.Database) {
          * Creates a database in the folder [to] from a backup. [blocks] maps collections to the last block to
          * restore. With [at], the whole database is restored as the last backup until this time found it.
          * [erasures] is a text that [Database.erasures] has returned: these records are erased again.
+         *
+         * If records in the backup are damaged, it creates the database with all that is intact. Then it throws
+         * [BlockDBException.Corrupt], which lists what is missing.
          */
         suspend fun restore(
             from: String,

@@ -598,6 +598,35 @@ data class BackupReport(
     val blocks: Long,
     /** Bytes of the copied blocks. */
     val bytes: Long,
+    /**
+     * Records that are not in the backup, because it only refers to them in the archive. A restore then needs the
+     * archive.
+     */
+    val referred: Long = 0,
+)
+
+/** The result of work on the archive. */
+@Serializable
+data class ArchiveReport(
+    /** The number of used objects that were read and found intact. */
+    val checked: Long,
+    /** The objects that nothing uses, by the folders of their collections. */
+    val unused: List<UnusedObjects>,
+    /** Whether they were deleted. */
+    val isDeleted: Boolean,
+    /** What the caller should know, as sentences. */
+    val notes: List<String>,
+)
+
+/** The unused objects of one collection in one place. */
+@Serializable
+data class UnusedObjects(
+    /** The address of their folder. */
+    val folder: String,
+    /** Their number, with the files of interrupted writes and the versions of deleted objects. */
+    val objects: Long,
+    /** Their length, without such files and versions. */
+    val bytes: Long,
 )
 
 /** Whether the files of a database are encrypted. Each node of a cluster has its own files and its own master key. */
@@ -607,7 +636,7 @@ data class EncryptionStatus(
     val isEncrypted: Boolean,
     /** The id of the master key. `null` if the database is not encrypted. */
     val masterKey: String?,
-    /** Files that are not encrypted yet, or that an earlier master key can still open. */
+    /** Files and archived segments that are not encrypted yet, or that an earlier master key can still open. */
     val filesLeft: Long,
     /** Their length in bytes. */
     val bytesLeft: Long,

@@ -1,5 +1,6 @@
 package blockdb.sync
 
+import blockdb.ArchiveReport
 import blockdb.BackupReport
 import blockdb.Checked
 import blockdb.CheckedAnswer
@@ -199,6 +200,15 @@ class Database internal constructor(private val native: NativeDatabase) : AutoCl
 
     /** See [blockdb.Database.backup]. */
     fun backup(dir: String): BackupReport = report(crossing { native.backup(dir) })
+
+    /** See [blockdb.Database.archive]. */
+    fun archive(
+        takeOver: Boolean = false,
+        folder: String? = null,
+        clean: Boolean = false,
+        confirm: Boolean = false,
+    ): ArchiveReport =
+        report(perform("archive", "take_over" to takeOver, "folder" to folder, "clean" to clean, "confirm" to confirm))
 
     /** See [blockdb.Database.encryption]. */
     fun encryption(): EncryptionStatus = report(perform("encryption"))
