@@ -1,6 +1,7 @@
 //! Upgrades a cluster that an earlier build has founded, one node after the other, while a client writes.
 
 mod answers;
+mod archive;
 
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,13 +12,16 @@ use blockdb_server::node::cluster::{Question, ask};
 
 use crate::shell::cluster::free_ports;
 use crate::shell::server::Server;
-use crate::shell::{PATIENCE, Shell};
+use crate::shell::{PATIENCE, Shell, process};
+use archive::Archived;
 
 /// Three nodes, of which some may run the earlier build.
 struct Mixed {
     shell: Shell,
     /// The path of the earlier program.
     older: String,
+    /// Whether this program knows archives. The nodes then share one.
+    has_archive: bool,
     /// The addresses of the three nodes for clients, and then those for other nodes.
     ports: Vec<String>,
     nodes: Vec<Option<Server>>,
@@ -27,13 +31,14 @@ impl Mixed {
     /// Lets the earlier build found the cluster, with a collection in each of three groups.
     fn found() -> Mixed {
         let older = std::env::var("BLOCKDB_OLDER").unwrap();
+        let shell = Shell::new();
+        let has_archive = shell.run(&format!("'{older}' archive --help")).status == 0;
         let mut mixed =
-            Mixed { shell: Shell::new(), older, ports: free_ports(6), nodes: Vec::new() };
+            Mixed { shell, older, has_archive, ports: free_ports(6), nodes: Vec::new() };
         let ports = mixed.ports.clone();
         for at in 0..3 {
             let addresses = format!("--listen {} --peer-listen {}", ports[at], ports[at + 3]);
-            let mut command = mixed.shell.prepare(Command::new(&mixed.older));
-            command.args(["--db", &format!("node-{at}"), "serve"]);
+            let mut command = mixed.serve(Command::new(&mixed.older), at);
             if at == 0 {
                 mixed.shell.ok(&format!("'{}' --db node-0 cluster init {addresses}", mixed.older));
             } else {
@@ -49,6 +54,17 @@ impl Mixed {
         mixed
     }
 
+    /// Lets `program` serve the folder of a node. Earlier builds without an archive refuse its settings.
+    fn serve(&self, program: Command, at: usize) -> Command {
+        let mut command = self.shell.prepare(program);
+        command.args(["--db", &format!("node-{at}"), "serve"]);
+        if self.has_archive {
+            command.env("BLOCKDB_ARCHIVE_PLACE", self.shell.path("archive"));
+            command.env("BLOCKDB_ARCHIVE_AFTER", "0s");
+        }
+        command
+    }
+
     fn url(&self, at: usize) -> String {
         format!("http://{}", self.ports[at])
     }
@@ -61,6 +77,21 @@ impl Mixed {
     #[track_caller]
     fn older(&self, arguments: &str) -> String {
         self.shell.ok(&format!("'{}' --db {} {arguments}", self.older, self.urls()))
+    }
+
+    /// Waits until `is_true`.
+    #[track_caller]
+    fn wait_until(&self, what: &str, mut is_true: impl FnMut() -> bool) {
+        let begun = Instant::now();
+        while !is_true() {
+            assert!(begun.elapsed() < PATIENCE, "{what}");
+            std::thread::sleep(Duration::from_millis(200));
+        }
+    }
+
+    /// The problems that the node `at` lists.
+    fn problems(&self, at: usize) -> String {
+        ask(&self.url(at), Question::Status).unwrap().problems.join("\n")
     }
 
     /// Waits until the leader knows three voters and no problem except their versions.
@@ -84,14 +115,14 @@ impl Mixed {
     /// Starts a node again with this build. It asks for leases, which earlier nodes neither grant nor wait for.
     fn upgrade(&mut self, at: usize) {
         assert!(self.nodes[at].take().unwrap().terminate().success());
-        let mut command = self.shell.blockdb(&format!("--db node-{at} serve"));
+        let mut command = self.serve(process::blockdb(), at);
         command.env("BLOCKDB_CLUSTER_READ_LEASES", "true");
         self.nodes[at] = Some(Server::of(command));
         self.await_health();
     }
 
     /// Lets each node lead group 0, and uses the cluster with the earlier command. `written` counts its records.
-    fn use_with_each_leader(&self, written: &mut u64) {
+    fn use_with_each_leader(&self, written: &mut u64, archived: &mut Option<Archived>) {
         for leader in 1..=3 {
             self.older(&format!("cluster transfer-leader {leader}"));
             *written += 1;
@@ -101,11 +132,52 @@ impl Mixed {
                 let events = options.connect(&self.url(at)).unwrap().collection("events");
                 assert_eq!(events.count().unwrap(), *written);
             }
+            archived.iter_mut().for_each(|archived| archived.hold_and_erase(self));
         }
         // The collection returns to its group, so that it passes all of them.
         for group in [1, 2, 0] {
             self.older(&format!("cluster move events --to {group}"));
         }
+    }
+
+    /// Checks that node 1, which runs this build, names what waits for node 3, and refuses only what that node cannot read.
+    fn check_waiting(&self) {
+        let is_named = || self.problems(0).contains("node 3 runs an earlier version");
+        self.wait_until("the status names the earlier node", is_named);
+        self.older("cluster transfer-leader 1");
+        let ran =
+            self.shell.run(&format!("blockdb --db {} configure events columns=n", self.urls()));
+        match self.has_archive {
+            true => assert_eq!(ran.status, 0, "{ran:?}"),
+            false => assert!(ran.stderr.contains("node 3 runs an earlier version"), "{ran:?}"),
+        }
+    }
+
+    /// Checks that the earlier program can neither join the upgraded cluster, nor return as node 3.
+    fn check_refusals(&mut self) {
+        let ports = free_ports(2);
+        let addresses = format!("--listen {} --peer-listen {}", ports[0], ports[1]);
+        let join =
+            format!("'{}' --db node-3 serve --join {} {addresses}", self.older, self.ports[3]);
+        let ran = self.shell.run(&join);
+        assert!(ran.status != 0 && ran.stderr.contains("runs an earlier version"), "{ran:?}");
+        // Builds without archives cannot open the folder any more.
+        if self.has_archive {
+            assert!(self.nodes[2].take().unwrap().terminate().success());
+            let returned = Server::spawn(self.serve(Command::new(&self.older), 2));
+            let is_refused = || self.problems(0).contains("node 3 is refused");
+            self.wait_until("the status names the refused node", is_refused);
+            self.shell.ok(&format!("blockdb --db {} insert left --key late '{{}}'", self.url(0)));
+            returned.kill();
+            self.nodes[2] = Some(Server::of(self.serve(process::blockdb(), 2)));
+            self.await_end_of_upgrade();
+        }
+    }
+
+    fn await_end_of_upgrade(&self) {
+        self.wait_until("no node lists a problem", || {
+            (0..3).all(|at| self.problems(at).is_empty())
+        });
     }
 }
 
@@ -137,20 +209,22 @@ fn write_pairs(urls: &str, is_over: &AtomicBool) -> Vec<String> {
 fn nodes_of_an_earlier_build_and_of_this_one_run_in_one_cluster() {
     static IS_OVER: AtomicBool = AtomicBool::new(false);
     let (mut mixed, mut written) = (Mixed::found(), 0);
+    let mut archived = mixed.has_archive.then(|| Archived::fill(&mixed));
     let urls = mixed.urls();
     let writer = std::thread::spawn(move || write_pairs(&urls, &IS_OVER));
     for at in 0..3 {
         mixed.upgrade(at);
-        mixed.use_with_each_leader(&mut written);
+        mixed.use_with_each_leader(&mut written, &mut archived);
         // An earlier node restarts while others run this build.
         if at < 2 {
             mixed.nodes[2].take().unwrap().kill();
-            let mut command = mixed.shell.prepare(Command::new(&mixed.older));
-            command.args(["--db", "node-2", "serve"]);
-            mixed.nodes[2] = Some(Server::of(command));
+            mixed.nodes[2] = Some(Server::of(mixed.serve(Command::new(&mixed.older), 2)));
             mixed.await_health();
+            mixed.check_waiting();
+            archived.iter_mut().for_each(Archived::add_segment);
         }
     }
+    mixed.await_end_of_upgrade();
     IS_OVER.store(true, Ordering::Relaxed);
     let acknowledged = writer.join().unwrap();
     let db = Db::connect(&mixed.urls()).unwrap();
@@ -160,7 +234,9 @@ fn nodes_of_an_earlier_build_and_of_this_one_run_in_one_cluster() {
     });
     assert_eq!(left, right);
     assert!(acknowledged.len() > 50 && acknowledged.iter().all(|key| left.contains(key)));
+    archived.iter_mut().for_each(|archived| archived.check_at_end(&mixed));
     let report = db.verify(&Default::default(), &|_, _| {}).unwrap();
     assert!(report.is_clean(), "{:?}", report.faults);
     println!("{} transactions were acknowledged during the upgrade", acknowledged.len());
+    mixed.check_refusals();
 }

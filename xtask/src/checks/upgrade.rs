@@ -1,5 +1,5 @@
-//! `cargo xtask upgrade REVISION`: builds the command of an earlier commit, and upgrades a cluster of it under load
-//! (`cli/tests/cluster/upgrade.rs`). Its verifier and its monitor must also accept a log with statements.
+//! `cargo xtask upgrade REVISION`: builds the command of an earlier commit, and upgrades a cluster of it under load, with an
+//! archive (`cli/tests/cluster/upgrade.rs`). Its verifier and its monitor must also accept a log with statements.
 
 use std::path::PathBuf;
 
