@@ -60,8 +60,8 @@ pub trait OtherGroups: Debug + Send + Sync {
     -> Result<Vec<u64>>;
 
     /// Asks all nodes which shelves of the archive they use or can use. With `checks`, the leader of each group instead reads the objects
-    /// of its stubs. Fails if a node or a replica does not answer.
-    fn archive_uses(&self, checks: bool) -> Result<Uses>;
+    /// of its stubs, and mends them if the value is true. Fails if a node or a replica does not answer.
+    fn archive_uses(&self, checks: Option<bool>) -> Result<Uses>;
 }
 
 impl Database {

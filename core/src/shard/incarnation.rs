@@ -254,7 +254,11 @@ fn add_lost_erasure(
     let (mut records, mut keys) = (0, 0);
     let mut reader = view.core.ledger.reader();
     for seq in lost.iter() {
-        let leaf = reader.read_leaf(seq)?;
+        let leaf = match reader.read_leaf(seq) {
+            // A restore has kept this hole.
+            Err(error) if error.code() == Code::Corrupt && cause == Cause::Restore => continue,
+            leaf => leaf?,
+        };
         let Some(leaf) = leaf.filter(|leaf| leaf.kind == LeafKind::Record) else { continue };
         records += 1;
         keys += u64::from(match &leaf.key {

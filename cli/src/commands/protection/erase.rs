@@ -85,7 +85,7 @@ impl Erase {
         if erased.records > 0 {
             note(
                 output.format(),
-                "each backup keeps the documents until its next run, also archived ones",
+                "each backup keeps its copies of the documents until its next run",
             );
         }
         Ok(output.object(&json!({

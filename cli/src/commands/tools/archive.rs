@@ -1,7 +1,7 @@
 //! `archive`: sets where the closed segments of a folder move, moves those that are due, and shows what is where. It also takes
 //! the ownership of objects, and deletes unused ones.
 
-use std::path::Path;
+use std::path::{Component, Path, PathBuf};
 use std::time::Duration;
 
 use blockdb::disk::archive::SETTINGS_FILE;
@@ -58,7 +58,7 @@ pub struct Archive {
     /// What backups have of archived segments; a restore from references needs the archive
     #[arg(long, value_name = "FORM", value_parser = ["copies", "references"])]
     backups: Option<String>,
-    /// Become the owner of the objects. With FOLDER, of those of a copy that was given up
+    /// Become the owner of the objects. With FOLDER and --clean, of those of a copy that was given up
     #[arg(long, value_name = "FOLDER")]
     take_over: Option<Option<String>>,
     /// Show the objects that nothing uses, and check all others
@@ -89,8 +89,8 @@ impl Archive {
         if has_flags {
             if let Some(former) = self.store(cli.folder()?, cli.has_database())? {
                 let text = format!(
-                    "the objects in {former} stay there, and erasures still reach them. `blockdb archive --clean` deletes those that \
-                     are not used any more"
+                    "the objects in {former} stay there. If this folder owns them, erasures still reach them, and `blockdb archive \
+                     --clean` deletes the unused ones"
                 );
                 note(cli.output, &text);
             }
@@ -232,7 +232,15 @@ fn absolute(path: &str) -> Outcome<String> {
     let absolute = std::path::absolute(path);
     let absolute =
         absolute.map_err(|error| Error::invalid(format!("invalid path {path:?}: {error}")))?;
-    Ok(absolute.to_string_lossy().into_owned())
+    let mut plain = PathBuf::new();
+    for part in absolute.components() {
+        // After a link, `..` leads elsewhere.
+        match part == Component::ParentDir && !plain.is_symlink() && !plain.ends_with("..") {
+            true => _ = plain.pop(),
+            false => plain.push(part),
+        }
+    }
+    Ok(plain.to_string_lossy().into_owned())
 }
 
 fn move_due(cli: &Cli, db: &Db) -> Outcome {

@@ -2,7 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-use blockdb::{Options, RestoreReport, Timestamp};
+use blockdb::disk::real::RealVfs;
+use blockdb::{ArchiveSettings, Options, RestoreReport, Timestamp};
 use blockdb_transfer::files::check_output;
 use clap::Args;
 
@@ -66,6 +67,11 @@ impl Restore {
         note(cli.output, &format!("restored the state of {time} from {place}"));
         if let Some(lacks) = &report.lacks {
             note(cli.output, &format!("this state is partial: it lacks {lacks}"));
+        }
+        if !ArchiveSettings::load(&RealVfs, to)?.place.is_empty() {
+            let text = "the objects of the original stay in its archive, and erasures here do not reach them. If it is given up, \
+                        `blockdb archive --clean` shows how to delete them";
+            note(cli.output, text);
         }
         if let Some(nodes) = self.nodes {
             let text = format!(

@@ -37,6 +37,7 @@ use crate::api;
 use crate::api::calls::stop_flag;
 use crate::collection::CollectionOptions;
 use crate::collection::descriptor::Tombstone;
+use crate::database::archive::unused::{ArchiveOptions, ArchiveReport};
 use crate::database::backup::BackupReport;
 use crate::database::encrypt::EncryptionStatus;
 use crate::database::erasure::expire::ExpiryReport;
@@ -116,6 +117,8 @@ impl Db {
         export_subject(subject: by_ref str, options: by_ref SubjectOptions) -> SubjectExport;
         /// [`crate::Db::expire`]
         expire(confirm: by_value bool) -> ExpiryReport;
+        /// [`crate::Db::archive`]
+        archive(options: by_ref ArchiveOptions) -> ArchiveReport;
         /// [`crate::Db::erasures`]
         erasures() -> String;
         /// [`crate::Db::stats`]

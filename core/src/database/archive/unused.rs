@@ -22,6 +22,7 @@ use crate::error::{Code, Error, Result};
 use crate::host::supervision;
 use crate::ledger::outdated_names;
 use crate::shard::Shard;
+use crate::shard::replica::level::Level;
 use crate::sorting::ColdSort;
 
 /// What to do with the archive of a database.
@@ -30,8 +31,8 @@ use crate::sorting::ColdSort;
 pub struct ArchiveOptions {
     /// Make this database the owner of its objects. Other copies of it cannot change them any more.
     pub take_over: bool,
-    /// With `take_over`: the folder in the archive of another copy of this database that was given up, as the notes name it. Its objects
-    /// then count as unused.
+    /// With `take_over` and `clean`: the folder in the archive of another copy of this database that was given up, as the notes name
+    /// it. Its objects count as unused, and only `confirm` takes them over.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub folder: Option<String>,
     /// Find the objects that nothing uses, and read all others.
@@ -120,12 +121,12 @@ impl Uses {
         Ok(())
     }
 
-    /// Reads the objects in the stubs of `shard`, and adds their shelves.
-    pub(crate) fn add_checked(&mut self, shard: &Shard) -> Result<()> {
+    /// Reads the objects in the stubs of `shard`, and adds their shelves. With `mends`, an older generation replaces a lost one.
+    pub(crate) fn add_checked(&mut self, shard: &Shard, mends: bool) -> Result<()> {
         let state = shard.snapshot();
         let proceed = || supervision::check_rights().and_then(|()| shard.env.check_not_stopping());
         for view in state.collections.values().filter(|it| it.descriptor.status.is_complete()) {
-            let (shelves, count) = view.core.ledger.check_objects(&proceed)?;
+            let (shelves, count) = view.core.ledger.check_objects(mends, &proceed)?;
             for shelf in shelves {
                 let folder = format!("{}/{}", shard.env.archive.folder(view.core.id), shelf.name);
                 self.insert(&shelf.address.unwrap_or_default(), &folder);
@@ -164,8 +165,7 @@ impl Uses {
 }
 
 impl Listed {
-    fn read(archive: &Archive, place: &Arc<Place>, folder: &str) -> Result<Listed> {
-        archive.check_owner(place, folder)?;
+    fn read(place: &Arc<Place>, folder: &str) -> Result<Listed> {
         let objects = place.list(folder)?.into_iter().map(|(name, bytes)| (name, Some(bytes)));
         let remains = place.remains(folder)?.into_iter().map(|name| (name, None));
         let mut shelves = BTreeMap::<String, Vec<_>>::new();
@@ -225,19 +225,19 @@ impl Database {
     pub fn tend_archive(&self, options: &ArchiveOptions) -> Result<ArchiveReport> {
         self.check_writable()?;
         let ArchiveOptions { take_over, folder, clean, confirm } = options;
-        if !take_over && (folder.is_some() || !clean) || *confirm && !clean {
+        if !clean && (!take_over || *confirm || folder.is_some()) || folder.is_some() && !take_over
+        {
             return Err(Error::invalid(
-                "give take_over or clean; folder needs take_over, and confirm needs clean",
+                "give take_over or clean; folder needs both, and confirm needs clean",
             ));
         }
+        self.shard.check_all_read(Level::OwnedArchives, "taking over or cleaning the archive")?;
         let mut report = ArchiveReport::default();
-        match folder {
-            Some(folder) => self.adopt_folder(folder, &mut report)?,
-            None if *take_over => self.take_over(&mut report)?,
-            None => {}
+        if *take_over && folder.is_none() {
+            self.take_over(&mut report)?;
         }
         if *clean {
-            self.clean_archive(*confirm, &mut report)?;
+            self.clean_archive(folder.as_deref(), *confirm, &mut report)?;
         }
         Ok(report)
     }
@@ -259,11 +259,19 @@ impl Database {
     }
 
     fn take_over(&self, report: &mut ArchiveReport) -> Result<()> {
-        let archive = &self.shard.env.archive;
+        let (archive, mut uses) = (&self.shard.env.archive, Uses::default());
+        self.all_shards().iter().try_for_each(|shard| uses.add_shelves(shard, false))?;
         for (place, folder) in
             self.archive_folders()?.iter().filter(|it| it.1 == archive.own_folder())
         {
             let path = place.path(folder);
+            if uses.has_place(place.address())
+                && place
+                    .folders(folder)
+                    .is_ok_and(|all| all.iter().all(|it| it.ends_with(OWNER_FOLDER)))
+            {
+                report.notes.push(format!("{} lacks all archived records; check that it is mounted, and that its endpoint is right", path.display()));
+            }
             report.notes.push(match archive.take_over(place, folder) {
                 Ok(()) => format!(
                     "this database owns the objects in {}; other copies of it cannot change them",
@@ -286,24 +294,12 @@ impl Database {
         Ok(())
     }
 
-    /// Takes over the folder of another copy of this database.
-    fn adopt_folder(&self, folder: &str, report: &mut ArchiveReport) -> Result<()> {
-        let mut found = self.other_copies()?;
-        found.retain(|(_, it)| it == folder);
-        if found.is_empty() {
-            let detail = format!(
-                "the archive has no folder {folder:?} of another copy of this database; `blockdb archive --clean` names them"
-            );
-            return Err(Error::new(Code::NotFound, detail));
-        }
-        for (place, folder) in found {
-            self.shard.env.archive.take_over(&place, &folder)?;
-            report.notes.push(format!(
-                "the objects in {} count as unused from now on",
-                place.path(&folder).display()
-            ));
-        }
-        Ok(())
+    /// The place with `folder`, which is that of another copy of this database.
+    fn given_up(&self, folder: &str) -> Result<(Arc<Place>, String)> {
+        self.other_copies()?.into_iter().find(|(_, it)| it == folder).ok_or_else(|| {
+            let detail = format!("the archive has no folder {folder:?} of another copy of this database; `blockdb archive --clean` names them");
+            Error::new(Code::NotFound, detail)
+        })
     }
 
     /// The folders in the place of the settings that belong to the original of this database, or to one that was restored from it.
@@ -316,13 +312,25 @@ impl Database {
         Ok(others.map(|folder| (place.clone(), folder)).collect())
     }
 
-    fn clean_archive(&self, deletes: bool, report: &mut ArchiveReport) -> Result<()> {
+    fn clean_archive(
+        &self,
+        given_up: Option<&str>,
+        deletes: bool,
+        report: &mut ArchiveReport,
+    ) -> Result<()> {
         let (archive, shards) = (&self.shard.env.archive, self.all_shards());
-        let folders = self.archive_folders()?;
-        let listed: Vec<_> =
-            folders.iter().map(|(place, folder)| Listed::read(archive, place, folder)).collect();
+        let mut folders = self.archive_folders()?;
+        if let Some(folder) = given_up {
+            folders.retain(|(_, it)| it != folder);
+            folders.push(self.given_up(folder)?);
+        }
+        let list = |(place, folder): &(Arc<Place>, String)| {
+            (given_up != Some(folder)).then(|| archive.check_owner(place, folder)).transpose()?;
+            Listed::read(place, folder)
+        };
+        let listed: Vec<_> = folders.iter().map(list).collect();
         let uses = |checks: bool| match self.other_groups() {
-            Some(others) => others.archive_uses(checks).map(Uses::sorted),
+            Some(others) => others.archive_uses(checks.then_some(deletes)).map(Uses::sorted),
             None if self.shard.is_replica() => Err(Error::new(
                 Code::Unavailable,
                 "only a running cluster knows which objects its nodes use",
@@ -330,7 +338,11 @@ impl Database {
             None => {
                 let mut uses = Uses::default();
                 let mut add = |shard| {
-                    if checks { uses.add_checked(shard) } else { uses.add_shelves(shard, false) }
+                    if checks {
+                        uses.add_checked(shard, deletes)
+                    } else {
+                        uses.add_shelves(shard, false)
+                    }
                 };
                 shards.iter().try_for_each(|shard| add(shard)).map(|()| uses.sorted())
             }
@@ -381,7 +393,14 @@ impl Database {
             }
             listed.keep_unused(&used, &checked);
             report.unused.extend(listed.summary());
+            if given_up == Some(folder)
+                && let Some(time_us) = archive.last_use_us(place, folder)?
+            {
+                let time = Timestamp::from_micros(time_us);
+                report.notes.push(format!("the database that owns {folder} was running at {time}; without these objects, it lacks all archived records"));
+            }
             if deletes {
+                (given_up == Some(folder)).then(|| archive.take_over(place, folder)).transpose()?;
                 listed.delete(archive)?;
                 (!is_needed).then(|| archive.give_up(place, folder, !is_alias)).transpose()?;
             }

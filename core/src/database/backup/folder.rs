@@ -39,6 +39,7 @@ impl<'a> FolderBackup<'a> {
         }
         let check = |found| check_own(found, env.database_id, dir);
         let (_lock, before) = take_folder(&*env.host.vfs, dir, check)?;
+        env.archive.check_backup(&dir.to_string_lossy(), before.collections.is_empty())?;
         if let Some(encryption) = encryption {
             encryption.inherit_keys(&env.dir, dir)?;
         }

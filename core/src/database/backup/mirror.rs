@@ -96,6 +96,7 @@ impl Mirror {
             dir,
             env.database_id,
         )?;
+        env.archive.check_backup(&dir.to_string_lossy(), mirror.restart.collections.is_empty())?;
         encryption.iter().try_for_each(|encryption| encryption.inherit_keys(&env.dir, dir))?;
         mirror.copy.begin_backup(&mirror.restart, env.database_id)?;
         Ok(mirror)
@@ -127,11 +128,6 @@ impl Mirror {
     /// Whether this run of the backup refers to archived segments.
     pub fn refers(&self, archive: &Archive) -> Result<bool> {
         self.copy.refers(archive, &self.restart)
-    }
-
-    /// The ledger of the log `id`.
-    pub(super) fn ledger(&mut self, id: CollectionId) -> Result<&Ledger> {
-        Ok(&self.growing(id)?.ledger)
     }
 
     /// The number of leaves that the folder has of a log.

@@ -66,6 +66,14 @@ impl Copy {
             }
             aligned.has_fetched |= matches!(fetched, Ok(true));
             aligned.outcome = aligned.outcome.and(fetched.map(drop));
+            // Its blocks were read back when they were copied, but a whole file is easily lost.
+            let whole = ledger.check_segments().map_err(|error| match error.code() {
+                Code::Corrupt => {
+                    error.note("this backup cannot be restored completely; back up to a new place")
+                }
+                _ => error,
+            });
+            aligned.outcome = aligned.outcome.and(whole);
             aligned.referred += ledger.archived_records()?;
         }
         if unfinished.removed != next.removed {

@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::collection::{CollectionId, Descriptor, Status};
 use crate::database::Database;
-use crate::error::{Error, Result};
+use crate::error::{Code, Error, Result};
 use crate::host::supervision;
 use crate::ledger::{Ledger, Slot};
 use crate::proof::{Hash, LeafKind, Positions};
@@ -276,6 +276,12 @@ impl ErasureFile {
         Ok(Due { now: erased, postponed, ..Due::default() })
     }
 
+    /// The leaves that the file lists as erased from the collection `id`.
+    pub(in crate::database) fn erased_from(&self, id: CollectionId) -> Positions {
+        let blocks = self.listed(id).into_iter().flat_map(|listed| &listed.blocks);
+        Positions::from_runs(blocks.flat_map(|block| block.positions.runs().iter().copied()))
+    }
+
     /// Adds a remark if the file lists records that are newer than the restored logs, which have these numbers of blocks.
     pub(in crate::database) fn note_later(
         &self,
@@ -307,14 +313,15 @@ fn with_documents(
     other_blocks: &mut u64,
 ) -> Result<Positions> {
     let (mut due, mut earlier, mut reader) = (Positions::default(), Vec::new(), ledger.reader());
-    for block in blocks {
+    // Returns false after the end.
+    let mut add = |block: &ListedBlock| -> Result<bool> {
         let found = ledger.header(block.id)?;
         let Some((header, hash)) = found.filter(|(header, _)| header.first_seq < end_seq) else {
-            break;
+            return Ok(false);
         };
         if hash != block.hash {
             *other_blocks += 1;
-            continue;
+            return Ok(true);
         }
         let header_seq = header.first_seq + header.count;
         for seq in block.positions.within(header.first_seq, header_seq).iter() {
@@ -333,7 +340,18 @@ fn with_documents(
                 prev_seq = leaf.and_then(|leaf| leaf.prev_seq);
             }
         }
+        Ok(true)
+    };
+    let mut unreadable = Positions::default();
+    for block in blocks {
+        match add(block) {
+            // The restore of a damaged backup may still find some of these documents.
+            Err(error) if error.code() == Code::Corrupt => unreadable.add(&block.positions.within(0, end_seq)),
+            Ok(false) => break,
+            added => added.map(drop)?,
+        }
     }
+    due.add(&unreadable);
     due.add(&Positions::from_runs(earlier));
     Ok(due)
 }

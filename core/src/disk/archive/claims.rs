@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::Archive;
+use super::{Archive, ArchiveSettings};
 use crate::disk::found::read_found;
 use crate::disk::replace::replace_file;
 use crate::error::{Code, Error, Result};
@@ -19,6 +19,9 @@ const FILE_BYTES_MAX: usize = 64 << 20;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Claims {
     pub claims: Vec<Claim>,
+    /// The backups that a copy of the folder has begun, with its fingerprint.
+    #[serde(default)]
+    pub backups: BTreeMap<String, String>,
     /// The id of the master key that `encrypt` has last asked for.
     pub wanted_master: Option<String>,
     /// For each collection, the id of the master key that all its objects were found to have.
@@ -42,7 +45,34 @@ pub(super) struct Claim {
     pub tokens: Vec<String>,
 }
 
+impl Claim {
+    /// The end of its address if the settings name the same bucket in another service.
+    pub fn service(&self) -> String {
+        format!(" at {}", self.endpoint)
+    }
+}
+
 impl Claims {
+    /// If `settings` name another service for a claimed address, the earlier one becomes a former place.
+    fn with_settings(mut self, settings: &ArchiveSettings) -> Claims {
+        let is_moved = |it: &&mut Claim| {
+            it.address == settings.place
+                && !it.endpoint.is_empty()
+                && it.endpoint != settings.endpoint
+        };
+        let mut former = Vec::new();
+        for claim in self.claims.iter_mut().filter(is_moved) {
+            former
+                .push(Claim { address: claim.address.clone() + &claim.service(), ..claim.clone() });
+            claim.endpoint.clone_from(&settings.endpoint);
+        }
+        for claim in former {
+            self.remove(&claim.address, &claim.folder);
+            self.claims.push(claim);
+        }
+        self
+    }
+
     pub fn find(&self, address: &str, folder: &str) -> Option<&Claim> {
         self.claims.iter().find(|it| it.address == address && it.folder == folder)
     }
@@ -67,7 +97,7 @@ impl Archive {
                 bytes => bytes?,
             };
             let parsed = bytes.and_then(|bytes| serde_json::from_slice(&bytes).ok());
-            *known = Some(parsed.unwrap_or_default());
+            *known = Some(Claims::with_settings(parsed.unwrap_or_default(), &self.settings));
         }
         let mut claims = known.clone().unwrap_or_default();
         change(&mut claims);
@@ -78,6 +108,27 @@ impl Archive {
             *known = Some(claims.clone());
         }
         Ok(claims)
+    }
+
+    /// Refuses to let a copy of the folder continue the backup of its original at `address`. Its erasures would reach that backup, and
+    /// the original could not continue it any more.
+    pub(crate) fn check_backup(&self, address: &str, is_new: bool) -> Result<()> {
+        let Claims { claims, backups, .. } = self.claims()?;
+        let own =
+            (!claims.is_empty()).then(|| self.fingerprint()).transpose()?.unwrap_or_default().0;
+        if claims.iter().all(|it| it.fingerprint == own) || backups.get(address) == Some(&own) {
+            return Ok(());
+        }
+        if is_new {
+            return self
+                .change_claims(|it| drop(it.backups.insert(address.to_owned(), own)))
+                .map(drop);
+        }
+        let detail = format!(
+            "this folder is a copy, or was moved, so it does not continue the backup in {address}. Back up to a new place. If it has \
+             replaced its original for good, run `blockdb archive --take-over`"
+        );
+        Err(Error::new(Code::PreconditionFailed, detail))
     }
 
     /// The id of the master key of the folder, if it is encrypted, and whether it has had another one.

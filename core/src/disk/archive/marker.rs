@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::claims::Claim;
 use super::{ObjectStore, Place};
 use crate::error::{Code, Error, Result};
 
@@ -32,6 +33,9 @@ pub(super) struct Marker {
     pub time_us: i64,
     /// The last token of each owning folder, by its fingerprint. Empty while the ownership is disputed.
     pub owners: BTreeMap<String, String>,
+    /// For a cluster: its claims of former places, without tokens. Those that it has given up have the term 0.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub former: Vec<Claim>,
 }
 
 fn name(folder: &str, number: u64) -> String {

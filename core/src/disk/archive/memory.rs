@@ -55,8 +55,11 @@ impl MemoryStores {
 }
 
 impl Stores for MemoryStores {
-    fn open(&self, address: &str, _: &ArchiveSettings) -> Result<Arc<dyn ObjectStore>> {
-        Ok(Arc::new(MemoryStore(self.clone(), address.trim_end_matches('/').to_owned())))
+    fn open(&self, address: &str, settings: &ArchiveSettings) -> Result<Arc<dyn ObjectStore>> {
+        Ok(Arc::new(MemoryStore(
+            self.clone(),
+            settings.endpoint.clone() + address.trim_end_matches('/'),
+        )))
     }
 }
 

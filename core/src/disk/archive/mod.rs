@@ -4,6 +4,7 @@
 
 mod cache;
 mod claims;
+mod former;
 mod marker;
 #[cfg(any(test, feature = "simulated"))]
 pub mod memory;
@@ -170,11 +171,15 @@ impl Archive {
         (!self.settings.place.is_empty()).then(|| self.place(&self.settings.place))
     }
 
-    /// The folders that this database has claimed, with their places, and its folder in the place of the settings.
+    /// The folders that this copy of the database has claimed, with their places, and its folder in the place of the settings.
     pub(crate) fn claimed(&self) -> Result<Vec<(Arc<Place>, String)>> {
         let mut all: Vec<_> =
             self.own_place().map(|it| (it, self.own_folder())).into_iter().collect();
-        for claim in self.claims()?.claims.into_iter().filter(|claim| claim.term > 0) {
+        let claims = self.claims()?.claims;
+        let own =
+            (!claims.is_empty()).then(|| self.fingerprint()).transpose()?.unwrap_or_default().0;
+        // A copy of the folder has the claims of its original, which must not concern it.
+        for claim in claims.into_iter().filter(|claim| claim.term > 0 && claim.fingerprint == own) {
             if !all
                 .iter()
                 .any(|(place, it)| place.address() == claim.address && *it == claim.folder)
@@ -213,15 +218,16 @@ impl Archive {
     /// The place at `address`. One that the settings named earlier is reached as it was then.
     pub(crate) fn place(&self, address: &str) -> Arc<Place> {
         let open = || {
-            let mut settings = self.settings.clone();
+            let (mut settings, mut plain) = (self.settings.clone(), address);
             let claims = (settings.place != address).then(|| self.claims()).transpose();
             let mut all = claims.iter().flatten().flat_map(|it| &it.claims);
             if let Some(claim) = all.find(|it| it.address == address) {
+                plain = address.strip_suffix(&claim.service()).unwrap_or(address);
                 (settings.endpoint, settings.region) =
                     (claim.endpoint.clone(), claim.region.clone());
             }
             let store = claims.and_then(|_| match &self.stores {
-                Some(stores) => stores.open(address, &settings),
+                Some(stores) => stores.open(plain, &settings),
                 None => Err(Error::new(
                     Code::Unsupported,
                     "this program cannot open archives; connect to a server, or in Rust use `blockdb_storage::options`",
@@ -251,9 +257,14 @@ impl Archive {
         let is_away = result.as_ref().is_err_and(|error| error.code() == Code::Unavailable);
         // A thread that must not wait has not asked.
         if is_away && !quick::has_failed() {
-            self.rest_us.store(self.clock.monotonic_us() + REST_US, Ordering::Release);
+            self.rest();
         }
         result
+    }
+
+    /// Lets background work leave archived segments alone for some time.
+    pub(crate) fn rest(&self) {
+        self.rest_us.store(self.clock.monotonic_us() + REST_US, Ordering::Release);
     }
 
     /// Until when background work must not read archived segments, in monotonic microseconds.

@@ -1,7 +1,7 @@
 //! Establishes that this database owns its objects, and that a place is the right one. `standing.rs` decides; this file reads and
 //! writes markers and claims.
 //!
-//! Whoever creates or deletes an object calls [`Archive::check_owner`] first. Reading needs no ownership.
+//! Code that creates or deletes an object calls [`Archive::check_owner`] first. Reading needs no ownership.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use sha2::{Digest, Sha256};
 
-use super::claims::Claim;
+use super::claims::{Claim, Claims};
 use super::marker::{Marker, OWNER_FOLDER, keeps_changing};
 use super::standing::{Evidence, Standing, standing};
 use super::{Archive, Place};
@@ -76,7 +76,7 @@ fields! {
 #[derive(Debug, Default)]
 pub(super) struct Ownership {
     /// When this process last replaced its token in each folder, in monotonic microseconds. Locked while a marker is read or written.
-    renewed_us: Mutex<BTreeMap<String, u64>>,
+    pub renewed_us: Mutex<BTreeMap<String, u64>>,
     seen: Mutex<BTreeMap<String, Seen>>,
     /// When all checks last passed, in monotonic microseconds. Locked during a check.
     checked_us: Mutex<Option<u64>>,
@@ -96,6 +96,17 @@ impl Archive {
     /// Returns `precondition_failed` unless this database owns the objects with the prefix `name` in `place`.
     pub(crate) fn check_owner(&self, place: &Place, name: &str) -> Result<()> {
         self.claim(place, name.split('/').next().unwrap_or(name), false)
+    }
+
+    /// Returns `precondition_failed` if `place` lacks the marker that this database has written for the objects with the prefix `name`.
+    /// An empty list then proves nothing.
+    pub(crate) fn check_mounted(&self, place: &Place, name: &str) -> Result<()> {
+        let folder = name.split('/').next().unwrap_or(name);
+        let is_claimed = self.claims()?.find(place.address(), folder).is_some_and(|it| it.term > 0);
+        match is_claimed && place.list(&format!("{folder}/{OWNER_FOLDER}"))?.is_empty() {
+            true => Err(misplaced(&key(place, folder))),
+            false => Ok(()),
+        }
     }
 
     /// Makes this database the owner of the objects in `folder`. Another copy of it then cannot change them.
@@ -119,6 +130,7 @@ impl Archive {
             if !is_tested {
                 self.test(&place, &folder)?;
             }
+            self.share_former_places(None)?;
             self.check_shared(&place, &folder)?;
         }
         *checked_us = Some(now_us);
@@ -165,19 +177,27 @@ impl Archive {
     pub(crate) fn is_same_place(&self, one: &Place, other: &Place, folder: &str) -> Result<bool> {
         let name = format!("{folder}/{OWNER_FOLDER}/probe-{}", self.new_token());
         one.create(&name, "probe".into())?;
-        let found = other.read(&name, None);
-        one.delete(&name).and(found).map(|found| found.is_some())
+        let read = other.read(&name, None);
+        one.delete(&name).and(read).map(|found| found.is_some())
     }
 
     /// Forgets `folder`, so that erasures do not look there any more. With `deletes`, its markers are deleted.
     pub(crate) fn give_up(&self, place: &Place, folder: &str, deletes: bool) -> Result<()> {
+        let is_shared = self.share_former_places(Some((place.address(), folder)))?;
         let _turn = self.ownership.renewed_us.lock();
-        // The marker stays for the other nodes of a cluster, which have claims of their own.
-        if deletes && !self.identity().is_replica {
+        // Otherwise the marker stays for the other nodes of a cluster, which have claims of their own.
+        if deletes && (is_shared || !self.identity().is_replica) {
             let markers = place.list(&format!("{folder}/{OWNER_FOLDER}"))?;
             markers.iter().try_for_each(|(name, _)| place.delete(name))?;
         }
-        self.change_claims(|claims| claims.remove(place.address(), folder)).map(drop)
+        let forget = |claims: &mut Claims| {
+            let Some(old) = claims.find(place.address(), folder).cloned() else { return };
+            claims.remove(place.address(), folder);
+            // Another address of the same place has the same marker.
+            let same = claims.claims.iter_mut().filter(|it| it.id == old.id && !deletes);
+            same.for_each(|claim| claim.tokens.extend(old.tokens.clone()));
+        };
+        self.change_claims(forget).map(drop)
     }
 
     /// Returns when the marker names this folder with a recent token.
@@ -197,6 +217,9 @@ impl Archive {
             if let Some(marker) = marker.as_ref().filter(|_| found == Standing::Owner) {
                 if token == written.as_ref() {
                     renewed_us.insert(key, now_us);
+                    if takes_over && folder == self.own_folder() || marker.owners.len() > 1 {
+                        self.adopt_claims(&fingerprint)?;
+                    }
                     return self.store_claim(place, folder, Some(marker), written.as_slice());
                 }
                 if !takes_over
@@ -314,6 +337,15 @@ impl Archive {
         stored.map(drop)
     }
 
+    /// Ends the state of a copy, after a take-over or the word of another node. Inherited claims only keep their endpoints.
+    fn adopt_claims(&self, own: &str) -> Result<()> {
+        let adopt = |claim: &mut Claim| (claim.fingerprint, claim.term) = (own.to_owned(), 0);
+        self.change_claims(|it| {
+            it.claims.iter_mut().filter(|it| it.fingerprint != own).for_each(adopt)
+        })
+        .map(drop)
+    }
+
     fn note_seen(&self, key: &str, marker: Option<(&Marker, bool)>) {
         let mut all = self.ownership.seen.lock();
         all.remove(key);
@@ -322,7 +354,7 @@ impl Archive {
         }
     }
 
-    /// Checks that the other nodes have read the same marker. After the first move, a node that does not answer is no obstacle.
+    /// Checks that the other nodes have read the same marker. After the first move, a node that does not answer stops nothing.
     fn check_shared(&self, place: &Place, folder: &str) -> Result<()> {
         let key = key(place, folder);
         let own = self.ownership.seen.lock().get(&key).map(|seen| seen.id.clone());
@@ -371,11 +403,14 @@ impl Archive {
     }
 
     /// What tells the folder of the database from its copies, and when it was created, in microseconds since the epoch.
-    fn fingerprint(&self) -> Result<(String, Option<i64>)> {
+    pub(super) fn fingerprint(&self) -> Result<(String, Option<i64>)> {
         let path = self.vfs.resolve(&self.dir).during("resolve", &self.dir)?;
         let birth = self.vfs.birth(&path).during("inspect", &path)?;
         let digest = Sha256::digest(format!("{} {}", birth.id, path.display()));
-        Ok((hex(&digest[..8]), birth.time_us))
+        // The files may have been copied into a folder that is older than the database.
+        let inner = path.join("collections");
+        let inner = crate::disk::found::found(self.vfs.birth(&inner)).during("inspect", &inner)?;
+        Ok((hex(&digest[..8]), birth.time_us.max(inner.and_then(|it| it.time_us))))
     }
 
     fn new_token(&self) -> String {
@@ -392,7 +427,7 @@ fn not_owner(path: &str, marker: Option<&Marker>) -> Error {
     };
     let detail = format!(
         "this database does not own the objects in {path}, and does not change them: {cause}. If no other copy needs them, run \
-         `blockdb archive --take-over`"
+         `blockdb archive --take-over`. Otherwise run `blockdb archive --back`, and then give this copy another place"
     );
     Error::new(Code::PreconditionFailed, detail)
 }

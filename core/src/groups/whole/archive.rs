@@ -15,7 +15,7 @@ messages! {
     /// Returns the shelves that the replicas of this node use or can use.
     struct UsedShelves {}
     /// Reads the objects that the stubs of this group name.
-    struct CheckObjects {}
+    struct CheckObjects { mends: bool, }
 }
 
 impl Call for DescribeArchive {
@@ -49,22 +49,28 @@ impl Call for UsedShelves {
 }
 
 impl Call for CheckObjects {
-    type Reply = Uses;
+    /// The text says why the archive did not answer. As an error, this would look like a lost leader.
+    type Reply = (Uses, Option<String>);
     const WITHIN: Duration = LONG;
 
-    fn answer(&self, at: &At<'_>) -> Result<Uses> {
+    fn answer(&self, at: &At<'_>) -> Result<Self::Reply> {
         let mut uses = Uses::default();
-        uses.add_checked(at.shard()).map(|()| uses)
+        match uses.add_checked(at.shard(), self.mends) {
+            Err(error) if error.code() == Code::Unavailable => Ok((uses, Some(error.detail().to_owned()))),
+            checked => checked.map(|()| (uses, None)),
+        }
     }
 }
 
 impl Hub {
     /// See [`OtherGroups::archive_uses`](crate::database::others::OtherGroups::archive_uses).
-    pub(super) fn archive_uses(self: &Arc<Self>, checks: bool) -> Result<Uses> {
+    pub(super) fn archive_uses(self: &Arc<Self>, checks: Option<bool>) -> Result<Uses> {
         let mut uses = Uses::default();
-        if checks {
+        if let Some(mends) = checks {
             for group in [0].into_iter().chain(self.newest_directory()?.groups.keys().copied()) {
-                uses.add(self.call(group, &CheckObjects {})?);
+                let (checked, outage) = self.call(group, &CheckObjects { mends })?;
+                outage.map_or(Ok(()), |cause| Err(Error::new(Code::Unavailable, cause)))?;
+                uses.add(checked);
             }
             return Ok(uses);
         }

@@ -212,7 +212,7 @@ impl OtherGroups for Weak<Hub> {
         hub.call(0, &RecordTimestamp { id, text, authority, token: token.into() })
     }
 
-    fn archive_uses(&self, checks: bool) -> Result<Uses> {
+    fn archive_uses(&self, checks: Option<bool>) -> Result<Uses> {
         let hub = self.upgrade().ok_or_else(|| Error::new(Code::Closed, "the node has stopped"))?;
         hub.archive_uses(checks)
     }

@@ -4,10 +4,12 @@
 use std::collections::BTreeMap;
 
 use super::object::Object;
-use super::shelf::{Shelf, shelf_name};
+use super::shelf::{Demand, Shelf, newest, shelf_name};
 use super::stub::Stub;
 use crate::error::{Error, Result};
 use crate::ledger::Ledger;
+use crate::ledger::store::Store;
+use crate::proof::Positions;
 
 pub(super) const CHANGED: &str =
     "the object in the archive differs from the one that was sent; put it back from a copy";
@@ -71,10 +73,16 @@ impl Ledger {
     }
 
     /// Reads the newest objects of all archived segments, and compares them with the log. Returns their shelves, and their number.
-    pub fn check_objects(&self, proceed: &dyn Fn() -> Result<()>) -> Result<(Vec<UsedShelf>, u64)> {
+    /// With `mends`, an object of which only an older generation is left is made again.
+    pub fn check_objects(
+        &self,
+        mends: bool,
+        proceed: &dyn Fn() -> Result<()>,
+    ) -> Result<(Vec<UsedShelf>, u64)> {
         let (store, mut shelves, mut count) = (&*self.store, Vec::new(), 0);
         for number in 1..=store.last_archived(&store.current())?.map_or(0, |last| last.number) {
             proceed()?;
+            mends.then(|| store.mend_objects(number)).transpose()?;
             let (shelf, _, stub) = store.follow_segment(number)?;
             let trailer = &stub.outline.trailer;
             // The older object may be the last one with this document.
@@ -87,5 +95,46 @@ impl Ledger {
             count += stub.objects.len() as u64;
         }
         Ok((shelves, count))
+    }
+}
+
+impl Store {
+    /// Makes the objects of segment `number` again that an operator has replaced by a copy from before an erasure.
+    fn mend_objects(&self, number: u32) -> Result<()> {
+        let _turn = self.stubs.turn.lock();
+        if !self.is_archived(&self.current(), number)? {
+            return Ok(());
+        }
+        let Stub { outline, mut objects } = self.stub(number)?;
+        let shelf = Shelf::of_stub(self.archive()?, &outline)?;
+        let (mut listing, mut mended) = (shelf.list()?, Vec::new());
+        for object in &mut objects {
+            if newest(&listing, &object.seqs()).is_none_or(|newest| newest >= object.generation) {
+                continue;
+            }
+            let missing = Positions::from_runs(object.missing.iter().copied());
+            let due = &if object.is_purged() { Positions::all() } else { missing };
+            // Other replicas know the hashes of the lost generation, so its name must not return with other bytes.
+            let generation_min = object.generation.saturating_add(1);
+            let demand = Demand {
+                due,
+                may_lack: due,
+                may_write: true,
+                generation_min,
+                ..Demand::of(object)
+            };
+            if let Some(settled) = self.settle_object(&shelf, &mut listing, &demand)? {
+                *object = settled.object;
+                mended.push(object.clone());
+            }
+        }
+        if mended.is_empty() {
+            return Ok(());
+        }
+        let stored = {
+            let _rewriting = self.rewriting.lock();
+            self.put_stub(number, &Stub::new(outline, objects))
+        };
+        stored.and_then(|()| self.tidy(&shelf, &listing, &mended, &|_, _| false, true)).map(drop)
     }
 }

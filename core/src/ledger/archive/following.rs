@@ -184,15 +184,14 @@ impl Store {
         let what = format!(
             "lacks the document of record {seq}, and this copy of the database has no erasure of it"
         );
-        match self.archive().is_ok_and(|archive| archive.identity().can_be_late) {
-            true => Error::new(Code::Unavailable, format!("{} {what}; try again", path.display())),
-            false => Error::corrupt(
-                path,
-                0,
-                format!(
-                    "the object {what}; if another copy has erased the record, erase it here too"
-                ),
-            ),
+        let advice = "if another copy has erased the record, erase it here too";
+        match self.archive().ok().filter(|archive| archive.identity().can_be_late) {
+            Some(archive) => {
+                // Background work and health checks then wait, as for an outage.
+                archive.rest();
+                Error::new(Code::Unavailable, format!("{} {what}; try again. If this stays, and {advice}", path.display()))
+            }
+            None => Error::corrupt(path, 0, format!("the object {what}; {advice}")),
         }
     }
 }

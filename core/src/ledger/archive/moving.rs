@@ -237,6 +237,7 @@ impl Move<'_> {
             expected: Some((blocks, facts)),
             renews_key: self.sending.renews_keys,
             may_write: self.sending.creates,
+            generation_min: 1,
         };
         let settled = store.settle_object(shelf, &mut self.listing, &demand);
         let settled = settled.map_err(|error| match error.code() {

@@ -9,7 +9,8 @@ use super::Destination;
 use super::object::Object;
 use super::shelf::{Demand, Listing, Shelf, newest, older, shelf_name};
 use super::stub::Stub;
-use crate::error::{Code, Result};
+use crate::disk::archive::Place;
+use crate::error::{Code, Error, Result};
 use crate::ledger::Ledger;
 use crate::ledger::store::Store;
 use crate::proof::Positions;
@@ -40,6 +41,10 @@ impl Ledger {
     /// Returns `corrupt` if a damaged object keeps its documents. The other objects lose theirs.
     pub fn change_objects(&self, change: &Change<'_>) -> Result<bool> {
         let store = &*self.store;
+        for to in change.places {
+            let mounted = store.archive()?.check_mounted(&to.place, &to.folder);
+            store.archive()?.noting(mounted).map_err(|error| store.of_former(&to.place, error))?;
+        }
         let (mut is_done, mut damage, mut own) = (true, Ok(()), BTreeSet::new());
         let mut note = |changed: Result<bool>| {
             match changed {
@@ -105,13 +110,20 @@ impl Store {
             let stub = self.stub(place as u32 + 1)?;
             let shelf = Shelf::of_stub(self.archive()?, &stub.outline)?;
             outcome = self.change_stubbed(place as u32 + 1, stub, &shelf, change);
-            used = Some(shelf.place);
+            used = Some(shelf);
         }
-        let is_unused =
-            |to: &&Destination| used.as_ref().is_none_or(|it| it.address() != to.place.address());
-        for to in change.places.iter().filter(is_unused) {
-            self.archive()?.prepare(&to.place)?;
-            let is_done = self.change_unused(&Shelf::new(to, &trailer), change)?;
+        let is_used = |it: &Shelf| {
+            used.as_ref().is_some_and(|used| {
+                (used.place.address(), &used.folder) == (it.place.address(), &it.folder)
+            })
+        };
+        for shelf in
+            change.places.iter().map(|to| Shelf::new(to, &trailer)).filter(|it| !is_used(it))
+        {
+            self.archive()?.prepare(&shelf.place)?;
+            let is_done = self
+                .change_unused(&shelf, change)
+                .map_err(|error| self.of_former(&shelf.place, error))?;
             outcome = outcome.map(|others| others && is_done);
         }
         outcome
@@ -172,6 +184,11 @@ impl Store {
         if is_newest && !may_write {
             return Ok(None);
         }
+        if due.is_all() && newest(listing, &object.seqs()).is_none() {
+            // A lost object has no documents either, if this is the right place. One that comes back is an older generation.
+            self.archive()?.check_owner(&shelf.place, &shelf.folder)?;
+            return Ok(Some(Object { generation: super::object::PURGED, ..object.clone() }));
+        }
         match due.is_all() {
             true => may_lack = Positions::all(),
             false => may_lack.add(&self.hidden.all()),
@@ -184,6 +201,17 @@ impl Store {
             ..Demand::of(object)
         };
         Ok(self.settle_stubbed(shelf, listing, object, &demand)?.map(|it| it.object))
+    }
+
+    /// Adds advice to the error of a place that the settings named earlier.
+    fn of_former(&self, place: &Place, error: Error) -> Error {
+        let is_own = self.archive().is_ok_and(|it| it.settings().place == place.address());
+        match error.code() != Code::Corrupt && !is_own {
+            true => error.note(
+                "if this former place is gone for good, `blockdb archive --clean --yes` forgets it",
+            ),
+            false => error,
+        }
     }
 
     /// Changes the objects on a shelf that no stub names.

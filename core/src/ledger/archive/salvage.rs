@@ -3,6 +3,7 @@
 //! ledger with damage, which reads and `verify` report.
 
 use std::path::Path;
+use std::sync::Arc;
 
 use super::stub::Stub;
 use crate::disk::VfsFile;
@@ -10,9 +11,11 @@ use crate::disk::found::list_found;
 use crate::disk::header::HEADER_BYTES;
 use crate::error::{Code, Error, Result, Storage};
 use crate::host::supervision;
-use crate::ledger::Ledger;
-use crate::ledger::read::window::{STREAM_BYTES, Window};
+use crate::ledger::format::footer::{IndexEntry, SparseIndex, Trailer};
+use crate::ledger::read::window::{HOP_BYTES, STREAM_BYTES, Window};
 use crate::ledger::store::Store;
+use crate::ledger::view::View;
+use crate::ledger::{Ledger, LedgerPosition};
 use crate::proof::Positions;
 
 /// Local files are copied in pieces of this size. An encrypted file reports the damage of one as an error.
@@ -32,7 +35,8 @@ impl Ledger {
             match is_archived.and_then(|it| it.then(|| from.read_stub(number)).transpose()) {
                 Ok(Some(stub)) => lost.add(&target.salvage_archived(from, number, &stub, is_lost)?),
                 Err(error) if error.code() != Code::Corrupt => return Err(error),
-                _ => target.salvage_file(from, &old, &new)?,
+                Err(_) => target.salvage_unfinished(from, number)?,
+                Ok(None) => target.salvage_file(from, &old, &new, None)?,
             }
         }
         let (vfs, tiles) = (target.pool().vfs(), target.tiles_dir());
@@ -42,21 +46,95 @@ impl Ledger {
                 from,
                 &from.tiles_dir().join(&entry.name),
                 &tiles.join(&entry.name),
+                None,
             )?;
         }
         target.sync_dir(&tiles)?;
         target.sync_dir(target.dir()).map(|()| lost)
     }
+
+    /// Lets this handle end with its last finished segment, if the unfinished one cannot be read. No file changes.
+    pub fn drop_lost_tail(&self) -> Result<()> {
+        let store = &*self.store;
+        match store.loaded() {
+            Err(error) if error.code() == Code::Corrupt => {}
+            loaded => return loaded.map(drop),
+        }
+        let (appender, mut view) = (&mut *store.lock(), View::clone(&store.current()));
+        let sound = (0..view.finished.len())
+            .rev()
+            .find_map(|place| store.segment(&view, place).ok().cloned());
+        view.end = sound.map_or_else(LedgerPosition::default, |segment| {
+            let Trailer { footer_offset: offset, first_block, blocks, end_seq, head, .. } =
+                segment.trailer;
+            LedgerPosition {
+                segment: segment.number,
+                offset,
+                blocks: first_block + blocks,
+                end_seq,
+                head,
+                ..view.end
+            }
+        });
+        view.finished = Arc::new(view.finished[..view.end.segment as usize].to_vec());
+        (view.tail, view.epoch) = (None, view.epoch + 1);
+        store.publish(view, appender);
+        Ok(())
+    }
+
+    /// Returns `corrupt` if a segment is missing or cut short. This reads no document.
+    pub fn check_segments(&self) -> Result<()> {
+        let view = self.store.loaded()?;
+        (0..view.finished.len())
+            .try_for_each(|place| self.store.segment(&view, place).map(drop))?;
+        let Some(tail) = &view.tail else { return Ok(()) };
+        let window = self.store.window(tail.number, HEADER_BYTES)?;
+        match window.file_bytes() < view.end.offset {
+            true => Err(Error::corrupt(
+                window.path(),
+                window.file_bytes(),
+                "the segment ends too early",
+            )),
+            false => Ok(()),
+        }
+    }
 }
 
 impl Store {
-    fn salvage_file(&self, source: &Store, from: &Path, to: &Path) -> Result<()> {
+    /// Copies the sound blocks at the beginning of a finished segment that has lost its trailer, and gives them a new footer.
+    fn salvage_unfinished(&self, source: &Store, number: u32) -> Result<()> {
+        let (from, to) = (source.segment_path(number), self.segment_path(number));
+        let (mut index, mut offset, mut last) = (SparseIndex::default(), HEADER_BYTES as u64, None);
+        let mut walk = || -> Result<()> {
+            let mut window = source.window(number, HOP_BYTES)?;
+            loop {
+                let head = window.head(offset, window.file_bytes())?;
+                index.note(IndexEntry { first_seq: head.first_seq(), block: head.id(), offset });
+                offset += head.block_bytes();
+                last = Some(head);
+            }
+        };
+        walk().or_else(|error| (error.code() == Code::Corrupt).then_some(()).ok_or(error))?;
+        let trailer =
+            last.and_then(|it| index.trailer(offset, it.id() + 1, it.end_seq(), it.hash()));
+        self.salvage_file(source, &from, &to, trailer.map(|it| (offset, index.footer(&it))))
+    }
+
+    /// Copies a file. With `footer`, its bytes take the place of all from this offset on.
+    fn salvage_file(
+        &self,
+        source: &Store,
+        from: &Path,
+        to: &Path,
+        footer: Option<(u64, Vec<u8>)>,
+    ) -> Result<()> {
         let old = match source.existing(from) {
             // The copy lacks it too.
             Err(error) if error.code() == Code::Corrupt => return Ok(()),
             old => old?,
         };
         let (new, length) = (self.new_file(to, &[])?, old.size().during("size", from)?);
+        let (length, footer) = footer.unwrap_or((length, Vec::new()));
         let mut bytes = Vec::new();
         for start in (0..length).step_by(STREAM_BYTES) {
             bytes.clear();
@@ -70,7 +148,7 @@ impl Store {
             }
             new.write_all_at(&bytes, start).during("write", to)?;
         }
-        new.sync_data().during("sync", to)
+        new.write_all_at(&footer, length).and_then(|()| new.sync_data()).during("write", to)
     }
 
     /// Writes the blocks of the archived segment `number` of `source`. Returns the leaves of its lost chunks.

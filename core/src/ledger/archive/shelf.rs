@@ -23,6 +23,7 @@ use crate::proof::{Hash, Positions};
 use crate::text::hex;
 
 const MISSING: &str = "the object is missing in the archive; check that the place is mounted, or put the object back from a copy";
+const OUTDATED: &str = "the archive has only an earlier form of this object, which can have erased documents; `blockdb archive --clean --yes` makes the current one from it";
 /// Limit of the generations that one replica reads before it has one that it can use.
 const ATTEMPTS_MAX: usize = 8;
 
@@ -52,6 +53,8 @@ pub(super) struct Demand<'a> {
     pub renews_key: bool,
     /// Whether this replica creates the next generation if the newest one does not meet the demand.
     pub may_write: bool,
+    /// Its lowest generation.
+    pub generation_min: u32,
 }
 
 /// A generation that meets a demand.
@@ -75,6 +78,7 @@ impl<'a> Demand<'a> {
             expected: None,
             renews_key: false,
             may_write: false,
+            generation_min: 1,
         }
     }
 
@@ -187,8 +191,13 @@ impl Shelf {
             return Ok(found);
         }
         let path = self.place.path(&name);
-        if newest(&self.list()?, &object.seqs()) <= Some(object.generation) {
-            return Err(Error::corrupt(&path, 0, MISSING));
+        let newest = newest(&self.list()?, &object.seqs());
+        if newest <= Some(object.generation) {
+            return Err(Error::corrupt(
+                &path,
+                0,
+                if newest.is_some() { OUTDATED } else { MISSING },
+            ));
         }
         replaced()?;
         Err(Error::new(
@@ -239,9 +248,14 @@ impl Store {
         object: &Object,
         demand: &Demand<'_>,
     ) -> Result<Option<Settled>> {
-        if newest(listing, &object.seqs()) < Some(object.generation) {
+        let newest = newest(listing, &object.seqs());
+        if newest < Some(object.generation) {
             // An older generation must not take its place.
-            return Err(Error::corrupt(&shelf.path(object), 0, MISSING));
+            return Err(Error::corrupt(
+                &shelf.path(object),
+                0,
+                if newest.is_some() { OUTDATED } else { MISSING },
+            ));
         }
         self.settle_object(shelf, listing, demand)
     }
@@ -277,7 +291,7 @@ impl Store {
             let renews_key = demand.renews_key && generation != PURGED;
             let header =
                 renews_key.then(|| self.renewed_header(&bytes, &path)).transpose()?.flatten();
-            if !has_due && header.is_none() {
+            if !has_due && header.is_none() && generation >= demand.generation_min {
                 let object = Object {
                     first_seq: seqs.start,
                     end_seq: seqs.end,
@@ -295,7 +309,8 @@ impl Store {
             if !demand.may_write {
                 return Ok(None);
             }
-            let next = if due.is_all() { PURGED } else { generation + 1 };
+            let next =
+                if due.is_all() { PURGED } else { demand.generation_min.max(generation + 1) };
             let blocks = self.without(&found.blocks, &path, due)?;
             self.create_object(
                 shelf,

@@ -161,22 +161,44 @@ impl Store {
         if let Some(damaged) = self.damaged_start(view, wanted)? {
             return Ok(damaged);
         }
-        let (mut low, mut high) = (0, view.finished.len());
-        while high - low > 1 {
-            let middle = low + (high - low) / 2;
-            let trailer = &self.segment(view, middle)?.trailer;
-            match wanted.reached(trailer.first_seq, trailer.first_block) {
-                true => low = middle,
-                false => high = middle,
-            }
-        }
-        if view.finished.is_empty() {
-            return Err(Error::corrupt(self.dir(), 0, "no segment holds the leaf"));
-        }
-        let segment = self.segment(view, low)?;
+        let segment = self.segment_with(view, wanted)?;
         let entry = self.footer_entry(segment, wanted)?;
         let (number, file_id) = (segment.number, segment.file_id);
         Ok(Place { number, file_id, offset: entry.offset, limit: segment.trailer.footer_offset })
+    }
+
+    /// The finished segment with the target. The damage of other segments does not matter.
+    fn segment_with<'v>(&self, view: &'v View, wanted: Wanted) -> Result<&'v Arc<Segment>> {
+        let (mut low, mut high, mut damage) = (0, view.finished.len(), None);
+        // The segments from `middle` until `place` are damaged.
+        let mut middle = high / 2;
+        let mut place = middle;
+        while low < high {
+            match self.segment(view, place) {
+                Err(error) if error.code() == Code::Corrupt => {
+                    (damage, place) = (Some(error), place + 1);
+                    if place < high {
+                        continue;
+                    }
+                    high = middle;
+                }
+                segment => {
+                    let segment = segment?;
+                    let Trailer { first_seq, first_block, end_seq, blocks, .. } = segment.trailer;
+                    match (
+                        wanted.reached(first_seq, first_block),
+                        wanted.reached(end_seq, first_block + blocks),
+                    ) {
+                        (true, false) => return Ok(segment),
+                        (true, true) => low = place + 1,
+                        (false, _) => high = middle,
+                    }
+                }
+            }
+            middle = low + high.saturating_sub(low) / 2;
+            place = middle;
+        }
+        Err(damage.unwrap_or_else(|| Error::corrupt(self.dir(), 0, "no segment holds the leaf")))
     }
 
     /// The start of the unfinished segment if its first block is damaged, so that the index does not contain it, and the

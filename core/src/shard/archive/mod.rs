@@ -96,9 +96,8 @@ pub(in crate::shard) fn destinations(
     env: &Environment,
     id: CollectionId,
 ) -> Result<Vec<Destination>> {
-    let (own, claimed) = (env.archive.own_folder(), env.archive.claimed()?.into_iter());
-    let places = claimed.filter(|(_, folder)| *folder == own);
-    Ok(places.map(|(place, _)| Destination { place, folder: env.archive.folder(id) }).collect())
+    let to = |(place, folder): (_, String)| Destination { place, folder: format!("{folder}/{id}") };
+    Ok(env.archive.claimed()?.into_iter().map(to).collect())
 }
 
 impl Shard {

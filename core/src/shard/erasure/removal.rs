@@ -18,6 +18,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::collection::CollectionId;
+use crate::disk::archive::is_object;
 use crate::error::{Code, Error, Result};
 use crate::host::cancel::Cancel;
 use crate::host::sync::Mutex;
@@ -177,14 +178,17 @@ pub fn finish_erasures(shard: &Shard, id: CollectionId) -> Result<bool> {
         false => shard.erasure.erase_log(shard)?,
     };
     removed.map(|()| is_erased).map_err(|error| {
-        let code = error.code();
-        error.note(match code {
+        let remark = match error.code() {
+            Code::Corrupt if error.place().is_some_and(|(path, _)| is_object(path)) => {
+                "the records are erased, but this object may have erased documents, of this call or an earlier one"
+            }
             Code::Corrupt => {
                 "the records are erased, but a damaged file still contains some of their documents"
             }
             Code::PreconditionFailed => "the records are erased here, but the archive still has their documents",
             _ => "the records are erased, and their documents leave the files when the archive is back",
-        })
+        };
+        error.note(remark)
     })
 }
 

@@ -1,5 +1,6 @@
 //! Backups copy archived segments, or refer to them on request. A restored database never shares objects with its original.
 
+use blockdb::disk::Vfs;
 use blockdb::{ArchiveSettings, Code, Db, doc};
 use blockdb_tests::simulation::FOLDER;
 
@@ -55,6 +56,37 @@ fn a_backup_is_restored_without_the_archive_and_loses_erased_documents_with_its_
         let before = records(&db).unwrap();
         db.drop_collection("things", true).unwrap();
         assert_eq!(records(&restored(&alone(&site), "/restored")).unwrap(), before);
+    }
+}
+
+#[test]
+fn a_lost_or_shortened_file_fails_the_next_backup_and_costs_a_restore_only_its_own_records() {
+    let filled = Site::new(26);
+    let db = filled.archived(200);
+    db.backup(BACKUP).unwrap();
+    let last = part(&db).unwrap().segments + 1;
+    db.close().unwrap();
+    let is_kept = |path: &std::path::PathBuf| {
+        path.starts_with(BACKUP) && path.ends_with("blockchain_000003.dat")
+    };
+    let third = filled.machine.disk.files().into_iter().find(is_kept).unwrap();
+    let tail = third.with_file_name(format!("blockchain_{last:06}.dat"));
+    for (path, cut_bytes, least) in
+        [(&third, Some(10), 199), (&third, None, 150), (&tail, None, 150)]
+    {
+        let site = filled.snapshot();
+        let (disk, bytes) = (&site.machine.disk, site.machine.disk.read_file(path));
+        disk.unlink(path).unwrap();
+        cut_bytes.into_iter().for_each(|cut| disk.write_file(path, &bytes[..bytes.len() - cut]));
+        let error = site.open().backup(BACKUP).unwrap_err();
+        assert_eq!(error.place().unwrap().0, path, "{error}");
+
+        let error = site.options().restore(BACKUP, "/restored", &[]).unwrap_err();
+        let things = site.options().open("/restored").unwrap().collection("things");
+        let read =
+            (2..200).filter(|n| things.get(&format!("k{n}")).is_ok_and(|it| it.is_some())).count();
+        // Each tenth record is a revision of one of the first two keys.
+        assert!(read + 22 >= least, "{read}: {error}");
     }
 }
 
@@ -166,6 +198,8 @@ fn a_restore_reports_what_an_erasure_or_a_purge_has_taken_from_its_references() 
         assert_clean(&copy);
         assert_eq!(copy.collection("things").get("k17").unwrap_err().code(), Code::Erased);
         assert_eq!(records(&copy).unwrap(), records(&db).unwrap());
+        let file = db.erasures().unwrap();
+        site.options().apply_erasures(Some(&file)).restore(BACKUP, "/listed", &[]).unwrap();
         let accepted = site.options().accept_partial(true).restore(BACKUP, "/accepted", &[]);
         assert!(accepted.unwrap().lacks.unwrap().contains("1 records"));
 
@@ -233,6 +267,11 @@ fn all_records_around_a_lost_object_are_restored() {
     db.create_collection("others", Default::default()).unwrap().insert(("o", doc! {})).unwrap();
     db.backup(BACKUP).unwrap();
     let name = site.names().remove(3);
+    let first: usize = name.rsplit('/').next().unwrap()[..20].parse().unwrap();
+    let in_object = records(&db).unwrap().into_iter().find(|it| it.seq > first as u64 && it.revision == 1);
+    erase(&db, &in_object.unwrap().key);
+    let (file, name) = (db.erasures().unwrap(), site.names().remove(3));
+    db.backup(BACKUP).unwrap();
     site.stores.held().objects.remove(&name);
     db.close().unwrap();
     let db = site.open_with(referring());
@@ -254,6 +293,9 @@ fn all_records_around_a_lost_object_are_restored() {
     whole.collection("others").get("o").unwrap().unwrap();
     add(&whole, 300..310);
     assert!(!super::verify(&whole).unwrap().is_clean());
+
+    site.options().apply_erasures(Some(&file)).restore(BACKUP, "/listed", &[]).unwrap_err();
+    site.options().open("/listed").unwrap().collection("others").get("o").unwrap().unwrap();
 
     site.stores.held().away_from = Some(0);
     assert_eq!(site.options().restore(BACKUP, "/away", &[]).unwrap_err().code(), Code::Unavailable);

@@ -93,6 +93,88 @@ fn a_copy_reads_all_but_the_document_that_the_owner_has_erased() {
 }
 
 #[test]
+fn a_copy_with_another_place_has_nothing_to_do_with_that_of_its_original() {
+    let site = Site::new(13);
+    site.archived(100).close().unwrap();
+    let (copy, objects) = (site.copy(), site.stores.held().objects.clone());
+    archive(&copy.open_with(back()));
+    let db = copy.open_with(ArchiveSettings { place: "s3://new".into(), ..at_once() });
+    archive(&db);
+    erase(&db, "k17");
+    take_over(&db);
+    clean(&db, true).unwrap();
+    site.stores.held().objects.retain(|name, _| name.starts_with(PLACE));
+    assert_eq!(site.stores.held().objects, objects);
+}
+
+#[test]
+fn a_copy_continues_only_the_backups_that_it_has_begun() {
+    let site = Site::new(14);
+    let db = site.archived(100);
+    db.backup("/backup").unwrap();
+    db.close().unwrap();
+    let db = site.copy().open();
+    assert_eq!(db.backup("/backup").unwrap_err().code(), Code::PreconditionFailed);
+    db.backup("/own").and_then(|_| db.backup("/own")).unwrap();
+    take_over(&db);
+    db.backup("/backup").unwrap();
+}
+
+#[test]
+fn an_object_from_before_an_erasure_replaces_a_lost_one() {
+    for site in [Site::new(15), Site::encrypted(16)] {
+        let db = site.archived(100);
+        let name = site.names().remove(0);
+        let old = site.stores.held().objects.clone();
+        erase(&db, "k5");
+        erase(&db, "k6");
+        let (before, lost) = (records(&db).unwrap(), site.names().remove(0));
+        site.stores.held().objects.remove(&lost);
+        site.stores.held().objects.insert(name.clone(), old[&name].clone());
+        assert!(clean(&db, false).unwrap_err().detail().contains("--clean --yes"));
+        clean(&db, true).unwrap();
+        assert_eq!((records(&db).unwrap(), site.traces_of(&text_of(5)).len()), (before, 0));
+        assert_clean(&db);
+    }
+}
+
+#[test]
+fn the_same_bucket_in_an_earlier_service_is_a_former_place() {
+    let site = Site::new(17);
+    let at = |endpoint: &str| ArchiveSettings { endpoint: endpoint.into(), ..at_once() };
+    let db = site.open_with(at("one/"));
+    create(&db);
+    add(&db, 0..100);
+    archive(&db);
+    db.close().unwrap();
+    let objects = site.stores.held().objects.clone();
+    site.stores
+        .held()
+        .objects
+        .extend(objects.into_iter().map(|(name, it)| (name.replace("one/", "two/"), it)));
+    let db = site.open_with(at("two/"));
+    erase(&db, "k17");
+    assert_eq!(site.traces_of(&text_of(17)), [""; 0]);
+    clean(&db, true).unwrap();
+    assert!(site.stores.held().objects.keys().all(|name| name.starts_with("two/")));
+    assert_clean(&db);
+}
+
+#[test]
+fn an_empty_mount_point_does_not_confirm_a_removal() {
+    let site = Site::new(18);
+    site.archived(100).close().unwrap();
+    let db = site.open_with(back());
+    archive(&db);
+    let share = std::mem::take(&mut site.stores.held().objects);
+    assert!(try_erase(&db, "k17").unwrap_err().detail().contains("mounted"));
+    site.stores.held().objects = share;
+    site.machine.clock.advance_us(10_000_000);
+    db.database().shard.run_background().unwrap();
+    assert_eq!(site.traces_of(&text_of(17)), [""; 0]);
+}
+
+#[test]
 fn neither_of_two_snapshots_deletes_until_one_takes_over() {
     let site = Site::new(4);
     site.archived(100).close().unwrap();
@@ -228,6 +310,8 @@ fn a_second_address_of_the_same_place_makes_no_object_unused() {
     site.archived(100).close().unwrap();
     let db = site.open_with(ArchiveSettings { place: format!("{PLACE}/"), ..at_once() });
     archive(&db);
+    db.close().unwrap();
+    let db = site.open_with(ArchiveSettings { place: format!("{PLACE}/"), ..at_once() });
     assert_eq!(unused(&clean(&db, true).unwrap()), 0);
     erase(&db, "k17");
     assert_clean(&db);
@@ -248,6 +332,9 @@ fn a_restored_database_deletes_the_objects_of_its_original_only_when_they_are_na
 
     let options =
         ArchiveOptions { take_over: true, folder: Some(folder), clean: true, confirm: true };
+    let preview = again.archive(&ArchiveOptions { confirm: false, ..options.clone() }).unwrap();
+    assert_eq!((unused(&preview), unused(&clean(&again, true).unwrap())), (original.len(), 0));
+    erase(&db, "k17");
     assert_eq!(unused(&again.archive(&options).unwrap()), original.len());
     assert!(site.names().iter().all(|name| !original.contains(name)));
     assert_clean(&again);

@@ -160,8 +160,9 @@ fn a_lost_piece_costs_only_the_rest_of_its_collection() {
     db.create_collection("others", Default::default()).unwrap().insert(("o", doc! {})).unwrap();
     archive(&db);
     site.back_up(&db).unwrap();
-    for lost in [3, 0] {
-        let content = site.stores.held().objects[&site.objects()[lost]].clone();
+    for lost in [1, 0] {
+        let name = site.objects().remove(lost);
+        let content = site.stores.held().objects[&name].clone();
         site.bucket.content().objects.retain(|_, it| *it != content);
         let options = site.elsewhere(&site.stores);
         let error = restored_with(&options, &site.bucket, None).unwrap_err();
@@ -173,5 +174,28 @@ fn a_lost_piece_costs_only_the_rest_of_its_collection() {
         again.collection("others").get("o").unwrap().unwrap();
         assert_eq!(again.collections("").unwrap().len(), if lost == 0 { 1 } else { 2 });
         assert!(lost == 0 || records(&db).starts_with(&records(&again)));
+    }
+}
+
+#[test]
+fn an_erasure_and_a_purge_reach_the_copy_of_a_lost_object() {
+    for copies in [Some(0), None] {
+        let site = Site::new(vec![]);
+        site.bucket.content().copies = copies;
+        let db = site.open(settings(""));
+        archive(&db);
+        site.back_up(&db).unwrap();
+        let name = site.objects().remove(0);
+        site.stores.held().objects.remove(&name);
+        let options =
+            EraseOptions { reason: "asked".into(), in_background: true, ..Default::default() };
+        db.collection("things").erase(&["k3"], &options).unwrap();
+        site.back_up(&db).unwrap();
+        assert_eq!(site.restored(&MemoryStores::default()).len(), 99);
+
+        db.drop_collection("things", true).unwrap();
+        site.back_up(&db).unwrap();
+        let again = restored_with(&site.elsewhere(&MemoryStores::default()), &site.bucket, None);
+        assert_eq!(again.unwrap().collections("").unwrap().len(), 0);
     }
 }

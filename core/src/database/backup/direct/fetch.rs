@@ -11,8 +11,9 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::Bucket;
-use super::catalog::{Catalog, Form, Piece, SentState, digest_of};
+use super::catalog::{Catalog, Piece, SentState, digest_of};
 use super::objects::Unpacker;
+use super::outdated::leaves_of;
 use crate::collection::CollectionId;
 use crate::database::Options;
 use crate::database::backup::mirror::Mirror;
@@ -21,9 +22,9 @@ use crate::database::backup::restore::{RestoreReport, Scope, Source, load_backup
 use crate::database::backup::states::none_until;
 use crate::document::Timestamp;
 use crate::error::{Code, Error, Result};
+use crate::host::Host;
 use crate::ledger::LedgerPosition;
 use crate::shard::background::restart::RestartPoint;
-use crate::shard::placement::carried::CarriedLeaf;
 use crate::shard::placement::directory::Awaited;
 
 /// A fetch fails if it has received nothing for this time.
@@ -240,7 +241,7 @@ impl<'a> Fetch<'a> {
                 if received.shortened.contains_key(id) {
                     continue;
                 }
-                match add_piece(mirror, &unpacker, *id, piece, content) {
+                match add_piece(host, mirror, &unpacker, *id, piece, content) {
                     // A group that a cluster restores is tried again instead.
                     Err(error)
                         if error.code() == Code::Corrupt
@@ -260,6 +261,7 @@ impl<'a> Fetch<'a> {
 
 /// Adds a piece of the log `id`, whose `content` was received.
 fn add_piece(
+    host: &Host,
     mirror: &mut Mirror,
     unpacker: &Unpacker<'_>,
     id: CollectionId,
@@ -268,18 +270,11 @@ fn add_piece(
 ) -> Result<()> {
     let (object, path) = (&piece.object, unpacker.path(&piece.object));
     let add = || {
-        let leaves: Vec<CarriedLeaf> = match &piece.form {
-            Form::Reference => {
-                let is_added = mirror.put_reference(id, &unpacker.unpack(object, content)?)?;
-                return is_added.then_some(()).ok_or_else(archived_meanwhile);
-            }
-            Form::Leaves => unpacker.unpack(object, content)?,
-            Form::Archived(sha256, key) => {
-                let bytes = unpacker.check(object, sha256, content)?;
-                let stored = mirror.ledger(id)?.leaves_of_object(&bytes, &path, key.as_ref())?;
-                stored.iter().map(|leaf| CarriedLeaf::of(id, leaf)).collect::<Result<_>>()?
-            }
-        };
+        if piece.is_reference() {
+            let is_added = mirror.put_reference(id, &unpacker.unpack(object, content)?)?;
+            return is_added.then_some(()).ok_or_else(archived_meanwhile);
+        }
+        let leaves = leaves_of(host, unpacker, id, piece, content)?;
         leaves.into_iter().try_for_each(|it| mirror.put(&it.decode()?, it.opening))
     };
     add().map_err(|error| match error.code() {

@@ -19,6 +19,7 @@
 pub(crate) mod catalog;
 mod fetch;
 pub(crate) mod objects;
+mod outdated;
 pub(crate) mod part;
 pub(crate) mod run;
 

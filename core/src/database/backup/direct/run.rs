@@ -5,6 +5,7 @@ use std::path::Path;
 
 use super::catalog::{Catalog, Form, ListedState, Piece, SentLog, SentState, digest_of};
 use super::objects::{Packer, StoredObject, Unpacker};
+use super::outdated::Outdated;
 use super::part::{self, Delivery, Examined, Gap, Growth, LogEnd};
 use super::{Attempt, Bucket, Head, Sent};
 use crate::collection::CollectionId;
@@ -117,6 +118,8 @@ struct Run<'a> {
     leaders: &'a dyn Leaders,
     attempt: &'a Attempt<'a>,
     catalog: Catalog,
+    /// The catalog that it continues, until its pieces have been used to fill gaps.
+    outdated: Option<Outdated<'a>>,
     packer: Packer,
     wrapped_key: Option<WrappedKey>,
     report: BackupReport,
@@ -139,6 +142,7 @@ impl<'a> Run<'a> {
         attempt: &'a Attempt<'a>,
     ) -> Result<Self> {
         let (database_id, address) = (env.database_id, attempt.bucket.address());
+        env.archive.check_backup(address, attempt.base.is_none())?;
         // Without its catalog, nothing of the last backup can be used, so this one begins again.
         let base = attempt.base.filter(|head| is_held(attempt, &head.catalog));
         let mut run = Run {
@@ -146,6 +150,7 @@ impl<'a> Run<'a> {
             leaders,
             attempt,
             catalog: Catalog { database_id, logs: BTreeMap::new(), states: BTreeMap::new() },
+            outdated: None,
             packer: Packer { prefix: attempt.prefix.to_owned(), key: None },
             wrapped_key: base.and_then(|head| head.key.clone()),
             report: BackupReport::default(),
@@ -161,6 +166,9 @@ impl<'a> Run<'a> {
             run.catalog = unpacker.read(&head.catalog)?;
             run.has_references = run.catalog.pieces().any(Piece::is_reference);
             run.packer.key.clone_from(&unpacker.key);
+            let (logs, key) = (run.catalog.logs.clone(), unpacker.key.clone());
+            let own = Unpacker::with_key(attempt.bucket, key);
+            run.outdated = Some(Outdated { unpacker: own, logs, erased: BTreeMap::new() });
             earlier = Some(unpacker);
         }
         if run.catalog.database_id != database_id {
@@ -202,21 +210,33 @@ impl<'a> Run<'a> {
     fn complete(&mut self) -> Result<Sent> {
         for _ in 0..CUTS_MAX {
             let cut = self.leaders.cut(self.attempt.without)?;
-            match self
-                .advance(&cut)
-                .and_then(|()| self.drop_references(&cut))
-                .and_then(|()| self.fill(&cut))
+            let advanced = self.advance(&cut);
+            let has_advanced = advanced.is_ok();
+            match advanced.and_then(|()| self.drop_references(&cut)).and_then(|()| self.fill(&cut))
             {
                 Ok(true) => return self.finish(cut),
                 // A restored database must have the erasure of each missing document. The next cut contains it.
                 Ok(false) => {}
                 Err(error) if error.code() == Code::Conflict => {}
+                Err(error)
+                    if error.code() == Code::Corrupt
+                        && has_advanced
+                        && self.fill_from_outdated()? => {}
                 Err(error) => return Err(error),
             }
         }
         let detail =
             "records are erased or collections move faster than a backup can follow; try again";
         Err(Error::new(Code::Unavailable, detail))
+    }
+
+    /// Fills gaps from the last backup, after a leader has failed to read their leaves. Returns whether it has filled one.
+    fn fill_from_outdated(&mut self) -> Result<bool> {
+        // A backup with references must not hide that an object is lost.
+        let Some(outdated) = self.outdated.take().filter(|_| !self.refers) else {
+            return Ok(false);
+        };
+        outdated.fill(&self.env.host, self.attempt.bucket, &self.packer, &mut self.catalog.logs)
     }
 
     /// Checks that the logs of `cut` continue those in the catalog, and removes the pieces that have to be sent again.
@@ -257,8 +277,12 @@ impl<'a> Run<'a> {
                     let (erased, archived_end) = erased.ok_or_else(|| {
                         mismatch(format!("the log of {name} was rolled back or rewritten"))
                     })?;
+                    let erased = Positions::from_runs(erased);
+                    if let Some(outdated) = &mut self.outdated {
+                        outdated.erased.entry(growth.now.id).or_default().add(&erased);
+                    }
                     let (refers, log) = (self.refers, self.log(growth.now.id));
-                    log.advance(Original::clone(original), &Positions::from_runs(erased));
+                    log.advance(Original::clone(original), &erased);
                     if refers {
                         log.align(archived_end);
                     }

@@ -201,7 +201,7 @@ impl Options {
                 // The objects may have documents that the log has erased, and lack some that it has not.
                 next.removed.insert(*id, 0);
                 let mut since = lacking.missing_since.within(0, end_seq);
-                since.remove(&listed);
+                file.iter().for_each(|file| since.remove(&file.erased_from(*id)));
                 since.remove(&holes);
                 if let Some(descriptor) = descriptor.filter(|_| matches!(scope, Scope::Whole)) {
                     losses.note_erased(

@@ -97,8 +97,8 @@ impl Losses {
                 "{restored}, and all its records could be read. Check it with `blockdb verify`, and back up to a new place"
             )),
             Some(cause) if self.has_holes => cause.note(summary).note(
-                "a key whose last revision is lost shows an earlier one. Such a collection cannot be backed up, so use `export \
-                 --skip-damaged`, and import the result under a new name",
+                "a key whose last revision is lost shows an earlier one. A database with such holes cannot be backed up, so use `export \
+                 --skip-damaged`, and import its records into a new database",
             ),
             Some(cause) => cause.note(summary),
         })

@@ -63,17 +63,19 @@ impl OneLedger<'_> {
         // Only the end of the whole ledger is known without reading its blocks.
         let end = self.from.position();
         if self.shortened.is_none() && !self.is_purged && self.end_seq == end.end_seq {
-            let holes = self.target.salvage(self.id, self.from, is_lost)?;
-            match self.target.ledger(self.id, end).root() {
+            let holes = self.target.salvage(self.id, self.from, is_lost);
+            match holes.and_then(|holes| self.target.ledger(self.id, end).root().map(|_| holes)) {
                 // The tree cannot grow without the hashes of its last leaves.
                 Err(error) if error.code() == Code::Corrupt => {}
-                root => {
+                holes => {
                     losses.note_holes(cause);
-                    return root.map(|_| Restored { end, holes, cut: None });
+                    return holes.map(|holes| Restored { end, holes, cut: None });
                 }
             }
         }
 
+        self.from.drop_lost_tail()?;
+        let end = self.from.position();
         let ledger = self.target.begin(self.id, LedgerPosition::default())?;
         match ledger
             .copy_blocks(self.from, if was_purged { 0 } else { self.end_seq.min(end.end_seq) })

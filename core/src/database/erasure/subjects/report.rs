@@ -209,7 +209,7 @@ impl fmt::Display for SubjectReport {
         if !self.is_dry_run && self.records() > 0 {
             writeln!(
                 f,
-                "\nEach backup keeps the documents until its next run, also archived ones."
+                "\nEach backup keeps its copies of the documents until its next run, also those of archived ones."
             )?;
         }
         if !self.not_searched.is_empty() {

@@ -1,0 +1,54 @@
+//! Keeps the nodes of a cluster agreed on the places that its settings named earlier. Erasures must reach them, also after all nodes that
+//! have used them are replaced. So the marker in the current place lists them.
+
+use super::Archive;
+use super::claims::Claim;
+use super::marker::{Marker, keeps_changing};
+use crate::error::Result;
+
+/// Limit of the markers that one call writes. Other nodes may get their numbers.
+const ATTEMPTS_MAX: usize = 8;
+
+fn is_same(one: &Claim, other: &Claim) -> bool {
+    (&one.address, &one.folder, &one.id) == (&other.address, &other.folder, &other.id)
+}
+
+impl Archive {
+    /// Adds the former places of this node to the marker, and those in the marker to its claims. `forgets` is the address and the folder
+    /// of one that all nodes give up. Returns false if this is not a cluster with a marker that stays.
+    pub(super) fn share_former_places(&self, forgets: Option<(&str, &str)>) -> Result<bool> {
+        let folder = self.own_folder();
+        let Some(place) = self.own_place().filter(|_| self.identity().is_replica) else { return Ok(false) };
+        if forgets == Some((place.address(), &folder)) {
+            return Ok(false);
+        }
+        let (_turn, own) = (self.ownership.renewed_us.lock(), self.fingerprint()?.0);
+        let is_former = |it: &Claim| it.address != place.address();
+        for _ in 0..ATTEMPTS_MAX {
+            let marker = Marker::read(&place, &folder)?.filter(|it| it.owners.contains_key(&own));
+            let Some(marker) = marker else { return Ok(false) };
+            let mut former = marker.former.clone();
+            for claim in self.claims()?.claims.into_iter().filter(|it| is_former(it) && it.term > 0 && it.fingerprint == own) {
+                if !former.iter().any(|it| is_same(it, &claim)) {
+                    former.push(Claim { fingerprint: String::new(), tokens: Vec::new(), ..claim });
+                }
+            }
+            former.iter_mut().filter(|it| forgets == Some((&it.address, &it.folder))).for_each(|it| it.term = 0);
+            if former != marker.former {
+                Marker { number: marker.number + 1, former, ..marker }.write(&place, &folder)?;
+                continue;
+            }
+            let adopted = self.change_claims(|claims| {
+                for shared in former.iter().filter(|it| is_former(it)) {
+                    // A claim with the term 0 is one that a moved folder has inherited.
+                    claims.claims.retain(|it| !is_same(it, shared) || shared.term > 0 && it.term > 0);
+                    if shared.term > 0 && claims.find(&shared.address, &shared.folder).is_none() {
+                        claims.claims.push(Claim { fingerprint: own.clone(), ..shared.clone() });
+                    }
+                }
+            });
+            return adopted.map(|_| true);
+        }
+        Err(keeps_changing(&place, &folder))
+    }
+}
