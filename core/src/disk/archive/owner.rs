@@ -15,6 +15,7 @@ use super::standing::{Evidence, Standing, standing};
 use super::{Archive, Place};
 use crate::disk::fields::fields;
 use crate::error::{Code, Error, Result, Storage};
+use crate::host::bugs::bug;
 use crate::host::sync::Mutex;
 use crate::text::hex;
 
@@ -95,6 +96,9 @@ fn has_objects(place: &Place, folder: &str) -> Result<bool> {
 impl Archive {
     /// Returns `precondition_failed` unless this database owns the objects with the prefix `name` in `place`.
     pub(crate) fn check_owner(&self, place: &Place, name: &str) -> Result<()> {
+        if bug!("copy_changes_objects") {
+            return Ok(());
+        }
         self.claim(place, name.split('/').next().unwrap_or(name), false)
     }
 

@@ -95,7 +95,7 @@ impl EncryptedVfs {
     }
 
     /// Decrypts the key of a backup. Returns `None` if the source of master keys lacks the one that it needs.
-    pub(crate) fn open_backup_key(&self, key: &WrappedKey) -> Result<Option<BackupKey>> {
+    pub fn open_backup_key(&self, key: &WrappedKey) -> Result<Option<BackupKey>> {
         let masters = self.master().get(&**self.files())?;
         let Some(master) = masters.find(&key.master) else { return Ok(None) };
         let bytes = STANDARD.decode(&key.wrapped).unwrap_or_default();

@@ -9,6 +9,7 @@ use super::stub::Stub;
 use crate::disk::archive::Archive;
 use crate::disk::fields::{Field, fields};
 use crate::error::{Code, Error, Result};
+use crate::host::bugs::bug;
 use crate::host::supervision;
 use crate::ledger::Ledger;
 use crate::ledger::tree::tiles::{LEVELS_MAX, hashes_at};
@@ -159,8 +160,11 @@ impl Ledger {
             let is_copy = segment.archived.is_none();
             // The copy may be the last one.
             let depth = if is_copy { Depth::Content } else { Depth::Length };
-            Shelf::of_stub(archive, &stub.outline)?.check(&stub, depth)?;
-            if is_copy || encoded(&store.stub(segment.number)?) != encoded(&stub) {
+            if !bug!("copy_dropped_unchecked") {
+                Shelf::of_stub(archive, &stub.outline)?.check(&stub, depth)?;
+            }
+            let is_outdated = !is_copy && encoded(&store.stub(segment.number)?) != encoded(&stub);
+            if is_copy || is_outdated && !bug!("references_not_renewed") {
                 store.put_stub(segment.number, &stub)?;
             }
             referred += 1;

@@ -19,6 +19,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::collection::CollectionId;
 use crate::error::{Code, Error, Result};
+use crate::host::bugs::bug;
 use crate::host::cancel::Cancel;
 use crate::host::sync::Mutex;
 use crate::proof::Positions;
@@ -256,7 +257,7 @@ fn remove_from_files(shard: &Shard, id: CollectionId, cancel: &Cancel) -> Result
     shard.removals.note_done(&shard.env, core);
     // Erasures that came during the wait were not part of it.
     let has_more = awaited.is_some() && !core.removals.lock().is_empty();
-    Ok(if has_more { Removed::Later } else { Removed::All })
+    Ok(if has_more && !bug!("later_erasures_forgotten") { Removed::Later } else { Removed::All })
 }
 
 /// Removes the entries of the records `due`, of which `last` is the last one, from the derived files. Returns false if this has to
