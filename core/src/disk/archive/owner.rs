@@ -99,6 +99,12 @@ impl Archive {
         if bug!("copy_changes_objects") {
             return Ok(());
         }
+        // The token in a former place is rarely renewed, so it cannot tell an old snapshot from the owner.
+        if let Some(own) = self.own_place().filter(|own| own.address() != place.address())
+            && self.has_claim(&own)?
+        {
+            self.claim(&own, &self.own_folder(), false)?;
+        }
         self.claim(place, name.split('/').next().unwrap_or(name), false)
     }
 
