@@ -10,6 +10,7 @@ use super::{BackupReport, CUTS_MAX, check_own, erased_too_fast, newer, states};
 use crate::collection::{CollectionId, Status};
 use crate::database::leader::Leader;
 use crate::disk::VfsLock;
+use crate::document::Timestamp;
 use crate::error::{Code, Error, Result};
 use crate::host::bugs::bug;
 use crate::ledger::{ArchivedSource, LedgerPosition};
@@ -81,6 +82,8 @@ impl<'a> FolderBackup<'a> {
         states::add(&*env.host.vfs, self.dir, env.database_id, &next, keep)?;
         if let Some(encryption) = env.host.vfs.encryption().filter(|_| !bug!("backup_stays_plain"))
         {
+            let now = Timestamp::from_micros(env.host.clock.wall_us());
+            encryption.follow_master(&env.dir, self.dir, now)?;
             // An earlier backup may have begun the folder before the database was encrypted.
             encryption.encrypt_files(self.dir, &mut |_| env.check_not_stopping())?;
             encryption.finish(self.dir)?;

@@ -26,7 +26,7 @@ use crate::database::backup::{BackupReport, check_own, newer};
 use crate::database::{Database, Options};
 use crate::disk::VfsLock;
 use crate::disk::archive::Archive;
-use crate::document::Document;
+use crate::document::{Document, Timestamp};
 use crate::error::{Code, Error, Result};
 use crate::host::Host;
 use crate::ledger::{ArchivedSource, Ledger, LedgerPosition, Reference, Slot, StoredLeaf};
@@ -41,6 +41,8 @@ pub struct Mirror {
     database_id: CollectionId,
     host: Host,
     dir: PathBuf,
+    /// The folder of the database whose master key it needs, if that is on this machine.
+    source_dir: Option<PathBuf>,
     copy: Copy,
     restart: RestartPoint,
     growing: BTreeMap<CollectionId, Growing>,
@@ -98,7 +100,7 @@ impl Mirror {
         )?;
         encryption.iter().try_for_each(|encryption| encryption.inherit_keys(&env.dir, dir))?;
         mirror.copy.begin_backup(&mirror.restart, env.database_id)?;
-        Ok(mirror)
+        Ok(Mirror { source_dir: Some(env.dir.clone()), ..mirror })
     }
 
     fn take(
@@ -116,6 +118,7 @@ impl Mirror {
             database_id,
             host,
             dir,
+            source_dir: None,
             copy,
             restart,
             growing,
@@ -426,6 +429,10 @@ impl Mirror {
 
     fn finish_encryption(&self) -> Result<()> {
         if let Some(encryption) = self.host.vfs.encryption() {
+            if let Some(source_dir) = &self.source_dir {
+                let now = Timestamp::from_micros(self.host.clock.wall_us());
+                encryption.follow_master(source_dir, &self.dir, now)?;
+            }
             encryption.encrypt_files(&self.dir, &mut |_| Ok(()))?;
             encryption.finish(&self.dir)?;
         }

@@ -297,6 +297,16 @@ impl EncryptedVfs {
         Ok(())
     }
 
+    /// Gives the folder `to` the master key of `from`, if that is the newest one. A backup has keys of its own if the original of a
+    /// restored database has begun it. Without this step, it would need an earlier master key for ever.
+    pub fn follow_master(&self, from: &Path, to: &Path, now: Timestamp) -> Result<()> {
+        let (Some(source), Some(own)) = (self.keys(from)?, self.keys(to)?) else { return Ok(()) };
+        let master = self.master();
+        let is_outdated = own.master != source.master
+            && master.get(&*self.shared.files)?.newest().id == source.master;
+        if is_outdated { self.rotate(to, master, now) } else { Ok(()) }
+    }
+
     fn store(&self, dir: &Path, keys: &mut FolderKeys, master: &MasterKey) -> Result<()> {
         keys.store(&*self.shared.files, dir, master, &*self.shared.random)
     }
