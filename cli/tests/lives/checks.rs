@@ -8,9 +8,9 @@ use blockdb::{Db, Record, VerifyOptions};
 use blockdb_tests::simulation::search;
 
 use crate::life::Life;
-use crate::model::{Fate, MARK, document, key_text};
+use crate::model::{Fate, MARK, Model, document, key_text};
 use crate::outcome::{Outcome, require};
-use crate::sites::{FOLDER, Machine};
+use crate::sites::{FOLDER, Machine, OBJECTS};
 
 pub fn after_step(life: &mut Life) -> Outcome {
     records(life)?;
@@ -20,6 +20,32 @@ pub fn after_step(life: &mut Life) -> Outcome {
         absent(&machine, FOLDER, &life.model.removed)?;
         encrypted(&machine, FOLDER)?;
     }
+    archive(life)
+}
+
+/// The master keys of the operator open all objects, and nothing else does. If no node reports a waiting removal, no object and no
+/// remains contain an erased document.
+pub fn archive(life: &Life) -> Outcome {
+    let machine = life.machine();
+    let Some(bucket) = &machine.bucket else { return Ok(()) };
+    let is_removed = |db: &Db| db.database().shard.waiting_removals().count == 0;
+    let mut gone = life.model.removed.clone();
+    if life.site.engines().iter().all(is_removed) {
+        gone.extend(&life.model.erased);
+    }
+    absent_from_archive(&machine, &gone)?;
+    if !machine.masters.is_empty() {
+        let found = documents_in(&bucket.own_files(None)?, OBJECTS);
+        require!(found.is_empty(), "objects are readable without the master key: {found:?}");
+    }
+    Ok(())
+}
+
+/// No object of the database, and no remains of one, contain the documents with these numbers.
+pub fn absent_from_archive(machine: &Machine, numbers: &BTreeSet<u64>) -> Outcome {
+    let mut found = documents_in(&machine.decrypted_objects()?, OBJECTS);
+    found.retain(|(number, _)| numbers.contains(number));
+    require!(found.is_empty(), "the archive still contains erased documents: {found:?}");
     Ok(())
 }
 
@@ -41,10 +67,15 @@ pub fn records(life: &mut Life) -> Outcome {
 
 /// Compares `db` with the model. Returns the records that it lacks, if it may lack them.
 pub fn compare(life: &Life, db: &Db) -> Outcome<BTreeSet<u64>> {
+    compare_with(&life.model, life.now_us, db)
+}
+
+/// [`compare`] with any model, at the true time `now_us`.
+pub fn compare_with(model: &Model, now_us: i64, db: &Db) -> Outcome<BTreeSet<u64>> {
     let names: Vec<String> = db.collections("")?.into_iter().map(|info| info.name).collect();
-    require!(names.iter().eq(life.model.logs.keys()), "the collections are {names:?}");
+    require!(names.iter().eq(model.logs.keys()), "the collections are {names:?}");
     let mut missing = BTreeSet::new();
-    for (name, log) in &life.model.logs {
+    for (name, log) in &model.logs {
         let mut found = by_number(db.collection(name).changes(None, None)?)?;
         for entry in &log.entries {
             match found.remove(&entry.number) {
@@ -57,9 +88,8 @@ pub fn compare(life: &Life, db: &Db) -> Outcome<BTreeSet<u64>> {
                 None if entry.fate == Fate::Erased => {}
                 None => {
                     require!(
-                        log.may_lose(entry, life.now_us),
-                        "a record of {name} is gone at {}, but must be kept: {entry:?}; minimum {}, maximum {}, {:?}",
-                        life.now_us,
+                        log.may_lose(entry, now_us),
+                        "a record of {name} is gone at {now_us}, but must be kept: {entry:?}; minimum {}, maximum {}, {:?}",
                         log.min_days,
                         log.max_days,
                         log.holds

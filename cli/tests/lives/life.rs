@@ -2,16 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use blockdb::Db;
 use blockdb::disk::simulated::SimDisk;
 use blockdb::host::Clock;
 use blockdb::host::simulated::{Dice, SimClock};
+use blockdb::{ArchiveSettings, Db};
 
 use crate::checks;
 use crate::defences::{self, Watch};
 use crate::model::{HOUR_US, Model};
 use crate::outcome::{Failure, Outcome};
-use crate::sites::{self, Ending, Machine, Site, Way};
+use crate::sites::{self, Bucket, Content, Ending, Machine, Site, Way};
 use crate::steps::{self, Step};
 
 /// 2026-01-01, in microseconds since 1970.
@@ -30,6 +30,8 @@ pub struct Backup {
     /// A disk with the backup folder and the signing keys.
     pub disk: SimDisk,
     pub model: Model,
+    /// The archive at that moment, if the backup has reported references.
+    pub archive: Option<Content>,
 }
 
 pub struct Life {
@@ -61,11 +63,13 @@ pub enum Plan {
     Random(u64),
     /// The steps with these names. The seed chooses their details.
     Fixed(&'static [&'static str]),
+    /// The same for a database with an archive, whose backups have references.
+    Referring(&'static [&'static str]),
 }
 
 /// Plays the life with this seed. The text of a failure lists its steps.
 pub fn play(way: Way, seed: u64, plan: Plan) -> Result<Seen, String> {
-    let mut life = Life::begin(way, seed).map_err(|Failure(what)| what)?;
+    let mut life = Life::begin(way, seed, plan).map_err(|Failure(what)| what)?;
     let lived = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| life.live(plan)));
     let what = match lived {
         Ok(Ok(())) => return Ok(life.seen),
@@ -76,12 +80,22 @@ pub fn play(way: Way, seed: u64, plan: Plan) -> Result<Seen, String> {
 }
 
 impl Life {
-    fn begin(way: Way, seed: u64) -> Outcome<Life> {
+    fn begin(way: Way, seed: u64, plan: Plan) -> Outcome<Life> {
         let mut dice = Dice::new(seed);
         let masters = if dice.chance(1, 4) { vec![1] } else { Vec::new() };
-        let story = vec![format!("     begins with the master keys {masters:?}")];
+        let archive = match plan {
+            Plan::Random(_) => dice.chance(2, 5).then(|| steps::archive::settings(&mut dice)),
+            Plan::Fixed(_) => None,
+            Plan::Referring(_) => {
+                let backups = "references".to_owned();
+                Some(ArchiveSettings { backups, ..steps::archive::settings(&mut dice) })
+            }
+        };
+        let story = vec![format!("     begins with the master keys {masters:?}, and {archive:?}")];
+        let (bucket, archive) = archive.map(|settings| (Bucket::default(), settings)).unzip();
         let (disk, clock) = (SimDisk::new(), SimClock::new(START_US));
-        let site = sites::start(way, Machine { disk, clock, masters, seed: dice.bits() })?;
+        let (seed, archive) = (dice.bits(), archive.unwrap_or_default());
+        let site = sites::start(way, Machine { disk, clock, masters, seed, bucket, archive })?;
         let keys = site.db().verifier_key()?;
         Ok(Life {
             way,
@@ -104,7 +118,7 @@ impl Life {
     fn live(&mut self, plan: Plan) -> Outcome {
         match plan {
             Plan::Random(count) => self.take_random_steps(count)?,
-            Plan::Fixed(names) => {
+            Plan::Fixed(names) | Plan::Referring(names) => {
                 for (number, name) in (1..).zip(names) {
                     let step = steps::all(self.way).find(|step| step.name == *name);
                     let step = step.filter(|step| (step.is_possible)(self));
@@ -210,7 +224,19 @@ impl Life {
     ) -> Outcome {
         self.note(format!("machine {at}: {ending}"));
         self.may_doubt = true;
-        self.site.restart(at, ending, &mut change)
+        let bucket = self.machine().bucket;
+        let left = match &ending {
+            Ending::Close => None,
+            Ending::KilledAt(_, content) => content.clone(),
+            Ending::Kill | Ending::PowerLoss(..) => bucket.as_ref().map(Bucket::content),
+        };
+        self.site.restart(at, ending, &mut |machine| {
+            // A process cannot change objects after it was killed.
+            if let Some((bucket, left)) = bucket.as_ref().zip(left.clone()) {
+                bucket.replace(left);
+            }
+            change(machine)
+        })
     }
 
     /// Corrects each wrong clock as the manual says: the database is closed first.

@@ -13,24 +13,32 @@
 //! - Each defence notices a second history that was made with the genuine key.
 //! - No protected record is gone. No erased record is back, neither in answers nor in files. No file of an encrypted
 //!   database contains a readable document, and no token can do more than its role.
+//! - Each backup that reports success is restored with everything else taken away, and has all records. Only one that reports
+//!   references gets the archive, as it is at that moment.
+//! - No object of the archive, and no version or rest of one, has an erased document after its removal was reported. No copy of a
+//!   database changes the objects of its original.
 //!
-//! Records, files and `verify` are checked after each step. The defences look at random moments, before each cheat, and at
+//! Records, files, objects and `verify` are checked after each step. The defences look at random moments, before each cheat, and at
 //! the end of the life.
 //!
 //! Disks and clocks of the database are simulated in all three ways, and the suite runs its background work. So a kill is a
-//! copy of the disk, and no step runs at the same time as another one.
+//! copy of the disk, and no step runs at the same time as another one. Two lives of five have an archive, in a bucket in memory.
 //!
 //! | | embedded | server | cluster |
 //! |---|---|---|---|
 //! | calls go to | the engine | a real server in this process, by gRPC | the leader of three nodes with real Raft on a simulated network, without servers and with one group |
 //! | records, indexes, provable answers, schemas, rules, erasures, drops, backups, restores, wrong clocks, kills | yes | yes | yes |
 //! | kills in the middle of a call, read-only opens, days without a process, later encryption, new master and signing keys | yes | yes | no; a cluster can begin encrypted |
+//! | archive: moves, bringing back, a second place, lost objects, outages, hanging requests, remains, removal of a master key | yes | yes | yes |
+//! | copies that erase and purge | folder, trial restore, snapshot | the same | recovered node, trial restore |
+//! | take-over | after a move or a dispute | the same | after a recovery |
+//! | deletion of unused objects | by `archive` | by `archive` | by hand, and only those of a database that was given up |
 //! | tokens | by the engine's checks | the same; the server demands no tokens | the same |
 //! | cheats | copy, restore, drop | copy, restore, drop | restore |
 //! | witness, published checkpoints, state file, kept checkpoints | by their libraries | the same; the server's own tasks for them do not run | the same |
 //! | monitor | no | the command, as a process | no |
 //!
-//! Time stamps and buckets have no steps. A failure prints the steps of its life, and the command that repeats it.
+//! Time stamps and backups in buckets have no steps. A failure prints the steps of its life, and the command that repeats it.
 //! `BLOCKDB_IMAGES=10000 cargo xtask soak lives --seconds 1` plays 10,000 lives of each way.
 #![allow(clippy::disallowed_methods, reason = "monitor and published checkpoints use real folders")]
 
@@ -54,7 +62,7 @@ use sites::Way;
 const STEPS: u64 = 30;
 /// How many of the steps and [`EVENTS`] may never happen in at least this many lives. Otherwise a run proves little.
 const MISSING_MAX: [(usize, usize); 2] = [(50, 3), (500, 0)];
-const EVENTS: [&str; 8] = [
+const EVENTS: [&str; 14] = [
     "gone by a rule",
     "refused by a rule",
     "second history noticed",
@@ -63,6 +71,12 @@ const EVENTS: [&str; 8] = [
     "the auditor with a state file",
     "verify against a checkpoint",
     "verify against published checkpoints",
+    "restored with references",
+    "restored without the archive",
+    "a document has left the archive",
+    "a copy is refused",
+    "a lost object is named",
+    "a lost object stops a backup",
 ];
 
 /// Plays `count` lives. Debug builds play a twentieth of them.
@@ -151,4 +165,42 @@ fn answers_stay_right_through_erasures_expiry_restores_and_restarts() {
             lived.unwrap_or_else(|what| panic!("{what}"));
         }
     }
+}
+
+/// Plays a story of a database with an archive in each of `ways`.
+fn play_referring(story: &'static [&'static str], ways: &[(Way, u64)]) {
+    for (way, lives) in ways {
+        for number in 0..*lives {
+            let lived = life::play(*way, mixed(2, number), Plan::Referring(story));
+            lived.unwrap_or_else(|what| panic!("{what}"));
+        }
+    }
+}
+
+/// Few random lives continue a backup with references after a restore, and then delete the objects of the original.
+#[test]
+fn references_stay_valid_through_a_restore_and_a_lost_object() {
+    const STORY: &[&str] = &[
+        "create a collection",
+        "segments move to the archive",
+        "segments move to the archive",
+        "move by backup and restore",
+        "unused objects are deleted",
+        "an object is lost",
+    ];
+    play_referring(STORY, &[(Way::Embedded, 4), (Way::Cluster, 1)]);
+}
+
+/// CI plays few lives of a cluster.
+#[test]
+fn erasures_reach_the_archive_of_a_cluster_and_those_of_copies_do_not() {
+    const STORY: &[&str] = &[
+        "create a collection",
+        "segments move to the archive",
+        "segments move to the archive",
+        "a copy erases and purges",
+        "two keys are erased within seconds",
+        "the cluster is recovered",
+    ];
+    play_referring(STORY, &[(Way::Cluster, 3)]);
 }

@@ -1,13 +1,15 @@
 //! Three nodes with real Raft on a simulated network. All of them run at the end of each step. The suite `cluster` covers
-//! faults of the network.
+//! faults of the network. A recovery leaves one node.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use blockdb::cluster::consensus::{self, Node, Start, Timing, Waiting};
-use blockdb::cluster::membership::founding;
 use blockdb::cluster::membership::returning::Returning;
+use blockdb::cluster::membership::{founding, recovering};
 use blockdb::cluster::{Announced, Member, Membership, NodeId};
+use blockdb::disk::archive::{Archive, NodeReport, Peers};
 use blockdb::host::Clock;
 use blockdb::{Code, Db};
 use blockdb_tests::simulation::mixed;
@@ -18,7 +20,7 @@ use super::{Change, Ending, FOLDER, Machine, Site};
 use crate::checks;
 use crate::outcome::{Failure, Outcome};
 
-const NODES: usize = 3;
+const NODES: NodeId = 3;
 /// Within this time after a start, a node leads and the others have its entries.
 const AGREED_MS: u64 = 60_000;
 const LOOK_MS: u64 = 5;
@@ -27,6 +29,9 @@ pub struct Cluster {
     machines: Vec<Machine>,
     running: BTreeMap<usize, Running>,
     leading: usize,
+    /// The number of the node on the first machine. The others count on.
+    first_id: NodeId,
+    archives: Archives,
     network: Network,
     /// The last field, so that it is dropped after the databases.
     runtime: Runtime,
@@ -39,8 +44,25 @@ struct Running {
     is_ready: bool,
 }
 
-fn id_of(at: usize) -> NodeId {
-    at as NodeId + 1
+/// The archives of all nodes.
+#[derive(Clone, Debug, Default)]
+struct Archives(Arc<Mutex<BTreeMap<NodeId, Weak<Archive>>>>);
+
+impl Archives {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, Weak<Archive>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The nodes other than the one with this number.
+#[derive(Debug)]
+struct Others(Archives, NodeId);
+
+impl Peers for Others {
+    fn reports(&self) -> blockdb::Result<Vec<(u64, Option<NodeReport>)>> {
+        let others = self.0.lock().clone().into_iter().filter(|(id, _)| *id != self.1);
+        others.map(|(id, it)| Ok((id, it.upgrade().map(|it| it.report()).transpose()?))).collect()
+    }
 }
 
 impl Cluster {
@@ -48,29 +70,60 @@ impl Cluster {
         let mut first = first.clone();
         founding::prepare(FOLDER.as_ref(), &first.options(), [7; 16])?;
         let mut nodes = BTreeMap::new();
-        for id in (0..NODES).map(id_of) {
+        for id in 1..=NODES {
             nodes.insert(id, Member::new(id.to_string(), "")?);
         }
         let voters = nodes.keys().copied().collect();
         let members = Membership::new(vec![voters], nodes).expect("three voters");
         let mut machines = Vec::new();
-        for id in (0..NODES).map(id_of) {
+        for id in 1..=NODES {
             let mut machine =
                 first.other(&first.disk, first.clock.wall_us(), mixed(first.seed, id));
+            if id == 1 {
+                // The first node keeps the folder, and with it the ownership of the archive.
+                machine.disk = first.snapshot().disk;
+            }
             founding::found(FOLDER.as_ref(), &machine.options(), id, [7; 16], &members)?;
             machines.push(machine);
         }
-        let (network, runtime) = (Network::new(first.seed), Runtime::new(first.seed));
+        let cluster = Cluster::run(machines, 1)?;
+        // In its first second, a server shares the ownership of the archive with the other nodes.
+        for running in cluster.running.values() {
+            match running.db.database().shard.archive_round(&|| Ok(())) {
+                // The later nodes have not seen the place yet.
+                Err(error) if error.code() == Code::PreconditionFailed => {}
+                round => drop(round?),
+            }
+        }
+        Ok(cluster)
+    }
+
+    pub fn recover(mut machine: Machine, erasures: Option<&str>) -> Outcome<Cluster> {
+        let id = recovering::newest(FOLDER.as_ref(), &machine.options())?.node;
+        recovering::continue_alone(FOLDER.as_ref(), &machine.options(), erasures)?;
+        Cluster::run(vec![machine], id)
+    }
+
+    fn run(machines: Vec<Machine>, first_id: NodeId) -> Outcome<Cluster> {
+        let (network, runtime) = (Network::new(machines[0].seed), Runtime::new(machines[0].seed));
+        let (running, archives) = (BTreeMap::new(), Archives::default());
         let mut cluster =
-            Cluster { machines, running: BTreeMap::new(), leading: 0, network, runtime };
-        (0..NODES).try_for_each(|at| cluster.start(at))?;
+            Cluster { machines, running, leading: 0, first_id, archives, network, runtime };
+        (0..cluster.machines.len()).try_for_each(|at| cluster.start(at))?;
         cluster.agree()?;
         Ok(cluster)
     }
 
+    fn id_of(&self, at: usize) -> NodeId {
+        self.first_id + at as NodeId
+    }
+
     fn start(&mut self, at: usize) -> Outcome {
-        let (id, waiting) = (id_of(at), self.runtime.handle());
+        let (id, waiting) = (self.id_of(at), self.runtime.handle());
         let db = self.machines[at].options().as_member().open(FOLDER)?;
+        let archive = &db.database().shard.env.archive;
+        self.archives.lock().insert(id, Arc::downgrade(archive));
+        archive.set_peers(Arc::new(Others(self.archives.clone(), id)));
         let log = founding::open_log(db.database())?;
         let start = Start {
             number: id,
@@ -106,8 +159,8 @@ impl Cluster {
     }
 
     fn stop(&mut self, at: usize, ending: Ending) -> Outcome {
-        self.network.weather().nodes.remove(&id_of(at));
-        self.network.weather().started.remove(&id_of(at));
+        self.network.weather().nodes.remove(&self.id_of(at));
+        self.network.weather().started.remove(&self.id_of(at));
         let running = self.running.remove(&at).expect("all nodes run");
         let machine = &mut self.machines[at];
         let is_cut = machine.cut(ending);
@@ -161,7 +214,7 @@ impl Cluster {
     fn compare_clocks(&self) {
         let times: Vec<i64> = self.machines.iter().map(|machine| machine.clock.wall_us()).collect();
         for running in self.running.values() {
-            running.db.database().shard.note_clocks(&times, NODES);
+            running.db.database().shard.note_clocks(&times, times.len());
         }
     }
 }
@@ -173,6 +226,10 @@ impl Site for Cluster {
 
     fn engine(&self) -> Db {
         self.running[&self.leading].db.clone()
+    }
+
+    fn engines(&self) -> Vec<Db> {
+        self.running.values().map(|running| running.db.clone()).collect()
     }
 
     fn machines(&self) -> Vec<Machine> {
@@ -193,6 +250,10 @@ impl Site for Cluster {
     fn work(&mut self) -> Outcome {
         self.agree()?;
         self.engine().database().shard.run_expiry()?;
+        self.run_jobs()
+    }
+
+    fn run_jobs(&mut self) -> Outcome {
         self.runtime.pass(100);
         for running in self.running.values() {
             match running.db.run_background() {

@@ -1,5 +1,6 @@
 //! The ways in which a database runs, on simulated disks and clocks.
 
+mod bucket;
 mod cluster;
 #[allow(dead_code, reason = "the suite `cluster` uses all of it")]
 #[path = "../../../../tests/tests/cluster/network.rs"]
@@ -16,17 +17,22 @@ use std::sync::Arc;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use blockdb::disk::encryption::EncryptedVfs;
+use blockdb::disk::found::{found, list_found};
 use blockdb::disk::simulated::{CrashMode, SimDisk};
 use blockdb::disk::{Access, Vfs};
 use blockdb::host::Host;
 use blockdb::host::simulated::{SimClock, SimRandom};
-use blockdb::{Db, MasterKey, Options};
+use blockdb::{ArchiveSettings, Db, MasterKey, Options, Tuning};
 use blockdb_tests::simulation::{mixed, tiny};
 
 use crate::outcome::Outcome;
 
+pub use bucket::{Bucket, Content, OBJECTS, PLACES, folder_of};
+
 /// The folder of the database on each machine.
 pub const FOLDER: &str = "/db";
+/// With an archive, a few records fill a segment.
+const ARCHIVED_SEGMENT_BYTES: u64 = 1 << 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Way {
@@ -41,6 +47,10 @@ pub trait Site {
     fn db(&self) -> Db;
     /// The handle of the process that takes the writes, for operations that need the folder.
     fn engine(&self) -> Db;
+    /// The handles of all processes, in the order of [`Site::machines`].
+    fn engines(&self) -> Vec<Db> {
+        vec![self.engine()]
+    }
     /// The address of a server.
     fn url(&self) -> Option<String> {
         None
@@ -52,6 +62,8 @@ pub trait Site {
     fn restart(&mut self, at: usize, ending: Ending, change: Change<'_>) -> Outcome;
     /// Runs the background work that is due, and a round of expiry.
     fn work(&mut self) -> Outcome;
+    /// Runs the background work that is due. Unlike [`Site::work`], this does not fail while the archive is away.
+    fn run_jobs(&mut self) -> Outcome;
     /// Checks that the processes raise no alarm about their data.
     fn check_alarms(&mut self) -> Outcome;
 }
@@ -66,14 +78,19 @@ pub fn start(way: Way, machine: Machine) -> Outcome<Box<dyn Site>> {
     })
 }
 
+/// Lets the stopped node on `machine` continue as a cluster of its own. `erasures` is a file of erasures.
+pub fn recover(machine: Machine, erasures: Option<&str>) -> Outcome<Box<dyn Site>> {
+    Ok(Box::new(cluster::Cluster::recover(machine, erasures)?))
+}
+
 /// How a process ends.
 #[derive(Clone)]
 pub enum Ending {
     Close,
     Kill,
     PowerLoss(CrashMode, u64),
-    /// It was killed earlier, when its disk had this content.
-    KilledAt(SimDisk),
+    /// It was killed earlier, when its disk and its bucket had this content.
+    KilledAt(SimDisk, Option<Content>),
 }
 
 impl fmt::Display for Ending {
@@ -82,7 +99,7 @@ impl fmt::Display for Ending {
             Ending::Close => f.write_str("closed, and opened again"),
             Ending::Kill => f.write_str("killed"),
             Ending::PowerLoss(mode, _) => write!(f, "power lost ({mode:?})"),
-            Ending::KilledAt(_) => f.write_str("killed in the middle of this"),
+            Ending::KilledAt(..) => f.write_str("killed in the middle of this"),
         }
     }
 }
@@ -96,6 +113,9 @@ pub struct Machine {
     pub masters: Vec<u8>,
     /// The seed of salts and ids. It differs for each process.
     pub seed: u64,
+    /// The service with the objects of the archive, if the machine reaches one.
+    pub bucket: Option<Bucket>,
+    pub archive: ArchiveSettings,
 }
 
 /// A file of master keys with these numbers.
@@ -109,17 +129,40 @@ impl Machine {
     pub fn options(&mut self) -> Options {
         self.seed = mixed(self.seed, 1);
         let host = Host::simulated(Arc::new(self.disk.clone()), self.clock.clone(), self.seed);
-        let options = Options::new().host(host).tuning(tiny());
+        let mut options = Options::new().host(host).tuning(tiny());
+        if let Some(bucket) = &self.bucket {
+            options =
+                options.tuning(Tuning { ledger_segment_bytes: ARCHIVED_SEGMENT_BYTES, ..tiny() });
+            options = options.archive_stores(bucket.stores()).archive(self.archive.clone());
+        }
         match self.masters.is_empty() {
             true => options,
             false => options.master_key(master_key(&self.masters)),
         }
     }
 
-    /// Another machine with a copy of `disk`, and a clock of its own that shows `wall_us`.
+    /// Another machine with a copy of `disk`, and a clock of its own that shows `wall_us`. It reaches the same bucket.
     pub fn other(&self, disk: &SimDisk, wall_us: i64, seed: u64) -> Machine {
         let (disk, clock) = (disk.process_crash_image(), SimClock::new(wall_us));
-        Machine { disk, clock, masters: self.masters.clone(), seed }
+        disk.set_volume(seed);
+        Machine { disk, clock, seed, ..self.clone() }
+    }
+
+    /// The same machine with a snapshot of its disk. The database cannot tell it from the original.
+    pub fn snapshot(&self) -> Machine {
+        Machine { disk: self.disk.process_crash_image(), ..self.clone() }
+    }
+
+    /// Deletes a folder durably, if it exists.
+    pub fn remove_folder(&self, folder: &Path) -> Outcome {
+        for entry in list_found(&self.disk, folder)? {
+            let path = folder.join(&entry.name);
+            if entry.is_dir { self.remove_folder(&path)? } else { self.disk.unlink(&path)? }
+        }
+        if found(self.disk.remove_dir(folder))?.is_some() {
+            self.disk.sync_dir(folder.parent().expect("it is not the root"))?;
+        }
+        Ok(())
     }
 
     /// A disk with a folder as the engine reads it.
@@ -128,8 +171,7 @@ impl Machine {
         if self.masters.is_empty() {
             return Ok(disk);
         }
-        let random = Arc::new(SimRandom::new(0));
-        let vfs = EncryptedVfs::new(Arc::new(disk.clone()), random, master_key(&self.masters));
+        let vfs = self.encryption_of(&disk);
         // A power loss can tear the key of a temporary file. Then its content is lost for everyone. The marker of a statement is
         // not synced either: it is empty, and the engine only lists it.
         for path in disk.files() {
@@ -141,13 +183,24 @@ impl Machine {
         Ok(SimDisk::load_from(&vfs, Path::new(folder))?)
     }
 
+    /// A disk with the objects and remains of this database in [`OBJECTS`], as the engine reads them.
+    pub fn decrypted_objects(&self) -> Outcome<SimDisk> {
+        let vfs = (!self.masters.is_empty()).then(|| self.encryption_of(&SimDisk::new()));
+        self.bucket.as_ref().map_or_else(|| Ok(SimDisk::new()), |it| it.own_files(vfs.as_ref()))
+    }
+
+    fn encryption_of(&self, disk: &SimDisk) -> EncryptedVfs {
+        let random = Arc::new(SimRandom::new(0));
+        EncryptedVfs::new(Arc::new(disk.clone()), random, master_key(&self.masters))
+    }
+
     /// Ends the process unless it closes by itself. It cannot change the disk afterwards. Returns whether it was ended.
     fn cut(&mut self, ending: Ending) -> bool {
         let left = match ending {
             Ending::Close => return false,
             Ending::Kill => self.disk.process_crash_image(),
             Ending::PowerLoss(mode, seed) => self.disk.crash_image(mode, seed),
-            Ending::KilledAt(disk) => disk,
+            Ending::KilledAt(disk, _) => disk,
         };
         let gone = std::mem::replace(&mut self.disk, left);
         gone.crash_at(gone.ops());

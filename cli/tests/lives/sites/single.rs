@@ -83,14 +83,16 @@ impl Site for Single {
         }
         change(&mut self.machine)?;
         // The end of this value makes its disk unusable.
-        let next =
-            Machine { disk: self.machine.disk.process_crash_image(), ..self.machine.clone() };
-        *self = Single::start(next, self.way)?;
+        *self = Single::start(self.machine.snapshot(), self.way)?;
         Ok(())
     }
 
     fn work(&mut self) -> Outcome {
         self.engine.database().shard.run_expiry()?;
+        self.run_jobs()
+    }
+
+    fn run_jobs(&mut self) -> Outcome {
         Ok(self.engine.run_background()?)
     }
 

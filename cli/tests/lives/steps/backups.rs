@@ -1,17 +1,17 @@
-//! Backups, and restores with and without a loss.
+//! Backups, and restores with and without a loss. Each backup that reports success is restored at once.
 
 use std::collections::BTreeSet;
 use std::path::Path;
 
 use blockdb::disk::simulated::SimDisk;
-use blockdb::Options;
+use blockdb::{ArchiveSettings, BackupReport, Options};
 
 use super::{Step, restarts};
 use crate::checks;
 use crate::life::{Backup, Life};
 use crate::model::Fate;
-use crate::outcome::Outcome;
-use crate::sites::{self, FOLDER, Machine, Way};
+use crate::outcome::{Failure, Outcome, require};
+use crate::sites::{self, Bucket, FOLDER, Machine, Way};
 
 pub const STEPS: &[Step] = &[
     Step::new("make a backup", 3, back_up_and_keep).when(Life::has_collection),
@@ -20,7 +20,7 @@ pub const STEPS: &[Step] = &[
 ];
 
 /// The folder of the backup. Each node of a cluster has its own.
-const BACKUP: &str = "/backup";
+pub const BACKUP: &str = "/backup";
 const KEYS: &str = "/db/global_metadata/keys";
 /// Where the operator keeps a copy of the signing keys.
 const SAFE: &str = "/safe";
@@ -33,20 +33,62 @@ fn copy_files(from: &SimDisk, folder: &str, to: &SimDisk, target: &str) {
     }
 }
 
-/// Updates the backup, and returns a copy of it. It contains no erased document.
+/// Updates the backup, checks it, and returns a copy of it.
 pub fn back_up(life: &mut Life) -> Outcome<Backup> {
-    life.db().backup(BACKUP)?;
-    let (machine, model) = (life.machine(), life.model.clone());
-    checks::absent(&machine, BACKUP, &model.erased.union(&model.purged).copied().collect())?;
+    let report = life.db().backup(BACKUP)?;
+    check(life, &report)
+}
+
+/// Checks the backup that has just returned `report`, and returns a copy of it. It contains no erased document, and needs the archive only
+/// if it says so.
+pub fn check(life: &mut Life, report: &BackupReport) -> Outcome<Backup> {
+    let (machine, refers) = (life.machine(), report.referred > 0);
+    require!(!refers || machine.archive.backups != "copies", "the settings forbid {report:?}");
+    let gone = life.model.erased.union(&life.model.purged).copied().collect();
+    checks::absent(&machine, BACKUP, &gone)?;
     checks::encrypted(&machine, BACKUP)?;
+    let backup = take_away(life, refers)?;
+    restore_alone(life, &backup)?;
+    if refers {
+        life.count("restored with references");
+    } else if life.site.engine().database().shard.has_archived() {
+        life.count("restored without the archive");
+    }
+    Ok(backup)
+}
+
+/// A copy of the backup folder as it is now, and of the archive if it `refers` to one.
+pub fn take_away(life: &Life, refers: bool) -> Outcome<Backup> {
+    let machine = life.machine();
     let disk = SimDisk::load_from(&machine.disk, Path::new(BACKUP))?;
     copy_files(&machine.disk, KEYS, &disk, SAFE);
-    Ok(Backup { disk, model })
+    let archive = machine.bucket.filter(|_| refers).map(|bucket| bucket.content());
+    Ok(Backup { disk, model: life.model.clone(), archive })
+}
+
+/// Restores a backup on a machine that has nothing else but the keys. The result must have all records of its model.
+pub fn restore_alone(life: &mut Life, backup: &Backup) -> Outcome {
+    let mut machine = life.machine().other(&backup.disk, life.now_us, life.dice.bits());
+    machine.bucket = backup.archive.clone().map(Bucket::inherited);
+    machine.archive = ArchiveSettings::default();
+    let restored = machine.options().restore(BACKUP, FOLDER, &[]);
+    restored.map_err(|error| Failure(format!("a backup cannot be restored: {error}")))?;
+    compare_restored(life, backup, machine)
+}
+
+/// The database that was restored on `machine` has all records of the backup, and does not need the archive of its original.
+pub fn compare_restored(life: &Life, backup: &Backup, mut machine: Machine) -> Outcome {
+    copy_files(&backup.disk, SAFE, &machine.disk, KEYS);
+    machine.bucket = None;
+    let db = machine.options().open(FOLDER)?;
+    // Only records whose time is over may be missing.
+    checks::compare_with(&backup.model, life.now_us, &db)?;
+    checks::no_alarm(&db)
 }
 
 fn back_up_and_keep(life: &mut Life) -> Outcome {
     if life.way != Way::Cluster && life.dice.chance(1, 4) {
-        let (made, ending) = restarts::kill_during(life, |life| life.db().backup(BACKUP));
+        let (made, ending) = restarts::kill_during(life, back_up);
         made?;
         life.restart(0, ending, |_| Ok(()))?;
         checks::records(life)?;
@@ -57,13 +99,30 @@ fn back_up_and_keep(life: &mut Life) -> Outcome {
     Ok(())
 }
 
-/// Restores a backup on a new machine, whose clock is right, and puts the signing keys back.
+/// A new machine with a copy of a backup, a right clock, and all master keys that the operator has ever had.
+pub fn new_machine(life: &mut Life, backup: &Backup) -> Machine {
+    let machine = life.machine().other(&backup.disk, life.now_us, life.dice.bits());
+    Machine { masters: (1..=machine.masters.last().copied().unwrap_or(0)).collect(), ..machine }
+}
+
+/// Restores a backup on a new machine. It gets a copy of the bucket, with the objects that the backup refers to.
 pub fn restore(
     life: &mut Life,
     backup: &Backup,
     adapt: impl FnOnce(Options) -> Options,
 ) -> Outcome<Machine> {
-    let mut machine = life.machine().other(&backup.disk, life.now_us, life.dice.bits());
+    let mut machine = new_machine(life, backup);
+    let content = backup.archive.clone().or_else(|| machine.bucket.as_ref().map(Bucket::content));
+    machine.bucket = content.map(Bucket::inherited);
+    restore_on(machine, backup, adapt)
+}
+
+/// Restores the backup on the disk of `machine`, and puts the signing keys back.
+pub fn restore_on(
+    mut machine: Machine,
+    backup: &Backup,
+    adapt: impl FnOnce(Options) -> Options,
+) -> Outcome<Machine> {
     adapt(machine.options()).restore(BACKUP, FOLDER, &[])?;
     copy_files(&backup.disk, SAFE, &machine.disk, KEYS);
     Ok(machine)

@@ -3,11 +3,11 @@
 
 use blockdb::{Code, CollectionOptions};
 
-use super::{Step, backups, records};
+use super::{Step, archive, backups, records};
 use crate::defences;
 use crate::life::Life;
 use crate::outcome::Outcome;
-use crate::sites::{self, Machine, Site, Way};
+use crate::sites::{self, Bucket, Machine, Site, Way};
 
 pub const STEPS: &[Step] = &[
     Step::new("cheat with a copy of the folder", 1, with_copy).when(is_watched).not_in_cluster(),
@@ -21,7 +21,8 @@ fn is_watched(life: &Life) -> bool {
 
 fn copy_machine(life: &mut Life) -> Machine {
     let machine = life.machine();
-    machine.other(&machine.disk, life.now_us, life.dice.bits())
+    let bucket = machine.bucket.as_ref().map(Bucket::copied);
+    Machine { bucket, ..machine.other(&machine.disk, life.now_us, life.dice.bits()) }
 }
 
 /// Writes a record that the cheater wants to get rid of, and lets all defences see it. Returns its collection.
@@ -68,6 +69,8 @@ fn with_drop(life: &mut Life) -> Outcome {
     match site.db().drop_collection(&name, life.dice.chance(1, 2)) {
         // The rules also bind this operator.
         Err(error) if error.code() == Code::Retained => return Ok(()),
+        // The collection is purged, but a copy cannot change the objects of its original.
+        Err(error) if error.code() == Code::PreconditionFailed && archive::exists(life) => {}
         dropped => dropped.map(|_| ())?,
     }
     site.db().create_collection(&name, CollectionOptions::new())?;

@@ -33,7 +33,7 @@ fn encrypt(life: &mut Life) -> Outcome {
 /// Afterwards the earlier master keys do not open the database.
 fn rotate(life: &mut Life) -> Outcome {
     let earlier = life.machine().masters;
-    let masters = [&earlier[..], &[earlier.len() as u8 + 1]].concat();
+    let masters = [&earlier[..], &[earlier[earlier.len() - 1] + 1]].concat();
     life.site.engine().database().rotate_master_key(master_key(&masters))?;
     let ending = life.pick(&[Ending::Close, Ending::Kill]);
     life.restart(0, ending, |machine| {

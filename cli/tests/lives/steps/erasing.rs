@@ -59,31 +59,39 @@ pub fn destroy<T>(
     }
 }
 
-fn call(life: &Life, name: &str, key: u64, in_background: bool) -> blockdb::Result<Erased> {
+/// Erases all revisions of a key.
+pub fn call(life: &Life, name: &str, key: u64, in_background: bool) -> blockdb::Result<Erased> {
     let (revisions, reason) = (ErasedRevisions::All, "a request".to_owned());
     let options = EraseOptions { revisions, reason, in_background };
     life.db().collection(name).erase(&[&key_text(key)], &options)
 }
 
-fn numbers_of(life: &Life, name: &str, key: u64) -> BTreeSet<u64> {
+/// The numbers of the records with a key that are not erased.
+pub fn numbers_of(life: &Life, name: &str, key: u64) -> BTreeSet<u64> {
     let entries = life.model.logs[name].live().filter(|entry| entry.key == key);
     entries.map(|entry| entry.number).collect()
 }
 
 fn erase_key(life: &mut Life) -> Outcome {
     let ((name, key), in_background) = (life.pick_record(), life.dice.chance(1, 2));
+    erase(life, &name, key, in_background)
+}
+
+/// Erases a key, unless a rule protects it.
+pub fn erase(life: &mut Life, name: &str, key: u64, in_background: bool) -> Outcome {
     life.note(format!("{name}: key {key}, in the background: {in_background}"));
-    let act = |life: &Life| call(life, &name, key, in_background);
-    let Some(erased) = destroy(life, &name, |entry| entry.key == key, false, act)? else {
+    let act = |life: &Life| call(life, name, key, in_background);
+    let Some(erased) = destroy(life, name, |entry| entry.key == key, false, act)? else {
         return Ok(());
     };
-    let numbers = numbers_of(life, &name, key);
+    let numbers = numbers_of(life, name, key);
     require!(erased.records == numbers.len() as u64, "{erased:?} for the records {numbers:?}");
     let is_awaited = !in_background && life.way != Way::Cluster;
     require!(erased.is_removed || !is_awaited, "the documents are not removed: {erased:?}");
     life.model.erase(&numbers);
     if erased.is_removed {
         checks::absent(&life.machine(), FOLDER, &numbers)?;
+        checks::absent_from_archive(&life.machine(), &numbers)?;
     }
     Ok(())
 }
@@ -92,7 +100,6 @@ fn erase_key(life: &mut Life) -> Outcome {
 fn interrupt(life: &mut Life) -> Outcome {
     let (name, key) = life.pick_record();
     life.note(format!("{name}: key {key}"));
-    let numbers = numbers_of(life, &name, key);
     let (done, ending) = restarts::kill_during(life, |life| {
         destroy(life, &name, |entry| entry.key == key, false, |life| call(life, &name, key, false))
     });
@@ -100,16 +107,23 @@ fn interrupt(life: &mut Life) -> Outcome {
         return Ok(());
     }
     life.restart(0, ending, |_| Ok(()))?;
-    let repeated = |life: &Life| match call(life, &name, key, false) {
+    repeat(life, &name, key)?;
+    life.model.promise_removal();
+    life.restart(0, Ending::Close, |_| Ok(()))
+}
+
+/// Repeats an erasure whose result is unknown.
+pub fn repeat(life: &mut Life, name: &str, key: u64) -> Outcome {
+    let numbers = numbers_of(life, name, key);
+    let repeated = |life: &Life| match call(life, name, key, false) {
         // Nothing knows an erased personal key.
         Err(error) if error.code() == Code::NotFound => Ok(()),
         repeated => repeated.map(drop),
     };
-    if destroy(life, &name, |entry| entry.key == key, false, repeated)?.is_some() {
+    if destroy(life, name, |entry| entry.key == key, false, repeated)?.is_some() {
         life.model.erase(&numbers);
     }
-    life.model.promise_removal();
-    life.restart(0, Ending::Close, |_| Ok(()))
+    Ok(())
 }
 
 fn erase_person(life: &mut Life) -> Outcome {
@@ -141,12 +155,15 @@ fn erase_person(life: &mut Life) -> Outcome {
     Ok(())
 }
 
-/// Lets some seconds pass. Then no file of any node may contain a document that was erased before.
+/// Lets some seconds pass. Then no object, and no file of any node, may contain a document that was erased before.
 pub fn await_removal(life: &mut Life) -> Outcome {
     let before = life.model.removed.len();
     life.model.promise_removal();
     for _ in 0..ROUNDS_MAX {
-        let is_clean = |machine| checks::absent(&machine, FOLDER, &life.model.removed).is_ok();
+        let is_clean = |machine| {
+            checks::absent(&machine, FOLDER, &life.model.removed).is_ok()
+                && checks::absent_from_archive(&machine, &life.model.removed).is_ok()
+        };
         if life.model.removed.len() == before || life.site.machines().into_iter().all(is_clean) {
             break;
         }

@@ -16,6 +16,7 @@ macro_rules! features {
 
 features!(
     records,
+    archive,
     access,
     answers,
     audits,
@@ -54,6 +55,10 @@ impl Step {
     const fn not_in_cluster(self) -> Step {
         Step { ways: &[Way::Embedded, Way::Server], ..self }
     }
+
+    const fn only_in_cluster(self) -> Step {
+        Step { ways: &[Way::Cluster], ..self }
+    }
 }
 
 /// All steps that are possible in a way.
@@ -61,9 +66,9 @@ pub fn all(way: Way) -> impl Iterator<Item = &'static Step> {
     FEATURES.iter().copied().flatten().filter(move |step| step.ways.contains(&way))
 }
 
-/// The steps of one life: those of the first feature, and of about half of the others. With fewer features in a life, each
+/// The steps of one life: those of the first two features, and of about half of the others. With fewer features in a life, each
 /// pair of them meets more often (Groce and others, "Swarm testing", ISSTA 2012).
 pub fn choose(way: Way, dice: &mut Dice) -> Vec<&'static Step> {
-    let features = FEATURES.iter().enumerate().filter(|(at, _)| *at == 0 || dice.chance(3, 5));
+    let features = FEATURES.iter().enumerate().filter(|(at, _)| *at < 2 || dice.chance(3, 5));
     features.flat_map(|(_, steps)| *steps).filter(|step| step.ways.contains(&way)).collect()
 }

@@ -59,6 +59,11 @@ pub fn write_one(life: &mut Life, db: &Db, name: &str) -> Outcome {
     let mut keys = vec![number; 1 + log.entries.len()];
     keys.extend(log.entries.iter().filter(|_| log.has_revisions).map(|entry| entry.key));
     let key = life.pick(&keys);
+    write_with_key(life, db, name, (number, key))
+}
+
+/// Writes the record with a new number. Its key is new too if it equals this number.
+pub fn write_with_key(life: &mut Life, db: &Db, name: &str, (number, key): (u64, u64)) -> Outcome {
     life.note(format!("{name}: record {number} with the key {key}"));
     let record = store(db, name, number, key)?;
     let (written_us, dated_us) = (life.now_us, record.timestamp.micros());

@@ -11,7 +11,7 @@ use crate::checks;
 use crate::life::Life;
 use crate::model::DAY_US;
 use crate::outcome::{Outcome, require};
-use crate::sites::{Ending, FOLDER, Way};
+use crate::sites::{Bucket, Ending, FOLDER, Way};
 
 pub const STEPS: &[Step] = &[
     Step::new("restart", 5, restart),
@@ -75,12 +75,15 @@ fn read_only(life: &mut Life) -> Outcome {
 pub fn kill_during<T>(life: &mut Life, act: impl FnOnce(&mut Life) -> T) -> (T, Ending) {
     let (disk, image) = (life.machine().disk, Arc::new(OnceLock::new()));
     let (target, left) = (image.clone(), AtomicU64::new(life.dice.below(CHANGES_MAX)));
+    let bucket = life.machine().bucket;
     disk.observe(Some(Arc::new(move |disk: &SimDisk, _: &_| {
         if left.fetch_sub(1, Ordering::Relaxed) == 0 {
-            target.get_or_init(|| disk.process_crash_image());
+            target.get_or_init(|| {
+                Ending::KilledAt(disk.process_crash_image(), bucket.as_ref().map(Bucket::content))
+            });
         }
     })));
     let result = act(life);
     disk.observe(None);
-    (result, image.get().cloned().map_or(Ending::Kill, Ending::KilledAt))
+    (result, image.get().cloned().unwrap_or(Ending::Kill))
 }
