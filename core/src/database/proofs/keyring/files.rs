@@ -2,6 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use zeroize::Zeroizing;
 
 use crate::disk::found::found;
@@ -39,7 +41,13 @@ pub(super) fn make_key(host: &Host, path: &Path, name: &str, kind: KeyKind) -> R
     Ok(key)
 }
 
-pub(in crate::database) fn read_key(vfs: &dyn Vfs, path: &Path) -> Result<Option<SigningKey>> {
+/// Reads a key. One in PEM gets this `name` and `kind`, so it can be created before its database, whose id is a part of the name.
+pub(in crate::database) fn read_key(
+    vfs: &dyn Vfs,
+    path: &Path,
+    name: &str,
+    kind: KeyKind,
+) -> Result<Option<SigningKey>> {
     let file = found(vfs.open(path, Access::Read)).during("open", path)?;
     let Some(file) = file else { return Ok(None) };
     let read = || {
@@ -49,8 +57,26 @@ pub(in crate::database) fn read_key(vfs: &dyn Vfs, path: &Path) -> Result<Option
     };
     let bytes = read().during("read", path)?;
     let text = crate::text::decode(&bytes).map_err(|_| Error::invalid("not text"));
-    let key = text.and_then(|text| SigningKey::parse(&Zeroizing::new(text.replace("\r\n", "\n"))));
+    let key = text.and_then(|text| match text.starts_with("-----") {
+        true => from_pem(name, kind, &text),
+        false => SigningKey::parse(&Zeroizing::new(text.replace("\r\n", "\n"))),
+    });
     key.map(Some).map_err(|error| {
         Error::invalid(format!("{} holds no signing key: {}", path.display(), error.detail()))
     })
+}
+
+/// Parses an Ed25519 key in PEM, as `openssl genpkey -algorithm ed25519` writes it (RFC 8410, section 7). Errors never contain any
+/// part of the secret.
+fn from_pem(name: &str, kind: KeyKind, text: &str) -> Result<SigningKey> {
+    /// The DER before the seed.
+    const HEAD: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
+    let key = || {
+        let rest = text.trim().strip_prefix("-----BEGIN PRIVATE KEY-----")?;
+        let encoded = rest.strip_suffix("-----END PRIVATE KEY-----")?.trim();
+        let bytes = Zeroizing::new(STANDARD.decode(encoded).ok()?);
+        Some(SigningKey::from_seed(name, kind, bytes.strip_prefix(HEAD)?.try_into().ok()?))
+    };
+    let why = "the PEM is not an unencrypted Ed25519 key; create one with `openssl genpkey -algorithm ed25519`";
+    key().ok_or_else(|| Error::invalid(why))?
 }
