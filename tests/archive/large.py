@@ -9,7 +9,6 @@ written, runs `verify`, and damages objects:
 
 import base64
 import hashlib
-import http.client
 import json
 import os
 import random
@@ -18,11 +17,12 @@ import subprocess
 import sys
 import threading
 import time
-from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-SERVER, BUCKET = 7420, 8333
+from servers import BUCKET, Process, expect, request, start_s3, wait_until
+
+SERVER = 7420
 DOCUMENT_BYTES = 4000
 BATCH = 2000
 PAD = base64.b64encode(random.Random(1).randbytes(8 << 20)).decode()
@@ -35,56 +35,9 @@ def document(number: int) -> dict[str, Any]:
     return {"id": f"e{number:09}", "day": number // 10_000, "pad": pad}
 
 
-def request(port: int, method: str, path: str, body: bytes = b"") -> tuple[int, bytes]:
-    """Sends one request. The status is 0 without an answer."""
-    connection = http.client.HTTPConnection("127.0.0.1", port, timeout=120)
-    try:
-        connection.request(method, path, body, {"Content-Type": "application/octet-stream"})
-        answer = connection.getresponse()
-        return answer.status, answer.read()
-    except (OSError, http.client.HTTPException):
-        return 0, b""
-    finally:
-        connection.close()
-
-
 def get(number: int) -> tuple[int, bytes]:
     """Reads a record from the server."""
     return request(SERVER, "GET", f"/v1/collections/events/records/{document(number)['id']}")
-
-
-def wait_until(what: str, is_true: Callable[[], bool]) -> None:
-    """Waits at most half an hour."""
-    end = time.monotonic() + 1800
-    while not is_true():
-        if time.monotonic() > end:
-            sys.exit(f"gave up waiting until {what}")
-        time.sleep(0.2)
-
-
-def expect(is_true: bool, what: object) -> None:
-    """Ends the run unless a claim holds."""
-    if not is_true:
-        sys.exit(f"wrong: {what}")
-
-
-class Process:
-    """A program that is killed and started again."""
-
-    def __init__(self, command: list[str], log: Path, is_up: Callable[[], bool]) -> None:
-        self.command, self.log, self.is_up = command, log, is_up
-        self.start()
-
-    def start(self) -> None:
-        """Starts it, and waits until it answers."""
-        with self.log.open("ab") as log:
-            self.running = subprocess.Popen(self.command, stdout=log, stderr=log)
-        wait_until(f"{self.command[0]} answers", self.is_up)
-
-    def kill(self) -> None:
-        """Ends it with SIGKILL."""
-        self.running.kill()
-        self.running.wait()
 
 
 class Run:
@@ -94,32 +47,15 @@ class Run:
         self.blockdb, self.disk = blockdb, folder / "disk"
         self.count = int(gigabytes * 1e9 / DOCUMENT_BYTES) // BATCH * BATCH
         self.disk_bytes, self.used_max, self.written = int(gigabytes * 2e8), 0, 0
-        for name in ["disk", "bucket"]:
-            (folder / name).mkdir(parents=True)
-        subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
+        self.disk.mkdir(parents=True)
         size = f"size={self.disk_bytes}"
         subprocess.run(["mount", "-t", "tmpfs", "-o", size, "tmpfs", self.disk], check=True)
-        rights = {"name": "anonymous", "actions": ["Admin", "Read", "Write", "List"]}
-        keys = [{"accessKey": "any", "secretKey": "any"}]
-        users = {"identities": [rights, {**rights, "name": "any", "credentials": keys}]}
-        (folder / "users.json").write_text(json.dumps(users))
         os.environ.update(
-            AWS_ACCESS_KEY_ID="any",
-            AWS_SECRET_ACCESS_KEY="any",
-            AWS_ENDPOINT_URL=f"http://127.0.0.1:{BUCKET}",
             BLOCKDB_ARCHIVE_PLACE="s3://old/shop",
             BLOCKDB_ARCHIVE_LOCAL_MB=str(self.disk_bytes // 10 >> 20),
             BLOCKDB_ALERTS_DISK_FREE_BYTES_MIN="1",
         )
-        flags = ["-ip=127.0.0.1", "-s3", "-volume.max=200", "-master.volumeSizeLimitMB=2000"]
-        self.bucket = Process(
-            [weed, "server", f"-dir={folder}/bucket", f"-s3.config={folder}/users.json", *flags],
-            folder / "bucket.log",
-            lambda: (
-                request(BUCKET, "PUT", "/old")[0] in (200, 409)
-                and request(BUCKET, "PUT", "/old/up", b"up")[0] == 200
-            ),
-        )
+        self.bucket = start_s3(weed, folder)
         self.server = Process(
             [blockdb, "--db", f"{self.disk}/data", "serve"],
             folder / "server.log",
