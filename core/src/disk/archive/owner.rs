@@ -15,6 +15,7 @@ use super::standing::{Evidence, Standing, standing};
 use super::{Archive, Place};
 use crate::disk::fields::fields;
 use crate::error::{Code, Error, Result, Storage};
+use crate::host::bugs::bug;
 use crate::host::sync::Mutex;
 use crate::text::hex;
 
@@ -95,6 +96,15 @@ fn has_objects(place: &Place, folder: &str) -> Result<bool> {
 impl Archive {
     /// Returns `precondition_failed` unless this database owns the objects with the prefix `name` in `place`.
     pub(crate) fn check_owner(&self, place: &Place, name: &str) -> Result<()> {
+        if bug!("copy_changes_objects") {
+            return Ok(());
+        }
+        // The token in a former place is rarely renewed, so it cannot tell an old snapshot from the owner.
+        if let Some(own) = self.own_place().filter(|own| own.address() != place.address())
+            && self.has_claim(&own)?
+        {
+            self.claim(&own, &self.own_folder(), false)?;
+        }
         self.claim(place, name.split('/').next().unwrap_or(name), false)
     }
 
