@@ -346,7 +346,9 @@ fn with_documents(
     for block in blocks {
         match add(block) {
             // The restore of a damaged backup may still find some of these documents.
-            Err(error) if error.code() == Code::Corrupt => unreadable.add(&block.positions.within(0, end_seq)),
+            Err(error) if error.code() == Code::Corrupt => {
+                unreadable.add(&block.positions.within(0, end_seq))
+            }
             Ok(false) => break,
             added => added.map(drop)?,
         }

@@ -18,7 +18,9 @@ impl Archive {
     /// of one that all nodes give up. Returns false if this is not a cluster with a marker that stays.
     pub(super) fn share_former_places(&self, forgets: Option<(&str, &str)>) -> Result<bool> {
         let folder = self.own_folder();
-        let Some(place) = self.own_place().filter(|_| self.identity().is_replica) else { return Ok(false) };
+        let Some(place) = self.own_place().filter(|_| self.identity().is_replica) else {
+            return Ok(false);
+        };
         if forgets == Some((place.address(), &folder)) {
             return Ok(false);
         }
@@ -28,12 +30,20 @@ impl Archive {
             let marker = Marker::read(&place, &folder)?.filter(|it| it.owners.contains_key(&own));
             let Some(marker) = marker else { return Ok(false) };
             let mut former = marker.former.clone();
-            for claim in self.claims()?.claims.into_iter().filter(|it| is_former(it) && it.term > 0 && it.fingerprint == own) {
+            for claim in self
+                .claims()?
+                .claims
+                .into_iter()
+                .filter(|it| is_former(it) && it.term > 0 && it.fingerprint == own)
+            {
                 if !former.iter().any(|it| is_same(it, &claim)) {
                     former.push(Claim { fingerprint: String::new(), tokens: Vec::new(), ..claim });
                 }
             }
-            former.iter_mut().filter(|it| forgets == Some((&it.address, &it.folder))).for_each(|it| it.term = 0);
+            former
+                .iter_mut()
+                .filter(|it| forgets == Some((&it.address, &it.folder)))
+                .for_each(|it| it.term = 0);
             if former != marker.former {
                 Marker { number: marker.number + 1, former, ..marker }.write(&place, &folder)?;
                 continue;
@@ -41,7 +51,9 @@ impl Archive {
             let adopted = self.change_claims(|claims| {
                 for shared in former.iter().filter(|it| is_former(it)) {
                     // A claim with the term 0 is one that a moved folder has inherited.
-                    claims.claims.retain(|it| !is_same(it, shared) || shared.term > 0 && it.term > 0);
+                    claims
+                        .claims
+                        .retain(|it| !is_same(it, shared) || shared.term > 0 && it.term > 0);
                     if shared.term > 0 && claims.find(&shared.address, &shared.folder).is_none() {
                         claims.claims.push(Claim { fingerprint: own.clone(), ..shared.clone() });
                     }

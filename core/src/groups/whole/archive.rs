@@ -56,7 +56,9 @@ impl Call for CheckObjects {
     fn answer(&self, at: &At<'_>) -> Result<Self::Reply> {
         let mut uses = Uses::default();
         match uses.add_checked(at.shard(), self.mends) {
-            Err(error) if error.code() == Code::Unavailable => Ok((uses, Some(error.detail().to_owned()))),
+            Err(error) if error.code() == Code::Unavailable => {
+                Ok((uses, Some(error.detail().to_owned())))
+            }
             checked => checked.map(|()| (uses, None)),
         }
     }

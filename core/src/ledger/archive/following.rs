@@ -189,7 +189,10 @@ impl Store {
             Some(archive) => {
                 // Background work and health checks then wait, as for an outage.
                 archive.rest();
-                Error::new(Code::Unavailable, format!("{} {what}; try again. If this stays, and {advice}", path.display()))
+                Error::new(
+                    Code::Unavailable,
+                    format!("{} {what}; try again. If this stays, and {advice}", path.display()),
+                )
             }
             None => Error::corrupt(path, 0, format!("the object {what}; {advice}")),
         }

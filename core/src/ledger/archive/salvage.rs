@@ -117,7 +117,16 @@ impl Store {
         walk().or_else(|error| (error.code() == Code::Corrupt).then_some(()).ok_or(error))?;
         let trailer =
             last.and_then(|it| index.trailer(offset, it.id() + 1, it.end_seq(), it.hash()));
-        self.salvage_file(source, &from, &to, trailer.map(|it| (offset, index.footer(&it))))
+        match trailer {
+            Some(trailer) => {
+                self.salvage_file(source, &from, &to, Some((offset, index.footer(&trailer))))
+            }
+            // Without a file of each number, no segment would be read.
+            None => self
+                .new_file(&to, &self.new_segment_header(number)?)?
+                .sync_data()
+                .during("sync", &to),
+        }
     }
 
     /// Copies a file. With `footer`, its bytes take the place of all from this offset on.

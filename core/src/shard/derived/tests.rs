@@ -1,4 +1,5 @@
 //! What holds for each kind in [`KINDS`]. A new kind must get files in [`filled`], or these tests fail.
+#![allow(clippy::unwrap_used, reason = "the tests share their steps")]
 
 use std::io::ErrorKind;
 use std::path::PathBuf;

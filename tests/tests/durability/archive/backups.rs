@@ -268,7 +268,8 @@ fn all_records_around_a_lost_object_are_restored() {
     db.backup(BACKUP).unwrap();
     let name = site.names().remove(3);
     let first: usize = name.rsplit('/').next().unwrap()[..20].parse().unwrap();
-    let in_object = records(&db).unwrap().into_iter().find(|it| it.seq > first as u64 && it.revision == 1);
+    let in_object =
+        records(&db).unwrap().into_iter().find(|it| it.seq > first as u64 && it.revision == 1);
     erase(&db, &in_object.unwrap().key);
     let (file, name) = (db.erasures().unwrap(), site.names().remove(3));
     db.backup(BACKUP).unwrap();

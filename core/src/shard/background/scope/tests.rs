@@ -1,5 +1,6 @@
 //! A bucket that hangs delays only the calls that need it. Each test lets a request hang until the other calls have ended, so it
 //! depends on no speed.
+#![allow(clippy::unwrap_used, reason = "the tests share their steps")]
 
 use std::ops::Range;
 use std::sync::{Arc, mpsc};
