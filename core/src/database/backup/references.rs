@@ -66,7 +66,9 @@ impl Copy {
             }
             aligned.has_fetched |= matches!(fetched, Ok(true));
             aligned.outcome = aligned.outcome.and(fetched.map(drop));
-            aligned.referred += ledger.archived_records()?;
+            // Segments without records need the archive too, and only this number says so.
+            let has_references = ledger.archived_end()? > 0;
+            aligned.referred += ledger.archived_records()?.max(has_references.into());
         }
         if unfinished.removed != next.removed {
             self.store(next, database_id)?;

@@ -373,7 +373,8 @@ impl<'a> Run<'a> {
         for (_, original) in &cut.collections {
             for piece in self.log(original.descriptor.id).pieces.values() {
                 report.records += piece.records;
-                report.referred += if piece.is_reference() { piece.records } else { 0 };
+                // A segment without records needs the archive too.
+                report.referred += if piece.is_reference() { piece.records.max(1) } else { 0 };
             }
         }
         cut.time_us = self.catalog.time_of(&cut);
