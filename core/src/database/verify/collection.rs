@@ -43,6 +43,10 @@ impl Database {
         };
         let derived = KINDS.iter().filter_map(|kind| kind.check(view).transpose());
         let mut derived = derived.collect::<Result<Vec<_>>>()?;
+        if view.descriptor.status == Status::Purged {
+            // The stubs may still name the objects from before the purge.
+            core.ledger.note_purge();
+        }
         let mut maps = MapCheck::default();
         let pending = PendingCheck::begin(view);
         let position = core.ledger.position();

@@ -12,6 +12,7 @@ use super::object::{Object, PURGED};
 use super::shelf::{Demand, Listing, Shelf, newest};
 use super::stub::Stub;
 use crate::error::{Code, Error, Result};
+use crate::host::sync::atomic::Ordering;
 use crate::ledger::Ledger;
 use crate::ledger::store::Store;
 use crate::proof::Positions;
@@ -61,6 +62,11 @@ impl Ledger {
         }
         store.hidden.forget_lost();
         Ok(followed)
+    }
+
+    /// Notes that the collection is purged. This explains each document that its objects lack.
+    pub fn note_purge(&self) {
+        self.store.stubs.is_purged.store(true, Ordering::Release);
     }
 
     /// Adds what the objects of this log in `to` lack, if no stub names them. Other replicas have sent them.
@@ -167,7 +173,9 @@ impl Store {
 
     /// Returns an error if a document from `first_seq` until `end_seq` is lost.
     pub(in crate::ledger) fn check_not_lost(&self, first_seq: u64, end_seq: u64) -> Result<()> {
-        let Some(seq) = self.hidden.first_lost(first_seq, end_seq) else { return Ok(()) };
+        let is_unexplained = |_: &u64| !self.stubs.is_purged.load(Ordering::Acquire);
+        let lost = self.hidden.first_lost(first_seq, end_seq).filter(is_unexplained);
+        let Some(seq) = lost else { return Ok(()) };
         let view = self.current();
         let Some(segment) = self.archived_at(&view, seq)? else { return Ok(()) };
         let stub = self.read_stub(segment.number)?;

@@ -44,6 +44,7 @@ use super::view::{Segment, View};
 use crate::disk::archive::{Archive, Place};
 use crate::error::{Code, Error, Result};
 use crate::host::sync::Mutex;
+use crate::host::sync::atomic::AtomicBool;
 use crate::proof::Hash;
 
 pub use checking::{Depth, UsedShelf};
@@ -65,6 +66,8 @@ pub(super) struct Stubs {
     followed: Mutex<BTreeMap<u32, Arc<stub::Stub>>>,
     /// Locked while objects are followed for readers. Lock it before the appender.
     replaced: Arc<Mutex<following::Replaced>>,
+    /// Whether the collection is purged. Then no document counts as lost.
+    is_purged: AtomicBool,
 }
 
 /// Where the segments of one ledger move.

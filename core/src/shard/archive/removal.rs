@@ -76,6 +76,7 @@ impl Shard {
         proceed: &dyn Fn() -> Result<()>,
     ) -> Result<bool> {
         let id = view.core.id;
+        view.core.ledger.note_purge();
         let is_done = self.archiving.purged.lock().contains(&id)
             || view.core.ledger.position().segment < 2
             || self.remove_archived(view, &Positions::all(), (PURGED, 0), proceed)?;
