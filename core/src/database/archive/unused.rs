@@ -172,10 +172,15 @@ impl Listed {
         for entry in objects.chain(remains) {
             shelves.entry(parent(&entry.0).to_owned()).or_default().push(entry);
         }
-        // Objects are in the folder of a collection, and in that of a shelf.
-        shelves.retain(|shelf, _| {
-            parent(parent(shelf)) == folder && parent(shelf) != format!("{folder}/{OWNER_FOLDER}")
-        });
+        // A shelf is in the folder of a collection, and its name begins with a position. Another database may have its place here too.
+        let has_position = |shelf: &str| {
+            shelf
+                .rsplit('/')
+                .next()
+                .and_then(|it| it.get(..20))
+                .is_some_and(|it| it.parse::<u64>().is_ok())
+        };
+        shelves.retain(|shelf, _| parent(parent(shelf)) == folder && has_position(shelf));
         Ok(Listed { place: place.clone(), folder: folder.to_owned(), shelves })
     }
 

@@ -9,7 +9,7 @@ use super::BackupReport;
 use super::copy::Copy;
 use crate::collection::CollectionId;
 use crate::disk::archive::Archive;
-use crate::error::{Code, Error, Result};
+use crate::error::{Code, Error, Reason, Result};
 use crate::ledger::ArchivedSource;
 use crate::shard::background::restart::RestartPoint;
 
@@ -74,7 +74,9 @@ impl Copy {
                 _ => error,
             });
             aligned.outcome = aligned.outcome.and(whole);
-            aligned.referred += ledger.archived_records()?;
+            // Segments without records need the archive too, and only this number says so.
+            let has_references = ledger.archived_end()? > 0;
+            aligned.referred += ledger.archived_records()?.max(has_references.into());
         }
         if unfinished.removed != next.removed {
             self.store(next, database_id)?;
@@ -101,6 +103,9 @@ pub(super) fn needs_objects(error: Error) -> Error {
         true => error.note(
             "the backup needs this object, and keeps the copies that it has; if the database does not use it any more, back up to a new place",
         ),
+        false if error.reason() == Some(Reason::ArchiveUnavailable) => {
+            error.note("the backup refers to this archive; if it is gone for good, back up to a new place")
+        }
         false => error,
     }
 }

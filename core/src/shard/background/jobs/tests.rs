@@ -33,7 +33,7 @@ fn a_simulation_expires_records_and_writes_the_toml_files() {
 }
 
 #[test]
-fn a_simulation_moves_segments_and_an_outage_is_no_failure() {
+fn a_simulation_moves_segments_and_an_outage_is_not_a_failure() {
     let ((_, clock, options), stores) = (machine(), MemoryStores::default());
     let settings =
         ArchiveSettings { place: "s3://old".into(), after: "0s".into(), ..Default::default() };
