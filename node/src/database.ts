@@ -60,7 +60,7 @@ import { type Argument, Encoded } from './writer.js'
 export interface ArchiveOptions {
   /** Make this database the owner of its objects. Other copies of it cannot change them any more. */
   takeOver?: boolean
-  /** With `takeOver`: the folder of a copy that was given up, as the notes name it. Its objects then count as unused. */
+  /** With `takeOver` and `clean`: the folder of a copy that was given up, as the notes name it. Its objects count as unused. */
   folder?: string
   /** Find the unused objects, and read all others. */
   clean?: boolean
