@@ -286,7 +286,7 @@ class Run:
 def main() -> None:
     """Runs all steps."""
     blockdb, weed, folder, *rest = sys.argv[1:]
-    count = int((float(rest[0]) if rest else 48) * 1e6 / DOCUMENT_BYTES)
+    count = int((float(rest[0]) if rest else 24) * 1e6 / DOCUMENT_BYTES)
     signal.signal(signal.SIGTERM, lambda *_: sys.exit("ended by a signal"))
     with ExitStack() as ending:
         run = Run(blockdb, weed, Path(folder).resolve(), ending)

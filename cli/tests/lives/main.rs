@@ -15,7 +15,7 @@
 //!   database contains a readable document, and no token can do more than its role.
 //! - Each backup that reports success is restored with everything else taken away, and has all records. Only one that reports
 //!   references gets the archive, as it is at that moment.
-//! - No object of the archive, and no version or rest of one, has an erased document after its removal was reported. No copy of a
+//! - No object of the archive, and no remains of one, has an erased document after its removal was reported. No copy of a
 //!   database changes the objects of its original.
 //!
 //! Records, files, objects and `verify` are checked after each step. The defences look at random moments, before each cheat, and at
