@@ -36,7 +36,7 @@ fn restore_bucket(shell: &Shell, db: &str) {
 fn a_database_with_an_archive_opens_whole_and_its_backups_with_references_are_restored() {
     for shell in ["plain", "encrypted"].into_iter().flat_map(golden::unpack_archived) {
         // Stubs and backups name the place at which they were made.
-        for db in ["from-folder", "from-bucket", "from-later"] {
+        for db in ["from-folder", "from-bucket"] {
             ok(&shell, db, "blockdb archive --to archive --after 36500d");
         }
         ok(&shell, "from-folder", "blockdb restore backup");

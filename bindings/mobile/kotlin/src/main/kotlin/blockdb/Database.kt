@@ -173,7 +173,7 @@ class Database internal constructor(val blocking: blockdb.sync.Database) {
 
     /**
      * Takes the ownership of the archive, or finds its unused objects. After [takeOver], other copies of this database
-     * cannot change its objects. With [folder], it takes over the folder of a copy that was given up, whose objects then
+     * cannot change its objects. With [folder] and [clean], the objects in the folder of a copy that was given up
      * count as unused. [clean] finds the unused objects and reads all others. With [confirm], it deletes the unused
      * ones. Read the notes of the report first. In a cluster, all nodes must run. Packages for phones reach an archive
      * only through a server.
