@@ -52,7 +52,7 @@ impl Copy {
         let mut unfinished = next.clone();
         for (id, ledger, _) in &ledgers {
             // Blocks that are fetched may have documents that were erased since.
-            if ledger.archived_end()? > 0 {
+            if ledger.referred_records()? > 0 {
                 unfinished.removed.entry(*id).and_modify(|seq| *seq = 0);
             }
         }
@@ -66,9 +66,7 @@ impl Copy {
             }
             aligned.has_fetched |= matches!(fetched, Ok(true));
             aligned.outcome = aligned.outcome.and(fetched.map(drop));
-            // Segments without records need the archive too, and only this number says so.
-            let has_references = ledger.archived_end()? > 0;
-            aligned.referred += ledger.archived_records()?.max(has_references.into());
+            aligned.referred += ledger.referred_records()?;
         }
         if unfinished.removed != next.removed {
             self.store(next, database_id)?;

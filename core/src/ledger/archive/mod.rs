@@ -147,13 +147,6 @@ impl Ledger {
         })
     }
 
-    /// The number of records in archived segments.
-    pub fn archived_records(&self) -> Result<u64> {
-        let store = &*self.store;
-        let last = store.last_archived(&store.current())?.map_or(0, |last| last.number);
-        (1..=last).map(|number| Ok(store.outline(number)?.tally.records)).sum()
-    }
-
     /// Corrects the stubs with a damaged half. No read fails for them, because it uses the other half.
     pub fn mend_stubs(&self) -> Result<()> {
         let store = &*self.store;

@@ -139,11 +139,26 @@ impl Ledger {
         Ok(())
     }
 
+    /// The number of records to which the ledger of a backup refers. A segment without records counts as one, because it needs the
+    /// archive too. Until [`Ledger::align_archive`] has succeeded, references can follow copies, so this looks at all segments.
+    pub fn referred_records(&self) -> Result<u64> {
+        let store = &*self.store;
+        let has_places = store.pool().archive().is_some_and(|archive| archive.has_places());
+        if !has_places && self.archived_end()? == 0 {
+            return Ok(0);
+        }
+        let of_segment = |number| match store.is_archived(&store.current(), number)? {
+            true => Ok(store.outline(number)?.tally.records.max(1)),
+            false => Ok(0),
+        };
+        (1..self.position().segment).map(of_segment).sum()
+    }
+
     /// Gives the ledger of a backup the references of its source, and checks their objects. Where the source has none for the same
     /// blocks, these are fetched from the archive. Returns whether this was done.
     pub fn align_archive(&self, source: &ArchivedSource<'_>) -> Result<bool> {
         let store = &*self.store;
-        if source.end_seq == 0 && self.archived_end()? == 0 {
+        if source.end_seq == 0 && self.referred_records()? == 0 {
             return Ok(false);
         }
         let (archive, _turn) = (store.archive()?, store.stubs.turn.lock());
