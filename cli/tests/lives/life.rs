@@ -63,7 +63,7 @@ pub enum Plan {
     Random(u64),
     /// The steps with these names. The seed chooses their details.
     Fixed(&'static [&'static str]),
-    /// The same for a database with an archive, whose backups have references.
+    /// The same for an encrypted database with an archive, whose backups have references.
     Referring(&'static [&'static str]),
 }
 
@@ -82,7 +82,8 @@ pub fn play(way: Way, seed: u64, plan: Plan) -> Result<Seen, String> {
 impl Life {
     fn begin(way: Way, seed: u64, plan: Plan) -> Outcome<Life> {
         let mut dice = Dice::new(seed);
-        let masters = if dice.chance(1, 4) { vec![1] } else { Vec::new() };
+        let is_encrypted = dice.chance(1, 4) || matches!(plan, Plan::Referring(_));
+        let masters = if is_encrypted { vec![1] } else { Vec::new() };
         let archive = match plan {
             Plan::Random(_) => dice.chance(2, 5).then(|| steps::archive::settings(&mut dice)),
             Plan::Fixed(_) => None,

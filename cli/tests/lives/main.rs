@@ -191,6 +191,21 @@ fn references_stay_valid_through_a_restore_and_a_lost_object() {
     play_referring(STORY, &[(Way::Embedded, 4), (Way::Cluster, 1)]);
 }
 
+/// Few random lives replace the master key after a restore, or start a snapshot after the place has changed.
+#[test]
+fn a_restored_database_can_lose_its_old_master_key_and_survives_its_snapshot() {
+    const STORY: &[&str] = &[
+        "create a collection",
+        "segments move to the archive",
+        "move by backup and restore",
+        "the master key is replaced",
+        "the settings of the archive change",
+        "segments move to the archive",
+        "a snapshot erases and purges",
+    ];
+    play_referring(STORY, &[(Way::Embedded, 6)]);
+}
+
 /// CI plays few lives of a cluster.
 #[test]
 fn erasures_reach_the_archive_of_a_cluster_and_those_of_copies_do_not() {

@@ -31,7 +31,7 @@ pub const STEPS: &[Step] = &[
     Step::new("an object is lost", 3, faults::lose_object).when(is_filling),
     Step::new("a copy erases and purges", 2, copies::run_copy).when(has_documents),
     Step::new("a trial restore erases and purges", 1, copies::run_trial).when(has_documents),
-    Step::new("an old backup meets the archive of today", 3, copies::restore_old)
+    Step::new("an old backup meets the archive of today", 8, copies::restore_old)
         .when(|life| life.backups.iter().any(|backup| backup.archive.is_some())),
     Step::new("a snapshot erases and purges", 1, copies::run_snapshot)
         .when(|life| is_filling(life) && has_documents(life))
