@@ -9,7 +9,7 @@ use super::BackupReport;
 use super::copy::Copy;
 use crate::collection::CollectionId;
 use crate::disk::archive::Archive;
-use crate::error::{Code, Error, Result};
+use crate::error::{Code, Error, Reason, Result};
 use crate::ledger::ArchivedSource;
 use crate::shard::background::restart::RestartPoint;
 
@@ -66,6 +66,14 @@ impl Copy {
             }
             aligned.has_fetched |= matches!(fetched, Ok(true));
             aligned.outcome = aligned.outcome.and(fetched.map(drop));
+            // Its blocks were read back when they were copied, but a whole file is easily lost.
+            let whole = ledger.check_segments().map_err(|error| match error.code() {
+                Code::Corrupt => {
+                    error.note("this backup cannot be restored completely; back up to a new place")
+                }
+                _ => error,
+            });
+            aligned.outcome = aligned.outcome.and(whole);
             aligned.referred += ledger.referred_records()?;
         }
         if unfinished.removed != next.removed {
@@ -93,6 +101,9 @@ pub(super) fn needs_objects(error: Error) -> Error {
         true => error.note(
             "the backup needs this object, and keeps the copies that it has; if the database does not use it any more, back up to a new place",
         ),
+        false if error.reason() == Some(Reason::ArchiveUnavailable) => {
+            error.note("the backup refers to this archive; if it is gone for good, back up to a new place")
+        }
         false => error,
     }
 }

@@ -82,7 +82,7 @@ pub fn outage(life: &mut Life) -> Outcome {
                 )?;
             }
             Err(error) if matches!(error.code(), Code::Unavailable | Code::Retained) => {}
-            erased => drop(erased?),
+            erased => _ = erased?,
         },
         "a backup" => match life.db().backup(BACKUP) {
             Err(error) if error.code() == Code::Unavailable => {}
