@@ -52,7 +52,7 @@ impl Copy {
         let mut unfinished = next.clone();
         for (id, ledger, _) in &ledgers {
             // Blocks that are fetched may have documents that were erased since.
-            if ledger.archived_end()? > 0 {
+            if ledger.referred_records()? > 0 {
                 unfinished.removed.entry(*id).and_modify(|seq| *seq = 0);
             }
         }
@@ -74,9 +74,7 @@ impl Copy {
                 _ => error,
             });
             aligned.outcome = aligned.outcome.and(whole);
-            // Segments without records need the archive too, and only this number says so.
-            let has_references = ledger.archived_end()? > 0;
-            aligned.referred += ledger.archived_records()?.max(has_references.into());
+            aligned.referred += ledger.referred_records()?;
         }
         if unfinished.removed != next.removed {
             self.store(next, database_id)?;
