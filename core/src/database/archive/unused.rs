@@ -89,6 +89,13 @@ fn hash(address: &str, shelf: &str) -> u64 {
     xxh3_64(format!("{address}\n{shelf}").as_bytes())
 }
 
+fn check_any(folders: &[(Arc<Place>, String)]) -> Result<()> {
+    match folders.is_empty() {
+        true => Err(Error::new(Code::PreconditionFailed, "the database has no archive")),
+        false => Ok(()),
+    }
+}
+
 fn parent(name: &str) -> &str {
     name.rsplit_once('/').map_or("", |(parent, _)| parent)
 }
@@ -257,18 +264,30 @@ impl Database {
                 all.push((archive.place(address), own.clone()));
             }
         }
-        match all.is_empty() {
-            true => Err(Error::new(Code::PreconditionFailed, "the database has no archive")),
-            false => Ok(all),
-        }
+        Ok(all)
     }
 
     fn take_over(&self, report: &mut ArchiveReport) -> Result<()> {
         let (archive, mut uses) = (&self.shard.env.archive, Uses::default());
         self.all_shards().iter().try_for_each(|shard| uses.add_shelves(shard, false))?;
-        for (place, folder) in
-            self.archive_folders()?.iter().filter(|it| it.1 == archive.own_folder())
-        {
+        let (mut folders, mut inherited) = (self.archive_folders()?, archive.inherited()?);
+        let (count, is_empty) = (inherited.len(), folders.is_empty());
+        inherited.retain(|it| {
+            folders.iter().all(|own| (own.0.address(), &own.1) != (it.0.address(), &it.1))
+        });
+        // A folder that takes the place of its original gets the former places too. One with a place of its own does not.
+        if is_empty || inherited.len() < count {
+            folders.append(&mut inherited);
+        }
+        for (place, folder) in inherited {
+            let path = place.path(&folder);
+            report.notes.push(format!(
+                "{} stays with the original of this folder, and erasures here do not reach it",
+                path.display()
+            ));
+        }
+        check_any(&folders)?;
+        for (place, folder) in folders.iter().filter(|it| it.1 == archive.own_folder()) {
             let path = place.path(folder);
             if uses.has_place(place.address())
                 && place
@@ -325,6 +344,7 @@ impl Database {
     ) -> Result<()> {
         let (archive, shards) = (&self.shard.env.archive, self.all_shards());
         let mut folders = self.archive_folders()?;
+        check_any(&folders)?;
         if let Some(folder) = given_up {
             folders.retain(|(_, it)| it != folder);
             folders.push(self.given_up(folder)?);
@@ -370,7 +390,9 @@ impl Database {
             let mut listed = match listed {
                 Err(error) if is_needed || error.code() == Code::Closed => return Err(error),
                 Err(error) => {
-                    let end = if deletes {
+                    let end = if place.address() == settings.place {
+                        "remove it from the settings"
+                    } else if deletes {
                         "it is forgotten"
                     } else {
                         "a confirmation makes the database forget it"

@@ -48,7 +48,10 @@ pub(super) struct Claim {
 impl Claim {
     /// The end of its address if the settings name the same bucket in another service.
     pub fn service(&self) -> String {
-        format!(" at {}", self.endpoint)
+        format!(
+            " at {}",
+            if self.endpoint.is_empty() { "the default service" } else { &self.endpoint }
+        )
     }
 }
 
@@ -57,7 +60,7 @@ impl Claims {
     fn with_settings(mut self, settings: &ArchiveSettings) -> Claims {
         let is_moved = |it: &&mut Claim| {
             it.address == settings.place
-                && !it.endpoint.is_empty()
+                && it.address.contains("://")
                 && it.endpoint != settings.endpoint
         };
         let mut former = Vec::new();

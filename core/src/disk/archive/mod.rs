@@ -190,6 +190,14 @@ impl Archive {
         Ok(all)
     }
 
+    /// The folders that the original of this copy has claimed, or this folder before it was moved, with their places.
+    pub(crate) fn inherited(&self) -> Result<Vec<(Arc<Place>, String)>> {
+        let own = self.fingerprint()?.0;
+        let claims =
+            self.claims()?.claims.into_iter().filter(|it| it.term > 0 && it.fingerprint != own);
+        Ok(claims.map(|claim| (self.place(&claim.address), claim.folder)).collect())
+    }
+
     /// Creates the folder of `place`, unless this database has used it. Then a missing folder is a disk that is not mounted.
     pub(crate) fn prepare(&self, place: &Place) -> Result<()> {
         if self.has_claim(place)? { Ok(()) } else { place.prepare() }

@@ -200,8 +200,11 @@ impl Archive {
             let markers = place.list(&format!("{folder}/{OWNER_FOLDER}"))?;
             markers.iter().try_for_each(|(name, _)| place.delete(name))?;
         }
+        let own = self.fingerprint()?.0;
         let forget = |claims: &mut Claims| {
-            let Some(old) = claims.find(place.address(), folder).cloned() else { return };
+            // An inherited claim stays, because it shows that this folder is a copy.
+            let old = claims.find(place.address(), folder).filter(|it| it.fingerprint == own);
+            let Some(old) = old.cloned() else { return };
             claims.remove(place.address(), folder);
             // Another address of the same place has the same marker.
             let same = claims.claims.iter_mut().filter(|it| it.id == old.id && !deletes);

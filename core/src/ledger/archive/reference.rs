@@ -147,9 +147,11 @@ impl Ledger {
         if !has_places && self.archived_end()? == 0 {
             return Ok(0);
         }
-        let of_segment = |number| match store.is_archived(&store.current(), number)? {
-            true => Ok(store.outline(number)?.tally.records.max(1)),
-            false => Ok(0),
+        let of_segment = |number| match store.is_archived(&store.current(), number) {
+            Ok(true) => Ok(store.outline(number)?.tally.records.max(1)),
+            Err(error) if error.code() != Code::Corrupt => Err(error),
+            // `check_segments` reports damage.
+            _ => Ok(0),
         };
         (1..self.position().segment).map(of_segment).sum()
     }

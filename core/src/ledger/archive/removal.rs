@@ -184,7 +184,10 @@ impl Store {
         if is_newest && !may_write {
             return Ok(None);
         }
-        if due.is_all() && newest(listing, &object.seqs()).is_none() {
+        if due.is_all()
+            && newest(listing, &object.seqs()).is_none()
+            && self.archive()?.has_claim(&shelf.place)?
+        {
             // A lost object has no documents either, if this is the right place. One that comes back is an older generation.
             self.archive()?.check_owner(&shelf.place, &shelf.folder)?;
             return Ok(Some(Object { generation: super::object::PURGED, ..object.clone() }));

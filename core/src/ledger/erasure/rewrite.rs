@@ -83,7 +83,7 @@ impl Store {
         let _turn = self.rewriting.lock();
         let view = self.loaded()?;
         let seqs = self.seqs_of(&view, number)?;
-        if !due.meets(seqs.start, seqs.end) || self.is_archived(&view, number)? {
+        if seqs.is_empty() || !due.meets(seqs.start, seqs.end) || self.is_archived(&view, number)? {
             return Ok(());
         }
         let limit = self.blocks_end(&view, number)?;
@@ -115,15 +115,28 @@ impl Store {
     /// The leaves of a segment.
     fn seqs_of(&self, view: &View, number: u32) -> Result<Range<u64>> {
         let place = number as usize - 1;
-        let first_seq = match place.checked_sub(1) {
-            Some(before) => self.segment(view, before)?.trailer.end_seq,
-            None => 0,
-        };
-        let end_seq = match place < view.finished.len() {
-            true => self.segment(view, place)?.trailer.end_seq,
-            false => view.end.end_seq,
-        };
-        Ok(first_seq..end_seq)
+        if place < view.finished.len() {
+            return match self.segment(view, place) {
+                // A restore has left this file for a lost segment.
+                Err(error) if error.code() == Code::Corrupt && self.is_empty_segment(number) => {
+                    Ok(0..0)
+                }
+                segment => segment.map(|it| it.trailer.first_seq..it.trailer.end_seq),
+            };
+        }
+        let first = view.tail.as_ref().and_then(|tail| tail.index.as_ref()?.first());
+        let first_seq =
+            match (first.filter(|it| it.offset == HEADER_BYTES as u64), place.checked_sub(1)) {
+                (Some(first), _) => first.first_seq,
+                (None, Some(before)) => self.segment(view, before)?.trailer.end_seq,
+                (None, None) => 0,
+            };
+        Ok(first_seq..view.end.end_seq)
+    }
+
+    /// Whether the file of a segment has only its header.
+    fn is_empty_segment(&self, number: u32) -> bool {
+        self.window(number, HEADER_BYTES).is_ok_and(|it| it.file_bytes() == HEADER_BYTES as u64)
     }
 
     /// The end of the blocks in a segment.

@@ -173,10 +173,14 @@ impl Shard {
         };
         // Earlier versions have written no marker, so only their objects show that this is the right place.
         let is_claimed = archive.has_claim(&place)?;
-        for view in views.iter().filter(|view| !is_claimed && !view.descriptor.status.is_emptied())
+        for view in
+            views.iter().filter(|view| !is_claimed && view.descriptor.status != Status::Moved)
         {
-            let is_there =
-                view.core.ledger.archived()?.is_some_and(|it| it.place == place.address());
+            let is_there = view
+                .core
+                .ledger
+                .archived()?
+                .is_some_and(|it| it.place == place.address() && !it.is_purged);
             if is_there && place.folders(&archive.folder(view.core.id))?.is_empty() {
                 let detail = format!(
                     "{} lacks the objects of collection {:?}; check that the place is mounted, and that its endpoint is right. If they \

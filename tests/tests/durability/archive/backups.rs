@@ -82,11 +82,15 @@ fn a_lost_or_shortened_file_fails_the_next_backup_and_costs_a_restore_only_its_o
         assert_eq!(error.place().unwrap().0, path, "{error}");
 
         let error = site.options().restore(BACKUP, "/restored", &[]).unwrap_err();
-        let things = site.options().open("/restored").unwrap().collection("things");
+        let again = site.options().open("/restored").unwrap();
+        let things = again.collection("things");
         let read =
             (2..200).filter(|n| things.get(&format!("k{n}")).is_ok_and(|it| it.is_some())).count();
         // Each tenth record is a revision of one of the first two keys.
         assert!(read + 22 >= least, "{read}: {error}");
+        // It is in the segment after the third one.
+        erase(&again, "k100");
+        assert!(site.traces_of(&text_of(100)).iter().all(|it| !it.starts_with("/restored")));
     }
 }
 

@@ -113,7 +113,9 @@ fn a_copy_continues_only_the_backups_that_it_has_begun() {
     let db = site.archived(100);
     db.backup("/backup").unwrap();
     db.close().unwrap();
-    let db = site.copy().open();
+    let db = site.copy().open_with(back());
+    archive(&db);
+    clean(&db, true).unwrap();
     assert_eq!(db.backup("/backup").unwrap_err().code(), Code::PreconditionFailed);
     db.backup("/own").and_then(|_| db.backup("/own")).unwrap();
     take_over(&db);
@@ -172,6 +174,20 @@ fn an_empty_mount_point_does_not_confirm_a_removal() {
     site.machine.clock.advance_us(10_000_000);
     db.database().shard.run_background().unwrap();
     assert_eq!(site.traces_of(&text_of(17)), [""; 0]);
+}
+
+#[test]
+fn a_moved_folder_takes_over_its_former_places_too() {
+    let site = Site::new(19);
+    site.archived(100).close().unwrap();
+    copy_objects(&site, "s3://new");
+    let settings = ArchiveSettings { place: "s3://new".into(), ..at_once() };
+    archive(&site.open_with(settings.clone()));
+    let moved = site.copy();
+    let db = moved.open_with(settings);
+    take_over(&db);
+    erase(&db, "k17");
+    assert_eq!(moved.traces_of(&text_of(17)), [""; 0]);
 }
 
 #[test]
