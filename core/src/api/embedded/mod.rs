@@ -4,6 +4,9 @@ mod bulk;
 pub mod each;
 mod ended;
 pub(crate) mod follow;
+#[cfg(test)]
+#[cfg(not(explored))]
+mod hanging;
 mod horizon;
 mod listing;
 pub(crate) mod named;

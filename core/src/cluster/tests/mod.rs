@@ -5,6 +5,8 @@ mod copied;
 mod crash;
 mod damage;
 mod fault;
+#[cfg(not(explored))]
+mod levels;
 mod machine;
 mod model;
 mod node;

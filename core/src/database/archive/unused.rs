@@ -144,6 +144,7 @@ impl Uses {
     }
 
     /// Adds those of other replicas.
+    #[cfg(all(feature = "cluster", feature = "client"))]
     pub(crate) fn add(&mut self, other: Uses) {
         self.shelves.extend(other.shelves);
         self.places.extend(other.places);
@@ -267,10 +268,37 @@ impl Database {
         Ok(all)
     }
 
+    /// The places from which archived segments are read.
+    fn places_read(&self) -> Result<Vec<Arc<Place>>> {
+        let (archive, mut all) = (&self.shard.env.archive, Vec::<Arc<Place>>::new());
+        for state in self.all_shards().iter().map(|shard| shard.snapshot()) {
+            for view in
+                state.collections.values().filter(|it| it.descriptor.status != Status::Moved)
+            {
+                for shelf in view.core.ledger.shelves()? {
+                    let is_new = |address: &String| all.iter().all(|it| it.address() != address);
+                    let Some(address) = shelf.address.filter(is_new) else { continue };
+                    let folder = format!("{}/{}", archive.folder(view.core.id), shelf.name);
+                    let place = archive.place_of(&address, &folder)?;
+                    if all.iter().all(|it| it.address() != place.address()) {
+                        all.push(place);
+                    }
+                }
+            }
+        }
+        Ok(all)
+    }
+
     fn take_over(&self, report: &mut ArchiveReport) -> Result<()> {
         let (archive, mut uses) = (&self.shard.env.archive, Uses::default());
         self.all_shards().iter().try_for_each(|shard| uses.add_shelves(shard, false))?;
         let (mut folders, mut inherited) = (self.archive_folders()?, archive.inherited()?);
+        // A copy with its own copy of the objects leaves the place in its stubs to its original.
+        let (claimed, read) = (archive.claimed()?, self.places_read()?);
+        folders.retain(|(place, _)| {
+            let mut needed = claimed.iter().map(|it| &it.0).chain(&read);
+            needed.any(|it| it.address() == place.address())
+        });
         let (count, is_empty) = (inherited.len(), folders.is_empty());
         inherited.retain(|it| {
             folders.iter().all(|own| (own.0.address(), &own.1) != (it.0.address(), &it.1))

@@ -296,7 +296,8 @@ pub(in crate::database) fn unfinished(dir: &Path) -> Error {
     let dir = dir.display();
     Error::invalid(format!(
         "the restore into {dir} has not finished; if it was interrupted, delete this folder, and repeat the restore \
-         with the same options: `blockdb --db {dir} restore BACKUP`"
+         with the same options: `blockdb --db {dir} restore BACKUP`. If it had an archive, `blockdb archive --clean` \
+         then names the objects that it has left there"
     ))
 }
 

@@ -117,9 +117,16 @@ impl Archive {
     /// the original could not continue it any more.
     pub(crate) fn check_backup(&self, address: &str, is_new: bool) -> Result<()> {
         let Claims { claims, backups, .. } = self.claims()?;
-        let own =
-            (!claims.is_empty()).then(|| self.fingerprint()).transpose()?.unwrap_or_default().0;
-        if claims.iter().all(|it| it.fingerprint == own) || backups.get(address) == Some(&own) {
+        if claims.is_empty() && (self.settings.place.is_empty() || self.identity().is_replica) {
+            return Ok(());
+        }
+        let (own, born_us) = self.fingerprint()?;
+        // Earlier versions wrote no claims, so only its age tells a copy of such a folder.
+        let is_copy = match claims.is_empty() {
+            true => self.identity().is_before(born_us),
+            false => claims.iter().any(|it| it.fingerprint != own),
+        };
+        if !is_copy || backups.get(address) == Some(&own) {
             return Ok(());
         }
         if is_new {

@@ -44,6 +44,14 @@ pub(crate) struct Identity {
     pub can_be_late: bool,
 }
 
+impl Identity {
+    /// Whether the database existed before a folder that was created at `born_us`.
+    pub(super) fn is_before(&self, born_us: Option<i64>) -> bool {
+        let ages = born_us.zip(self.created_us);
+        ages.is_some_and(|(born_us, created_us)| born_us > created_us + YOUNGER_US)
+    }
+}
+
 /// The other nodes of a cluster.
 pub trait Peers: Debug + Send + Sync {
     /// Asks each of them for its [`Archive::report`]. `None` for a node that does not answer.
@@ -280,12 +288,11 @@ impl Archive {
         (fingerprint, born_us, has_owned): (&str, Option<i64>, bool),
     ) -> Result<Standing> {
         let (identity, claims) = (self.identity(), self.claims()?);
-        let ages = born_us.zip(identity.created_us);
         let own = Evidence {
             fingerprint,
             incarnation: identity.incarnation,
             is_replica: identity.is_replica,
-            is_younger: ages.is_some_and(|(born_us, created_us)| born_us > created_us + YOUNGER_US),
+            is_younger: identity.is_before(born_us),
             claims: &claims,
             claimed_term: claims.find(place.address(), folder).map(|claim| claim.term),
             has_objects: marker.is_none() && has_objects(place, folder)?,

@@ -83,16 +83,21 @@ impl Ledger {
         for number in 1..=store.last_archived(&store.current())?.map_or(0, |last| last.number) {
             proceed()?;
             mends.then(|| store.mend_objects(number)).transpose()?;
-            let (shelf, _, stub) = store.follow_segment(number)?;
+            let (shelf, listing, stub) = store.follow_segment(number)?;
             let trailer = &stub.outline.trailer;
             // The older object may be the last one with this document.
             store.check_not_lost(trailer.first_seq, trailer.end_seq)?;
-            shelf.check(&stub, Depth::Content)?;
+            // A purge has given up a lost object, and nothing of it is left that a deletion could harm.
+            let is_given_up =
+                |it: &Object| it.is_purged() && newest(&listing, &it.seqs()).is_none();
+            for object in stub.objects.iter().filter(|it| !is_given_up(it)) {
+                shelf.check_content(object)?;
+                count += 1;
+            }
             shelves.push(UsedShelf {
                 address: Some(shelf.place.address().to_owned()),
                 name: shelf_name(trailer),
             });
-            count += stub.objects.len() as u64;
         }
         Ok((shelves, count))
     }

@@ -59,6 +59,3 @@ impl Core {
         self.ledger.archived_end().is_ok_and(|end_seq| end_seq > 0)
     }
 }
-
-#[cfg(all(test, not(explored)))]
-mod tests;

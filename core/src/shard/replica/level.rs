@@ -59,7 +59,7 @@ struct Recorded {
 
 /// The key of this record. It has the part of the cluster's id that a recovery keeps. A restored backup has the record of its
 /// original, which says nothing about the nodes of a new cluster.
-fn key_of(cluster: [u8; 16]) -> String {
+pub(crate) fn key_of(cluster: [u8; 16]) -> String {
     format!("level/{}", hex(&Identity { group: cluster, node: 0 }.shown()[..4]))
 }
 
@@ -99,7 +99,8 @@ impl Levels {
         Levels { key: cluster.map(key_of), ..Levels::default() }
     }
 
-    fn recorded(&self) -> u64 {
+    /// The number of the level in the record.
+    pub(crate) fn recorded(&self) -> u64 {
         self.recorded.load(Ordering::Acquire)
     }
 
@@ -255,8 +256,3 @@ fn not_upgraded(feature: &str, late: &[String]) -> Error {
     let detail = format!("{feature} needs the newer version on all nodes, but {cause}");
     Error::new(Code::PreconditionFailed, detail)
 }
-
-#[cfg(test)]
-#[cfg(feature = "cluster")]
-#[cfg(not(explored))]
-mod tests;

@@ -108,6 +108,34 @@ fn a_copy_with_another_place_has_nothing_to_do_with_that_of_its_original() {
 }
 
 #[test]
+fn a_copy_with_its_own_copy_of_the_objects_takes_over_only_these() {
+    let site = Site::new(20);
+    site.archived(100).close().unwrap();
+    let (copy, objects) = (site.copy(), site.stores.held().objects.clone());
+    copy_objects(&site, "s3://new");
+    let db = copy.open_with(ArchiveSettings { place: "s3://new".into(), ..at_once() });
+    take_over(&db);
+    take_over(&db);
+    erase(&db, "k17");
+    archive(&db);
+    clean(&db, true).unwrap();
+    assert_clean(&db);
+    site.stores.held().objects.retain(|name, _| name.starts_with(PLACE));
+    assert_eq!(site.stores.held().objects, objects);
+}
+
+#[test]
+fn an_object_that_was_lost_before_a_purge_does_not_stop_a_clean_up() {
+    let site = Site::new(21);
+    let db = site.archived(100);
+    let lost = site.names().remove(0);
+    site.stores.held().objects.remove(&lost);
+    db.drop_collection("things", true).unwrap();
+    let left = site.names().len() as u64;
+    assert_eq!(clean(&db, true).unwrap().checked, left);
+}
+
+#[test]
 fn a_copy_continues_only_the_backups_that_it_has_begun() {
     let site = Site::new(14);
     let db = site.archived(100);

@@ -1,17 +1,23 @@
-use std::collections::BTreeMap;
+//! The level of a cluster, and the features that wait for it.
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::*;
 use crate::cluster::membership::founding;
 use crate::cluster::{Member, Membership};
 use crate::collection::descriptor::Hold;
 use crate::disk::simulated::SimDisk;
+use crate::document::Document;
+use crate::error::{Code, Result};
 use crate::host::Host;
 use crate::host::simulated::SimClock;
+use crate::shard::Shard;
+use crate::shard::commit::acts::Act;
 use crate::shard::replica::agreement::Agreement;
+use crate::shard::replica::level::{Level, key_of};
 use crate::shard::replica::member::LogPosition;
 use crate::{CollectionOptions, Db, EraseOptions, IndexOptions, Options, doc};
 
@@ -111,7 +117,7 @@ fn a_new_cluster_has_its_own_level_and_not_that_of_a_restored_one() {
 fn a_program_below_the_level_of_its_cluster_does_not_open_its_folder() {
     let disk = SimDisk::new();
     let db = options(&disk, 1).open(DIR).unwrap();
-    let later = Document::from_serialize(&Recorded { level: Level::OWN.number() + 1 }).unwrap();
+    let later = doc! { "level": Level::OWN.number() as i64 + 1 };
     Act::begin(&db.database().shard).unwrap().record_system(&key_of(CLUSTER), &later).unwrap();
     db.close().unwrap();
     let nodes = BTreeMap::from([(1, Member::default())]);
