@@ -92,7 +92,7 @@ fn replicas_share_objects_through_an_erasure_a_move_a_new_node_and_a_backup() {
     assert_eq!(objects(&stage), erased);
 
     // A new replica needs no object, and neither does the restore of a backup.
-    stage.shell.ok("mv old away");
+    stage.shell.ok("mv old away && touch old");
     let new = stage.cluster.join(&[]);
     stage.ok(&format!("cluster remove {late}"));
     wait_until(&stage, "the new replica has stubs", || stubs(&stage, new, 2) == 2);
@@ -101,7 +101,7 @@ fn replicas_share_objects_through_an_erasure_a_move_a_new_node_and_a_backup() {
             on(&stage, new).find(doc! { "text": secret(COUNT - 1) }).and_then(|it| it.count());
         found.is_ok_and(|count| count == 1)
     });
-    stage.shell.ok("mv away old");
+    stage.shell.ok("rm old && mv away old");
     let backup = format!("backup {}", stage.shell.path("backup").display());
     wait_until(&stage, "a backup is made", || stage.run(&backup).status == 0);
     wait_until(&stage, "all nodes use all objects", || {

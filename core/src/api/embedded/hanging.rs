@@ -149,13 +149,8 @@ fn a_write_that_has_waited_for_the_archive_meets_the_rules_that_were_set_meanwhi
     };
     assert_eq!(site.while_hanging(revise, index).unwrap().revision, 2);
     site.db.settle().unwrap();
-    let found = old.find(doc! { "new": 1 }).unwrap().explain().unwrap();
-    assert_eq!(
-        (found.index.as_deref(), found.records_found),
-        (Some("by_new"), 1),
-        "{:?}",
-        old.indexes()
-    );
+    let index = old.indexes().unwrap().pop().unwrap();
+    assert_eq!((&*index.name, &*index.state, index.entries), ("by_new", "ready", 201));
 }
 
 #[test]
