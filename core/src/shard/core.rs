@@ -344,7 +344,7 @@ impl Core {
         let mut flushing = self.flushing.lock();
         let tables = self.tables.load();
         let Some(full) = tables.memtables().first().filter(|memtable| !memtable.is_empty()) else {
-            // Leaves without a key, such as erasures, have started its timer. Nobody must wait for a flush of them.
+            // Leaves without a key, such as erasures, have started its timer. No caller may wait for their flush.
             self.memtable_since_us.store(0, Ordering::Relaxed);
             return false;
         };

@@ -7,7 +7,7 @@
 //! | the incarnation | the other side of a recovery |
 //!
 //! A copy of the files knows that it is one. In the other two cases, neither side can tell. So the one that notices it disputes the
-//! ownership, and nobody changes objects until a person has decided.
+//! ownership, and no copy changes objects until an operator has decided.
 
 use super::claims::Claims;
 use super::marker::Marker;

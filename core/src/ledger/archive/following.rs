@@ -1,7 +1,7 @@
 //! Lets a ledger read objects that another copy of the database has replaced: the leader of its group, or the owner of the archive.
 //!
 //! The new generation has the same leaves, so it takes the place of the old one in memory. No file changes. A document that it lacks
-//! without an erasure in this log is *lost*: reading it fails, so that nobody can hide a record by writing to the archive.
+//! without an erasure in this log is *lost*: reading it fails, so that a write to the archive cannot hide a record.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;

@@ -194,7 +194,7 @@ impl Shard {
         Err(not_upgraded(feature, &late))
     }
 
-    /// Notes the level with which each member has just answered, including this node. `None` stands for no answer.
+    /// Notes the level with which each member has just answered, including this node. `None` means no answer.
     pub fn note_levels(&self, answers: &BTreeMap<u64, Option<u64>>) {
         let mut nodes = self.env.levels.nodes.lock();
         nodes.members = answers.keys().copied().collect();

@@ -89,7 +89,7 @@ async fn use_bucket() -> Result<()> {
     place.copy_from(&place, "a", "b").await.map(drop)
 }
 
-/// Runs [`use_bucket`] with these variables. `URL` in a value stands for the mock, and `FILE` for a file with `token`. Returns the
+/// Runs [`use_bucket`] with these variables. `URL` in a value means the mock, and `FILE` a file with `token`. Returns the
 /// mock, and the output of the run.
 async fn run(variables: &[(&str, &str)], token: &str) -> (Mock, String) {
     let mock = Arc::<Mutex<Mock>>::default();

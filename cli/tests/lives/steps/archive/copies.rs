@@ -59,7 +59,7 @@ fn twin_of(life: &mut Life, machine: &Machine) -> Machine {
     }
 }
 
-/// Somebody copies the folder to another machine. A node of a cluster is recovered there, although the cluster continues.
+/// An operator copies the folder to another machine. A node of a cluster is recovered there, although the cluster continues.
 pub fn run_copy(life: &mut Life) -> Outcome {
     settle(life)?;
     let (machine, way) = (life.pick(&life.site.machines()), life.way);

@@ -1,5 +1,5 @@
 //! What a restore could not bring back. It creates the database with all that is intact, and then fails with this list, so that
-//! nobody takes the result for complete.
+//! the caller does not take the result for complete.
 
 use std::path::Path;
 
