@@ -36,6 +36,7 @@
 //! `docs/internals/format/proof.md` describes every byte, with examples that the tests check.
 
 pub mod answer;
+pub mod assessment;
 pub(crate) mod batch;
 pub mod check;
 pub mod checkpoint;
@@ -66,6 +67,7 @@ use sha2::{Digest, Sha256};
 
 use crate::error::{Code, Error};
 
+pub use assessment::{Assessment, Requirement, Standing};
 pub use check::{CheckOptions, CoseStanding, Verdict, check, check_receipt};
 pub use checkpoint::{
     Checkpoint, ConsistencyProof, Cosigner, Progress, VerifiedCheckpoint, compare,
@@ -75,7 +77,9 @@ pub use erasure::{Erasure, ErasureLeaf, Erasures};
 pub use frontier::Frontier;
 pub use header::BlockHeader;
 pub use history::{Acceptance, LogName};
-pub use keys::{KeyKind, Signer, SigningKey, VerifierKey, VerifierKeys, WitnessKey};
+pub use keys::{
+    KeptCheckpoint, KeyKind, Signer, SigningKey, VerifierKey, VerifierKeys, WitnessKey,
+};
 pub(crate) use leaf::keyed::{keyed_commitment, keyed_head, split_keyed};
 pub use leaf::{COMMITMENT_SHA256, Leaf, LeafKind, LeafRef, decode_leaf, encode_leaf};
 pub use merkle::{inclusion_root, verify_consistency, verify_inclusion};

@@ -10,6 +10,7 @@
 //! Only keys in the caller's [`VerifierKeys`] are trusted, never keys sent by a server. Secrets are
 //! wiped from memory when dropped, and `Debug` never prints them.
 
+mod kept;
 mod trusted;
 mod witness;
 
@@ -27,6 +28,7 @@ use super::text::{from_base64, to_base64};
 use super::violation;
 use crate::error::{Error, Result};
 
+pub use kept::KeptCheckpoint;
 pub use trusted::VerifierKeys;
 pub use witness::WitnessKey;
 

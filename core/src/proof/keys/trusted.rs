@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use super::kept::KeptCheckpoint;
 use super::{KeyKind, ML_DSA_44_TYPE, VerifierKey, split_text};
 use crate::error::{Error, Result};
 use crate::limits::VERIFIER_KEYS_MAX;
@@ -31,6 +32,8 @@ pub struct VerifierKeys {
     accepted: Vec<Acceptance>,
     /// The number of witnesses that must have signed everything that is proven with these keys.
     witnesses_min: usize,
+    /// The checkpoints that every log must continue.
+    checkpoints: Vec<KeptCheckpoint>,
 }
 
 /// Whether a line begins with a keyword of C2SP tlog-policy. The name of a key contains no space.
@@ -48,17 +51,26 @@ impl VerifierKeys {
     /// Parses the text of a file or a single line. Each line contains one key, usually the newest
     /// first. Empty lines and lines that begin with `#` are skipped. ` until SIZE` after a key
     /// means that it was revoked: it is not trusted for checkpoints of more leaves. The lines
-    /// `accept ORIGIN` and `witnesses N` are rules, see [`VerifierKeys::add_rule`].
+    /// `accept ORIGIN` and `witnesses N` are rules, see [`VerifierKeys::add_rule`]. Signed checkpoints can stand between the lines.
     pub fn parse(text: &str) -> Result<Self> {
         let mut keys = VerifierKeys::new();
-        for (number, line) in text.lines().enumerate() {
-            // A concatenated file may have a byte-order mark on any line.
-            let line = line.trim_start_matches('\u{FEFF}').trim();
-            if line.is_empty() || line.starts_with('#') {
+        // A concatenated file may have a byte-order mark on any line.
+        let lines: Vec<&str> =
+            text.lines().map(|line| line.trim_start_matches('\u{FEFF}').trim()).collect();
+        let mut read = 0;
+        for (number, &line) in lines.iter().enumerate() {
+            if number < read || line.is_empty() || line.starts_with('#') {
                 continue;
             }
             let in_line =
                 |error: Error| Error::invalid(format!("line {}: {}", number + 1, error.detail()));
+            if let Some((kept, count)) =
+                KeptCheckpoint::at_start(&lines[number..]).map_err(in_line)?
+            {
+                keys.checkpoints.push(kept);
+                read = number + count;
+                continue;
+            }
             if keys.add_rule(line).map_err(in_line)? {
                 continue;
             }
@@ -146,6 +158,11 @@ impl VerifierKeys {
         }
         self.witnesses_min = self.witnesses_min.max(count);
         Ok(())
+    }
+
+    /// The checkpoints in the file, in its order. The logs must continue them.
+    pub fn checkpoints(&self) -> &[KeptCheckpoint] {
+        &self.checkpoints
     }
 
     /// The number of witnesses that must have signed.
@@ -238,10 +255,10 @@ impl fmt::Display for VerifierKeys {
             }
         }
         self.accepted.iter().try_for_each(|acceptance| writeln!(f, "{acceptance}"))?;
-        match self.witnesses_min {
-            0 => Ok(()),
-            count => writeln!(f, "witnesses {count}"),
+        if self.witnesses_min > 0 {
+            writeln!(f, "witnesses {}", self.witnesses_min)?;
         }
+        self.checkpoints.iter().try_for_each(|kept| write!(f, "\n{}", kept.note))
     }
 }
 

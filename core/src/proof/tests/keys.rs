@@ -207,3 +207,19 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_file_of_keys_can_hold_checkpoints_as_they_are_printed() {
+    let log = super::Log::new(9);
+    let (first, second) = (log.note(3), log.note(9));
+    let text = format!("{first}{}\n{second}{}\nwitnesses 1\n", fixture::LOG, fixture::WITNESS);
+    for text in [text.clone(), text.replace('\n', "\r\n")] {
+        let keys = VerifierKeys::parse(&text).unwrap();
+        let notes: Vec<&str> = keys.checkpoints().iter().map(|kept| kept.note.as_str()).collect();
+        assert_eq!(notes, [&first, &second]);
+        assert_eq!((keys.iter().count(), keys.witnesses_min()), (2, 1));
+        assert_eq!(VerifierKeys::parse(&keys.to_string()).unwrap(), keys);
+    }
+    let cut = format!("{}\n{}", fixture::LOG, log.head(3));
+    assert!(refused(&cut).starts_with("line 2: this checkpoint has no signature"));
+}
