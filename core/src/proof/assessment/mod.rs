@@ -1,6 +1,8 @@
 //! The verdict that commands, packages and pages show. A check adds one [`Requirement`] for each thing that it has looked at, and only
 //! [`Assessment`] decides what they add up to.
 
+pub mod removals;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

@@ -1,0 +1,149 @@
+//! The summary of the documents that a log no longer has: how many were erased, expired or purged, when and by whom. `verify`, the
+//! monitor and the console show it.
+
+use std::fmt;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::document::Timestamp;
+use crate::proof::Erasure;
+
+/// The number of entries of one kind that keep their actor and reason. Each request for an erasure can have another reason.
+const ENTRIES_MAX: usize = 20;
+
+/// How documents were removed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+#[schemars(inline)]
+pub enum RemovalKind {
+    /// On request.
+    Erased,
+    /// Because of their age, as the leaf states.
+    Expired,
+    /// With their collection.
+    Purged,
+}
+
+/// The removals of one kind with the same actor and reason.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(inline)]
+pub struct Removal {
+    /// How the documents were removed.
+    pub kind: RemovalKind,
+    /// The number of records.
+    pub records: u64,
+    /// The commit time of the first removal, in RFC 3339.
+    pub first_time: String,
+    /// The commit time of the last one.
+    pub last_time: String,
+    /// The authenticated user. Null without authentication, for the database itself, and in a remainder.
+    pub actor: Option<String>,
+    /// The stated reason. Null for a purge, and in a remainder.
+    pub reason: Option<String>,
+    /// Whether this entry adds up further actors and reasons, because the list is full.
+    pub is_remainder: bool,
+}
+
+/// The removals of one log, in the order of their first leaves. The list has a bounded length.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(transparent)]
+#[schemars(inline)]
+pub struct Removals(pub Vec<Removal>);
+
+impl Removals {
+    /// Adds the next erasure leaf of the log. `time_us` and `actor` are those of the leaf.
+    pub fn add_erasure(&mut self, erasure: &Erasure, time_us: i64, actor: Option<&str>) {
+        let is_expiry = actor.is_none() && expiry_days(&erasure.reason).is_some();
+        let kind = if is_expiry { RemovalKind::Expired } else { RemovalKind::Erased };
+        self.add(kind, erasure.records, time_us, actor, Some(&erasure.reason));
+    }
+
+    /// Adds the purge of a collection that still had the documents of `records` records.
+    pub fn add_purge(&mut self, records: u64, time_us: i64, actor: Option<&str>) {
+        self.add(RemovalKind::Purged, records, time_us, actor, None);
+    }
+
+    /// The number of records of all kinds.
+    pub fn records(&self) -> u64 {
+        self.0.iter().fold(0, |sum, it| sum.saturating_add(it.records))
+    }
+
+    fn add(
+        &mut self,
+        kind: RemovalKind,
+        records: u64,
+        time_us: i64,
+        actor: Option<&str>,
+        reason: Option<&str>,
+    ) {
+        let time = Timestamp::from_micros(time_us).to_string();
+        let is_remainder = self.0.iter().filter(|it| it.kind == kind).count() >= ENTRIES_MAX;
+        let takes = |it: &&mut Removal| {
+            let is_same = (it.actor.as_deref(), it.reason.as_deref()) == (actor, reason);
+            it.kind == kind && (is_same || it.is_remainder)
+        };
+        if let Some(known) = self.0.iter_mut().find(takes) {
+            (known.records, known.last_time) = (known.records.saturating_add(records), time);
+            return;
+        }
+        let kept = |text: Option<&str>| text.filter(|_| !is_remainder).map(str::to_owned);
+        let (actor, reason, first_time) = (kept(actor), kept(reason), time.clone());
+        let last_time = time;
+        self.0.push(Removal { kind, records, first_time, last_time, actor, reason, is_remainder });
+    }
+}
+
+/// The reason in the erasure leaves of an expiry. It is a part of the format, because these leaves have no other mark.
+pub fn expiry_reason(days: u64) -> String {
+    format!("older than {days} days")
+}
+
+/// The age that an [`expiry_reason`] states. `None` for other reasons.
+pub fn expiry_days(reason: &str) -> Option<u64> {
+    reason.strip_prefix("older than ")?.strip_suffix(" days")?.parse().ok()
+}
+
+impl fmt::Display for Removal {
+    /// Writes a phrase such as `2 records erased at 2026-03-01T10:00:00Z by "ada", reason "request 17"`.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let verb = match self.kind {
+            RemovalKind::Erased => "erased",
+            RemovalKind::Expired => "expired",
+            RemovalKind::Purged => "purged",
+        };
+        let noun = if self.records == 1 { "record" } else { "records" };
+        write!(f, "{} {noun} {verb}", self.records)?;
+        match self.first_time == self.last_time {
+            true => write!(f, " at {}", self.first_time)?,
+            false => write!(f, " from {} to {}", self.first_time, self.last_time)?,
+        }
+        match &self.actor {
+            Some(actor) => write!(f, " by {actor:?}")?,
+            None if self.is_remainder => write!(f, " by other users or for other reasons")?,
+            None if self.kind == RemovalKind::Expired => {}
+            None => write!(f, " without an authenticated user")?,
+        }
+        self.reason.iter().try_for_each(|reason| write!(f, ", reason {reason:?}"))
+    }
+}
+
+#[cfg(test)]
+#[cfg(not(explored))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_summary_counts_every_record_in_a_bounded_list() {
+        let mut removals = Removals::default();
+        let of = |reason: String| Erasure { records: 2, reason, ..Erasure::default() };
+        for number in 0..100 {
+            removals.add_erasure(&of(format!("request {number}")), number, Some("ada"));
+            removals.add_erasure(&of(expiry_reason(30)), number, None);
+        }
+        removals.add_erasure(&of(expiry_reason(30)), 100, Some("ada"));
+        assert_eq!((removals.records(), removals.0.len()), (402, ENTRIES_MAX + 2));
+        assert_eq!((removals.0[1].kind, removals.0[1].records), (RemovalKind::Expired, 200));
+        assert!(removals.0[0].to_string().ends_with(r#" by "ada", reason "request 0""#));
+    }
+}
