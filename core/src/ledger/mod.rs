@@ -376,6 +376,11 @@ impl Ledger {
         self.store.erase(positions, finished)
     }
 
+    /// Returns `corrupt` if a local segment with one of these leaves has a wrong checksum. [`Ledger::erase`] passes over such damage.
+    pub fn check_frames(&self, positions: &Positions) -> Result<()> {
+        self.store.check_frames(positions)
+    }
+
     /// Ends the hiding of records that were erased with [`Ledger::erase`], or that no block contains with a document.
     pub fn show(&self, positions: &Positions) {
         self.store.hidden.show(positions);

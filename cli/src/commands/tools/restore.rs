@@ -2,8 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use blockdb::disk::real::RealVfs;
-use blockdb::{ArchiveSettings, Options, RestoreReport, Timestamp};
+use blockdb::{Options, RestoreReport, Timestamp};
 use blockdb_transfer::files::check_output;
 use clap::Args;
 
@@ -68,9 +67,9 @@ impl Restore {
         if let Some(lacks) = &report.lacks {
             note(cli.output, &format!("this state is partial: it lacks {lacks}"));
         }
-        if !ArchiveSettings::load(&RealVfs, to)?.place.is_empty() {
-            let text = "the objects of the original stay in its archive, and erasures here do not reach them. If it is given up, \
-                        `blockdb archive --clean` shows how to delete them";
+        if report.can_have_objects {
+            let text = "if the original had an archive, its objects stay there, and erasures here do not reach them. When the original is \
+                        given up, give this database the same archive; `blockdb archive --clean` then shows how to delete them";
             note(cli.output, text);
         }
         if let Some(nodes) = self.nodes {

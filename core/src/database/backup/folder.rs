@@ -6,7 +6,7 @@ use std::path::Path;
 use super::copy::{Archived, Copy, take_folder};
 use super::keep::Keep;
 use super::references::Aligned;
-use super::{BackupReport, CUTS_MAX, check_own, erased_too_fast, newer, states};
+use super::{BackupReport, CUTS_MAX, check_own, erased_too_fast, is_damage_of, newer, states};
 use crate::collection::{CollectionId, Status};
 use crate::database::leader::Leader;
 use crate::disk::VfsLock;
@@ -72,7 +72,7 @@ impl<'a> FolderBackup<'a> {
         let Aligned { referred, has_fetched, outcome } =
             copy.align(&mut next, env.database_id, &sources)?;
 
-        self.erase_in_copy(&cut, &mut next)?;
+        let outcome = outcome.and(self.erase_in_copy(&cut, &mut next)?);
         // Purge only after the restart point is stored. The previous backup may end within a
         // segment, and a purge completes that segment.
         for (id, end) in &next.collections {
@@ -142,10 +142,20 @@ impl<'a> FolderBackup<'a> {
                 return Err(newer(dir, format!("collection {id} is missing")));
             }
             let mut lacks_documents = false;
+            report.left_out = 0;
             for (id, end_seq) in &cut.ends {
                 let view = &cut.state.collections[id];
                 let start = ends.get(id).copied().unwrap_or_default();
+                let is_optional = view.descriptor.status == Status::Purged && start.end_seq == 0;
+                // Only a copy shows whether all of it can be read. References may replace it afterwards.
+                let archived = if is_optional { Archived::Copied } else { archived };
                 let copied = copy.grow(*id, start, &view.core.ledger, *end_seq, archived);
+                if is_optional && copied.as_ref().is_err_and(|error| is_damage_of(*id, error, dir))
+                {
+                    copy.begin(*id, start)?;
+                    report.left_out += 1;
+                    continue;
+                }
                 let copied = copied.map_err(|error| match error.code() {
                     Code::IntegrityViolation => {
                         newer(dir, format!("{}: {}", view.descriptor.name, error.detail()))
@@ -189,9 +199,10 @@ impl<'a> FolderBackup<'a> {
         Ok(newest.is_some_and(|hit| hit.seq >= cut.ends[&state.system]))
     }
 
-    /// Removes the documents of records from a copy that earlier backups have added, and that were erased since.
-    fn erase_in_copy(&self, cut: &Cut, next: &mut RestartPoint) -> Result<()> {
-        let (copy, mut is_changed) = (&self.copy, false);
+    /// Removes the documents of records from a copy that earlier backups have added, and that were erased since. The inner error is the
+    /// first damage. It must not keep the documents of other collections, and each later run meets it again.
+    fn erase_in_copy(&self, cut: &Cut, next: &mut RestartPoint) -> Result<Result<()>> {
+        let (copy, mut is_changed, mut outcome) = (&self.copy, false, Ok(()));
         for (id, removed_seq) in &mut next.removed {
             let (core, Some(end)) = (&cut.state.collections[id].core, next.collections.get_mut(id))
             else {
@@ -204,11 +215,16 @@ impl<'a> FolderBackup<'a> {
                 due.add(&core.erasure_at(leaf.seq)?.positions);
             }
             if !due.is_empty() && !bug!("backup_keeps_erased") {
-                *end = copy.erase(*id, *end, &due)?;
-                *removed_seq = end.end_seq;
-                is_changed = true;
+                match copy.erase(*id, *end, &due) {
+                    Ok(erased) => (*end, *removed_seq, is_changed) = (erased, end.end_seq, true),
+                    Err(error) if error.code() == Code::Corrupt => {
+                        outcome = outcome.and(Err(error))
+                    }
+                    Err(error) => return Err(error),
+                }
             }
         }
-        if is_changed { copy.store(next, self.shard.env.database_id) } else { Ok(()) }
+        is_changed.then(|| copy.store(next, self.shard.env.database_id)).transpose()?;
+        Ok(outcome)
     }
 }

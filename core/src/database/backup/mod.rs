@@ -61,18 +61,31 @@ pub struct BackupReport {
     /// Records that are not in the backup, because it only refers to them in the archive. A restore then needs the archive.
     #[serde(default)]
     pub referred: u64,
+    /// Purged collections that are not in the backup, because their logs are damaged. They have no documents, but their proofs are lost.
+    #[serde(default)]
+    pub left_out: u64,
 }
 
 impl BackupReport {
-    /// The warning for a backup that cannot be restored alone.
+    /// The warning for a backup that cannot be restored alone, or lacks a log.
     pub fn warning(&self) -> Option<String> {
-        (self.referred > 0).then(|| {
+        let referred = (self.referred > 0).then(|| {
             format!(
                 "this backup only refers to {} archived records, so a restore needs the archive. If the backup has space for them, set \
                  archive.backups to \"copies\"",
                 self.referred
             )
-        })
+        });
+        let left_out = (self.left_out > 0).then(|| {
+            format!(
+                "this backup lacks the damaged logs of {} purged collections; it has all documents, and `blockdb verify` names the damage",
+                self.left_out
+            )
+        });
+        referred
+            .into_iter()
+            .chain(left_out)
+            .reduce(|first, second| format!("{first}. Also, {second}"))
     }
 }
 
@@ -135,6 +148,15 @@ pub(super) fn check_own(
         }
         Some((_, point)) => Ok(point),
     }
+}
+
+/// Whether `error` names a damaged file or object of the collection `id`, other than one of the backup in `backup`.
+fn is_damage_of(id: CollectionId, error: &Error, backup: &Path) -> bool {
+    let names = [id.to_string(), id.folder()];
+    let is_own =
+        |path: &Path| path.iter().any(|part| names.iter().any(|name| part == name.as_str()));
+    error.code() == Code::Corrupt
+        && error.place().is_some_and(|(path, _)| is_own(path) && !path.starts_with(backup))
 }
 
 pub(super) fn newer(dir: &Path, what: String) -> Error {

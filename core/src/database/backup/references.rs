@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use super::BackupReport;
-use super::copy::Copy;
+use super::copy::{Copy, damaged_copy};
 use crate::collection::CollectionId;
 use crate::disk::archive::Archive;
 use crate::error::{Code, Error, Reason, Result};
@@ -67,13 +67,7 @@ impl Copy {
             aligned.has_fetched |= matches!(fetched, Ok(true));
             aligned.outcome = aligned.outcome.and(fetched.map(drop));
             // Its blocks were read back when they were copied, but a whole file is easily lost.
-            let whole = ledger.check_segments().map_err(|error| match error.code() {
-                Code::Corrupt => {
-                    error.note("this backup cannot be restored completely; back up to a new place")
-                }
-                _ => error,
-            });
-            aligned.outcome = aligned.outcome.and(whole);
+            aligned.outcome = aligned.outcome.and(ledger.check_segments().map_err(damaged_copy));
             aligned.referred += ledger.referred_records()?;
         }
         if unfinished.removed != next.removed {

@@ -48,6 +48,9 @@ pub struct RestoreReport {
     /// The groups, collections and documents that the state lacks, after [`Options::accept_partial`]. `None` if it is complete.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lacks: Option<String>,
+    /// Whether a collection is so large that the original can have objects of it in an archive. Erasures here do not reach them.
+    #[serde(skip)]
+    pub can_have_objects: bool,
 }
 
 /// A state in a backup folder.

@@ -72,10 +72,17 @@ impl Options {
     }
 }
 
-/// Returns the collections that were moving to or from group 0, and are not restored with it. They get the status `moved`.
-pub(super) fn abandoned<'d>(descriptors: impl Iterator<Item = &'d Descriptor>) -> Vec<Descriptor> {
-    let moving = descriptors.filter(|it| matches!(it.status, Status::Arriving | Status::Leaving));
-    moving.map(|it| Descriptor { status: Status::Moved, ..it.clone() }).collect()
+/// Returns the collections that were moving to or from group 0, and are not restored with it. They get the status `moved`. If no other
+/// group is restored (`is_whole`), so do the purged ones that the backup has left out.
+pub(super) fn abandoned<'d>(
+    absent: impl Iterator<Item = &'d Descriptor>,
+    is_whole: bool,
+) -> Vec<Descriptor> {
+    let is_gone = |it: &&Descriptor| match it.status {
+        Status::Arriving | Status::Leaving => true,
+        status => is_whole && status == Status::Purged,
+    };
+    absent.filter(is_gone).map(|it| Descriptor { status: Status::Moved, ..it.clone() }).collect()
 }
 
 /// Notes where the live collections of the awaited groups begin their new logs. Receipts and files of erasures read this past of a

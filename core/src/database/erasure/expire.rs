@@ -40,10 +40,13 @@ impl ExpiryReport {
 
 impl Database {
     /// Counts what has expired if the clock is right. With `confirm`, ends the doubt about the clock, erases these records
-    /// and purges these collections.
+    /// and purges these collections. Returns `corrupt` or `unavailable` if expired records cannot be read, and so are not erased.
     pub fn expire(&self, confirm: bool, actor: &Actor) -> Result<ExpiryReport> {
         self.check_open()?;
-        let mut report = if confirm { self.expire_now(actor)? } else { self.count_expired()? };
+        let mut report = match confirm {
+            true => self.expire_now(actor)?,
+            false => self.count_expired_at(self.confirmed_us()?)?,
+        };
         // In a cluster, the leader of each group gets the call.
         if !self.shard.is_replica() {
             for group in self.groups.open() {
@@ -65,8 +68,7 @@ impl Database {
         })
     }
 
-    fn count_expired(&self) -> Result<ExpiryReport> {
-        let now_us = self.confirmed_us()?;
+    fn count_expired_at(&self, now_us: i64) -> Result<ExpiryReport> {
         let clock_at = Timestamp::from_micros(now_us).to_string();
         let mut report = ExpiryReport { clock_at, ..ExpiryReport::default() };
         for view in self.shard.snapshot().collections.values() {
@@ -84,7 +86,8 @@ impl Database {
         let shard = &*self.shard;
         let act = Act::begin(shard)?.by(actor);
         shard.check_all_read(Level::Archives, "expiry")?;
-        let clock_at = Timestamp::from_micros(self.confirmed_us()?).to_string();
+        let now_us = self.confirmed_us()?;
+        let clock_at = Timestamp::from_micros(now_us).to_string();
         shard.confirm_clock()?;
         let (state, before) = (shard.snapshot(), shard.trace.total());
         shard.purges.run_round(&act)?;
@@ -95,6 +98,10 @@ impl Database {
                 finish_erasures(shard, view.core.id)?;
             }
         }
+        // A round passes over what it cannot read, because it also runs in the background.
+        self.count_expired_at(now_us).map_err(|error| {
+            error.note("expired records that cannot be read are not erased; all others are")
+        })?;
         Ok(ExpiryReport {
             records: after.records - before.records,
             dropped_collections: after.collections - before.collections,

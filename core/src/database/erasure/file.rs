@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::collection::{CollectionId, Descriptor, Status};
 use crate::database::Database;
-use crate::error::{Code, Error, Result};
+use crate::error::{Error, Result};
 use crate::host::supervision;
 use crate::ledger::{Ledger, Slot};
 use crate::proof::{Hash, LeafKind, Positions};
@@ -231,18 +231,19 @@ impl ErasureFile {
     }
 
     /// Returns the listed records that still have their documents in `ledger`, before `end_seq`. Adds the result to
-    /// `applied`.
+    /// `applied`. `is_lost` says which errors of the ledger the restore passes over.
     pub(in crate::database) fn due(
         &self,
         descriptor: &Descriptor,
-        ledger: &Ledger,
+        (ledger, is_lost): (&Ledger, &dyn Fn(&Error) -> bool),
         end_seq: u64,
         applied: &mut AppliedErasures,
     ) -> Result<Due> {
         let Some(listed) = self.listed(descriptor.id) else { return Ok(Due::default()) };
         let (name, mut other_blocks) = (&descriptor.name, 0);
-        let mut find =
-            |blocks| with_documents(blocks, descriptor, ledger, end_seq, &mut other_blocks);
+        let mut find = |blocks| {
+            with_documents(blocks, descriptor, (ledger, is_lost), end_seq, &mut other_blocks)
+        };
         let (erased, mut postponed) = (find(&listed.blocks[..])?, find(&listed.postponed[..])?);
         postponed.remove(&erased);
         if other_blocks > 0 {
@@ -308,7 +309,7 @@ impl ErasureFile {
 fn with_documents(
     blocks: &[ListedBlock],
     descriptor: &Descriptor,
-    ledger: &Ledger,
+    (ledger, is_lost): (&Ledger, &dyn Fn(&Error) -> bool),
     end_seq: u64,
     other_blocks: &mut u64,
 ) -> Result<Positions> {
@@ -346,9 +347,7 @@ fn with_documents(
     for block in blocks {
         match add(block) {
             // The restore of a damaged backup may still find some of these documents.
-            Err(error) if error.code() == Code::Corrupt => {
-                unreadable.add(&block.positions.within(0, end_seq))
-            }
+            Err(error) if is_lost(&error) => unreadable.add(&block.positions.within(0, end_seq)),
             Ok(false) => break,
             added => added.map(drop)?,
         }

@@ -6,6 +6,7 @@ use crate::database::admin::refuse_system;
 use crate::database::erasure::subjects::{Subject, plain};
 use crate::error::{Code, Error, Result};
 use crate::limits::ERASURE_REASON_BYTES_MAX;
+use crate::proof::Positions;
 use crate::shard::erasure::removal::finish_erasures;
 use crate::shard::state::View;
 use crate::transaction::{self, Caller, Chosen, ErasedRevisions};
@@ -65,6 +66,14 @@ impl Database {
             let is_removed_here = finish_erasures(&self.shard, id)?;
             self.unconfirmed_nodes(&[id])?.map_or(is_removed_here, |nodes| nodes.is_empty())
         };
+        if is_removed && logged.records == 0 {
+            // The removal was earlier, and an operator may have put old objects back since.
+            let mut seqs = Vec::new();
+            for key in keys {
+                seqs.extend(view.revisions(key.as_bytes())?.iter().map(|it| (it.seq, it.seq)));
+            }
+            view.core.ledger.check_not_returned(&Positions::from_runs(seqs))?;
+        }
         Ok(ErasedRecords { records: logged.records, seq: logged.seq, is_removed })
     }
 

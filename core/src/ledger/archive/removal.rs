@@ -15,6 +15,8 @@ use crate::ledger::Ledger;
 use crate::ledger::store::Store;
 use crate::proof::Positions;
 
+const RETURNED: &str = "this object is from before an erasure, and has the erased documents; `blockdb archive --clean --yes` removes them";
+
 /// What has to change in the objects of a ledger.
 pub struct Change<'a> {
     /// The documents that must go: hidden records, or all leaves for a purge.
@@ -81,6 +83,28 @@ impl Ledger {
         })
     }
 
+    /// Returns `corrupt` if the archive has an object from before the completed erasure of one of the records `erased`.
+    pub fn check_not_returned(&self, erased: &Positions) -> Result<()> {
+        let (store, view, mut next) = (&*self.store, self.store.current(), erased.first());
+        while let Some(seq) = next
+            && let Some(segment) = store.archived_at(&view, seq)?
+        {
+            next = erased.first_from(segment.trailer.end_seq);
+            let (archive, Stub { outline, objects }) =
+                (store.archive()?, store.stub(segment.number)?);
+            let shelf = archive.noting(Shelf::of_stub(archive, &outline))?;
+            let listing = archive.noting(shelf.list())?;
+            let is_settled = |it: &&Object| {
+                erased.meets(it.first_seq, it.end_seq)
+                    && !store.hidden.meets(it.first_seq, it.end_seq)
+            };
+            let mut paths =
+                objects.iter().filter(is_settled).flat_map(|it| shelf.older_paths(&listing, it));
+            paths.next().map_or(Ok(()), |path| Err(Error::corrupt(&path, 0, RETURNED)))?;
+        }
+        Ok(())
+    }
+
     /// Returns `unavailable` if the place with the archived leaf `seq` does not answer.
     pub fn reach_archive(&self, seq: u64) -> Result<()> {
         let (store, view) = (&*self.store, self.store.current());
@@ -144,7 +168,8 @@ impl Store {
                 Ok(Some(next)) => {
                     is_changed |= next.generation != object.generation;
                     *object = next;
-                    settled.push(object.clone());
+                    let is_there = newest(&listing, &object.seqs()).is_some();
+                    settled.extend((is_there || object.is_purged()).then(|| object.clone()));
                 }
                 Ok(None) => outcome = outcome.map(|_| false),
                 Err(error) if error.code() == Code::Corrupt => outcome = outcome.and(Err(error)),
@@ -176,7 +201,12 @@ impl Store {
         let mut left = due.within(object.first_seq, object.end_seq);
         left.remove(&may_lack);
         let has_due = if due.is_all() { !object.is_purged() } else { !left.is_empty() };
-        let is_newest = newest(listing, &object.seqs()) <= Some(object.generation);
+        let found = newest(listing, &object.seqs());
+        if !object.is_purged() && found.is_some_and(|older| older < object.generation) {
+            // It has erased documents, but it is the last copy of the others.
+            return Err(shelf.absent(object, found));
+        }
+        let is_newest = found <= Some(object.generation);
         let needs_key = renews_keys && (!is_newest || self.has_outdated_key(shelf, object)?);
         if !has_due && !needs_key {
             return Ok(Some(object.clone()));
@@ -184,10 +214,7 @@ impl Store {
         if is_newest && !may_write {
             return Ok(None);
         }
-        if due.is_all()
-            && newest(listing, &object.seqs()).is_none()
-            && self.archive()?.has_claim(&shelf.place)?
-        {
+        if due.is_all() && found.is_none() && self.archive()?.has_claim(&shelf.place)? {
             // A lost object has no documents either, if this is the right place. One that comes back is an older generation.
             self.archive()?.check_owner(&shelf.place, &shelf.folder)?;
             return Ok(Some(Object { generation: super::object::PURGED, ..object.clone() }));

@@ -23,6 +23,7 @@ use crate::proof::{Hash, Positions};
 use crate::text::hex;
 
 const MISSING: &str = "the object is missing in the archive; check that the place is mounted, or put the object back from a copy";
+const GIVEN_UP: &str = "the object of this purged collection is missing in the archive; check that the place is mounted. If it is lost, no document is lost with it, and a backup to a new place leaves out this log";
 const OUTDATED: &str = "the archive has only an earlier form of this object, which can have erased documents; `blockdb archive --clean --yes` makes the current one from it";
 /// Limit of the generations that one replica reads before it has one that it can use.
 const ATTEMPTS_MAX: usize = 8;
@@ -179,6 +180,16 @@ impl Shelf {
         Ok(listing)
     }
 
+    /// The error for an object that is not there. `newest` is the generation that is.
+    pub fn absent(&self, object: &Object, newest: Option<u32>) -> Error {
+        let what = match newest {
+            Some(_) => OUTDATED,
+            None if object.is_purged() => GIVEN_UP,
+            None => MISSING,
+        };
+        Error::corrupt(&self.path(object), 0, what)
+    }
+
     /// A part of an object, and the length of all of it. If a later generation has replaced it, `replaced` is called before this fails.
     pub fn read_range(
         &self,
@@ -193,11 +204,7 @@ impl Shelf {
         let path = self.place.path(&name);
         let newest = newest(&self.list()?, &object.seqs());
         if newest <= Some(object.generation) {
-            return Err(Error::corrupt(
-                &path,
-                0,
-                if newest.is_some() { OUTDATED } else { MISSING },
-            ));
+            return Err(self.absent(object, newest));
         }
         replaced()?;
         Err(Error::new(
@@ -251,11 +258,7 @@ impl Store {
         let newest = newest(listing, &object.seqs());
         if newest < Some(object.generation) {
             // An older generation must not take its place.
-            return Err(Error::corrupt(
-                &shelf.path(object),
-                0,
-                if newest.is_some() { OUTDATED } else { MISSING },
-            ));
+            return Err(shelf.absent(object, newest));
         }
         self.settle_object(shelf, listing, demand)
     }

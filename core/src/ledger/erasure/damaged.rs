@@ -9,14 +9,15 @@
 //! tree. The latter is a sign of tampering, and the documents are the evidence.
 
 use crate::disk::encryption::CHUNK_BYTES;
+use crate::disk::header::HEADER_BYTES;
 use crate::error::{Code, Result};
 use crate::ledger::format::block::{BlockBuilder, BlockHead, FrameKind, FrameRef, SlotRef};
 use crate::ledger::format::frame::read_slot;
 use crate::ledger::format::leaf::{Slot, StoredLeaf};
 use crate::ledger::inspect::inspect;
-use crate::ledger::read::window::Window;
+use crate::ledger::read::window::{STREAM_BYTES, Window};
 use crate::ledger::store::Store;
-use crate::proof::{Hash, commitment};
+use crate::proof::{Hash, Positions, commitment};
 
 /// What a rewrite of a segment does at damage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,6 +44,25 @@ impl Store {
             }
             rewritten => rewritten,
         }
+    }
+
+    /// Returns `corrupt` unless all checksums are right in the local segments that have one of the leaves `positions`.
+    pub(in crate::ledger) fn check_frames(&self, positions: &Positions) -> Result<()> {
+        let view = self.loaded()?;
+        for number in 1..=view.segment_count() {
+            let seqs = self.seqs_of(&view, number)?;
+            if !positions.meets(seqs.start, seqs.end) || self.is_archived(&view, number)? {
+                continue;
+            }
+            let (mut offset, limit) = (HEADER_BYTES as u64, self.blocks_end(&view, number)?);
+            let mut window = self.window(number, STREAM_BYTES)?;
+            while offset < limit {
+                let head = window.head(offset, limit)?;
+                window.check_frames(offset, &head)?;
+                offset += head.block_bytes();
+            }
+        }
+        Ok(())
     }
 
     /// The block at `offset`, which may be damaged, without the documents for which `is_due` returns true.
@@ -150,15 +170,19 @@ impl Window {
 
     /// Whether all frames of the block at `offset` match their checksums.
     fn has_sound_frames(&mut self, offset: u64, head: &BlockHead) -> Result<bool> {
+        match self.check_frames(offset, head) {
+            Err(error) if error.code() == Code::Corrupt => Ok(false),
+            checked => checked.map(|()| true),
+        }
+    }
+
+    fn check_frames(&mut self, offset: u64, head: &BlockHead) -> Result<()> {
         for kind in [FrameKind::Leaves, FrameKind::Bodies] {
             for index in 0..head.frame_count(kind) {
-                match self.stored(offset, &head.frame(kind, index)) {
-                    Err(error) if error.code() == Code::Corrupt => return Ok(false),
-                    stored => stored.map(drop)?,
-                }
+                self.stored(offset, &head.frame(kind, index))?;
             }
         }
-        Ok(true)
+        Ok(())
     }
 
     /// The slots of a body frame of the block at `offset`; `None` if it is damaged.

@@ -113,7 +113,7 @@ impl Store {
     }
 
     /// The leaves of a segment.
-    fn seqs_of(&self, view: &View, number: u32) -> Result<Range<u64>> {
+    pub(super) fn seqs_of(&self, view: &View, number: u32) -> Result<Range<u64>> {
         let place = number as usize - 1;
         if place < view.finished.len() {
             return match self.segment(view, place) {

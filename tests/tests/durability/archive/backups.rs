@@ -326,3 +326,64 @@ fn the_database_and_its_next_backup_follow_objects_to_another_place() {
     db.backup(BACKUP).unwrap();
     assert_eq!(records(&restored(&site, "/restored")).unwrap(), records(&db).unwrap());
 }
+
+#[test]
+fn each_run_fails_after_an_erasure_has_met_damage_in_the_backup() {
+    let site = Site::new(27);
+    let db = site.archived(100);
+    db.backup(BACKUP).unwrap();
+    let path = site.traces_of(&text_of(5)).into_iter().find(|it| it.starts_with(BACKUP)).unwrap();
+    let mut bytes = site.machine.disk.read_file(&path);
+    let late = bytes.len() * 2 / 3;
+    bytes[late..late + 20].fill(0x55);
+    site.machine.disk.write_file(&path, &bytes);
+    erase(&db, "k5");
+    erase(&db, "k95");
+    for _ in 0..2 {
+        let error = db.backup(BACKUP).unwrap_err();
+        assert!(error.detail().contains("in a new place"), "{error}");
+        assert!(!in_backup(&site, 5) && !in_backup(&site, 95));
+    }
+}
+
+#[test]
+fn a_new_backup_leaves_out_a_purged_log_that_has_lost_an_object() {
+    for settings in [at_once(), referring()] {
+        let site = Site::new(28);
+        site.archived(100).close().unwrap();
+        let db = site.open_with(settings);
+        let lost = site.names().remove(1);
+        site.stores.held().objects.remove(&lost);
+        assert_eq!(db.backup(BACKUP).unwrap_err().code(), Code::Corrupt);
+        db.drop_collection("things", true).unwrap();
+        create(&db);
+        add(&db, 500..510);
+        for _ in 0..2 {
+            let report = db.backup(BACKUP).unwrap();
+            assert!(report.warning().unwrap().contains("logs of 1 purged"), "{report:?}");
+        }
+        assert!(!in_backup(&site, 5));
+        let again = restored(&alone(&site), "/restored");
+        assert_eq!(records(&again).unwrap(), records(&db).unwrap());
+        assert_eq!(again.backup("/next").unwrap().warning(), None);
+    }
+}
+
+#[test]
+fn a_partial_restore_applies_a_file_of_erasures_although_the_archive_is_gone() {
+    let site = Site::new(29);
+    let db = archived_referring(&site, 150);
+    add(&db, 150..168);
+    db.backup(BACKUP).unwrap();
+    erase(&db, "k5");
+    erase(&db, "k165");
+    let file = db.erasures().unwrap();
+    site.stores.held().away_from = Some(0);
+    let options = site.options().accept_partial(true).apply_erasures(Some(&file));
+    let error = options.restore(BACKUP, "/restored", &[]).unwrap_err();
+    assert!(error.detail().contains("can be used"), "{error}");
+    let things = site.options().open("/restored").unwrap().collection("things");
+    assert!(things.get("k166").unwrap().is_some());
+    assert_eq!(things.get("k165").unwrap_err().code(), Code::Erased);
+    assert!(site.traces_of(&text_of(165)).iter().all(|it| !it.starts_with("/restored")));
+}

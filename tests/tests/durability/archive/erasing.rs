@@ -231,3 +231,23 @@ fn personal_keys_and_expired_records_leave_the_archive() {
     }
     assert_clean(&db);
 }
+
+#[test]
+fn expiry_on_request_fails_if_it_cannot_read_expired_records() {
+    let site = Site::new(30);
+    let db = site.open();
+    let options =
+        CollectionOptions::new().revisions(true).block_records(5).set("retain_max_days", 1);
+    db.create_collection("things", options).unwrap();
+    add(&db, 0..100);
+    archive(&db);
+    db.close().unwrap();
+    let lost = site.names().remove(0);
+    let bytes = site.stores.held().objects.remove(&lost).unwrap();
+    site.machine.clock.advance_us(30 * 3_600_000_000);
+    let db = site.open();
+    assert_eq!(db.expire(true).unwrap_err().code(), Code::Corrupt);
+    site.stores.held().objects.insert(lost, bytes);
+    assert!(db.expire(true).unwrap().is_done);
+    assert_eq!(site.traces_of(&text_of(5)), [""; 0]);
+}

@@ -161,6 +161,7 @@ fn an_object_from_before_an_erasure_replaces_a_lost_one() {
         let (before, lost) = (records(&db).unwrap(), site.names().remove(0));
         site.stores.held().objects.remove(&lost);
         site.stores.held().objects.insert(name.clone(), old[&name].clone());
+        assert!(try_erase(&db, "k5").unwrap_err().detail().contains("--clean --yes"));
         assert!(clean(&db, false).unwrap_err().detail().contains("--clean --yes"));
         clean(&db, true).unwrap();
         assert_eq!((records(&db).unwrap(), site.traces_of(&text_of(5)).len()), (before, 0));

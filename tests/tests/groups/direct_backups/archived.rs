@@ -179,7 +179,7 @@ fn a_lost_piece_costs_only_the_rest_of_its_collection() {
 
 #[test]
 fn an_erasure_and_a_purge_reach_the_copy_of_a_lost_object() {
-    for copies in [Some(0), None] {
+    for (copies, is_away) in [(Some(0), false), (None, false), (None, true)] {
         let site = Site::new(vec![]);
         site.bucket.content().copies = copies;
         let db = site.open(settings(""));
@@ -190,12 +190,31 @@ fn an_erasure_and_a_purge_reach_the_copy_of_a_lost_object() {
         let options =
             EraseOptions { reason: "asked".into(), in_background: true, ..Default::default() };
         db.collection("things").erase(&["k3"], &options).unwrap();
+        site.stores.held().away_from = is_away.then_some(0);
         site.back_up(&db).unwrap();
         assert_eq!(site.restored(&MemoryStores::default()).len(), 99);
 
-        db.drop_collection("things", true).unwrap();
+        assert_eq!(db.drop_collection("things", true).is_err(), is_away);
         site.back_up(&db).unwrap();
         let again = restored_with(&site.elsewhere(&MemoryStores::default()), &site.bucket, None);
         assert_eq!(again.unwrap().collections("").unwrap().len(), 0);
+    }
+}
+
+#[test]
+fn a_new_backup_leaves_out_a_purged_log_that_has_lost_an_object() {
+    for backups in ["copies", "references"] {
+        let site = Site::new(vec![]);
+        let db = site.open(settings(backups));
+        archive(&db);
+        let name = site.objects().remove(1);
+        site.stores.held().objects.remove(&name);
+        db.drop_collection("things", true).unwrap();
+        db.create_collection("things", CollectionOptions::new()).unwrap();
+        add(&db, 0..3);
+        for _ in 0..2 {
+            assert_eq!(site.back_up(&db).unwrap().left_out, 1);
+        }
+        assert_eq!(site.restored(&MemoryStores::default()), records(&db));
     }
 }

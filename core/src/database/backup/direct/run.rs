@@ -12,7 +12,7 @@ use crate::collection::CollectionId;
 use crate::database::Database;
 use crate::database::backup::original::{Original, Originals};
 use crate::database::backup::partial::not_further;
-use crate::database::backup::{BackupReport, CUTS_MAX, newer};
+use crate::database::backup::{BackupReport, CUTS_MAX, is_damage_of, newer};
 use crate::disk::encryption::WrappedKey;
 use crate::disk::fields::Field;
 use crate::error::{Code, Error, Reason, Result};
@@ -208,8 +208,12 @@ impl<'a> Run<'a> {
 
     /// Takes cuts until the pieces are complete for one of them.
     fn complete(&mut self) -> Result<Sent> {
+        let known: BTreeSet<CollectionId> = self.catalog.logs.keys().copied().collect();
+        let mut left_out = BTreeSet::new();
         for _ in 0..CUTS_MAX {
-            let cut = self.leaders.cut(self.attempt.without)?;
+            let mut cut = self.leaders.cut(self.attempt.without)?;
+            cut.collections.retain(|(_, it)| !left_out.contains(&it.descriptor.id));
+            self.report.left_out = left_out.len() as u64;
             let advanced = self.advance(&cut);
             let has_advanced = advanced.is_ok();
             match advanced.and_then(|()| self.drop_references(&cut)).and_then(|()| self.fill(&cut))
@@ -218,11 +222,17 @@ impl<'a> Run<'a> {
                 // A restored database must have the erasure of each missing document. The next cut contains it.
                 Ok(false) => {}
                 Err(error) if error.code() == Code::Conflict => {}
-                Err(error)
-                    if error.code() == Code::Corrupt
-                        && has_advanced
-                        && self.fill_from_outdated()? => {}
-                Err(error) => return Err(error),
+                Err(error) if has_advanced && is_lost(&error) && self.fill_from_outdated()? => {}
+                Err(error) => {
+                    let bucket = Path::new(self.attempt.bucket.address());
+                    let purged = cut.collections.iter().filter(|(_, it)| it.is_purged());
+                    let mut ids = purged.map(|(_, it)| it.descriptor.id);
+                    let found =
+                        ids.find(|id| !known.contains(id) && is_damage_of(*id, &error, bucket));
+                    let id = found.ok_or(error)?;
+                    self.catalog.logs.remove(&id);
+                    left_out.insert(id);
+                }
             }
         }
         let detail =
@@ -425,6 +435,11 @@ impl<'a> Run<'a> {
         self.attempt.bucket.put(vec![(object.name.clone(), content)])?;
         Ok(object)
     }
+}
+
+/// Whether `error` says that a leader cannot read leaves, for now or for good.
+fn is_lost(error: &Error) -> bool {
+    error.code() == Code::Corrupt || error.reason() == Some(Reason::ArchiveUnavailable)
 }
 
 /// Whether the bucket had an object at the beginning of the attempt, or has got it since.

@@ -98,7 +98,8 @@ impl Options {
                 }
                 let absent = descriptors.values();
                 let absent = absent.filter(|it| !promised.collections.contains_key(&it.id));
-                (lock, database_id, self.next_incarnation(&newest), spread::abandoned(absent))
+                let abandoned = spread::abandoned(absent, matches!(scope, Scope::Whole));
+                (lock, database_id, self.next_incarnation(&newest), abandoned)
             }
         };
         if self.parent.is_none() {
@@ -117,6 +118,7 @@ impl Options {
         let lacks = promised.partial.as_ref().map(partial::lacking);
         let (mut report, mut requested) =
             (RestoreReport { time, lacks, ..RestoreReport::default() }, Vec::new());
+        report.can_have_objects = !followed.is_empty();
         let mut unsigned = Vec::new();
         for (id, promised) in &promised.collections {
             let from = ledger(id);
@@ -138,7 +140,7 @@ impl Options {
                 if is_purged_by_file {
                     applied.records += from.position().records;
                 } else if let Some(descriptor) = descriptor.filter(|_| !is_purged_since) {
-                    let mut due = file.due(descriptor, &from, end_seq, applied)?;
+                    let mut due = file.due(descriptor, (&from, &is_lost), end_seq, applied)?;
                     listed = std::mem::take(&mut due.now);
                     requested.push((*id, due));
                     // Documents of hidden records are not copied.

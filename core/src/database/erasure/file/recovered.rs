@@ -4,7 +4,7 @@
 
 use super::{AppliedErasures, ErasureFile, has_rules, with_documents};
 use crate::collection::{CollectionId, Status};
-use crate::error::{Error, Result};
+use crate::error::{Code, Error, Result};
 use crate::proof::Positions;
 use crate::shard::erasure::postponed::postponed_positions;
 use crate::shard::state::View;
@@ -30,7 +30,14 @@ impl ErasureFile {
         let Some(listed) = self.listed(descriptor.id) else { return Ok(Positions::default()) };
         let mut other_blocks = 0;
         let mut find = |blocks| {
-            with_documents(blocks, descriptor, &view.core.ledger, view.end_seq, &mut other_blocks)
+            let is_lost = |error: &Error| error.code() == Code::Corrupt;
+            with_documents(
+                blocks,
+                descriptor,
+                (&view.core.ledger, &is_lost),
+                view.end_seq,
+                &mut other_blocks,
+            )
         };
         let (mut erased, mut postponed) = (find(&listed.blocks[..])?, find(&listed.postponed[..])?);
         let known = view.core.erasures.load_full();
