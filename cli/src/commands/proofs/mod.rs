@@ -11,6 +11,7 @@ pub mod prove;
 mod published;
 pub mod receipt;
 pub mod seal;
+pub mod verdict;
 pub mod verifier_key;
 pub mod verify;
 #[cfg(feature = "server")]

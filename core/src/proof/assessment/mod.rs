@@ -1,10 +1,13 @@
 //! The verdict that commands, packages and pages show. A check adds one [`Requirement`] for each thing that it has looked at, and only
 //! [`Assessment`] decides what they add up to.
 
+mod reader;
 pub mod removals;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+
+use crate::error::{Code, Error, Result};
 
 /// What is known about a requirement. A later value is worse.
 #[derive(
@@ -34,36 +37,96 @@ pub struct Requirement {
     pub standing: Standing,
     /// Whether the reader has asked for it. Then success needs its proof.
     pub is_required: bool,
+    /// Whether the reader is warned of it. Then no page shows green.
+    pub is_warning: bool,
     /// A readable sentence.
     pub text: String,
 }
 
 /// The verdict of a check.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(from = "Written", into = "Written")]
 #[schemars(inline)]
 pub struct Assessment {
     /// What the check has looked at.
     pub requirements: Vec<Requirement>,
 }
 
+/// The verdict of a check.
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[schemars(inline)]
+struct Written {
+    /// The worst standing of what the reader has asked for.
+    standing: Standing,
+    /// The verdict in one sentence.
+    summary: String,
+    /// What the check has looked at.
+    requirements: Vec<Requirement>,
+}
+
+impl From<Assessment> for Written {
+    fn from(it: Assessment) -> Self {
+        Written { standing: it.standing(), summary: it.summary(), requirements: it.requirements }
+    }
+}
+
+impl From<Written> for Assessment {
+    fn from(it: Written) -> Self {
+        Assessment { requirements: it.requirements }
+    }
+}
+
 impl Assessment {
     /// Adds something that the reader has asked for.
     pub fn require(&mut self, topic: &str, standing: Standing, text: impl Into<String>) {
-        let (topic, text) = (topic.to_owned(), text.into());
-        self.requirements.push(Requirement { topic, standing, is_required: true, text });
+        self.add(topic, standing, text.into()).is_required = true;
     }
 
-    /// Adds something that the reader has not asked for, but must know.
+    /// Adds something that the reader has not asked for, but must know. Unless it is proven, it is a warning.
     pub fn mention(&mut self, topic: &str, standing: Standing, text: impl Into<String>) {
-        let (topic, text) = (topic.to_owned(), text.into());
-        self.requirements.push(Requirement { topic, standing, is_required: false, text });
+        self.add(topic, standing, text.into()).is_warning = standing != Standing::Proven;
+    }
+
+    /// Adds a limit that every check of this kind has, such as that no receipt shows a later revision. It is no warning.
+    pub fn limit(&mut self, topic: &str, standing: Standing, text: impl Into<String>) {
+        self.add(topic, standing, text.into());
+    }
+
+    fn add(&mut self, topic: &str, standing: Standing, text: String) -> &mut Requirement {
+        let (topic, place) = (topic.to_owned(), self.requirements.len());
+        let (is_required, is_warning) = (false, false);
+        self.requirements.push(Requirement { topic, standing, is_required, is_warning, text });
+        &mut self.requirements[place]
     }
 
     /// The worst standing of what the reader has asked for. A failure counts in any case, and a check of nothing is open.
     pub fn standing(&self) -> Standing {
-        let counts = |it: &&Requirement| it.is_required || it.standing == Standing::Failed;
-        let worst = self.requirements.iter().filter(counts).map(|it| it.standing).max();
-        worst.unwrap_or(Standing::Open)
+        self.deciding().map_or(Standing::Open, |it| it.standing)
+    }
+
+    /// The first requirement that has the standing of the whole.
+    pub fn deciding(&self) -> Option<&Requirement> {
+        self.worst_first().find(|it| it.is_required || it.standing == Standing::Failed)
+    }
+
+    /// The verdict in one sentence. A success begins with its first warning.
+    pub fn summary(&self) -> String {
+        match (self.standing(), self.warnings().next()) {
+            (Standing::Proven, None) => "proven".to_owned(),
+            (Standing::Proven, Some(it)) => format!("{}; what you asked for is proven", it.text),
+            (Standing::Claimed | Standing::Open, _) => "not proven".to_owned(),
+            (Standing::Failed, _) => "failed".to_owned(),
+        }
+    }
+
+    /// Fails with `integrity_violation` if something has failed, and with `unverified` if a required proof is missing.
+    pub fn to_result(&self) -> Result<()> {
+        let text = self.deciding().map_or("nothing was checked", |it| &it.text);
+        match self.standing() {
+            Standing::Proven => Ok(()),
+            Standing::Claimed | Standing::Open => Err(Error::new(Code::Unverified, text)),
+            Standing::Failed => Err(Error::new(Code::IntegrityViolation, text)),
+        }
     }
 
     /// Whether everything that the reader has asked for is proven. A command then ends with 0.
@@ -73,7 +136,7 @@ impl Assessment {
 
     /// What is not proven, although the reader has not asked for it. Commands and packages warn of each.
     pub fn warnings(&self) -> impl Iterator<Item = &Requirement> {
-        self.requirements.iter().filter(|it| !it.is_required && it.standing != Standing::Proven)
+        self.requirements.iter().filter(|it| it.is_warning)
     }
 
     /// Whether a page may show green.
