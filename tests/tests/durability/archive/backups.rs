@@ -354,7 +354,7 @@ fn a_new_backup_leaves_out_a_purged_log_that_has_lost_an_object() {
         let db = site.open_with(settings);
         let lost = site.names().remove(1);
         site.stores.held().objects.remove(&lost);
-        assert_eq!(db.backup(BACKUP).unwrap_err().code(), Code::Corrupt);
+        assert_eq!(db.backup("/early").unwrap_err().code(), Code::Corrupt);
         db.drop_collection("things", true).unwrap();
         create(&db);
         add(&db, 500..510);
