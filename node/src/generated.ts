@@ -451,6 +451,11 @@ export interface BackupReport {
    * archive.
    */
   referred: number
+  /**
+   * Purged collections that are not in the backup, because their logs are damaged. They have no documents, but their
+   * proofs are lost.
+   */
+  leftOut: number
 }
 
 /** The result of work on the archive. */

@@ -618,6 +618,9 @@ class BackupReport:
     referred: int = 0
     """Records that are not in the backup, because it only refers to them in the archive. A restore
     then needs the archive."""
+    left_out: int = 0
+    """Purged collections that are not in the backup, because their logs are damaged. They have no
+    documents, but their proofs are lost."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

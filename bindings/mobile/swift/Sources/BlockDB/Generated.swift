@@ -517,6 +517,9 @@ public struct BackupReport: Codable, Hashable, Sendable {
     /// Records that are not in the backup, because it only refers to them in the archive. A restore then needs the
     /// archive.
     public let referred: Int64
+    /// Purged collections that are not in the backup, because their logs are damaged. They have no documents, but their
+    /// proofs are lost.
+    public let leftOut: Int64
 }
 
 /// The result of work on the archive.

@@ -603,6 +603,11 @@ data class BackupReport(
      * archive.
      */
     val referred: Long = 0,
+    /**
+     * Purged collections that are not in the backup, because their logs are damaged. They have no documents, but their
+     * proofs are lost.
+     */
+    val leftOut: Long = 0,
 )
 
 /** The result of work on the archive. */
