@@ -331,6 +331,9 @@ To keep this database, name a new folder with --db.")]
     Top(top::Top),
     /// Measure the speed of BlockDB on this machine
     Bench(bench::Bench),
+    /// Set up a server with TLS, tokens, encryption and backups
+    #[cfg(feature = "server")]
+    Init(crate::commands::servers::init::Init),
     /// Start a server for the database, with HTTP and gRPC
     #[cfg(feature = "server")]
     Serve(crate::commands::servers::serve::Serve),

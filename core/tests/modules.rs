@@ -28,7 +28,7 @@ const ENGINE: [&str; 18] = [
 ];
 
 /// The folders of `server/src` in order. All of them may use the files next to them, which hold the shared state.
-const SERVER: [&str; 10] = [
+const SERVER: [&str; 11] = [
     "config",
     "logs",
     "transport",
@@ -39,6 +39,7 @@ const SERVER: [&str; 10] = [
     "grpc",
     "health",
     "process",
+    "setup",
 ];
 
 /// The only uses of a later module. A host includes a file system, the tests of locks explore thread schedules, and each

@@ -12,7 +12,7 @@
 //! ```
 //!
 //! `process` puts these parts together. A folder uses only those before it in this order: `logs`, `transport`,
-//! `requests`, `http`, `jobs`, `node`, `grpc`, `health`, `process`. All of them use the shared state in `config`, `app`
+//! `requests`, `http`, `jobs`, `node`, `grpc`, `health`, `process`, `setup`. All of them use the shared state in `config`, `app`
 //! and `running`, which has a piece of each part.
 //!
 //! The server translates protocols, checks access and enforces limits. The engine makes all decisions about records.
@@ -31,6 +31,8 @@ pub mod node;
 pub mod process;
 pub mod requests;
 mod running;
+#[cfg(feature = "authority")]
+pub mod setup;
 mod tasks;
 mod transport;
 

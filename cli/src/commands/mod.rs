@@ -78,6 +78,8 @@ pub fn run(cli: &Cli, output: &mut Output) -> Outcome {
         Command::Top(args) => args.run(cli, output),
         Command::Bench(args) => args.run(cli, output),
         #[cfg(feature = "server")]
+        Command::Init(args) => args.run(cli, output),
+        #[cfg(feature = "server")]
         Command::Serve(args) => args.run(cli, output),
         #[cfg(feature = "server")]
         Command::Ui(args) => args.run(cli, output),

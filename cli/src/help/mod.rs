@@ -36,7 +36,7 @@ const HEADINGS: [(&str, &str); 5] = [
     ("Protection of data", "erase erasures hold expire encrypt key token role tenant certs"),
     (
         "Servers and tools",
-        "serve ui health cluster dev backup restore archive repair stats top bench demo completions man",
+        "init serve ui health cluster dev backup restore archive repair stats top bench demo completions man",
     ),
 ];
 

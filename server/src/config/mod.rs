@@ -2,8 +2,10 @@
 //! files, environment variables and flags to the defaults. The table in `docs/reference/configuration.md` is generated from this
 //! list.
 
+mod file;
 pub mod hosts;
 mod level;
+pub mod places;
 mod sources;
 
 use std::io::Read;
@@ -512,13 +514,18 @@ impl Config {
 
     /// The configuration as a TOML file, with a description of each setting. An address with a password is left out.
     pub fn to_documented_toml(&self) -> String {
+        self.to_toml(SETTINGS)
+    }
+
+    /// Like [`Config::to_documented_toml`], with only these settings.
+    pub(crate) fn to_toml<'a>(&self, settings: impl IntoIterator<Item = &'a Setting>) -> String {
         let mut shown = self.clone();
         if following::has_password(&shown.follow.address) {
             "(not shown, because it contains a password)".clone_into(&mut shown.follow.address);
         }
         let mut text = String::new();
         let mut section = "";
-        for setting in SETTINGS {
+        for setting in settings {
             if setting.section != section {
                 section = setting.section;
                 let gap = if text.is_empty() { "" } else { "\n" };

@@ -3,12 +3,12 @@
 //! setting and, for files, the line.
 
 use std::io::Read;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use blockdb::{Error, Result};
 use toml::{Table, Value};
 
-use super::{Config, FILE_BYTES_MAX, SETTINGS};
+use super::{Config, FILE_BYTES_MAX, SETTINGS, file};
 
 /// The sources of a configuration. A running server reads them again to reload it.
 #[derive(Clone, Debug, Default)]
@@ -40,7 +40,7 @@ impl Sources {
     pub fn read(&self) -> Result<Config> {
         let text = self.text()?;
         let mut config = match &self.file {
-            Some(path) => parse(&text, path)?,
+            Some(path) => file::parse(&text, path)?,
             None => Config::default(),
         };
         for (name, text) in &self.environment {
@@ -93,15 +93,6 @@ impl Sources {
             }),
         }
     }
-}
-
-fn parse(text: &str, path: &Path) -> Result<Config> {
-    toml::from_str(text).map_err(|error| {
-        let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
-        let line = before.matches('\n').count() + 1;
-        let what = error.message().replace('\n', " ");
-        Error::invalid(format!("{} line {line}: {what}", path.display()))
-    })
 }
 
 /// Applies an environment variable, if it belongs to a section of the configuration.

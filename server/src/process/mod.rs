@@ -234,6 +234,8 @@ async fn serve(
     let mut before_backups = server.running().app.backups.requests_for_settings();
     tell_warnings(&server.running().config.load());
     tracing::info!(address = %server.address(), "the server is ready");
+    #[cfg(feature = "console")]
+    tell_console(&server);
     when_ready(&server);
     let mut reload_if_changed = || match sources.text() {
         Ok(now) if now != text => {
@@ -309,6 +311,18 @@ fn tell_opening(db: &Db) {
     for warning in db.recovery().into_iter().flat_map(|found| &found.warnings) {
         tracing::warn!("{warning}");
     }
+}
+
+/// Logs the address of the console, as a browser on this machine reaches it.
+#[cfg(feature = "console")]
+fn tell_console(server: &Server) {
+    let has_tls = !server.running().config.load().tls.certificate.is_empty();
+    let (scheme, address) = (if has_tls { "https" } else { "http" }, server.address());
+    let host = match address.ip().is_unspecified() {
+        true => format!("localhost:{}", address.port()),
+        false => address.to_string(),
+    };
+    tracing::info!("the console is at {scheme}://{host}{}", blockdb_console::pages::HOME);
 }
 
 /// Logs which settings do not act as written.

@@ -96,6 +96,10 @@ impl Create {
             groups::move_collection(cli, &self.name, group, output.format())?;
         }
         subject::note_lasting_keys(&info, output)?;
+        // Scripts read the fields, and `describe` shows them to people.
+        if output.is_terminal() && !output.is_json() {
+            return Ok(output.line(&format!("created the collection {}", info.name))?);
+        }
         Ok(output.object(&info)?)
     }
 }

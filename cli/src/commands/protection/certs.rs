@@ -5,7 +5,9 @@ use std::path::{Path, PathBuf};
 use blockdb::disk::replace::Readers;
 use blockdb::host::Host;
 use blockdb::{Error, Result, Timestamp};
-use blockdb_server::authority::{AUTHORITY_DAYS, Authority, Holder, Identity};
+use blockdb_server::authority::{
+    AUTHORITY_DAYS, Authority, CERTIFICATE_DAYS, Holder, Identity, with_local_names,
+};
 use clap::Args;
 
 use crate::args::Cli;
@@ -14,8 +16,6 @@ use crate::files;
 use crate::output::{Output, note};
 
 const AUTHORITY: [&str; 2] = ["ca.crt", "ca.key"];
-/// The names of the machine itself.
-const LOCAL: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -52,7 +52,7 @@ pub struct Certs {
     authority: Option<PathBuf>,
 
     /// Validity of the certificates in days
-    #[arg(long, value_name = "N", default_value_t = 825)]
+    #[arg(long, value_name = "N", default_value_t = CERTIFICATE_DAYS)]
     #[arg(value_parser = clap::value_parser!(u32).range(1..=i64::from(AUTHORITY_DAYS)))]
     days: u32,
 
@@ -127,18 +127,13 @@ impl Certs {
     /// The names of the server's certificate. Without `--host`, a renewed certificate keeps the names of the earlier one.
     fn hosts(&self) -> Result<Vec<String>> {
         let earlier = self.folder.join("server.crt");
-        let mut hosts = match self.host.is_empty() && earlier.exists() {
+        let hosts = match self.host.is_empty() && earlier.exists() {
             true => {
                 let path = earlier.display().to_string();
                 blockdb_server::names_of(&path, files::read_text(&earlier)?.as_bytes())?
             }
             false => self.host.clone(),
         };
-        for name in LOCAL {
-            if !hosts.iter().any(|host| host == name) {
-                hosts.push(name.to_owned());
-            }
-        }
-        Ok(hosts)
+        Ok(with_local_names(&hosts))
     }
 }

@@ -4,6 +4,7 @@ pub mod cluster;
 pub mod dev;
 pub mod groups;
 pub mod health;
+pub mod init;
 mod recover_group;
 mod recover_node;
 pub mod serve;

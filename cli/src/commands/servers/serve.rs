@@ -26,8 +26,8 @@ Example:
   blockdb --db :memory: serve
 
 For access from other machines, with TLS and tokens:
-  blockdb certs ./certs --host db.example.com
-  blockdb --db ./data serve --certs ./certs --auth --listen 0.0.0.0:7420
+  blockdb init ./shop --host db.example.com
+  blockdb --db ./shop/data serve --config ./shop/blockdb.toml
 
 --db must name the folder of a new database; the default folder is used only if it has a database.
 

@@ -75,7 +75,12 @@ pub fn demo(cli: &Cli, opens: bool, output: &mut Output) -> Outcome {
              Can you find out how?"
         ),
     );
-    Ok(serve(crate::open::options().create(false).read_only(true).open(&dir)?, opens, output)?)
+    let db = crate::open::options().create(false).read_only(true).open(&dir)?;
+    // The first line is the key for checkpoints.
+    let keys = db.verifier_key()?;
+    let key = keys.lines().next().unwrap_or_default();
+    note(output.format(), &format!("saved evidence asks for this verifier key: {key}"));
+    Ok(serve(db, opens, output)?)
 }
 
 /// Serves the console for `db` until Ctrl-C.

@@ -8,12 +8,14 @@
 //!
 //! A database keeps no note of backups, copies and verifications that other processes have made. So such a fact is
 //! `unknown` without a note, and `missing` only if the files show that it has not happened.
+//!
+//! The reader's browser checks none of this, so the best standing of a fact is "claimed by the server".
 
 mod verifications;
 mod wording;
 
 use blockdb::database::Database;
-use blockdb::proof::{Note, NoteSignature, timestamp};
+use blockdb::proof::{Assessment, Note, NoteSignature, Standing, timestamp};
 use blockdb::shard::state::View;
 use blockdb::{Error, Result, Timestamp};
 use serde::Serialize;
@@ -34,6 +36,10 @@ pub struct Trust {
     pub folder: Option<String>,
     /// Signed, witnessed, published, verified and backed up, in this order.
     pub facts: [Fact; 5],
+    /// The verdict, with one requirement for each fact.
+    pub assessment: Assessment,
+    /// What the requirements add up to.
+    pub standing: Standing,
 }
 
 /// How far one kind of protection covers a collection.
@@ -43,6 +49,8 @@ pub struct Fact {
     pub name: &'static str,
     /// The summary.
     pub state: Coverage,
+    /// Whether the copies are on the file system of the database. Then they are no full protection.
+    pub is_local: bool,
     /// The time, RFC 3339. Signatures have no time, so for them this is when the last signed block was closed.
     pub at: Option<String>,
     /// The number of leaves that are covered, if it is known.
@@ -87,6 +95,8 @@ pub struct Job<T> {
     pub last: Option<T>,
     /// Why it fails now.
     pub failure: Option<String>,
+    /// Whether it writes to the file system of the database.
+    pub is_local: bool,
 }
 
 /// The regular jobs of a server. `None` for a job that is not configured.
@@ -147,7 +157,25 @@ pub fn of(database: &Database, name: &str, jobs: Jobs, verified: &Verifications)
     let dir = std::path::absolute(&env.dir);
     let dir = dir.map_err(|error| Error::storage("find the absolute path of", &env.dir, error))?;
     let folder = env.read_only.then(|| dir.display().to_string());
-    Ok(Trust { facts: wording::facts(&known), collection: known.name, size: known.size, folder })
+    let facts = wording::facts(&known);
+    let assessment = assess(&facts);
+    let (standing, collection) = (assessment.standing(), known.name);
+    Ok(Trust { collection, size: known.size, folder, facts, assessment, standing })
+}
+
+fn assess(facts: &[Fact; 5]) -> Assessment {
+    let mut assessment = Assessment::default();
+    let topics = ["signature", "witnesses", "history", "records", "files"];
+    for (topic, fact) in topics.into_iter().zip(facts) {
+        let standing = match fact.state {
+            Coverage::Complete | Coverage::Partial if !fact.is_local => Standing::Claimed,
+            // The failure of a job contradicts no data.
+            Coverage::Failed if topic == "records" => Standing::Failed,
+            _ => Standing::Open,
+        };
+        assessment.require(topic, standing, &fact.detail);
+    }
+    assessment
 }
 
 /// When the block that ends at `size` was closed.

@@ -4,8 +4,8 @@ use super::Coverage::{Complete, Failed, Missing, Partial, Unknown};
 use super::{Coverage, Fact, Job, Known, Mark, time};
 
 const WITNESS: &str = "[witness]\nwitnesses = [\"URL KEY\"]";
-const PUBLISH: &str = "[publish]\nplace = \"/mnt/audit\"";
-const BACKUP: &str = "[backup]\nplace = \"/mnt/backup\"";
+const PUBLISH: &str = "[publish]\nplace = \"s3://audit/checkpoints\"";
+const BACKUP: &str = "[backup]\nplace = \"s3://backups/shop\"";
 
 /// The five facts.
 pub(super) fn facts(known: &Known) -> [Fact; 5] {
@@ -15,7 +15,8 @@ pub(super) fn facts(known: &Known) -> [Fact; 5] {
 impl Fact {
     fn new(name: &'static str, state: Coverage, detail: impl Into<String>) -> Fact {
         let detail = detail.into();
-        Fact { name, state, at: None, size: None, detail, command: None, setting: None }
+        let is_local = false;
+        Fact { name, state, is_local, at: None, size: None, detail, command: None, setting: None }
     }
 
     /// A fact that is complete or partial, with the sentence for each case.
@@ -33,6 +34,17 @@ impl Fact {
 
     fn set(self, setting: &'static str) -> Fact {
         Fact { setting: Some(setting), ..self }
+    }
+
+    /// Adds what a folder next to the database does not protect against.
+    fn stored_by<T>(self, job: &Job<T>, risk: &str, setting: &'static str) -> Fact {
+        match job.is_local {
+            true => {
+                let detail = format!("{} {risk}", self.detail);
+                Fact { is_local: true, detail, ..self.set(setting) }
+            }
+            false => self,
+        }
     }
 
     /// Reports a failure instead, and keeps the last success.
@@ -125,7 +137,8 @@ fn published(known: &Known) -> Fact {
             Fact::new(NAME, Unknown, "This server has published no checkpoint since its start.")
         }
     };
-    fact.unless("Publishing fails", job.failure.as_ref())
+    let risk = "The copies are on the disk of the database, where its operator can replace them.";
+    fact.stored_by(job, risk, PUBLISH).unless("Publishing fails", job.failure.as_ref())
 }
 
 fn verified(known: &Known) -> Fact {
@@ -155,7 +168,7 @@ fn verified(known: &Known) -> Fact {
 
 fn backed_up(known: &Known) -> Fact {
     const NAME: &str = "backed_up";
-    let Some(Job { last, failure }) = &known.jobs.backups else {
+    let Some(job @ Job { last, failure, .. }) = &known.jobs.backups else {
         return match known.is_folder {
             true => Fact::new(NAME, Unknown, "A folder keeps no note of its backups.")
                 .run(&["backup", "/mnt/backup"]),
@@ -177,7 +190,8 @@ fn backed_up(known: &Known) -> Fact {
             Fact::new(NAME, Unknown, "Backups are scheduled, and this server has seen none yet.")
         }
     };
-    let fact = Fact { at: last.map(time), ..fact };
+    let risk = "The backups are on the disk of the database, and are lost with it.";
+    let fact = Fact { at: last.map(time), ..fact }.stored_by(job, risk, BACKUP);
     fact.unless("The last attempt failed", failure.as_ref()).run(&["backup", "--now"])
 }
 
@@ -203,9 +217,9 @@ mod tests {
     fn new_records_make_a_fact_partial_and_a_failure_keeps_the_last_success() {
         let mark = Mark { at_us: 5, size: 3 };
         let jobs = |failure: Option<String>| Jobs {
-            witnessing: Some(Job { last: None, failure: failure.clone() }),
-            publishing: Some(Job { last: Some(mark), failure: failure.clone() }),
-            backups: Some(Job { last: Some(5), failure }),
+            witnessing: Some(Job { last: None, failure: failure.clone(), is_local: false }),
+            publishing: Some(Job { last: Some(mark), failure: failure.clone(), is_local: false }),
+            backups: Some(Job { last: Some(5), failure, is_local: false }),
         };
         let mut known = Known {
             size: 3,

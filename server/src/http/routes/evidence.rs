@@ -1,10 +1,11 @@
 //! The route that returns records with their receipts as one HTML file.
 
-use axum::http::Method;
 use axum::http::header::{CACHE_CONTROL, CONTENT_DISPOSITION};
+use axum::http::{HeaderName, Method};
 use blockdb::host::Host;
 use blockdb::{Code, Error, Result, Timestamp};
 use blockdb_evidence::{Selection, collect};
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::json;
 
 use super::queries::{Fields, Query, filter};
@@ -13,6 +14,14 @@ use crate::http::answer::{typed, with};
 use crate::http::call::{Call, parse};
 use crate::http::route::{Answer, Route, on};
 use crate::http::schema::{self, closed, flag, named_or_null, or_null, sort};
+
+/// The header with the number of records in the file.
+const RECORDS: HeaderName = HeaderName::from_static("blockdb-records");
+/// The header of a file that does not prove that no other record matches: the code of the reason, a space, and its text in
+/// percent-encoding.
+const INCOMPLETE: HeaderName = HeaderName::from_static("blockdb-incomplete");
+/// The reason can quote the filter, and proxies limit the size of headers.
+const REASON_CHARS_MAX: usize = 400;
 
 /// The routes of this module.
 pub fn routes() -> Vec<Route> {
@@ -72,6 +81,12 @@ async fn make_evidence(mut call: Call) -> Answer {
     let now = Timestamp::from_micros(Host::real().clock.wall_us());
     let evidence = call.run(move |app: &App| collect(&app.db, &name, &selection, now)).await?;
     let response = typed("text/html; charset=utf-8", evidence.html);
+    let mut response = with(response, RECORDS, &evidence.records.to_string());
+    if let Some(why) = evidence.unanswered {
+        let detail: String = why.detail.chars().take(REASON_CHARS_MAX).collect();
+        let detail = utf8_percent_encode(&detail, NON_ALPHANUMERIC);
+        response = with(response, INCOMPLETE, &format!("{} {detail}", why.code.as_str()));
+    }
     let response = with(response, CONTENT_DISPOSITION, "attachment; filename=\"evidence.html\"");
     Ok(with(response, CACHE_CONTROL, "no-store"))
 }

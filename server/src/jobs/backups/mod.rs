@@ -273,6 +273,11 @@ impl BackupSchedule for Backups {
 }
 
 impl State {
+    /// Where the backups are stored.
+    pub fn place(&self) -> &str {
+        &self.settings.place
+    }
+
     fn is_turn(&self, now_us: i64, rank: i64) -> bool {
         // The first look after a start finds the last backup, so it does not wait.
         let delay_us = if self.has_looked { rank * TURN_US } else { 0 };

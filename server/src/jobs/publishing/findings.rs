@@ -36,6 +36,11 @@ impl Standing<Findings> {
         self.findings().place.is_some()
     }
 
+    /// The address of the place; `None` if nothing is published.
+    pub fn place(&self) -> Option<String> {
+        self.findings().place.clone()
+    }
+
     /// When the last copy was stored, in microseconds since 1970; 0 if there was none since the start.
     pub fn last_us(&self) -> i64 {
         self.findings().last_us

@@ -12,6 +12,10 @@ use rcgen::{
 
 /// Validity of the CA certificate: ten years.
 pub const AUTHORITY_DAYS: u32 = 3650;
+/// The default validity of other certificates. Apple's systems accept no longer one.
+pub const CERTIFICATE_DAYS: u32 = 825;
+/// The names of the machine itself.
+const LOCAL: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 const DAY_US: i64 = 24 * 3600 * 1_000_000;
 
 /// Signs certificates.
@@ -68,6 +72,12 @@ impl Authority {
         let certificate = params.signed_by(&key, &self.0).map_err(failed)?.pem();
         Ok(Identity { certificate, key: key.serialize_pem() })
     }
+}
+
+/// The names for a server's certificate: `hosts`, and those of the machine itself.
+pub fn with_local_names(hosts: &[String]) -> Vec<String> {
+    let missing = LOCAL.into_iter().filter(|name| !hosts.iter().any(|host| host == name));
+    hosts.iter().cloned().chain(missing.map(str::to_owned)).collect()
 }
 
 fn failed(error: impl std::fmt::Display) -> Error {

@@ -1,18 +1,21 @@
-//! Routes that describe how a collection is protected, and where a record is in its tree.
+//! Routes that describe how a collection is protected, what it has lost, and where a record is in its tree.
 
 use axum::http::Method;
 use blockdb::access::{Needs, Permission};
+use blockdb::proof::{Assessment, Removals, Standing};
 use blockdb::{Code, Error, Result};
-use blockdb_console::inclusion;
 use blockdb_console::trust::{self, Job, Jobs, Mark, Trust};
+use blockdb_console::{inclusion, removals};
+use schemars::schema_for;
 use serde_json::json;
 use tokio::time::Instant;
 
 use crate::app::App;
+use crate::config::places::is_next_to;
 use crate::http::call::Call;
 use crate::http::route::{Answer, Route, on};
 use crate::http::schema::{
-    count, flag, list, object, optional_count, optional_text, or_null, text, time,
+    count, flag, list, object, optional_count, optional_text, or_null, plain, text, time,
 };
 
 /// The routes of this module.
@@ -21,6 +24,7 @@ pub fn routes() -> Vec<Route> {
     let fact = object(json!({
         "name": one_of(&["signed", "witnessed", "published", "verified", "backed_up"]),
         "state": one_of(&["complete", "partial", "missing", "failed", "unknown"]),
+        "is_local": flag(),
         "at": or_null(time()),
         "size": optional_count(),
         "detail": text(),
@@ -29,6 +33,8 @@ pub fn routes() -> Vec<Route> {
     }));
     let facts = object(json!({
         "collection": text(), "size": count(), "folder": optional_text(), "facts": list(fact),
+        "assessment": plain(schema_for!(Assessment).to_value()),
+        "standing": plain(schema_for!(Standing).to_value()),
     }));
     let step = object(json!({
         "side": one_of(&["left", "right"]),
@@ -59,7 +65,29 @@ pub fn routes() -> Vec<Route> {
         )
         .gives(200, "Five facts, each with advice if something is missing.", facts),
         inclusion,
+        on!(
+            Method::GET,
+            "/removals",
+            "getRemovals",
+            "Returns how many records were erased or have expired, when, and by whom.",
+            list_removals
+        )
+        .query("key", text(), "Count only the revisions of this key.")
+        .gives(
+            200,
+            "One entry for each kind and user.",
+            object(json!({ "removals": plain(schema_for!(Removals).to_value()) })),
+        ),
     ]
+}
+
+async fn list_removals(call: Call) -> Answer {
+    let (name, key) = (call.path("collection"), call.query("key"));
+    call.answer(move |app| {
+        let removals = removals::of(app.reach("find", &name)?, &name, key.as_deref())?;
+        Ok(json!({ "removals": removals }))
+    })
+    .await
 }
 
 async fn include(call: Call) -> Answer {
@@ -82,8 +110,12 @@ fn trust_of(app: &App, name: &str) -> Result<Trust> {
     let shown = |failure: Option<String>| {
         failure.map(|why| if is_operator { why } else { "an operator can see the reason".into() })
     };
-    let backups = app.backups.state();
-    let backups = backups.map(|state| Job { last: state.last_us, failure: shown(state.problem()) });
+    let is_local = |place: &str| is_next_to(place, &app.engine.shard.env.dir);
+    let backups = app.backups.state().map(|state| Job {
+        last: state.last_us,
+        failure: shown(state.problem()),
+        is_local: is_local(state.place()),
+    });
     let mut jobs = Jobs { backups, ..Jobs::default() };
     if let Some(attesting) = app.attesting() {
         let (witnesses, published) = (attesting.witnesses.load(), &attesting.published);
@@ -91,8 +123,10 @@ fn trust_of(app: &App, name: &str) -> Result<Trust> {
         jobs.witnessing = (!witnesses.is_empty()).then(|| Job {
             last: None,
             failure: shown(witnesses.iter().find_map(|witness| witness.complaint(now))),
+            is_local: false,
         });
-        jobs.publishing = published.is_used().then(|| Job {
+        jobs.publishing = published.place().map(|place| Job {
+            is_local: is_local(&place),
             last: published.copy_of(id).map(|(size, at_us)| Mark { at_us, size }),
             failure: shown(published.complaint(now)),
         });

@@ -1,0 +1,91 @@
+//! `init`: makes the folder of a guarded server. The work is done by [`blockdb_server::setup`].
+
+use std::path::PathBuf;
+
+use blockdb_server::setup::{self, Choices};
+use blockdb_transfer::files::check_output;
+use clap::Args;
+
+use crate::args::{Cli, quoted};
+use crate::exit::Outcome;
+use crate::output::{Output, note, printable};
+
+/// What the operator does with each part of the folder.
+const PARTS: [(&str, &str); 5] = [
+    ("recovery", "move it to another machine: keys, and the administrator's token"),
+    ("tokens", "app.token for your programs, operator.token for backups and metrics"),
+    ("certs/ca.crt", "give it to all clients (BLOCKDB_CA)"),
+    ("logs.txt", "give it to each witness"),
+    ("auditor", "give it to the auditor"),
+];
+
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Example:
+  blockdb init ./shop
+  blockdb init /srv/shop --host db.example.com \\
+      --backup s3://backups/shop --publish s3://audit/shop \\
+      --witness 'https://w1.example.com w1.example.com+20324abe+BCms...'
+  blockdb --db /srv/shop/data serve --config /srv/shop/blockdb.toml
+
+It writes settings, TLS certificates, tokens, an encrypted database, and the files for witnesses and
+auditors. The server then makes backups and publishes checkpoints. Notes name the protections that
+still depend on this machine. Nothing is overwritten, and a failure leaves the folder as it was.
+
+The auditor's file requires the witnesses, but lacks their keys. The auditor gets these from their
+owners, and appends them.")]
+pub struct Init {
+    /// New or empty folder
+    #[arg(value_name = "FOLDER")]
+    folder: PathBuf,
+    /// Name or IP address under which other machines reach the server; can be repeated. Without it, only this machine
+    /// can connect
+    #[arg(long, value_name = "NAME")]
+    host: Vec<String>,
+    /// Folder or s3://bucket/prefix for backups [default: FOLDER/backup]
+    #[arg(long, value_name = "PLACE")]
+    backup: Option<String>,
+    /// Folder or s3://bucket/prefix for copies of checkpoints [default: FOLDER/checkpoints]
+    #[arg(long, value_name = "PLACE")]
+    publish: Option<String>,
+    /// URL and verifier key of a witness, separated by a space; repeat it for several
+    #[arg(long, value_name = "URL KEY")]
+    witness: Vec<String>,
+}
+
+impl Init {
+    pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
+        if cli.has_db_argument {
+            let detail = "init takes no --db: the new database is FOLDER/data";
+            return Err(blockdb::Error::invalid(detail).into());
+        }
+        check_output(&self.folder)?;
+        let choices = Choices {
+            hosts: self.host.clone(),
+            backup: self.backup.clone(),
+            publish: self.publish.clone(),
+            witnesses: self.witness.clone(),
+        };
+        let prepared = setup::prepare(&self.folder, &choices, cli.writing()?)?;
+        if cli.signing_key.is_some() || cli.signing_command.is_some() {
+            let text = "recovery has no copy of your signing keys, and serve needs the same options for them";
+            note(cli.output, text);
+        }
+        if output.is_json() {
+            return Ok(output.object(&prepared)?);
+        }
+        let [db, config] =
+            [&prepared.db, &prepared.config].map(|path| quoted(&path.to_string_lossy()));
+        output.line(&format!("Start the server for {}:", prepared.url))?;
+        output.line(&printable(&format!("  blockdb --db {db} serve --config {config}")))?;
+        output.line(&printable(&format!("In {}:", self.folder.display())))?;
+        for (name, purpose) in PARTS {
+            output.line(&format!("  {name:14}{purpose}"))?;
+        }
+        output.line("These protections still depend on this machine:")?;
+        for risk in &prepared.local_risks {
+            output.line(&printable(&format!("  - {risk}.")))?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,60 @@
+//! Parses a configuration file. TOML forbids a second table of one name, but operators append snippets of the manual to
+//! their file. So a repeated table adds to the earlier one, and a repeated setting replaces the earlier value.
+
+use std::path::Path;
+
+use blockdb::{Error, Result};
+use toml::Table;
+
+use super::{Config, SETTINGS};
+
+/// Parses `text`, the content of the file at `path`. An error names its line.
+pub fn parse(text: &str, path: &Path) -> Result<Config> {
+    let refuse = |offset: usize, what: &str| {
+        let line = text.get(..offset).unwrap_or_default().matches('\n').count() + 1;
+        Error::invalid(format!("{} line {line}: {}", path.display(), what.replace('\n', " ")))
+    };
+    let invalid = |start: usize, error: toml::de::Error| {
+        refuse(start + error.span().map_or(0, |span| span.start), error.message())
+    };
+    if text.parse::<Table>().is_ok() {
+        return toml::from_str(text).map_err(|error| invalid(0, error));
+    }
+
+    let defaults = Table::try_from(Config::default()).expect("every setting has a form in TOML");
+    let mut merged = defaults.clone();
+    for (start, part) in tables_of(text) {
+        // This refuses unknown names, so all others have a default.
+        toml::from_str::<Config>(part).map_err(|error| invalid(start, error))?;
+        for (section, settings) in part.parse::<Table>().map_err(|error| invalid(start, error))? {
+            let settings = settings.as_table().ok_or_else(|| refuse(start, "expected a table"))?;
+            for (name, value) in settings {
+                let (earlier, default) = (&mut merged[&section][name], &defaults[&section][name]);
+                // A snippet above the output of `--print-config` would have no effect.
+                if value == default && earlier != default {
+                    let what = format!(
+                        "this table resets {section}.{name}, which an earlier one sets; delete one of the two lines"
+                    );
+                    return Err(refuse(start, &what));
+                }
+                earlier.clone_from(value);
+            }
+        }
+    }
+    merged.try_into().map_err(|error| invalid(0, error))
+}
+
+/// Cuts `text` before each line that begins a section. Returns the parts with their offsets.
+fn tables_of(text: &str) -> Vec<(usize, &str)> {
+    let (mut parts, mut start, mut end) = (Vec::new(), 0, 0);
+    for line in text.split_inclusive('\n') {
+        let header = line.trim_start().strip_prefix('[').and_then(|rest| rest.split_once(']'));
+        if header.is_some_and(|(name, _)| SETTINGS.iter().any(|it| it.section == name.trim())) {
+            parts.push((start, &text[start..end]));
+            start = end;
+        }
+        end += line.len();
+    }
+    parts.push((start, &text[start..]));
+    parts
+}

@@ -1,0 +1,129 @@
+//! A folder that is filled completely or not at all, and in which nothing is overwritten.
+
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+use blockdb::disk::Vfs;
+use blockdb::disk::found::{list_found, read_found};
+use blockdb::disk::replace::{Readers, Replacement};
+use blockdb::{Code, Error, Result};
+
+/// The file that exists while a run fills the folder. Only one run can create it.
+const CLAIM: &str = "init-unfinished";
+/// The root of a new file system has this folder.
+const LOST_AND_FOUND: &str = "lost+found";
+/// A signing key has some hundred bytes.
+const SECRET_BYTES_MAX: usize = 1 << 16;
+
+/// A folder that this process is filling.
+pub struct NewFolder<'a> {
+    vfs: &'a dyn Vfs,
+    root: &'a Path,
+    /// Whether it existed before.
+    has_existed: bool,
+}
+
+impl<'a> NewFolder<'a> {
+    /// Claims `root`, which is absolute. `precondition_failed` unless it is empty or missing.
+    pub fn claim(vfs: &'a dyn Vfs, root: &'a Path) -> Result<Self> {
+        let refuse = |why: &str| {
+            let detail = format!("{} {why}", root.display());
+            Error::new(Code::PreconditionFailed, detail).note("nothing was changed")
+        };
+        let (entries, has_existed) = match vfs.list(root) {
+            Ok(entries) => (entries, true),
+            Err(error) if error.kind() == ErrorKind::NotFound => (Vec::new(), false),
+            Err(error) => return Err(refuse(&format!("cannot be used as a folder: {error}"))),
+        };
+        if entries.iter().any(|entry| entry.name == CLAIM) {
+            return Err(refuse("belongs to an unfinished init; if that has ended, empty it"));
+        }
+        if entries.iter().any(|entry| entry.name != LOST_AND_FOUND) {
+            return Err(refuse("is not empty; name a new or an empty folder"));
+        }
+        if !has_existed {
+            let created = vfs.create_private_dir(root);
+            created.map_err(|error| refuse(&format!("cannot be created: {error}")))?;
+        }
+        let claimed = vfs.create(&root.join(CLAIM), true);
+        claimed.map_err(|error| refuse(&format!("cannot be written: {error}")))?;
+        let folder = NewFolder { vfs, root, has_existed };
+        // Another run may have begun and ended since the first look. A failure must not remove its files.
+        let is_own = |name: &str| [CLAIM, LOST_AND_FOUND].contains(&name);
+        if list_found(vfs, root)?.iter().any(|entry| !is_own(&entry.name)) {
+            folder.release()?;
+            return Err(refuse("was filled by another process"));
+        }
+        Ok(folder)
+    }
+
+    /// Runs `fill`. If it fails, removes all that it has made.
+    pub fn finish(self, fill: impl FnOnce(&Self) -> Result<()>) -> Result<()> {
+        let Err(error) = fill(&self).and_then(|()| self.release()) else { return Ok(()) };
+        let emptied = self.empty(self.root);
+        let removed = emptied.and_then(|()| match self.has_existed {
+            true => Ok(()),
+            false => self.vfs.remove_dir(self.root),
+        });
+        Err(match removed {
+            Ok(()) => error.note("nothing was changed"),
+            Err(why) => error.note(format!("empty {} yourself: {why}", self.root.display())),
+        })
+    }
+
+    /// The path of a file or folder in it.
+    pub fn path(&self, name: &str) -> PathBuf {
+        self.root.join(name)
+    }
+
+    /// Creates a folder for its owner only, unless it exists.
+    pub fn create_folder(&self, name: &str) -> Result<()> {
+        let path = self.path(name);
+        let created = match self.vfs.create_private_dir(&path) {
+            Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(()),
+            created => created.and_then(|()| self.vfs.sync_dir(path.parent().unwrap_or(self.root))),
+        };
+        created.map_err(|error| Error::storage("create the folder", &path, error))
+    }
+
+    /// Writes a file durably, and creates its folder.
+    pub fn write(&self, name: &str, text: &str, readers: Readers) -> Result<()> {
+        self.write_bytes(name, text.as_bytes(), readers)
+    }
+
+    /// Copies the files of the folder `from`, if it exists.
+    pub fn copy_secrets(&self, from: &str, to: &str) -> Result<()> {
+        let from = self.path(from);
+        for entry in list_found(self.vfs, &from)? {
+            if let Some(bytes) = read_found(self.vfs, &from.join(&entry.name), SECRET_BYTES_MAX)? {
+                self.write_bytes(&format!("{to}/{}", entry.name), &bytes, Readers::Owner)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn write_bytes(&self, name: &str, bytes: &[u8], readers: Readers) -> Result<()> {
+        name.rsplit_once('/').map(|(folder, _)| self.create_folder(folder)).transpose()?;
+        Replacement::of(&self.path(name)).readers(readers).write(self.vfs, bytes)
+    }
+
+    /// Removes the claim, and makes this and the name of the folder durable.
+    fn release(&self) -> Result<()> {
+        let parent = self.root.parent().filter(|_| !self.has_existed);
+        let released = self.vfs.unlink(&self.path(CLAIM)).and_then(|()| {
+            [self.root].into_iter().chain(parent).try_for_each(|dir| self.vfs.sync_dir(dir))
+        });
+        released.map_err(|error| Error::storage("finish", self.root, error))
+    }
+
+    fn empty(&self, dir: &Path) -> std::io::Result<()> {
+        for entry in self.vfs.list(dir)?.iter().filter(|entry| entry.name != LOST_AND_FOUND) {
+            let path = dir.join(&entry.name);
+            match entry.is_dir {
+                true => self.empty(&path).and_then(|()| self.vfs.remove_dir(&path))?,
+                false => self.vfs.unlink(&path)?,
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,221 @@
+//! Makes the folder of a guarded server: `blockdb init`.
+//!
+//! | in the folder | content | for |
+//! |---|---|---|
+//! | `blockdb.toml`, `data`, `master.key`, `certs` | settings, the encrypted database, its key, TLS | the server |
+//! | `backup`, `checkpoints` | the default destinations | the server |
+//! | `tokens` | a writer and an operator | the team |
+//! | `recovery` | the administrator's token, the authority, and copies of the master key and the signing keys | another machine |
+//! | `logs.txt` | the verifier keys | witnesses |
+//! | `auditor` | the auditor's file, a token and the authority's certificate | the auditor |
+//!
+//! The settings are written last, so a server never starts from the folder of an interrupted run.
+
+mod folder;
+
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+
+use blockdb::access::{AccessRequest, Answer, NewToken};
+use blockdb::disk::replace::Readers;
+use blockdb::host::Host;
+use blockdb::{Code, Db, Error, MasterKey, Options, Result, Timestamp};
+use serde::Serialize;
+
+use self::folder::NewFolder;
+use crate::config::Config;
+use crate::config::places::is_next_to;
+use crate::transport::tls::authority::{Authority, CERTIFICATE_DAYS, Holder, with_local_names};
+
+/// The name, the role and the file of each token.
+const TOKENS: [(&str, &str, &str); 4] = [
+    ("admin", "admin", "recovery/admin.token"),
+    ("app", "writer", "tokens/app.token"),
+    ("operator", "operator", "tokens/operator.token"),
+    ("auditor", "auditor", "auditor/auditor.token"),
+];
+/// Where a database stores its signing keys.
+const KEYS: &str = "data/global_metadata/keys";
+const PORT: u16 = 7420;
+
+const SETTINGS_HEAD: &str = "\
+# The settings that differ from the defaults. `blockdb serve --config FILE --print-config` describes all of them.
+# You can append a table again: its values replace the earlier ones.
+";
+
+/// What the operator chooses for a new server.
+#[derive(Clone, Debug, Default)]
+pub struct Choices {
+    /// The names and addresses under which other machines reach it. Without any, it serves only its own machine.
+    pub hosts: Vec<String>,
+    /// The folder or bucket for backups. By default a folder next to the database.
+    pub backup: Option<String>,
+    /// The folder or bucket for checkpoints. By default a folder next to the database.
+    pub publish: Option<String>,
+    /// The URL and the verifier key of each witness.
+    pub witnesses: Vec<String>,
+}
+
+/// The new server.
+#[derive(Debug, Serialize)]
+pub struct Prepared {
+    /// Its address for clients.
+    pub url: String,
+    /// The folder of its database.
+    pub db: PathBuf,
+    /// Its configuration file.
+    pub config: PathBuf,
+    /// One sentence for each protection that depends on the operator's own machine.
+    pub local_risks: Vec<String>,
+}
+
+/// Fills `dir`, which must be empty or missing. After an error it is as before. `options` open the new database.
+pub fn prepare(dir: &Path, choices: &Choices, options: Options) -> Result<Prepared> {
+    let root = std::path::absolute(dir);
+    let root = root.map_err(|error| Error::storage("find the absolute path of", dir, error))?;
+    let config = config_for(&root, choices)?;
+    let host = Host::real();
+    let folder = NewFolder::claim(&*host.vfs, &root)?;
+    let now = Timestamp::from_micros(host.clock.wall_us());
+    folder.finish(|folder| {
+        write_certificates(folder, choices, now)?;
+        write_database(folder, choices, options)?;
+        for (name, chosen) in [("backup", &choices.backup), ("checkpoints", &choices.publish)] {
+            chosen.as_ref().map_or_else(|| folder.create_folder(name), |_| Ok(()))?;
+        }
+        folder.write("blockdb.toml", &settings_of(&config), Readers::All)
+    })?;
+    let name = choices.hosts.first().map_or("localhost", String::as_str);
+    let name = if name.contains(':') { format!("[{name}]") } else { name.to_owned() };
+    Ok(Prepared {
+        url: format!("https://{name}:{PORT}"),
+        db: dir.join("data"),
+        config: dir.join("blockdb.toml"),
+        local_risks: local_risks(dir, &config),
+    })
+}
+
+/// The checked settings. Their paths are absolute, so that the server can start in any directory.
+fn config_for(root: &Path, choices: &Choices) -> Result<Config> {
+    let text = |path: PathBuf| {
+        path.into_os_string().into_string().map_err(|path| {
+            Error::invalid(format!("the path {path:?} is not UTF-8, so no setting can name it"))
+        })
+    };
+    let place = |chosen: &Option<String>, default: &str| match chosen {
+        None => text(root.join(default)),
+        Some(address) if address.contains("://") => Ok(address.clone()),
+        Some(path) => match std::path::absolute(path) {
+            Ok(path) if !path.starts_with(root.join("data")) => text(path),
+            Ok(_) => Err(Error::invalid(format!("{path} is within the database; name another"))),
+            Err(error) => Err(Error::invalid(format!("invalid folder {path:?}: {error}"))),
+        },
+    };
+    let is_name = |c: char| c.is_ascii_alphanumeric() || "-._*".contains(c);
+    let is_host = |host: &&String| {
+        host.parse::<IpAddr>().is_ok() || (!host.is_empty() && host.chars().all(is_name))
+    };
+    if let Some(wrong) = choices.hosts.iter().find(|host| !is_host(host)) {
+        let advice = "write a name or an IP address without a port, such as db.example.com";
+        return Err(Error::invalid(format!("invalid host {wrong:?}; {advice}")));
+    }
+    let mut config = Config::default();
+    if choices.hosts.iter().any(|host| !with_local_names(&[]).contains(host)) {
+        let has_ipv6 = choices.hosts.iter().any(|host| host.contains(':'));
+        config.server.listen = format!("{}:{PORT}", if has_ipv6 { "[::]" } else { "0.0.0.0" });
+    }
+    config.tls.certificate = text(root.join("certs").join("server.crt"))?;
+    config.tls.key = text(root.join("certs").join("server.key"))?;
+    config.tls.authority = text(root.join("certs").join("ca.crt"))?;
+    config.encryption.master_key = text(root.join("master.key"))?;
+    config.auth.required = true;
+    config.witness.witnesses.clone_from(&choices.witnesses);
+    config.publish.place = place(&choices.publish, "checkpoints")?;
+    config.backup.place = place(&choices.backup, "backup")?;
+    if config.backup.place == config.publish.place {
+        let place = &config.backup.place;
+        let detail = format!("backups and checkpoints would share {place}; name two destinations");
+        return Err(Error::invalid(detail));
+    }
+    config.check()?;
+    Ok(config)
+}
+
+/// The configuration file. It has no defaults, so that those of later versions apply.
+fn settings_of(config: &Config) -> String {
+    format!("{SETTINGS_HEAD}\n{}", config.to_toml(Config::default().differing(config)))
+}
+
+fn write_certificates(folder: &NewFolder<'_>, choices: &Choices, now: Timestamp) -> Result<()> {
+    let (authority, own) = Authority::generate(now)?;
+    let hosts = with_local_names(&choices.hosts);
+    let server = authority.sign(Holder::Server(&hosts), now, CERTIFICATE_DAYS)?;
+    folder.write("certs/server.key", &server.key, Readers::Owner)?;
+    folder.write("certs/server.crt", &server.certificate, Readers::All)?;
+    folder.write("recovery/ca.key", &own.key, Readers::Owner)?;
+    let copies = ["certs/ca.crt", "recovery/ca.crt", "auditor/ca.crt"];
+    copies.iter().try_for_each(|name| folder.write(name, &own.certificate, Readers::All))
+}
+
+/// Creates the encrypted database, and writes its keys and tokens.
+fn write_database(folder: &NewFolder<'_>, choices: &Choices, options: Options) -> Result<()> {
+    let master_key = MasterKey::generate();
+    for name in ["master.key", "recovery/master.key"] {
+        folder.write(name, &format!("{}\n", *master_key), Readers::Owner)?;
+    }
+    folder.create_folder("data")?;
+    let options = options.master_key(MasterKey::file(folder.path("master.key")));
+    let db = options.create(true).open(folder.path("data"))?;
+    let written = write_access(folder, choices, &db);
+    // The database must be closed before a failure removes its files.
+    written.and(db.close())?;
+    folder.copy_secrets(KEYS, "recovery/keys")
+}
+
+fn write_access(folder: &NewFolder<'_>, choices: &Choices, db: &Db) -> Result<()> {
+    for (name, role, file) in TOKENS {
+        let (name, roles) = (name.to_owned(), vec![role.to_owned()]);
+        let request = AccessRequest::CreateToken(NewToken { name, roles, ..NewToken::default() });
+        let Answer::Issued(issued) = db.manage_access(&request)? else {
+            return Err(Error::new(Code::Internal, "the database has issued no token"));
+        };
+        folder.write(file, &format!("{}\n", issued.token), Readers::Owner)?;
+    }
+    let keys = format!("{}\n", db.verifier_key()?.trim_end());
+    folder.write("logs.txt", &keys, Readers::All)?;
+    folder.write("auditor/auditor.key", &auditors_file(&keys, choices), Readers::All)
+}
+
+/// The file requires the witnesses, but lacks their keys: an operator could hand out the key of a witness of their own. So
+/// every check refuses it until the auditor has appended the keys from their owners.
+fn auditors_file(keys: &str, choices: &Choices) -> String {
+    match choices.witnesses.len() {
+        0 => keys.to_owned(),
+        count => format!(
+            "{keys}witnesses {count}\n# Append the keys of the witnesses. Get them from their owners, and not from the operator.\n"
+        ),
+    }
+}
+
+fn local_risks(dir: &Path, config: &Config) -> Vec<String> {
+    let recovery = dir.join("recovery");
+    let mut risks = vec![format!(
+        "recovery: {} has the only copies of the keys. Move it to another machine, because no backup can be restored without it",
+        recovery.display()
+    )];
+    if is_next_to(&config.backup.place, dir) {
+        let risk = "backups: they are on the disk of the database, and are lost with it. Set backup.place to a bucket or to another machine";
+        risks.push(risk.to_owned());
+    }
+    if is_next_to(&config.publish.place, dir) {
+        let risk = "checkpoints: the administrator of this machine can replace their copies. Set publish.place to a bucket with object lock";
+        risks.push(risk.to_owned());
+    }
+    if config.witness.witnesses.is_empty() {
+        let risk = "history: there is no witness, so the administrator of this machine can sign a second history. Set witness.witnesses";
+        risks.push(risk.to_owned());
+    }
+    let risk = "encryption: master.key is next to the data, so it protects backups, but not a stolen disk. Use encryption.master_key_command for that";
+    risks.push(risk.to_owned());
+    risks
+}
