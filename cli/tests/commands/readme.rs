@@ -1,5 +1,5 @@
-//! Runs the shell commands of README.md and of the tutorial as printed, each page in one folder and one shell, as a new user
-//! does. Output that a page shows is compared. A command must succeed, unless its comment ends with `exit status N`. The
+//! Runs the shell commands of README.md, the tutorial and the page on production as printed, each page in one folder and one shell,
+//! as a new user does. Output that a page shows is compared. A command must succeed, unless its comment ends with `exit status N`. The
 //! commands of the other pages are only parsed.
 //!
 //! A server listens on 127.0.0.1:7420 by default, and that port may be in use. So the test replaces this address in the
@@ -19,6 +19,9 @@ use crate::shell::cluster::free_ports;
 
 /// The default address of a server.
 const ADDRESS: &str = "127.0.0.1:7420";
+
+/// The comment of a command that fails with status 1 until a background job has run.
+const REPEAT: &str = "# repeat it until the witness has signed";
 
 /// The commands of README.md that do not run here, in the order of the page and without comments. All others run.
 const NOT_RUN: &[&str] = &[
@@ -118,11 +121,21 @@ fn root() -> PathBuf {
 fn run(steps: &[Step], bash: Command, address: &str) {
     // A user sees both outputs together. The shell ends its servers, also after a failure.
     let mut script = "exec 2>&1\ntrap 'kill $(jobs -p) 2> /dev/null; wait' EXIT\n".to_owned();
-    let connects = format!("(: < /dev/tcp/{}) 2> /dev/null", address.replace(':', "/"));
     for step in steps {
-        script += &format!("{}\n", step.command);
+        script += &match step.command.ends_with(REPEAT) {
+            true => {
+                let tried = format!("for _ in $(seq 60); do {} > tried 2>&1", step.plain());
+                format!(
+                    "{tried}; status=$?; [ $status = 1 ] || break; sleep 1; done; cat tried; (exit $status)\n"
+                )
+            }
+            false => format!("{}\n", step.command),
+        };
         if step.plain().ends_with('&') {
             // A user types more slowly than the server starts.
+            let own = step.plain().split_once("--listen ").and_then(|it| it.1.split(' ').next());
+            let port = own.unwrap_or(address).replace(':', "/");
+            let connects = format!("(: < /dev/tcp/{port}) 2> /dev/null");
             script += &format!("timeout 60 bash -c 'until {connects}; do sleep 0.1; done'\n");
         }
         // Zero bytes separate the outputs and the exit statuses.
@@ -168,6 +181,20 @@ fn the_commands_of_the_tutorial_print_what_it_shows() {
     let mut script = Command::new("script");
     script.args(["-qec", "stty columns 120 rows 40 && bash steps.sh", "/dev/null"]);
     run(&steps, script, ADDRESS);
+}
+
+/// The three machines of the page are one here, and all its addresses are replaced by loopback addresses.
+#[test]
+fn the_ten_steps_to_production_run_as_printed() {
+    let [server, witness] = <[String; 2]>::try_from(free_ports(2)).unwrap();
+    let page = read("docs/start/production.md")
+        .replace("https://db.example.com:7420", &format!("https://{server}"));
+    let page = page.replace("witness.example.com:7440", &witness).replace("0.0.0.0:7440", &witness);
+    let steps = steps(&page);
+    assert!(steps.iter().all(|step| !step.command.contains("example.com:")));
+    let mut bash = Command::new("bash");
+    bash.arg("steps.sh");
+    run(&steps, bash, &server);
 }
 
 /// Adds `--help` to each command, so that only its arguments are parsed.

@@ -13,6 +13,7 @@ mod crowd;
 mod direct_backups;
 mod follow;
 mod following;
+mod init;
 mod monitor;
 mod network;
 mod older_copy;

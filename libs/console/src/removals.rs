@@ -5,7 +5,7 @@ use blockdb::Result;
 use blockdb::database::Database;
 use blockdb::host::supervision;
 use blockdb::proof::Removals;
-use blockdb::proof::removals::expiry_days;
+use blockdb::proof::assessment::removals::expiry_days;
 
 /// Sums up the erasures in the collection `name`, or only those of the revisions of `key`. Reasons are left out, because they
 /// can name a person.

@@ -83,7 +83,7 @@ pub fn prepare(dir: &Path, choices: &Choices, options: Options) -> Result<Prepar
         for (name, chosen) in [("backup", &choices.backup), ("checkpoints", &choices.publish)] {
             chosen.as_ref().map_or_else(|| folder.create_folder(name), |_| Ok(()))?;
         }
-        folder.write("blockdb.toml", &settings_of(&config), Readers::All)
+        folder.write("blockdb.toml", &settings_of(&config), Readers::Owner)
     })?;
     let name = choices.hosts.first().map_or("localhost", String::as_str);
     let name = if name.contains(':') { format!("[{name}]") } else { name.to_owned() };

@@ -1,8 +1,8 @@
 //! The files of the console, and the routes that it needs.
 
-use blockdb::doc;
 use blockdb::proof::{Checkpoint, Note, Receipt, TlogProof, hash_leaf};
 use blockdb::text::hex;
+use blockdb::{EraseOptions, ErasedRevisions, doc};
 use serde_json::{Value, json};
 
 use crate::serving::Served;
@@ -140,4 +140,22 @@ fn a_verification_in_lines_ends_with_its_report_and_becomes_a_fact() {
     assert_eq!(states(), ["complete", "missing", "unknown", "complete", "unknown"]);
     events.insert(doc! { "n": 2 }).unwrap();
     assert_eq!(states(), ["partial", "missing", "unknown", "partial", "unknown"]);
+}
+
+#[test]
+fn removals_are_counted_for_a_collection_and_for_a_key_without_their_reasons() {
+    let (server, events) = Served::with_events();
+    for key in ["a", "a", "b", "c"] {
+        events.put(key, doc! { "n": 1 }, None).unwrap();
+    }
+    for key in ["a", "c"] {
+        let (revisions, reason) = (ErasedRevisions::All, format!("request of {key}"));
+        events.erase(&[key], &EraseOptions { revisions, reason, in_background: true }).unwrap();
+    }
+    let listed = |query: &str| {
+        server.get(&format!("/v1/collections/events/removals{query}")).json(200)["removals"].take()
+    };
+    assert_eq!((&listed("")[0]["records"], &listed("")[0]["reason"]), (&json!(3), &Value::Null));
+    assert_eq!(listed("?key=a")[0]["records"], 2);
+    assert_eq!(listed("?key=b"), json!([]));
 }

@@ -38,8 +38,6 @@ pub struct Trust {
     pub facts: [Fact; 5],
     /// The verdict, with one requirement for each fact.
     pub assessment: Assessment,
-    /// What the requirements add up to.
-    pub standing: Standing,
 }
 
 /// How far one kind of protection covers a collection.
@@ -159,8 +157,7 @@ pub fn of(database: &Database, name: &str, jobs: Jobs, verified: &Verifications)
     let folder = env.read_only.then(|| dir.display().to_string());
     let facts = wording::facts(&known);
     let assessment = assess(&facts);
-    let (standing, collection) = (assessment.standing(), known.name);
-    Ok(Trust { collection, size: known.size, folder, facts, assessment, standing })
+    Ok(Trust { collection: known.name, size: known.size, folder, facts, assessment })
 }
 
 fn assess(facts: &[Fact; 5]) -> Assessment {

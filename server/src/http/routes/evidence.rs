@@ -17,8 +17,7 @@ use crate::http::schema::{self, closed, flag, named_or_null, or_null, sort};
 
 /// The header with the number of records in the file.
 const RECORDS: HeaderName = HeaderName::from_static("blockdb-records");
-/// The header of a file that does not prove that no other record matches: the code of the reason, a space, and its text in
-/// percent-encoding.
+/// The header of a file that does not prove that no other record matches: the reason, in percent-encoding.
 const INCOMPLETE: HeaderName = HeaderName::from_static("blockdb-incomplete");
 /// The reason can quote the filter, and proxies limit the size of headers.
 const REASON_CHARS_MAX: usize = 400;
@@ -85,7 +84,7 @@ async fn make_evidence(mut call: Call) -> Answer {
     if let Some(why) = evidence.unanswered {
         let detail: String = why.detail.chars().take(REASON_CHARS_MAX).collect();
         let detail = utf8_percent_encode(&detail, NON_ALPHANUMERIC);
-        response = with(response, INCOMPLETE, &format!("{} {detail}", why.code.as_str()));
+        response = with(response, INCOMPLETE, &detail.to_string());
     }
     let response = with(response, CONTENT_DISPOSITION, "attachment; filename=\"evidence.html\"");
     Ok(with(response, CACHE_CONTROL, "no-store"))

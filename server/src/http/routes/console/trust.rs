@@ -2,7 +2,7 @@
 
 use axum::http::Method;
 use blockdb::access::{Needs, Permission};
-use blockdb::proof::{Assessment, Removals, Standing};
+use blockdb::proof::{Assessment, Removals};
 use blockdb::{Code, Error, Result};
 use blockdb_console::trust::{self, Job, Jobs, Mark, Trust};
 use blockdb_console::{inclusion, removals};
@@ -34,7 +34,6 @@ pub fn routes() -> Vec<Route> {
     let facts = object(json!({
         "collection": text(), "size": count(), "folder": optional_text(), "facts": list(fact),
         "assessment": plain(schema_for!(Assessment).to_value()),
-        "standing": plain(schema_for!(Standing).to_value()),
     }));
     let step = object(json!({
         "side": one_of(&["left", "right"]),
