@@ -39,10 +39,15 @@ export function temporaryFolder() {
 
 /** Runs the command, and returns its output. Throws if it fails. */
 export function blockdb(...args) {
-  return execFileSync(COMMAND, args, { env, encoding: 'utf8', stdio: 'pipe' }).trim()
+  return execFileSync(COMMAND, args, {
+    env,
+    encoding: 'utf8',
+    stdio: 'pipe',
+    maxBuffer: 1 << 26,
+  }).trim()
 }
 
-/** Starts a command that prints an address, such as `ui --no-open`. Returns `{url, stop}`. */
+/** Starts a command that prints an address, such as `ui --no-open`. Returns `{url, stop, output}`. */
 export async function start(...args) {
   const child = spawn(COMMAND, args, { env })
   const closed = once(child, 'close')
@@ -64,7 +69,7 @@ export async function start(...args) {
     closed.then(() => fail('has ended'), reject)
     setTimeout(() => fail('has printed no address'), 4 * PATIENCE_MS).unref()
   })
-  return { url, stop }
+  return { url, stop, output }
 }
 
 /**

@@ -53,6 +53,13 @@ test('the histogram marks the incident as unusual', async () => {
   assert.match(tallest, /unusual: 245 in 1 hour, usually 0$/i)
 })
 
+test('the first screen saves evidence, which the printed key proves', async () => {
+  const file = await download(page, button(page, 'Save evidence'))
+  await page.getByText(/^It has only the first 5,000 of/).waitFor()
+  const key = /verifier key: (\S+)/.exec(demo.output)[1]
+  assert.match(blockdb('check', file, '--verifier-key', key), /proven/)
+})
+
 test('the incident is found by clicking, and its evidence checks itself offline', async () => {
   const file = await findIncident(page)
   assert.ok(!page.url().includes('ticket'))

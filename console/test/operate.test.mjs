@@ -9,6 +9,7 @@ import {
   assertAccessible,
   blockdb,
   COMMAND,
+  download,
   finish,
   open,
   serve,
@@ -16,6 +17,7 @@ import {
   start,
   temporaryFolder,
 } from './harness.mjs'
+import { ask, button } from './investigate.mjs'
 
 after(finish)
 
@@ -47,6 +49,8 @@ test('Trust shows what is missing, and its command works in a shell', async () =
     return page.locator('.trust-state').allTextContents()
   }
   assert.deepEqual(await states(), ['Up to date', 'Missing', 'Not known', 'Not known', 'Not known'])
+  await page.getByText('4 open, 1 claimed by the server').waitFor()
+  assert.equal(await page.locator('.good').count(), 0)
   await assertAccessible(page)
 
   const programs = temporaryFolder()
@@ -60,6 +64,86 @@ test('Trust shows what is missing, and its command works in a shell', async () =
   await page.getByRole('link', { name: 'Trust' }).click()
   assert.equal((await states())[3], 'Up to date')
   assert.deepEqual(page.faults, [])
+})
+
+test('copies next to the database are no protection, and the auditor gets a file', async () => {
+  const folder = database()
+  const settings = join(folder, '..', 'blockdb.toml')
+  writeFileSync(
+    settings,
+    `[backup]\nplace = '${folder}-backup'\n[publish]\nplace = '${folder}-notes'`,
+  )
+  const server = await serve(folder, '--config', settings)
+  const page = await open(`${server.url}/console#trust`)
+  await page.getByText('On this disk').nth(1).waitFor()
+  await page.getByText('are lost with it').waitFor()
+  const file = await download(page, page.getByRole('button', { name: 'Save auditor’s file' }))
+  assert.match(readFileSync(file, 'utf8'), /\/orders\n\d+\n/)
+  blockdb('--db', server.url, 'verify', '--verifier-key', file)
+  await page.getByText('proves nothing against its operator').waitFor()
+  await assertAccessible(page)
+})
+
+test('Trust and empty results show who has erased records', async () => {
+  const folder = database()
+  for (const key of ['o-1', 'o-2']) blockdb('--db', folder, 'insert', 'orders', '--key', key, '{}')
+  const token = blockdb(
+    '--db',
+    folder,
+    'token',
+    'create',
+    'mallory',
+    '--role',
+    'eraser',
+    '--role',
+    'reader',
+  )
+  const server = await serve(folder, '--auth')
+  const tokenFile = join(folder, '..', 'token')
+  writeFileSync(tokenFile, token)
+  blockdb(
+    '--db',
+    server.url,
+    '--token-file',
+    tokenFile,
+    'erase',
+    'orders',
+    'o-1',
+    '--reason',
+    'r',
+    '--yes',
+  )
+  const page = await open(`${server.url}/console#trust`, { token })
+  const erased = page.getByText(/^1 record erased at .* by “mallory”$/)
+  await erased.waitFor()
+  for (const [key, subject] of [
+    ['o-1', 'with this key'],
+    ['o-3', 'of this collection'],
+  ]) {
+    await ask(page, { collection: 'orders', filter: `{"$key":"${key}"}` })
+    await page.getByText(`Records ${subject} were removed`).waitFor()
+    await erased.waitFor()
+  }
+  await assertAccessible(page)
+  assert.deepEqual(page.faults, [])
+})
+
+test('saved evidence says what it proves, also that no record matches', async () => {
+  const folder = database()
+  blockdb('--db', folder, 'configure', 'orders', 'provable=true')
+  const keys = join(folder, '..', 'verifier.key')
+  writeFileSync(keys, blockdb('--db', folder, 'verifier-key'))
+  const page = await open(`${(await serve(folder)).url}/console`)
+  for (const [question, label, meaning] of [
+    [{ filter: '{"$key":"none"}' }, 'Prove that none exists', 'the proof that no record matches'],
+    [{ from: '2020-01-01' }, 'Save evidence', 'the proof that no other record matches'],
+    [{ filter: '{"cents":1200}' }, 'Save evidence', 'does not prove that no other record matches'],
+  ]) {
+    await ask(page, { collection: 'orders', ...question })
+    const file = await download(page, button(page, label))
+    await page.getByText(meaning).waitFor()
+    assert.match(blockdb('check', file, '--verifier-key', keys), /proven/)
+  }
 })
 
 test('damage appears in the verification and in Trust', async () => {

@@ -58,7 +58,7 @@ test('the sign-in keeps the question, and the token stays in the tab', async () 
   await page.close()
 })
 
-test('an auditor sees changes, proofs and the audit log, and no request is refused', async () => {
+test('an auditor sees records, proofs and the audit log, and no request is refused', async () => {
   const page = await open(`${server.url}/console`, { token: tokens.auditor })
   await ask(page, { collection: 'orders' })
   await button(page, 'Show more').click()
@@ -73,7 +73,7 @@ test('an auditor sees changes, proofs and the audit log, and no request is refus
   await button(page, 'Proof').click()
   await button(page, 'Save receipt').click()
   await page.getByText('The server has signed this root.').waitFor()
-  assert.equal(await offered(page, /Export|Save evidence|History/), 0)
+  assert.equal(await offered(page, /Export|Save evidence|History/), 3)
 
   await ask(page, { collection: '_audit' })
   await page.getByRole('slider').waitFor()

@@ -71,7 +71,15 @@ export class Client {
   }
 
   async blob(path: string, call: Call = {}): Promise<Blob> {
-    return (await this.send(path, call)).blob().catch(failed(call, BROKEN_OFF))
+    return (await this.file(path, call)).data
+  }
+
+  async file(path: string, call: Call = {}): Promise<{ data: Blob; headers: Headers }> {
+    const response = await this.send(path, { accept: '*/*', ...call })
+    return {
+      data: await response.blob().catch(failed(call, BROKEN_OFF)),
+      headers: response.headers,
+    }
   }
 
   async json<Answer>(path: string, call: Call = {}): Promise<Answer> {

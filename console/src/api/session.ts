@@ -52,8 +52,3 @@ export function may(access: Access, permission: Permission, collection?: string)
     collection === undefined ? access : access.collections.find(it => it.name === collection)
   return scope?.may.includes(permission) ?? false
 }
-
-/** Whether Investigate can show the records of `collection`. */
-export function mayInvestigate(access: Access, collection: string): boolean {
-  return may(access, 'read', collection) || may(access, 'follow', collection)
-}

@@ -55,19 +55,15 @@ export function FieldList(props: Props): JSX.Element {
           return (
             <li key={path}>
               <div class="field">
-                {inquiry.source.may('read') ? (
-                  <button
-                    type="button"
-                    class="field-name"
-                    aria-expanded={opened.includes(path)}
-                    onClick={() => setOpened(toggled(opened, path))}
-                  >
-                    <Icon name="right" />
-                    {name}
-                  </button>
-                ) : (
-                  <span class="field-name">{name}</span>
-                )}
+                <button
+                  type="button"
+                  class="field-name"
+                  aria-expanded={opened.includes(path)}
+                  onClick={() => setOpened(toggled(opened, path))}
+                >
+                  <Icon name="right" />
+                  {name}
+                </button>
                 <button
                   type="button"
                   class="field-action"

@@ -1,8 +1,9 @@
 // Explains an empty result, because a wrong name or type must not look like "it never happened".
 
 import type { JSX } from 'preact'
-import type { JsonObject } from '../api/json'
+import { isObject, type JsonObject } from '../api/json'
 import { Empty, Failure, Notice } from '../ui/parts'
+import { Removals } from '../ui/Removals'
 import { Text } from '../ui/Text'
 import { fieldsIn } from './question/conditions'
 import { fieldsOf, labelOf } from './question/fields'
@@ -40,15 +41,10 @@ async function explain(source: Source, { collection, selection }: Answer, signal
 
   for (const field of new Set(fieldsIn(selection.filter))) {
     if (known.some(path => `${labelOf(path)}.`.startsWith(`${labelOf(field)}.`))) continue
-    let subject = 'None of the newest records has'
-    if (source.may('read')) {
-      const { records } = await source.find(
-        { ...recent({ [field]: { $exists: true } }), limit: 1 },
-        signal,
-      )
-      if (records.length > 0) continue
-      if (collection.size <= EXAMINED_MAX) subject = 'No record has'
-    }
+    const having = { ...recent({ [field]: { $exists: true } }), limit: 1 }
+    if ((await source.find(having, signal)).records.length > 0) continue
+    const subject =
+      collection.size <= EXAMINED_MAX ? 'No record has' : 'None of the newest records has'
     const similar = known.filter(path => isSimilar(field, path)).slice(0, 3)
     const advice =
       similar.length > 0
@@ -61,7 +57,6 @@ async function explain(source: Source, { collection, selection }: Answer, signal
       'A search finds whole words in texts, and no numbers. For the beginning of a word, add *, as in pay*.',
     )
   }
-  if (!source.may('read')) return notes
 
   const body = { ...recent(selection.filter), limit: 1, explain: true }
   const explained = await source.find<{ records_found: number; plan: { notes?: string[] } }>(
@@ -76,21 +71,33 @@ async function explain(source: Source, { collection, selection }: Answer, signal
   return [...notes, ...(explained.plan.notes ?? [])]
 }
 
+/** The one key that a filter asks for. */
+function keyOf(filter: JsonObject): string | undefined {
+  const condition = filter.$key
+  const key = condition !== undefined && isObject(condition) ? condition.$eq : condition
+  return typeof key === 'string' ? key : undefined
+}
+
 export function NoMatch({ inquiry, answer }: { inquiry: Inquiry; answer: Answer }): JSX.Element {
-  const isEmpty = answer.collection.records === 0
+  const { name, records, last_changed_at } = answer.collection
+  const isEmpty = records === 0
+  const key = keyOf(answer.selection.filter)
+  const removals = <Removals collection={name} recordKey={key} version={last_changed_at} />
   const notes = useDetail(
     inquiry,
     isEmpty ? undefined : (it, signal) => explain(inquiry.source, it, signal),
   )
   if (isEmpty) {
     return (
-      <Empty title="This collection has no records yet">
+      <Empty title="This collection has no records">
+        {removals}
         <p>With Live, new records appear as they are stored.</p>
       </Empty>
     )
   }
   return (
     <Empty title="No records match">
+      {removals}
       {notes.error && <Failure error={notes.error} retry={notes.reload} />}
       {notes.value?.length === 0 && <p>Remove a condition, or choose a longer time range.</p>}
       {notes.value?.map(note => (

@@ -14,7 +14,6 @@ interface Props {
   question: Question
   records: StoredRecord[]
   columns: string[]
-  maySort: boolean
   ask: Ask
   narrow: Narrow
 }
@@ -43,14 +42,8 @@ function Key({ record, lengthMax }: { record: StoredRecord; lengthMax: number })
   )
 }
 
-function Heading({
-  name,
-  target,
-  question,
-  maySort,
-  ask,
-}: Props & { name: string; target: string }) {
-  const sort = maySort ? question.sort || '-$seq' : '-$seq'
+function Heading({ name, target, question, ask }: Props & { name: string; target: string }) {
+  const sort = question.sort || '-$seq'
   const order = sort === target ? 'ascending' : sort === `-${target}` ? 'descending' : undefined
   const content = (
     <>
@@ -60,18 +53,14 @@ function Heading({
   )
   return (
     <th scope="col" aria-sort={order}>
-      {maySort ? (
-        <button
-          type="button"
-          class="heading"
-          title="Sort by this column"
-          onClick={() => ask({ sort: order === 'descending' ? target : `-${target}` })}
-        >
-          {content}
-        </button>
-      ) : (
-        <span class="heading">{content}</span>
-      )}
+      <button
+        type="button"
+        class="heading"
+        title="Sort by this column"
+        onClick={() => ask({ sort: order === 'descending' ? target : `-${target}` })}
+      >
+        {content}
+      </button>
     </th>
   )
 }

@@ -70,6 +70,7 @@ export function Results(props: Props): JSX.Element {
             {saving.buttons}
           </div>
         )}
+        {answer && !hasRecords && saving.absence}
       </div>
       {saving.outcome}
       {load.error && <Failure error={load.error} retry={load.reload} />}
@@ -113,13 +114,11 @@ function Pages(props: Props & { answer: Answer }): JSX.Element {
     { work: inquiry.work },
   )
   const page = more.value ?? before ?? answer.page
-  const { question, source } = inquiry
+  const { question } = inquiry
   const Layout = question.layout === 'tree' ? RecordList : RecordTable
   // The rows do not change when a count or the histogram arrives.
   const rows = useMemo(
-    () => (
-      <Layout {...props} question={question} records={page.records} maySort={source.may('read')} />
-    ),
+    () => <Layout {...props} question={question} records={page.records} />,
     [page, JSON.stringify([question, props.columns])],
   )
   return (

@@ -9,6 +9,7 @@ import { Failure, Notice } from '../ui/parts'
 import { save } from '../ui/save'
 import { Text } from '../ui/Text'
 import { useLoad } from '../ui/useLoad'
+import { Meaning, saveEvidence } from './Evidence'
 import type { Inquiry } from './useAnswer'
 
 type Format = 'csv' | 'jsonl' | 'evidence'
@@ -21,7 +22,7 @@ const EXPORTS = [
 export function useSaving(
   inquiry: Inquiry,
   count: number | undefined,
-): { buttons: JSX.Element | false; outcome: JSX.Element | false } {
+): { buttons: JSX.Element; absence: JSX.Element | false; outcome: JSX.Element | false } {
   const { source, answer, subject, work } = inquiry
   const [wish, setWish] = useState<{ format: Format; subject: string }>()
   // Returning to an earlier question must not save its file again.
@@ -31,24 +32,27 @@ export function useSaving(
     answer &&
       format &&
       (async signal => {
-        const isEvidence = format === 'evidence'
-        const data = await source.client.blob(source.path(isEvidence ? 'evidence' : 'export'), {
-          // An export is always in the order of storing.
-          body: { ...answer.selection, sort: isEvidence ? answer.sort : undefined },
-          query: isEvidence ? {} : { format },
-          accept: '*/*',
-          signal,
-        })
-        const name = isEvidence ? `${source.name}-evidence.html` : `${source.name}.${format}`
-        save(name, data)
-        return name
+        if (format === 'evidence') return saveEvidence(source, answer, signal)
+        const name = `${source.name}.${format}`
+        // An export is always in the order of storing.
+        const call = { body: answer.selection, query: { format }, accept: '*/*', signal }
+        save(name, await source.client.blob(source.path('export'), call))
+        return { name, proof: undefined }
       }),
     [wish],
     { work },
   )
   const start = (format: Format) => setWish({ format, subject })
 
-  const buttons = source.may('read') && (
+  const evidenceButton = (label: string) =>
+    source.may('prove') && (
+      <button type="button" class="button small primary" onClick={() => start('evidence')}>
+        <Icon name="shield" />
+        {label}
+      </button>
+    )
+
+  const buttons = (
     <>
       <Menu
         class="small"
@@ -81,12 +85,7 @@ export function useSaving(
           </div>
         )}
       </Menu>
-      {source.may('prove') && (
-        <button type="button" class="button small primary" onClick={() => start('evidence')}>
-          <Icon name="shield" />
-          Save evidence
-        </button>
-      )}
+      {evidenceButton('Save evidence')}
     </>
   )
   const outcome = format !== undefined && (
@@ -94,24 +93,18 @@ export function useSaving(
       {saved.error && <Failure error={saved.error} retry={saved.reload} />}
       {saved.isLoading && <Notice>The server is writing the file.</Notice>}
       {saved.value && (
-        <Notice>
-          Saved as{' '}
-          <b>
-            <Text text={saved.value} />
-          </b>
-          .{' '}
-          {format === 'evidence' && (
-            <>
-              It opens offline and checks itself. Its reader also needs the verifier key, from a
-              source that they trust.{' '}
-              <a href="/console/checker.html" target="_blank" rel="noreferrer">
-                Open the checker
-              </a>
-            </>
-          )}
+        <Notice tone={saved.value.proof?.lack ? 'warn' : 'neutral'}>
+          <p>
+            Saved as{' '}
+            <b>
+              <Text text={saved.value.name} />
+            </b>
+            .
+          </p>
+          {saved.value.proof && <Meaning proof={saved.value.proof} />}
         </Notice>
       )}
     </div>
   )
-  return { buttons, outcome }
+  return { buttons, absence: evidenceButton('Prove that none exists'), outcome }
 }

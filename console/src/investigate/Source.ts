@@ -1,15 +1,12 @@
 // The requests of Investigate about one collection.
 
 import { type Client, collectionPath } from '../api/client'
-import type { Json, JsonObject } from '../api/json'
+import type { Json } from '../api/json'
 import { may, type Permission, type Session } from '../api/session'
 import type { Collection, Page, StoredRecord } from '../api/types'
 import type { Selection } from './question/question'
 
 export const PAGE_RECORDS = 50
-
-/** The server reads at most this many records for a page of changes. */
-const WINDOW_MAX = 100_000
 
 export interface Group {
   count: number
@@ -68,47 +65,13 @@ export class Source {
     return (await this.client.json<{ episodes: Episode[] }>(this.path('unusual'), call)).episodes
   }
 
-  /** One page of a selection. A token without `read` gets the changes, newest first. */
+  /** One page of a selection. */
   page(selection: Selection, sort: string[], cursor: string | undefined, signal: AbortSignal) {
-    if (this.may('read'))
-      return this.find({ ...selection, sort, limit: PAGE_RECORDS, cursor }, signal)
-    return this.changesUntil(Number(cursor ?? selection.as_of_seq), selection.filter, signal)
+    return this.find({ ...selection, sort, limit: PAGE_RECORDS, cursor }, signal)
   }
 
   /** The revision with this sequence number, unless there is none or it was erased. */
   async record(seq: number, signal: AbortSignal): Promise<StoredRecord | undefined> {
-    if (!this.may('read')) return (await this.changes(seq - 1, seq, {}, signal))[0]
     return (await this.find({ filter: { $seq: seq }, all_revisions: true }, signal)).records[0]
-  }
-
-  /** Changes can only be read forwards, so this reads growing windows of the log from its end. */
-  private async changesUntil(last: number, filter: JsonObject, signal: AbortSignal): Promise<Page> {
-    const found: StoredRecord[] = []
-    let until = last
-    for (let window = 4 * PAGE_RECORDS; until > 0 && found.length <= PAGE_RECORDS; ) {
-      const after = Math.max(until - window, 0)
-      const records = await this.changes(after, until, filter, signal)
-      found.push(...records.slice(-PAGE_RECORDS - 1).reverse())
-      until = after
-      window = Math.min(window * 4, WINDOW_MAX)
-    }
-    const next = found[PAGE_RECORDS]
-    return { records: found.slice(0, PAGE_RECORDS), next_cursor: next ? String(next.seq) : null }
-  }
-
-  private async changes(after: number, until: number, filter: JsonObject, signal: AbortSignal) {
-    const records: StoredRecord[] = []
-    let cursor: string | undefined
-    do {
-      const query = { after, until, filter: JSON.stringify(filter), limit: 1000, cursor }
-      const page = await this.client.json<Page>(this.path('changes'), {
-        query,
-        signal,
-        exact: true,
-      })
-      records.push(...page.records)
-      cursor = page.next_cursor ?? undefined
-    } while (cursor)
-    return records
   }
 }

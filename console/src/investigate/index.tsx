@@ -4,9 +4,9 @@ import './investigate.css'
 import './record/record.css'
 import type { JSX } from 'preact'
 import { useLayoutEffect, useMemo, useRef } from 'preact/hooks'
-import { mayInvestigate, useSession } from '../api/session'
+import { may, useSession } from '../api/session'
 import { navigate, useAddress } from '../ui/address'
-import { Command, Empty, Failure, Notice } from '../ui/parts'
+import { Command, Empty, Failure } from '../ui/parts'
 import { Text } from '../ui/Text'
 import { FieldList } from './FieldList'
 import { Histogram } from './histogram/Histogram'
@@ -23,7 +23,7 @@ import type { Narrow } from './Value'
 export function Investigate(): JSX.Element {
   const { access } = useSession()
   const { view, parameters } = useAddress()
-  const names = access.collections.map(it => it.name).filter(name => mayInvestigate(access, name))
+  const names = access.collections.map(it => it.name).filter(name => may(access, 'read', name))
   const question = readQuestion(parameters)
   const first = names.find(name => !name.startsWith('_')) ?? names[0]
   const collection = question.collection || first
@@ -66,11 +66,7 @@ function Investigation({ names, question }: { names: string[]; question: Questio
   const rights = session.access.collections.find(it => it.name === question.collection)?.may.join()
   const source = useMemo(() => new Source(session, question.collection), [session.client, rights])
   const { load, inquiry, isBusy, liveError } = useAnswer(source, question)
-  const mayRead = source.may('read')
-  const count = useDetail(
-    inquiry,
-    mayRead ? (it, signal) => source.count(it.selection, signal) : undefined,
-  )
+  const count = useDetail(inquiry, (it, signal) => source.count(it.selection, signal))
 
   // The last records that were found name the fields, also while a question loads or finds nothing.
   const sample = useRef(load.value?.page.records ?? [])
@@ -96,13 +92,7 @@ function Investigation({ names, question }: { names: string[]; question: Questio
       <div class="inquiry">
         <QuestionBar inquiry={inquiry} names={names} ask={ask} reload={load.reload} />
         {liveError && <Failure error={liveError} />}
-        {!mayRead && (
-          <Notice>
-            Your token may follow this collection, so you see each stored revision, newest first.
-            Counts, sorting, history and files need the permission <code>read</code>.
-          </Notice>
-        )}
-        {mayRead && hasHistogram && <Histogram inquiry={inquiry} fields={fields} ask={ask} />}
+        {hasHistogram && <Histogram inquiry={inquiry} fields={fields} ask={ask} />}
         <div class="findings">
           <Results {...{ inquiry, load, count, isBusy, columns, ask, narrow }} />
           {fields.length > 0 && <FieldList {...{ inquiry, count, fields, columns, ask, narrow }} />}

@@ -34,11 +34,6 @@ export function useAnswer(source: Source, question: Question) {
 
   async function ask(signal: AbortSignal): Promise<Answer> {
     const asked = selectionOf(question)
-    if (!source.may('read') && asked.as_of) {
-      throw new Error(
-        'This address shows an earlier moment, which needs the permission read. Remove the moment.',
-      )
-    }
     const collection = await source.describe(signal)
     const isPast = Date.parse(asked.as_of ?? '') < Date.parse(collection.last_changed_at ?? '')
     const selection = isPast

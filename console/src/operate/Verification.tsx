@@ -97,7 +97,7 @@ function Findings({ report }: { report: Report }): JSX.Element {
   const verdict = interrupted ? 'Stopped before the end' : 'No faults'
   return (
     <>
-      <Notice tone={faults.length > 0 ? 'bad' : interrupted ? 'warn' : 'good'}>
+      <Notice tone={faults.length > 0 ? 'bad' : interrupted ? 'warn' : 'neutral'}>
         <strong>{faults.length > 0 ? counted(faults.length, 'fault') : verdict}.</strong> Read{' '}
         {records} in {time}.
         {faults.length > 0 && (
@@ -124,7 +124,7 @@ function Findings({ report }: { report: Report }): JSX.Element {
         </p>
       ))}
       <p class="muted small">
-        This run trusts the keys in the database. An auditor uses their own:{' '}
+        This result is claimed by the server. An auditor checks on their own machine:{' '}
         <code>blockdb verify --verifier-key FILE</code>
       </p>
     </>

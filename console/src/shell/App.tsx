@@ -2,7 +2,7 @@
 
 import type { ComponentChildren, ComponentType, JSX } from 'preact'
 import { useEffect, useErrorBoundary, useLayoutEffect, useMemo } from 'preact/hooks'
-import { type Access, may, mayInvestigate, type Session, SessionContext } from '../api/session'
+import { type Access, may, type Session, SessionContext } from '../api/session'
 import { Investigate } from '../investigate'
 import { Operate } from '../operate'
 import { Trust } from '../trust'
@@ -35,7 +35,7 @@ const OFFERS: Offer[] = [
     icon: 'search',
     Content: Investigate,
     isAllowed: access =>
-      may(access, 'read') || access.collections.some(it => mayInvestigate(access, it.name)),
+      may(access, 'read') || access.collections.some(it => may(access, 'read', it.name)),
   },
   TRUST,
   {

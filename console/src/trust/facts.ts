@@ -2,9 +2,13 @@
 
 export type Coverage = 'complete' | 'partial' | 'missing' | 'failed' | 'unknown'
 
+export type Standing = 'claimed' | 'open' | 'failed'
+
 export interface Fact {
   name: 'signed' | 'witnessed' | 'published' | 'verified' | 'backed_up'
   state: Coverage
+  /** Whether the copies are on the disk of the database. */
+  is_local: boolean
   at: string | null
   size: number | null
   detail: string
@@ -17,6 +21,8 @@ export interface Facts {
   size: number
   folder: string | null
   facts: Fact[]
+  /** The verdict. The server decides nothing better than `claimed`. */
+  assessment: { standing: Standing; requirements: { standing: Standing }[] }
 }
 
 export const TITLES: Record<Fact['name'], string> = {

@@ -6,6 +6,7 @@ import { useState } from 'preact/hooks'
 import { useSession } from '../api/session'
 import { counted } from '../ui/format'
 import { Empty } from '../ui/parts'
+import { ForAuditors } from './ForAuditors'
 import { Protection } from './Protection'
 
 /** Each shown collection causes a request, so a long list is shown in parts. */
@@ -23,12 +24,7 @@ export function Trust(): JSX.Element {
         <div>
           <h1>Trust</h1>
           <p class="muted">
-            What the database reports about itself. For proof, check evidence with your own key in
-            the{' '}
-            <a href="/console/checker.html" target="_blank" rel="noopener">
-              checker
-            </a>
-            .
+            What the server claims about itself. Your browser has checked none of it.
           </p>
         </div>
         {all.length > PART && (
@@ -42,6 +38,7 @@ export function Trust(): JSX.Element {
           />
         )}
       </div>
+      <ForAuditors />
       {names.slice(0, shown).map((name, index) => (
         <Protection key={name} collection={name} isOpen={index === 0} />
       ))}

@@ -51,7 +51,7 @@ export function TimeMenu({ inquiry, ask }: { inquiry: Inquiry; ask: Ask }): JSX.
 }
 
 function TimeForm({ inquiry, ask }: { inquiry: Inquiry; ask: Ask }): JSX.Element {
-  const { question, source, answer } = inquiry
+  const { question, answer } = inquiry
   const [fault, setFault] = useState<Error>()
 
   function submit(event: Event): void {
@@ -98,22 +98,20 @@ function TimeForm({ inquiry, ask }: { inquiry: Inquiry; ask: Ask }): JSX.Element
       </fieldset>
       {field('from', 'From')}
       {field('to', 'Before')}
-      {source.may('read') && (
-        <div class="stack earlier">
-          {field('as_of', 'Show the collection as it was at')}
-          {(answer?.collection.settings.revisions || question.revisions) && (
-            <label class="row">
-              <input
-                type="checkbox"
-                name="revisions"
-                value="all"
-                defaultChecked={question.revisions !== ''}
-              />
-              Include old revisions
-            </label>
-          )}
-        </div>
-      )}
+      <div class="stack earlier">
+        {field('as_of', 'Show the collection as it was at')}
+        {(answer?.collection.settings.revisions || question.revisions) && (
+          <label class="row">
+            <input
+              type="checkbox"
+              name="revisions"
+              value="all"
+              defaultChecked={question.revisions !== ''}
+            />
+            Include old revisions
+          </label>
+        )}
+      </div>
       {fault && <Failure error={fault} />}
       <div class="row">
         <span class="muted small">Times are in UTC.</span>

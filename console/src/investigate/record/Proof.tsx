@@ -5,6 +5,7 @@ import type { JSX } from 'preact'
 import { useState } from 'preact/hooks'
 import { Problem } from '../../api/client'
 import type { StoredRecord } from '../../api/types'
+import { Checker } from '../../ui/Checker'
 import { counted, formatCount } from '../../ui/format'
 import { Icon } from '../../ui/Icon'
 import { Failure, Loaded, Notice } from '../../ui/parts'
@@ -81,11 +82,8 @@ export function Proof({ source, record }: { source: Source; record: StoredRecord
       )}
       <Notice>
         This is the server’s own account. To check it, save{' '}
-        {hasRoute ? 'the receipt' : 'evidence of this record'} and open it in{' '}
-        <a href="/console/checker.html" target="_blank" rel="noreferrer">
-          the checker
-        </a>{' '}
-        with your copy of the verifier key.
+        {hasRoute ? 'the receipt' : 'evidence of this record'} and check it with your copy of the
+        verifier key. <Checker />
       </Notice>
       {receipt.error && <Failure error={receipt.error} />}
       {hasRoute && (

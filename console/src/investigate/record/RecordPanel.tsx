@@ -37,8 +37,10 @@ export function RecordPanel({ source, question, ask, narrow }: Props): JSX.Eleme
     return () => queueMicrotask(() => document.activeElement === document.body && opener?.focus())
   }, [seq])
 
-  const tabs: [string, string][] = [['', 'Document']]
-  if (source.may('read')) tabs.push(['history', 'History'])
+  const tabs: [string, string][] = [
+    ['', 'Document'],
+    ['history', 'History'],
+  ]
   if (source.may('prove')) tabs.push(['proof', 'Proof'])
   const tab = tabs.some(([name]) => name === question.tab) ? question.tab : ''
   return (

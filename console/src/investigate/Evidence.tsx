@@ -1,0 +1,77 @@
+// Saves an evidence file, and says what it proves.
+
+import type { JSX } from 'preact'
+import { useSession } from '../api/session'
+import { Checker } from '../ui/Checker'
+import { counted, formatCount } from '../ui/format'
+import { save } from '../ui/save'
+import { Text } from '../ui/Text'
+import type { Source } from './Source'
+import type { Answer } from './useAnswer'
+
+/** The server refuses a file with more records. */
+const RECORDS_MAX = 5000
+
+interface Proof {
+  records: number
+  /** Why the file does not prove that no other record matches. Empty if it does. */
+  lack: string
+}
+
+export async function saveEvidence(source: Source, answer: Answer, signal: AbortSignal) {
+  const matches = await source.count(answer.selection, signal)
+  const isCut = matches > RECORDS_MAX
+  // A position would limit the proof to an earlier state. It is only needed if the screen shows one.
+  const { as_of_seq, ...present } = answer.selection
+  const [now, shown] = [await source.describe(signal), answer.collection]
+  const isCurrent = now.records === shown.records && now.last_changed_at === shown.last_changed_at
+  const selection = isCurrent ? present : answer.selection
+  const body = { ...selection, sort: answer.sort, limit: isCut ? RECORDS_MAX : undefined }
+  const { data, headers } = await source.client.file(source.path('evidence'), { body, signal })
+  const name = `${source.name}-evidence.html`
+  save(name, data)
+  const lack = isCut
+    ? `It has only the first ${formatCount(RECORDS_MAX)} of ${formatCount(matches)}. Narrow the search to get all matches.`
+    : decodeURIComponent(headers.get('blockdb-incomplete') ?? '')
+  const records = headers.get('blockdb-records')
+  if (records === null)
+    throw new Error(
+      `${name} was saved, but a proxy has removed its description. Open it to see what it proves.`,
+    )
+  return { name, proof: { records: Number(records), lack } satisfies Proof }
+}
+
+export function Meaning({ proof }: { proof: Proof }): JSX.Element {
+  const { access } = useSession()
+  const records = counted(proof.records, 'record')
+  return (
+    <>
+      {proof.lack ? (
+        <>
+          <p>
+            It has the proofs of {records}, but <b>does not prove that no other record matches</b>.
+          </p>
+          <p class="sentence">
+            <Text text={proof.lack} lengthMax={600} />
+          </p>
+          {access.read_only && proof.records < RECORDS_MAX && (
+            <p>
+              This console cannot sign. <code>blockdb evidence</code> can, so its file may prove
+              more.
+            </p>
+          )}
+        </>
+      ) : (
+        <p>
+          {proof.records > 0
+            ? `It has the proofs of ${records}, and the proof that no other record matches.`
+            : 'It has the proof that no record matches.'}
+        </p>
+      )}
+      <p>
+        It opens offline, and asks for the verifier key. Its reader must get this key from a source
+        that they trust. <Checker />
+      </p>
+    </>
+  )
+}
