@@ -7,7 +7,7 @@ import { invalid } from './errors.js'
 import { readInfo } from './info.js'
 import { root } from './native.js'
 import type { Field, Filter } from './queries.js'
-import type { CheckOptions } from './receipt.js'
+import type { Assessment, CheckOptions } from './receipt.js'
 import { type Document, readRecord, type Record } from './records.js'
 import type { Timestamp } from './timestamp.js'
 import { type Argument, Encoded } from './writer.js'
@@ -102,6 +102,18 @@ export interface CheckedAnswer<D extends object = Document> {
   since: 'same' | 'ahead' | 'behind' | null
   /** Which earlier log of this name the log replaces, and whether it continues it, in words. */
   replaces: string | null
+  /** What is proven and what is not. */
+  assessment: Assessment
+}
+
+/**
+ * Emits each warning of an assessment as a process warning.
+ * @internal
+ */
+export function warnOf({ requirements }: Assessment): void {
+  for (const { isWarning, text } of requirements) {
+    if (isWarning) process.emitWarning(text, 'ProofWarning')
+  }
 }
 
 /** The names of the options in `QuestionOptions`. */
@@ -147,6 +159,7 @@ export function checkAnswer<D extends object = Document>(
     const filter = response.value() as Document
     const records: Record<D>[] = []
     while (response.left > 0) records.push(readRecord<D>(response) as Record<D>)
+    warnOf(report.assessment)
     return { ...report, filter, records }
   })
 }

@@ -4,6 +4,7 @@ import { types } from 'node:util'
 import { Database } from './database.js'
 import { invalid } from './errors.js'
 import { type Recovery, type RepairReport, readInfo, type RestoreReport } from './info.js'
+import { warnOf } from './answers.js'
 import { checkOptions, textOf, wholeOf } from './arguments.js'
 import { type Answer, type Line, type Mode, type Waiting } from './line.js'
 import { line as direct } from './direct.js'
@@ -212,8 +213,11 @@ export function check<D extends object = Document>(
       () => answer.value(),
     )
     const time = answer.value() as string | null
+    const assessment = readInfo<Checked['assessment']>(answer)
     const record = readRecord<D>(answer) as Record<D>
+    warnOf(assessment)
     const checked = {
+      assessment,
       origin,
       collection: record.collection,
       record,

@@ -16,6 +16,24 @@ export interface CheckOptions {
   witnesses?: number
 }
 
+/** The verdict of a check. It has the shape of the one in the report of `verify`. */
+export interface Assessment {
+  /** The worst standing of what you have asked for. */
+  standing: Standing
+  /** The verdict in one sentence. */
+  summary: string
+  /** What the check has looked at. Show those with `isWarning` to the user. */
+  requirements: {
+    topic: string
+    standing: Standing
+    isRequired: boolean
+    isWarning: boolean
+    text: string
+  }[]
+}
+
+type Standing = 'proven' | 'claimed' | 'open' | 'failed'
+
 /** The verified content of a receipt. A receipt never proves that a record is the newest revision of its key. */
 export interface Checked<D extends object = Document> {
   /** Origin of the log. */
@@ -36,4 +54,6 @@ export interface Checked<D extends object = Document> {
   since?: 'same' | 'ahead' | 'behind'
   /** Which earlier log of this name the log replaces, and whether it continues it, in words. */
   replaces?: string
+  /** What is proven and what is not. */
+  assessment: Assessment
 }

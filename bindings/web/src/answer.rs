@@ -5,7 +5,8 @@ use minicbor::Encoder;
 use crate::call::{Options, VEC_WRITES, Written, encode_record, progress_word};
 use crate::document::Document;
 use crate::error::Result;
-use crate::proof::answer::{AnswerOptions, AnswerVerdict, Auditor, check_answer};
+use crate::proof::answer::{AnswerOptions, AnswerVerdict, Auditor};
+use crate::proof::{Assessment, Reader};
 
 /// Checks an answer. The result is an array of the verdict's fields in the order in which `node/verifier/src/answer.ts`
 /// reads them. Absent values are null.
@@ -23,17 +24,24 @@ pub fn checked(options: &[u8], answer: &[u8]) -> Result<Vec<u8>> {
     };
     let expected =
         expected.with_form(options.history == Some(true), options.totals == Some(true))?;
-    let verdict = check_answer(answer, &options.keys()?, expected)?;
+    let (keys, now_us) = (options.keys()?, options.now_ms.map(|ms| ms.saturating_mul(1000)));
+    let (verdict, assessment) = Reader { now_us, ..Reader::new(&keys) }.answer(answer, expected)?;
+    assessment.to_result()?;
     let mut result = Vec::new();
-    encode(&verdict, &mut Encoder::new(&mut result)).expect(VEC_WRITES);
+    encode(&verdict, &assessment, &mut Encoder::new(&mut result)).expect(VEC_WRITES);
     Ok(result)
 }
 
-fn encode(verdict: &AnswerVerdict, out: &mut Encoder<&mut Vec<u8>>) -> Written {
+fn encode(
+    verdict: &AnswerVerdict,
+    assessment: &Assessment,
+    out: &mut Encoder<&mut Vec<u8>>,
+) -> Written {
     let (claim, found) = (&verdict.claim, &verdict.records);
     let records = found.iter().filter(|found| found.content.is_ok()).count() as u64;
     let sum = verdict.totals.zip(claim.definition.sum());
-    out.array(19)?.str(&verdict.checkpoint.origin)?.str(&verdict.collection)?;
+    out.array(20)?.str(&serde_json::json!(assessment).to_string())?;
+    out.str(&verdict.checkpoint.origin)?.str(&verdict.collection)?;
     out.writer_mut().extend_from_slice(claim.question.filter.as_bytes());
     out.str(claim.question.form.as_str())?
         .encode(claim.question.as_of_seq)?

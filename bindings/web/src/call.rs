@@ -7,7 +7,9 @@ use serde::Deserialize;
 
 use crate::document::Document;
 use crate::error::{Code, Error, Result};
-use crate::proof::{self, CheckOptions, CoseStanding, Leaf, Progress, Verdict, VerifierKeys};
+use crate::proof::{
+    Assessment, CheckOptions, CoseStanding, Leaf, Progress, Reader, Verdict, VerifierKeys,
+};
 
 pub const VEC_WRITES: &str = "writing to a vector cannot fail";
 
@@ -52,15 +54,17 @@ pub extern "C" fn check_answer(options: usize) -> *const u8 {
     exchange.as_ptr()
 }
 
-/// Checks the file in the request for a page. Its first `keys` bytes are the user's keys. Returns the address of the result,
-/// a text with the report in JSON.
+/// Checks the file in the request for a page. Its first `keys` bytes are the user's keys, and the next `pages` bytes the hashes
+/// of the known pages, if the page can judge this. Returns the address of the result, a text with the report in JSON.
 #[allow(unsafe_code, reason = "no other library is linked that could export the same name")]
 #[unsafe(no_mangle)]
-pub extern "C" fn report(keys: usize) -> *const u8 {
+pub extern "C" fn report(keys: usize, pages: usize, now_ms: f64) -> *const u8 {
     let mut exchange = exchange();
     let request = std::mem::take(&mut *exchange);
-    let (keys, file) = request.split_at(keys);
-    Encoder::new(&mut *exchange).str(&crate::report::of(keys, file)).expect(VEC_WRITES);
+    let (keys, rest) = request.split_at(keys);
+    let (pages, file) = rest.split_at(pages);
+    let report = crate::report::of(keys, pages, file, (now_ms * 1e3) as i64);
+    Encoder::new(&mut *exchange).str(&report).expect(VEC_WRITES);
     exchange.as_ptr()
 }
 
@@ -81,6 +85,8 @@ pub struct Options {
     pub as_of_seq: Option<u64>,
     pub auditor: Option<String>,
     pub audits: Option<String>,
+    /// The caller's clock.
+    pub now_ms: Option<i64>,
 }
 
 impl Options {
@@ -135,10 +141,12 @@ pub fn take_document(verdict: &mut Verdict) -> Result<Option<Document>> {
 /// reads them. Absent values are null.
 fn checked(options: &[u8], receipt: &[u8]) -> Result<Vec<u8>> {
     let options = Options::parse(options)?;
-    let mut verdict = proof::check(receipt, &options.keys()?, options.required())?;
+    let keys = options.keys()?;
+    let (mut verdict, assessment) = Reader::new(&keys).receipt(receipt, options.required())?;
     let document = take_document(&mut verdict)?;
+    assessment.to_result()?;
     let mut result = Vec::new();
-    encode(&verdict, &mut Encoder::new(&mut result)).expect(VEC_WRITES);
+    encode(&verdict, &assessment, &mut Encoder::new(&mut result)).expect(VEC_WRITES);
     match document {
         Some(document) => result.extend_from_slice(document.as_bytes()),
         None => drop(Encoder::new(&mut result).map(0).expect(VEC_WRITES)),
@@ -150,13 +158,14 @@ fn checked(options: &[u8], receipt: &[u8]) -> Result<Vec<u8>> {
 pub type Written = std::result::Result<(), minicbor::encode::Error<std::convert::Infallible>>;
 
 /// Writes all fields but the last one, the document.
-fn encode(verdict: &Verdict, out: &mut Encoder<&mut Vec<u8>>) -> Written {
+fn encode(verdict: &Verdict, assessment: &Assessment, out: &mut Encoder<&mut Vec<u8>>) -> Written {
     let cose = match verdict.cose {
         CoseStanding::Absent => "absent",
         CoseStanding::PathHolds => "path_holds",
         CoseStanding::Signed => "signed",
     };
-    out.array(17)?
+    out.array(18)?
+        .str(&serde_json::json!(assessment).to_string())?
         .str(&verdict.origin)?
         .str(&verdict.collection)?
         .u64(verdict.size)?

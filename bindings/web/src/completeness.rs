@@ -4,7 +4,6 @@ use serde::Serialize;
 
 use crate::document::Timestamp;
 use crate::proof::answer::AnswerVerdict;
-use crate::reader::completeness::earlier_position;
 
 /// A page lists this many erased revisions, and counts the others.
 const ERASED_LISTED_MAX: usize = 100;
@@ -17,7 +16,6 @@ pub struct Complete {
     form: &'static str,
     time: String,
     earlier_position: Option<String>,
-    statement: String,
     count: Option<String>,
     sum: Option<(String, String)>,
     erased: String,
@@ -38,8 +36,7 @@ impl Complete {
             filter: claim.question.filter.to_json(),
             form: claim.question.form.as_str(),
             time: Timestamp::from_micros(claim.time_us).to_string(),
-            earlier_position: earlier_position(claim).map(|seq| seq.to_string()),
-            statement: claim.statement.seq.to_string(),
+            earlier_position: claim.earlier_position().map(|seq| seq.to_string()),
             count: verdict.totals.map(|totals| totals.count.to_string()),
             sum: sum.map(|(field, totals)| (field.to_owned(), totals.sum.to_string())),
             erased: claim.erased.to_string(),

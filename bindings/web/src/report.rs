@@ -1,5 +1,5 @@
 //! The report that the pages of `node/verifier/page` show for a receipt, an answer or an evidence file. `report.ts` has its
-//! type. The verdict is decided here, and the pages only put it into words.
+//! type. The verdict is the [`Assessment`] that the command shows too, and the pages only display it.
 //!
 //! Numbers from the data are texts, because JavaScript rounds large integers.
 
@@ -12,15 +12,16 @@ use crate::completeness::Complete;
 use crate::document::{Document, Object, Timestamp, Value};
 use crate::error::{Code, Error, Result};
 use crate::limits::VERIFIER_KEYS_BYTES_MAX;
-use crate::proof::answer::{AnswerOptions, Pieces, check_answer, is_answer};
+use crate::proof::answer::{AnswerOptions, Pieces, is_answer};
 use crate::proof::timestamp::{EarlierStamp, is_timestamp};
 use crate::proof::{
-    self, CheckOptions, Cosigner, KeyKind, Leaf, Note, Receipt, TlogProof, VerifiedCheckpoint,
-    VerifierKeys,
+    self, Assessment, CheckOptions, Cosigner, KeyKind, Leaf, Note, Reader, Receipt, Standing,
+    TlogProof, VerifiedCheckpoint, VerifierKeys,
 };
+use crate::reader::assessing::{assess, assess_page};
 use crate::reader::completeness::Completeness;
 use crate::reader::file::{EvidenceFile, RECORDS_MAX, Remarks, is_html};
-use crate::reader::proofs::{Findings, examine, fingerprint, fingerprints_of_signers};
+use crate::reader::proofs::{Findings, fingerprint, fingerprints_of_signers};
 use crate::text::{decode, hex};
 
 /// A document with more values or bytes is shown as JSON text, because a browser is slow with many elements.
@@ -30,15 +31,17 @@ const TABLE_BYTES_MAX: usize = 64 << 10;
 #[derive(Clone, Copy, Default, Serialize)]
 #[serde(rename_all = "kebab-case")]
 enum Verdict {
-    /// The user's key proves all records.
+    /// Everything is proven, without a warning.
     Proven,
+    /// Everything that the user's file requires is proven, but there is a warning.
+    Warned,
     /// The user has given no key. An evidence file is consistent with its own keys.
     #[default]
     NeedsKey,
-    /// Everything is valid, but the user's keys require more witnesses.
-    NeedsWitnesses,
-    /// An answer is valid as far as it goes, but it lacks pages or leaves.
-    Partial,
+    /// The file is valid as far as it goes, but a required proof is missing.
+    Open,
+    /// The user's key has signed the file, but its log contradicts a checkpoint of the user.
+    OtherHistory,
     /// The file is consistent with its own keys, but not with the user's.
     OtherKey,
     /// The data is changed, or a proof is invalid.
@@ -51,24 +54,29 @@ enum Verdict {
 #[serde(rename_all = "camelCase")]
 struct Report {
     verdict: Verdict,
+    /// The reason for a verdict other than proven.
     detail: Option<String>,
+    /// The requirements, in the order of display.
+    points: Vec<Point>,
     /// Why the user's text is not a list of verifier keys. The file is then checked as without a key.
     key_error: Option<String>,
     /// The fingerprints of the user's keys for logs.
     given_keys: Vec<String>,
     /// The fingerprints of the keys that have signed.
     signers: Vec<String>,
-    page_hash: Option<String>,
     remarks: Option<Remarks>,
     log: Option<Log>,
     records: Vec<Record>,
     /// The claim of an answer.
     complete: Option<Complete>,
-    /// Why the answer in an evidence file proves nothing, although the records are proven.
-    unverified_answer: Option<String>,
-    /// Whether `unverified` would be about the content of an answer, and not about witnesses.
-    #[serde(skip)]
-    lacks_pages: bool,
+}
+
+#[derive(Serialize)]
+struct Point {
+    topic: String,
+    standing: Standing,
+    label: &'static str,
+    text: String,
 }
 
 #[derive(Serialize)]
@@ -116,26 +124,44 @@ enum Step {
     Item(usize),
 }
 
-/// Checks `file` with the user's `keys`, which are the bytes of a text file. Either can be empty. Returns JSON.
-pub fn of(keys: &[u8], file: &[u8]) -> String {
+/// What the user has given as their key.
+enum Given {
+    Nothing,
+    Keys(VerifierKeys),
+    /// It selects among the keys in an evidence file.
+    Fingerprint(String),
+}
+
+/// Checks `file` with the user's `keys`, which are the bytes of a text file. Either can be empty. `pages` has the hashes of the known
+/// pages, and is empty in an evidence file, which cannot vouch for itself. Returns JSON.
+pub fn of(keys: &[u8], pages: &[u8], file: &[u8], now_us: i64) -> String {
     let mut report = Report::default();
-    let keys = read_keys(keys).unwrap_or_else(|error| {
+    let mut given = read_keys(keys).unwrap_or_else(|error| {
         report.key_error = Some(error.detail().to_owned());
-        None
+        Given::Nothing
     });
-    let logs = keys.iter().flat_map(VerifierKeys::iter).filter(|key| key.kind() == KeyKind::Log);
-    report.given_keys = logs.map(fingerprint).collect();
+    if matches!(given, Given::Fingerprint(_)) && !file.is_empty() && !is_html(file) {
+        let why = "a fingerprint is enough only for an evidence file; give the key itself";
+        (report.key_error, given) = (Some(why.to_owned()), Given::Nothing);
+    }
+    let keys = if let Given::Keys(keys) = &given { Some(keys) } else { None };
+    report.given_keys = match &given {
+        Given::Fingerprint(text) => vec![text.clone()],
+        _ => keys.into_iter().flat_map(log_keys).map(fingerprint).collect(),
+    };
     let checked = match is_html(file) {
-        true => report.check_evidence(file, keys.as_ref()),
-        false if is_answer(file) => report.check_answer(file, keys.as_ref()),
-        false => report.check_receipt(file, keys.as_ref()),
+        true => report.check_evidence(file, &given, pages, now_us),
+        false if is_answer(file) => report.check_answer(file, keys, now_us),
+        false => report.check_receipt(file, keys),
     };
     if let Err(error) = checked {
         report.detail = Some(error.detail().to_owned());
+        let is_own_signer = report.signers.iter().any(|it| report.given_keys.contains(it));
+        let has_checkpoints = keys.is_some_and(|keys| !keys.checkpoints().is_empty());
         report.verdict = match error.code() {
-            Code::Unverified if report.lacks_pages => Verdict::Partial,
-            Code::Unverified => Verdict::NeedsWitnesses,
+            Code::Unverified => Verdict::Open,
             Code::IntegrityViolation if report.signers.is_empty() => Verdict::Invalid,
+            Code::IntegrityViolation if is_own_signer && has_checkpoints => Verdict::OtherHistory,
             Code::IntegrityViolation => Verdict::OtherKey,
             _ => Verdict::Unreadable,
         };
@@ -143,38 +169,69 @@ pub fn of(keys: &[u8], file: &[u8]) -> String {
     serde_json::to_string(&report).expect("texts can always be written")
 }
 
-fn read_keys(bytes: &[u8]) -> Result<Option<VerifierKeys>> {
+fn read_keys(bytes: &[u8]) -> Result<Given> {
     if bytes.len() as u64 > VERIFIER_KEYS_BYTES_MAX {
         return Err(Error::invalid("it is too long for a file of verifier keys"));
     }
     let text = decode(bytes).map_err(|_| Error::invalid("it is not text in UTF-8 or UTF-16"))?;
     refuse_secret(&text, "it")?;
-    (!text.trim().is_empty()).then(|| VerifierKeys::parse(&text)).transpose()
+    let digits: Vec<u8> = text.bytes().filter(|byte| !byte.is_ascii_whitespace()).collect();
+    if digits.is_empty() {
+        return Ok(Given::Nothing);
+    }
+    if digits.len() == 64 && digits.iter().all(u8::is_ascii_hexdigit) {
+        let groups: Vec<_> = digits.chunks(4).map(String::from_utf8_lossy).collect();
+        return Ok(Given::Fingerprint(groups.join(" ").to_ascii_lowercase()));
+    }
+    let keys = VerifierKeys::parse(&text)?;
+    if log_keys(&keys).next().is_none() {
+        return Err(Error::invalid("it lacks the line with the key of the log; give all lines"));
+    }
+    Ok(Given::Keys(keys))
+}
+
+fn log_keys(keys: &VerifierKeys) -> impl Iterator<Item = &proof::VerifierKey> {
+    keys.iter().filter(|key| key.kind() == KeyKind::Log)
 }
 
 impl Report {
-    fn check_evidence(&mut self, html: &[u8], keys: Option<&VerifierKeys>) -> Result<()> {
-        let EvidenceFile { mut remarks, answer, receipts, page_hash } = EvidenceFile::read(html)?;
+    fn check_evidence(
+        &mut self,
+        html: &[u8],
+        given: &Given,
+        pages: &[u8],
+        now_us: i64,
+    ) -> Result<()> {
+        let file = EvidenceFile::read(html)?;
         // The pages never get these keys, so that they cannot offer them as the user's own.
-        let enclosed = enclosed_keys(&std::mem::take(&mut remarks.keys));
-        (self.page_hash, self.remarks) = (Some(page_hash), Some(remarks));
-        if let (Some(answer), []) = (&answer, &receipts[..]) {
-            self.lacks_pages = keys.is_none_or(|keys| has_witnesses(answer, keys));
-        }
+        self.remarks = Some(Remarks { keys: String::new(), ..file.remarks.clone() });
         let check_with = |keys: &VerifierKeys| {
-            examine(&receipts, answer.as_deref(), keys, CheckOptions::default(), |one, options| {
-                record(one, keys, options)
-            })
+            let reader = Reader { now_us: Some(now_us), ..Reader::new(keys) };
+            assess(&file, &reader, CheckOptions::default(), None)
         };
-        match keys.map(check_with) {
-            None => self.show(Verdict::NeedsKey, check_with(&enclosed?)?),
-            Some(Ok(findings)) => self.show(Verdict::Proven, findings),
-            Some(Err(error)) => {
-                if let Ok(findings) = enclosed.and_then(|keys| check_with(&keys)) {
-                    self.signers = findings.fingerprints;
-                }
-                return Err(error);
+        let enclosed = |only| check_with(&enclosed_keys(&file.remarks.keys, only)?);
+        let checked = match given {
+            Given::Nothing => enclosed(None),
+            Given::Keys(keys) => check_with(keys),
+            Given::Fingerprint(text) => enclosed(Some(text.as_str())),
+        };
+        let (findings, mut assessment) = checked.inspect_err(|_| {
+            self.signers = enclosed(None).map(|(it, _)| it.fingerprints).unwrap_or_default();
+        })?;
+        if !pages.is_empty() {
+            let mut known = pages.split(u8::is_ascii_whitespace);
+            assess_page(&mut assessment, known.any(|hash| hash == file.page_hash.as_bytes()));
+        }
+        let Findings { records, anchor, fingerprints, completeness } = findings;
+        let records = records.into_iter().zip(&file.receipts).map(|(it, bytes)| record(it, bytes));
+        let records = records.collect::<Result<_>>()?;
+        self.show(Findings { records, anchor, fingerprints, completeness });
+        match given {
+            Given::Nothing => {
+                let foreign = assessment.deciding().filter(|it| it.topic == "page");
+                self.detail = foreign.map(|it| it.text.clone());
             }
+            _ => self.conclude(&assessment),
         }
         Ok(())
     }
@@ -183,22 +240,33 @@ impl Report {
         // As for the command, only a readable receipt can be invalid.
         let receipt = Receipt::read(bytes).map_err(|error| Error::invalid(error.detail()))?;
         let Some(keys) = keys else { return Ok(()) };
-        let records = vec![record(bytes, keys, CheckOptions::default())?];
+        let (verdict, assessment) = Reader::new(keys).receipt(bytes, CheckOptions::default())?;
+        let records = vec![record(verdict, bytes)?];
         let signed =
             VerifiedCheckpoint::verify(&TlogProof::parse(&receipt.proof)?.checkpoint, keys)?;
         let (anchor, fingerprints) =
             (signed.checkpoint().clone(), fingerprints_of_signers(&signed, keys));
-        let completeness = Completeness::NotClaimed;
-        self.show(Verdict::Proven, Findings { records, anchor, fingerprints, completeness });
+        self.show(Findings {
+            records,
+            anchor,
+            fingerprints,
+            completeness: Completeness::NotClaimed,
+        });
+        self.conclude(&assessment);
         Ok(())
     }
 
-    fn check_answer(&mut self, bytes: &[u8], keys: Option<&VerifierKeys>) -> Result<()> {
+    fn check_answer(
+        &mut self,
+        bytes: &[u8],
+        keys: Option<&VerifierKeys>,
+        now_us: i64,
+    ) -> Result<()> {
         // As for the command, only an answer with a readable head can be invalid.
         let head = Pieces(bytes).head().map_err(|error| Error::invalid(error.detail()))?;
         let Some(keys) = keys else { return Ok(()) };
-        self.lacks_pages = has_witnesses(bytes, keys);
-        let verdict = check_answer(bytes, keys, AnswerOptions::default())?;
+        let reader = Reader { now_us: Some(now_us), ..Reader::new(keys) };
+        let (verdict, assessment) = reader.answer(bytes, AnswerOptions::default())?;
         let shown = verdict.records.iter().filter_map(|it| Some((it, it.content.as_ref().ok()?)));
         let count = shown.clone().count();
         if count > RECORDS_MAX {
@@ -213,26 +281,22 @@ impl Report {
             Record::of(&found.key, &found.leaf, Some(document), &verdict.witnesses)
         });
         let signed = VerifiedCheckpoint::verify(&head.checkpoint, keys)?;
-        let findings = Findings {
+        self.show(Findings {
             records: records.collect::<Result<_>>()?,
             anchor: verdict.checkpoint.clone(),
             fingerprints: fingerprints_of_signers(&signed, keys),
             completeness: Completeness::Stated(Box::new(verdict)),
-        };
-        self.show(Verdict::Proven, findings);
+        });
+        self.conclude(&assessment);
         Ok(())
     }
 
-    fn show(&mut self, verdict: Verdict, findings: Findings<Record>) {
+    fn show(&mut self, findings: Findings<Record>) {
         let Findings { records, anchor, fingerprints, completeness } = findings;
         let mut replaces = records.first().and_then(|record| record.replaces.clone());
-        match completeness {
-            Completeness::NotClaimed => {}
-            Completeness::Unverified(why) => self.unverified_answer = Some(why),
-            Completeness::Stated(answer) => {
-                replaces = answer.replaces.as_ref().map(ToString::to_string);
-                self.complete = Some(Complete::of(&answer));
-            }
+        if let Completeness::Stated(answer) = completeness {
+            replaces = answer.replaces.as_ref().map(ToString::to_string);
+            self.complete = Some(Complete::of(&answer));
         }
         self.log = Some(Log {
             collection: proof::LogName::of(&anchor.origin).collection().to_owned(),
@@ -241,32 +305,49 @@ impl Report {
             replaces,
             origin: anchor.origin,
         });
-        (self.verdict, self.signers, self.records) = (verdict, fingerprints, records);
+        (self.signers, self.records) = (fingerprints, records);
+    }
+
+    fn conclude(&mut self, assessment: &Assessment) {
+        (self.verdict, self.detail) = match assessment.to_result() {
+            Ok(()) if assessment.is_green() => (Verdict::Proven, None),
+            Ok(()) => (Verdict::Warned, assessment.warnings().next().map(|it| it.text.clone())),
+            Err(error) if error.code() == Code::Unverified => {
+                (Verdict::Open, Some(error.detail().to_owned()))
+            }
+            Err(error) => (Verdict::Invalid, Some(error.detail().to_owned())),
+        };
+        let points = assessment.in_order().map(|it| Point {
+            topic: it.topic.clone(),
+            standing: it.standing,
+            label: it.standing.label(),
+            text: it.text.clone(),
+        });
+        self.points = points.collect();
     }
 }
 
-/// Whether the checkpoint of an answer has as many witnesses as `keys` require.
-fn has_witnesses(answer: &[u8], keys: &VerifierKeys) -> bool {
-    let head = Pieces(answer).head();
-    let signed = head.and_then(|head| VerifiedCheckpoint::verify(&head.checkpoint, keys));
-    signed.is_ok_and(|signed| signed.witnesses().len() >= keys.witnesses_min())
-}
-
-/// The keys for logs among those in a file. Witnesses and rules are left out, because only the user can choose them.
-fn enclosed_keys(text: &str) -> Result<VerifierKeys> {
+/// The keys for logs among those in a file, or `only` the one with this fingerprint. Witnesses and rules are left out, because only the
+/// user can choose them.
+fn enclosed_keys(text: &str, only: Option<&str>) -> Result<VerifierKeys> {
     let invalid = |detail: &str| {
         Error::new(Code::IntegrityViolation, format!("the keys in the file are invalid: {detail}"))
     };
     let mut keys = VerifierKeys::new();
     let all = VerifierKeys::parse(text).map_err(|error| invalid(error.detail()))?;
-    for key in all.iter().filter(|key| key.kind() == KeyKind::Log) {
+    for key in log_keys(&all).filter(|key| only.is_none_or(|only| fingerprint(key) == only)) {
         keys.push(key.clone())?;
     }
-    if keys.is_empty() { Err(invalid("none is for a log")) } else { Ok(keys) }
+    match (keys.is_empty(), only) {
+        (false, _) => Ok(keys),
+        (true, None) => Err(invalid("none is for a log")),
+        (true, Some(_)) => {
+            Err(Error::new(Code::IntegrityViolation, "no key in the file has your fingerprint"))
+        }
+    }
 }
 
-fn record(receipt: &[u8], keys: &VerifierKeys, options: CheckOptions<'_>) -> Result<Record> {
-    let mut verdict = proof::check(receipt, keys, options)?;
+fn record(mut verdict: proof::Verdict, receipt: &[u8]) -> Result<Record> {
     let document = take_document(&mut verdict)?;
     let note = Note::parse(&TlogProof::parse(&Receipt::read(receipt)?.proof)?.checkpoint)?;
     let is_stamp = |line| is_timestamp(line) || matches!(EarlierStamp::of_line(line), Ok(Some(_)));

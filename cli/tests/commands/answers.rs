@@ -236,7 +236,7 @@ fn an_erasure_shows_in_answers_and_does_not_make_earlier_ones_false() {
     prove(&shell, &format!("{OF_17} --totals"));
     fails(&shell, &with_receipt, 2, "totals show no records");
     prove(&shell, OF_17);
-    assert!(shell.ok(&format!("blockdb {with_receipt}")).contains("does not contradict"));
+    assert!(shell.ok(&format!("blockdb {with_receipt}")).contains("the answer has its record"));
 
     shell.ok("blockdb erase payments p-2 --reason 'request 17' --yes");
     let ran = shell.run("blockdb verify --expect a.answer");

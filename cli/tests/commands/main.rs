@@ -19,3 +19,4 @@ mod signer;
 mod sql;
 mod subjects;
 mod timestamp;
+mod verdicts;

@@ -64,7 +64,7 @@ fn check_names_the_time_before_which_a_record_existed() {
     stamp(&shell).unwrap();
     shell.ok(&format!("{prove} e-1.receipt"));
     let ran = check("e-1.receipt", "tsa.pem");
-    let is_confirmed = ran.stdout.contains("the record existed before 20")
+    let is_confirmed = ran.stdout.contains("each record existed before 20")
         && ran.stdout.contains("confirmed by CN=tsa");
     assert!(ran.status == 0 && is_confirmed, "{ran:?}");
     let options = "--verifier-key auditor.key --timestamp-authority tsa.pem";
@@ -73,7 +73,7 @@ fn check_names_the_time_before_which_a_record_existed() {
 
     shell.ok("blockdb evidence events -o events.html");
     let ran = check("events.html", "tsa.pem");
-    assert!(ran.status == 0 && ran.stdout.contains("all records existed before 20"), "{ran:?}");
+    assert!(ran.status == 0 && ran.stdout.contains("each record existed before 20"), "{ran:?}");
     assert_eq!(check("events.html", "other.pem").status, 3);
 
     let ran = check("e-1.receipt", "other.pem");

@@ -53,7 +53,7 @@ fn a_witness_cosigns_the_logs_that_it_knows_also_after_it_was_killed() {
 
     shell.ok("blockdb prove events e-1 -o early.receipt");
     let ran = shell.run("blockdb check early.receipt --verifier-key auditor.key --witnesses 1");
-    assert!(ran.status == 1 && ran.stderr.contains("request another receipt"), "{ran:?}");
+    assert!(ran.status == 1 && ran.stderr.contains("so ask again"), "{ran:?}");
 
     for number in 2..4 {
         let witness = start(&shell);

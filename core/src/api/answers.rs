@@ -7,8 +7,9 @@ use crate::api::proofs::progress_word;
 use crate::api::record::Record;
 use crate::document::{Document, Timestamp};
 use crate::error::Result;
-use crate::proof::answer::{self, AnswerOptions, AnswerVerdict, FoundRecord, Totals};
-use crate::proof::{Replacement, VerifierKeys};
+use crate::host::Host;
+use crate::proof::answer::{AnswerOptions, AnswerVerdict, FoundRecord, Totals};
+use crate::proof::{Assessment, Reader, Replacement, VerifierKeys};
 
 /// Options of [`Collection::prove_find`](crate::Collection::prove_find).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -105,6 +106,8 @@ pub struct CheckedAnswer {
     pub since: Option<&'static str>,
     /// Which log this one replaces, and whether it continues it. `None` for the first log of a name.
     pub replaces: Option<Replacement>,
+    /// What is proven and what is not. Show its warnings to the user.
+    pub assessment: Assessment,
 }
 
 /// A record of an answer, or its erased revision.
@@ -123,7 +126,12 @@ pub(super) fn record_of(collection: &str, found: FoundRecord) -> Result<Record, 
 }
 
 impl CheckedAnswer {
-    /// The result of a check that [`proof::answer`](crate::proof::answer) has made.
+    /// The result of a check that a [`Reader`] has made.
+    pub fn assessed(verdict: AnswerVerdict, assessment: Assessment) -> CheckedAnswer {
+        CheckedAnswer { assessment, ..CheckedAnswer::of(verdict) }
+    }
+
+    /// The result of a check that [`proof::answer`](crate::proof::answer) has made. Its assessment is empty.
     pub fn of(verdict: AnswerVerdict) -> CheckedAnswer {
         let AnswerVerdict { claim, collection, checkpoint, totals, .. } = verdict;
         let (mut records, mut erased_revisions) = (Vec::new(), Vec::new());
@@ -154,6 +162,7 @@ impl CheckedAnswer {
             auditor: verdict.auditor,
             since: verdict.since.map(progress_word),
             replaces: verdict.replaces,
+            assessment: Assessment::default(),
         }
     }
 
@@ -180,6 +189,7 @@ impl CheckedAnswer {
             replaces: Option<String>,
             erased_revisions: &'a [ErasedRevision],
             records: Vec<Box<RawValue>>,
+            assessment: &'a Assessment,
         }
         let raw = |json: String| {
             RawValue::from_string(json).expect("documents and records are written as JSON")
@@ -204,6 +214,7 @@ impl CheckedAnswer {
             replaces: self.replaces.as_ref().map(ToString::to_string),
             erased_revisions: &self.erased_revisions,
             records: self.records.iter().map(|record| raw(record.to_json())).collect(),
+            assessment: &self.assessment,
         };
         serde_json::to_string(&shown).expect("strings and numbers always serialize")
     }
@@ -211,7 +222,8 @@ impl CheckedAnswer {
 
 /// Verifies an answer offline with the keys that the caller trusts. `integrity_violation` names the part that is invalid, or says
 /// that it answers another question than the one in `options`. `unverified` means that something is missing: a key, the last pages, a
-/// signature of a witness or of the auditor, or leaves of the checkpoint in `since`.
+/// signature of a witness or of the auditor, or leaves of the caller's checkpoint. An answer whose time is in the future is
+/// `unverified` too.
 ///
 /// ```
 /// use blockdb::{AnswerOptions, CollectionOptions, Db, doc, proof::VerifierKeys};
@@ -232,5 +244,7 @@ pub fn check_answer(
     keys: &VerifierKeys,
     options: AnswerOptions<'_>,
 ) -> Result<CheckedAnswer> {
-    answer::check_answer(answer, keys, options).map(CheckedAnswer::of)
+    let reader = Reader { now_us: Some(Host::real().clock.wall_us()), ..Reader::new(keys) };
+    let (verdict, assessment) = reader.answer(answer, options)?;
+    assessment.to_result().map(|()| CheckedAnswer::assessed(verdict, assessment))
 }

@@ -10,9 +10,10 @@ use crate::api::record::Record;
 use crate::database::Database;
 use crate::database::proofs::keyring::{KeyPair, KeySource, OVERLAP_DEFAULT};
 use crate::document::{Document, Object};
-use crate::error::{Error, Result};
+use crate::error::{Code, Error, Result};
 use crate::proof::{
-    self, CheckOptions, CoseStanding, Progress, Receipt, Replacement, Verdict, VerifierKeys,
+    Assessment, CheckOptions, CoseStanding, Progress, Reader, Receipt, Replacement, Verdict,
+    VerifierKey, VerifierKeys,
 };
 
 /// The facts that a receipt has proven. A receipt cannot prove that a record is the newest revision of its
@@ -42,10 +43,13 @@ pub struct Checked {
     pub since: Option<&'static str>,
     /// Which log this one replaces, and whether it continues it. `None` for the first log of a name.
     pub replaces: Option<Replacement>,
+    /// What is proven and what is not. Show its warnings to the user.
+    pub assessment: Assessment,
 }
 
 impl Checked {
-    fn of(verdict: Verdict) -> Result<Checked> {
+    /// The result of a check that a [`Reader`] has made.
+    pub fn of(verdict: Verdict, assessment: Assessment) -> Result<Checked> {
         let leaf = &verdict.leaf;
         let document = match &verdict.body {
             Some(body) => Document::from_canonical(body.clone().into())
@@ -67,6 +71,7 @@ impl Checked {
             block: verdict.block.map(|header| header.id),
             since: verdict.since.map(progress_word),
             replaces: verdict.replaces,
+            assessment,
         })
     }
 
@@ -88,6 +93,7 @@ impl Checked {
             #[serde(skip_serializing_if = "Option::is_none")]
             replaces: Option<String>,
             record: serde_json::Value,
+            assessment: &'a Assessment,
         }
         let record = serde_json::from_str(&self.record.to_json());
         let mut record: serde_json::Value = record.expect("a record is written as JSON");
@@ -106,6 +112,7 @@ impl Checked {
             since: self.since,
             replaces: self.replaces.as_ref().map(ToString::to_string),
             record,
+            assessment: &self.assessment,
         };
         serde_json::to_string(&shown).expect("strings and numbers always serialize")
     }
@@ -121,11 +128,12 @@ pub fn progress_word(progress: Progress) -> &'static str {
 }
 
 fn proof_error(detail: String) -> Error {
-    Error::new(crate::error::Code::IntegrityViolation, detail)
+    Error::new(Code::IntegrityViolation, detail)
 }
 
 /// Verifies a receipt offline with the keys that the caller trusts. `integrity_violation` names the part that
-/// is invalid. `unverified` means that no key was given, or that signatures of witnesses are missing.
+/// is invalid. `unverified` means that no key was given, or that signatures of witnesses or the consistency proof
+/// from a checkpoint of the caller are missing.
 ///
 /// ```
 /// # let dir = tempfile::tempdir().unwrap();
@@ -154,7 +162,9 @@ pub fn check_with(
     keys: &VerifierKeys,
     options: CheckOptions<'_>,
 ) -> Result<Checked> {
-    Checked::of(proof::check(receipt, keys, options)?)
+    let (verdict, assessment) = Reader::new(keys).receipt(receipt, options)?;
+    let checked = Checked::of(verdict, assessment)?;
+    checked.assessment.to_result().map(|()| checked)
 }
 
 /// Splits a receipt into files that third-party tools can read. Returns their names and contents.
@@ -179,6 +189,22 @@ fn recorded(
 }
 
 impl Db {
+    /// Returns the file that an auditor keeps: the verifier keys, the keys of `witnesses`, which must all sign, and a checkpoint of
+    /// each collection. Pending records are signed first, if the database can be written. `to_string` gives the text.
+    pub fn auditor_file(&self, witnesses: &[VerifierKey]) -> Result<VerifierKeys> {
+        let mut file = VerifierKeys::parse(&self.verifier_key()?)?;
+        file.add_witnesses(witnesses)?;
+        for info in [self.collections("")?, self.collections("_")?].concat() {
+            let collection = self.collection(&info.name);
+            let note = match collection.checkpoint() {
+                Err(error) if error.code() == Code::ReadOnly => collection.last_checkpoint()?,
+                note => Some(note?),
+            };
+            note.iter().try_for_each(|note| file.keep(note))?;
+        }
+        Ok(file)
+    }
+
     /// True if the newest signing key is available. Without it, new records stay unsigned until the database
     /// is opened with [`Options::keys`](crate::Options::keys). Always true for a server, which manages its
     /// keys itself.

@@ -1,13 +1,15 @@
 //! Checks an evidence file offline.
 
-use blockdb::proof::{CheckOptions, VerifierKeys};
-use blockdb::{Checked, Code, Error, Result, check_with};
+use blockdb::host::Host;
+use blockdb::proof::{Assessment, CheckOptions, Reader, VerifierKeys};
+use blockdb::{AnswerOptions, Checked, Code, Error, Result};
 
 use crate::pages;
+use crate::reader::assessing::{self, FOREIGN_PAGE, assess_page};
 use crate::reader::file::{EvidenceFile, Remarks};
-use crate::reader::proofs::{Findings, examine};
+use crate::reader::proofs::Findings;
 
-/// An evidence file whose records are proven.
+/// An evidence file whose data is valid.
 #[derive(Clone, Debug)]
 pub struct CheckedEvidence {
     /// The proven facts.
@@ -20,15 +22,14 @@ pub struct CheckedEvidence {
     pub remarks: Remarks,
     /// Whether the HTML around the data is a page that BlockDB writes. If not, a browser may show other records.
     pub is_page_known: bool,
+    /// What is proven and what is not, also about the page. The assessment of each record is that of the file's data.
+    pub assessment: Assessment,
 }
 
 impl CheckedEvidence {
     /// Returns `unverified` unless [`CheckedEvidence::is_page_known`].
     pub fn require_known_page(&self) -> Result<()> {
-        let detail = "the records are proven, but the HTML around them is not a page that BlockDB writes: it was changed, \
-                      or it is of a newer version; do not rely on what a browser shows for this file, and use the records \
-                      that this check has read";
-        if self.is_page_known { Ok(()) } else { Err(Error::new(Code::Unverified, detail)) }
+        if self.is_page_known { Ok(()) } else { Err(Error::new(Code::Unverified, FOREIGN_PAGE)) }
     }
 }
 
@@ -36,21 +37,50 @@ impl CheckedEvidence {
 /// `options`. In a file without records, the answer must meet them.
 ///
 /// Errors: `integrity_violation` if the data is changed or a proof is invalid; `unverified` without a key, or if witnesses
-/// are missing; `invalid_argument` if the file contains no evidence; `unsupported` for a newer format.
+/// or the proof from a checkpoint in `keys` are missing; `invalid_argument` if the file contains no evidence; `unsupported` for a newer format.
 pub fn check(
     html: &[u8],
     keys: &VerifierKeys,
     options: CheckOptions<'_>,
 ) -> Result<CheckedEvidence> {
-    let EvidenceFile { remarks, answer, receipts, page_hash } = EvidenceFile::read(html)?;
-    let check_one = |receipt: &[u8], options: CheckOptions<'_>| check_with(receipt, keys, options);
-    let findings = examine(&receipts, answer.as_deref(), keys, options, check_one)?;
+    let reader = Reader { now_us: Some(Host::real().clock.wall_us()), ..Reader::new(keys) };
+    let mut checked = assess_data(html, &reader, options, None)?;
+    checked.assessment.to_result()?;
+    assess_page(&mut checked.assessment, checked.is_page_known);
+    Ok(checked)
+}
+
+/// Like [`check`], but it only fails for invalid data: the assessment says whether the file is proven. With `asked`, the file must
+/// prove that this result is complete.
+pub fn assess(
+    html: &[u8],
+    reader: &Reader<'_>,
+    options: CheckOptions<'_>,
+    asked: Option<AnswerOptions<'_>>,
+) -> Result<CheckedEvidence> {
+    let mut checked = assess_data(html, reader, options, asked)?;
+    assess_page(&mut checked.assessment, checked.is_page_known);
+    Ok(checked)
+}
+
+fn assess_data(
+    html: &[u8],
+    reader: &Reader<'_>,
+    options: CheckOptions<'_>,
+    asked: Option<AnswerOptions<'_>>,
+) -> Result<CheckedEvidence> {
+    let file = EvidenceFile::read(html)?;
+    let (findings, assessment) = assessing::assess(&file, reader, options, asked)?;
+    let Findings { records, anchor, fingerprints, completeness } = findings;
+    let records = records.into_iter().map(|record| Checked::of(record, assessment.clone()));
+    let records = records.collect::<Result<_>>()?;
     Ok(CheckedEvidence {
-        findings,
-        receipts,
-        answer,
-        remarks,
-        is_page_known: pages::is_known(&page_hash),
+        findings: Findings { records, anchor, fingerprints, completeness },
+        is_page_known: pages::is_known(&file.page_hash),
+        receipts: file.receipts,
+        answer: file.answer,
+        remarks: file.remarks,
+        assessment,
     })
 }
 

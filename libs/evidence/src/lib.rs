@@ -39,6 +39,7 @@
 mod answering;
 mod checking;
 mod collecting;
+mod connecting;
 mod pages;
 mod reader;
 #[cfg(test)]
@@ -48,8 +49,9 @@ mod tests;
 use blockdb::{error, proof, text};
 
 pub use answering::Unanswered;
-pub use checking::{CheckedEvidence, answer_of, check};
+pub use checking::{CheckedEvidence, answer_of, assess, check};
 pub use collecting::{Evidence, RECEIPTS_BYTES_MAX, Selection, collect};
+pub use connecting::connect;
 pub use pages::checker_page;
 pub use reader::completeness::{Completeness, earlier_position};
 pub use reader::file::{RECORDS_MAX, Remarks, is_html};

@@ -4,8 +4,11 @@ use std::sync::LazyLock;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use blockdb::proof::ConsistencyProof;
 
-use crate::reader::file::{ANSWER_VERSION_LINE, OPENING, Remarks, VERSION_LINE, checksum_line};
+use crate::reader::file::{
+    ANSWER_VERSION_LINE, OPENING, Remarks, SINCE_VERSION_LINE, VERSION_LINE, checksum_line,
+};
 
 /// The verifier as WebAssembly. Both pages contain it, in the place of [`VERIFIER_MARK`].
 const VERIFIER: &[u8] = include_bytes!("../pages/verifier.wasm.gz");
@@ -34,6 +37,19 @@ pub fn evidence_page(remarks: &Remarks, answer: Option<&[u8]>, receipts: &[Vec<u
     }
     let page = complete(include_str!("../pages/evidence.html"));
     let (before, after) = page.split_once(OPENING).expect("the page has an empty data block");
+    [before, OPENING, &block, &checksum_line(&block), after].concat()
+}
+
+/// The file `html`, which [`evidence_page`] has made, with a consistency proof from the reader's checkpoint.
+pub fn with_since(html: &str, proof: &ConsistencyProof) -> String {
+    let parts = html.split_once(OPENING).and_then(|(before, rest)| {
+        let (lines, rest) = rest.split_once('\n')?.1.split_once("\nsha256 ")?;
+        Some((before, lines, rest.split_once('\n')?.1))
+    });
+    let (before, lines, after) = parts.expect("the file has a data block");
+    let since =
+        STANDARD.encode([&proof.held_size.to_be_bytes(), proof.path.as_flattened()].concat());
+    let block = format!("{SINCE_VERSION_LINE}\nsince {since}\n{lines}\n");
     [before, OPENING, &block, &checksum_line(&block), after].concat()
 }
 

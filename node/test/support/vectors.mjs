@@ -30,7 +30,8 @@ export function testVectors(check) {
       assert.equal(checked !== undefined, receipt.valid, name)
       counts[receipt.valid ? 'valid' : 'refused']++
       if (checked === undefined) continue
-      const { record, bodyMatches, block = null, since = null, ...verdict } = checked
+      const { record, assessment, bodyMatches, block = null, since = null, ...verdict } = checked
+      assert.equal(assessment.standing, 'proven', name)
       const { root: _, ...expected } = expect
       const { key, seq, revision } = record
       const found = { ...verdict, key, seq, revision, block, since, body_matches: bodyMatches }

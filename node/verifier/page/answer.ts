@@ -10,7 +10,7 @@ const ASKED: Record<Complete['form'], string> = {
 }
 
 /** Up to where the answer is complete. */
-export function until({ time, earlierPosition }: Complete): string {
+function until({ time, earlierPosition }: Complete): string {
   return earlierPosition === null ? readableTime(time) : `position ${earlierPosition} of the log`
 }
 
@@ -28,7 +28,7 @@ export function answerSection(
   log: Log,
 ): HTMLElement {
   const { filter, form, sum, erased, erasedRevisions, erasedUnlisted, witnesses } = complete
-  const [tag, mark] = verdict === 'proven' ? ['', 'No audit shown'] : ['.open', 'Not proven']
+  const isSigned = verdict === 'proven' || verdict === 'warned'
   const revisions = erasedRevisions.map(([key, revision, reason]) =>
     element('div', visible(key), `, revision ${revision}. Reason: `, visible(reason)),
   )
@@ -37,7 +37,7 @@ export function answerSection(
   const shown = records.length > 0 ? `The ${counted(records.length, 'record')} below. ` : ''
   return element(
     'section.answer',
-    element('h2', 'The question and its answer ', element(`span.tag${tag}`, mark)),
+    element('h2', 'The question and its answer ', !isSigned && element('span.tag.open', 'Not proven')),
     element(
       'p.note',
       'The sender has chosen this question. Other questions can have other records.',

@@ -6,7 +6,7 @@ import { Session } from './session.js'
 import { announce } from './verdict.js'
 
 addEventListener('DOMContentLoaded', () => {
-  const session = new Session(byId('known-pages').textContent.trim().split('\n'))
+  const session = new Session(byId('known-pages').textContent)
   const takeKeys = keyFields(session)
   const takeFile = fileField('file', file => session.setFile(bytesOf(file)))
   onDrop(async (file, isOnKey) => (isOnKey || (await hasKeys(file)) ? takeKeys : takeFile)(file))

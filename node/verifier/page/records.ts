@@ -1,7 +1,12 @@
 // Shows checked records.
 
 import { type Child, element, escapedJson, readableTime, terms, visible } from './elements.js'
-import type { CheckedRecord, Report, Row } from './report.js'
+import type { CheckedRecord, Report, Row, Verdict } from './report.js'
+
+const MARKS: { [verdict in Verdict]?: [tag: string, mark: string] } = {
+  proven: ['good', 'Proven'],
+  warned: ['open', 'See the warning'],
+}
 
 /** Each record is marked, so that a single printed sheet shows the verdict too. */
 export function recordList({ verdict, records }: Report): HTMLElement {
@@ -9,7 +14,7 @@ export function recordList({ verdict, records }: Report): HTMLElement {
     'section.records',
     element('h2', records.length > 1 ? 'Records' : 'Record'),
   )
-  const [tag, mark] = verdict === 'proven' ? ['good', 'Proven'] : ['open', 'Not proven']
+  const [tag, mark] = MARKS[verdict] ?? ['open', 'Not proven']
   for (const [index, record] of records.entries()) {
     const number = records.length > 1 && element('span.number', `${index + 1}`)
     const key = record.key === '' ? element('i', 'Name not disclosed') : visible(record.key)

@@ -1,28 +1,42 @@
 // The result of a check, as `bindings/web/src/report.rs` writes it. Numbers from the data are texts.
 
 export type Verdict =
-  'proven' | 'needs-key' | 'needs-witnesses' | 'partial' | 'other-key' | 'invalid' | 'unreadable'
+  | 'proven'
+  | 'warned'
+  | 'open'
+  | 'needs-key'
+  | 'other-key'
+  | 'other-history'
+  | 'invalid'
+  | 'unreadable'
+
+/** One thing that the check has looked at. */
+export interface Point {
+  topic: string
+  standing: 'proven' | 'claimed' | 'open' | 'failed'
+  /** The standing in words. */
+  label: string
+  text: string
+}
 
 export interface Report {
   verdict: Verdict
-  /** The reason for a failure, as the command prints it. */
+  /** The reason for a failure, or the first warning, as the command prints it. */
   detail: string | null
+  /** In the order of display. Empty without the user's key, and if the file is invalid. */
+  points: Point[]
   /** Why the user's text is not a list of verifier keys. */
   keyError: string | null
   /** Fingerprints of the user's keys. */
   givenKeys: string[]
   /** Fingerprints of the keys that have signed. */
   signers: string[]
-  /** The hash of the HTML around the data of an evidence file. */
-  pageHash: string | null
   remarks: Remarks | null
   log: Log | null
   /** Empty unless all proofs are valid. */
   records: CheckedRecord[]
   /** The claim of a valid answer. `records` are then exactly its records. */
   complete: Complete | null
-  /** Why the answer in an evidence file proves nothing, although the records are proven. */
-  unverifiedAnswer: string | null
 }
 
 /** The question of an answer, and up to where it is complete. */
@@ -34,8 +48,6 @@ export interface Complete {
   time: string
   /** If set, the answer ignores the leaves after this position, and `time` does not apply. */
   earlierPosition: string | null
-  /** The position of the statement. */
-  statement: string
   /** The count of totals. */
   count: string | null
   sum: [field: string, amount: string] | null

@@ -4,7 +4,7 @@ import { answerSection } from './answer.js'
 import { byId, counted, element, visible } from './elements.js'
 import { recordList } from './records.js'
 import type { Report } from './report.js'
-import { claims, selection, signedLog } from './scope.js'
+import { selection, signedLog } from './scope.js'
 import { announce, showVerdict } from './verdict.js'
 import { examine } from './verifier.js'
 
@@ -12,13 +12,13 @@ const NOTHING = new Uint8Array()
 
 export class Session {
   /** The hashes of the pages that BlockDB writes. Only the checker has them: a page cannot vouch for itself. */
-  readonly #knownPages: string[] | undefined
+  readonly #knownPages: string | undefined
   #file: Promise<Uint8Array> | undefined
   #keys: Promise<Uint8Array> = Promise.resolve(NOTHING)
   /** Counts changes, so that the result of an earlier check is dropped. */
   #version = 0
 
-  constructor(knownPages?: string[]) {
+  constructor(knownPages?: string) {
     this.#knownPages = knownPages
   }
 
@@ -39,7 +39,8 @@ export class Session {
     byId('report').replaceChildren()
     if (this.#file) announce('neutral', 'Checking…')
     try {
-      const report = await examine(await this.#keys, (await this.#file) ?? NOTHING)
+      const file = (await this.#file) ?? NOTHING
+      const report = await examine(await this.#keys, file, this.#knownPages)
       if (version === this.#version) this.#show(report)
     } catch (error) {
       if (version !== this.#version) return
@@ -51,7 +52,7 @@ export class Session {
   }
 
   #show(report: Report): void {
-    const { complete, keyError, log, remarks, records, pageHash } = report
+    const { complete, keyError, log, remarks, records } = report
     byId('key').setAttribute('aria-invalid', String(keyError !== null))
     byId('key-error').replaceChildren(
       ...(keyError === null ? [] : ['This is not a verifier key: ', visible(keyError)]),
@@ -60,10 +61,9 @@ export class Session {
       document.body.dataset['state'] = 'empty'
       return
     }
-    const known = this.#knownPages
-    const isPageForeign = known !== undefined && pageHash !== null && !known.includes(pageHash)
-    showVerdict(report, { isChecker: known !== undefined, isPageForeign })
-    if (known === undefined) {
+    const isChecker = this.#knownPages !== undefined
+    showVerdict(report, isChecker)
+    if (!isChecker) {
       const title = log && [`${counted(records.length, 'record')} from `, visible(log.collection)]
       byId('title').replaceChildren(...(title ?? ['Evidence file']))
       document.title = `Evidence: ${byId('title').textContent}`
@@ -71,14 +71,12 @@ export class Session {
     if (log !== null) {
       const sections = [
         complete !== null && answerSection(report, complete, log),
-        claims(report, log),
         remarks !== null && selection(remarks, complete !== null),
         records.length > 0 && recordList(report),
         signedLog(log),
       ]
       byId('report').append(...sections.filter(section => section !== false))
     }
-    const isDoubtful = isPageForeign && report.verdict === 'proven'
-    document.body.dataset['state'] = isDoubtful ? 'foreign-page' : report.verdict
+    document.body.dataset['state'] = report.verdict
   }
 }

@@ -1,66 +1,45 @@
-// Puts the verdict of a report into words.
+// Displays the verdict of a report.
 
-import { resultOf, until } from './answer.js'
-import { byId, type Child, counted, element, terms, visible } from './elements.js'
-import type { Report } from './report.js'
-
-/** Who shows the report: the page of an evidence file, or the checker. */
-export interface Viewer {
-  isChecker: boolean
-  /** Whether the checker has found HTML around the data that BlockDB does not write. */
-  isPageForeign: boolean
-}
+import { resultOf } from './answer.js'
+import { byId, type Child, element, escapedJson, readableTime, terms, visible } from './elements.js'
+import type { Point, Report } from './report.js'
 
 type Tone = 'good' | 'open' | 'bad' | 'neutral'
 
-const FOREIGN_PAGE =
-  'The HTML around the data is not a page that BlockDB writes: it was changed, or it is of a ' +
-  'newer version than this checker. Do not rely on what the file shows when you open it. The ' +
-  'records below were read from its data.'
-
 /** Replaces the content of the verdict's box. */
-export function announce(tone: Tone, heading: string, ...more: Child[]): void {
+export function announce(tone: Tone, heading: Child, ...more: Child[]): void {
   const box = byId('verdict')
   box.className = `verdict ${tone}`
   box.replaceChildren(element('h2', heading), element('div', ...more))
 }
 
-export function showVerdict(report: Report, viewer: Viewer): void {
-  const { verdict, records, detail, complete, log } = report
+export function showVerdict(report: Report, isChecker: boolean): void {
+  const { verdict, detail, log, points } = report
   const reason = detail !== null && element('p.reason', 'Reason: ', visible(detail))
   const say = (text: string) => element('p', text)
   const signers = (term: string) => terms('keys', [term, fingerprints(report.signers)])
-  const foreign = viewer.isPageForeign && element('p.strong', FOREIGN_PAGE)
-  const subject =
-    records.length === 1 ? 'The record is' : `The ${counted(records.length, 'record')} are`
+  const findings = () => [
+    question(report),
+    claims(report, isChecker),
+    signers('Fingerprint of your key'),
+  ]
 
   switch (verdict) {
     case 'proven':
+      return announce('good', 'Proven with your key', ...findings())
+    case 'warned':
       return announce(
-        foreign ? 'open' : 'good',
-        foreign
-          ? 'The records are proven, but the page around them is not'
-          : 'Proven with your key',
-        foreign ||
-          say(
-            records.length > 0
-              ? `${subject} unchanged, and in a log whose signature matches your key.`
-              : 'The answer is unchanged, and from a log whose signature matches your key.',
-          ),
-        complete !== null &&
-          element(
-            'p',
-            element('b', `Complete up to ${until(complete)}.`),
-            ` ${resultOf(complete, records.length)} This rests on a signed statement of the operator ` +
-              'until it is audited. Compare the question below with yours.',
-          ),
-        signers('Fingerprint of your key'),
-        !viewer.isChecker &&
-          element(
-            'p.reason',
-            'This result comes from a program in the file itself. If you do not trust the sender, ' +
-              'check the file with a copy of the BlockDB checker that you have obtained yourself.',
-          ),
+        'open',
+        visible(sentence(detail ?? '')),
+        say('Your key file requires nothing that is missing, but read what is not proven.'),
+        ...findings(),
+      )
+    case 'open':
+      return announce(
+        'open',
+        'Not proven: a required proof is missing',
+        element('p.strong', visible(sentence(detail ?? ''))),
+        ...(points.length > 0 ? findings() : []),
       )
     case 'needs-key':
       return announce(
@@ -72,21 +51,17 @@ export function showVerdict(report: Report, viewer: Viewer): void {
             : 'The data matches the key that came with it. Anyone can make such a file with a key ' +
                 'of their own, so this proves nothing until you give the key that you trust.',
         ),
-        foreign,
+        detail !== null && element('p.strong', visible(sentence(detail))),
         signers('Fingerprint of the key in the file'),
       )
-    case 'needs-witnesses':
+    case 'other-history':
       return announce(
-        'open',
-        'Not proven: signatures of witnesses are missing',
-        say('Your keys require more witnesses than have signed. Ask the sender for a new file.'),
-        reason,
-      )
-    case 'partial':
-      return announce(
-        'open',
-        'Not proven: a part of the answer is missing',
-        say('The file does not show the whole result. Ask the sender for a new file.'),
+        'bad',
+        'Not proven: the log contradicts your checkpoint',
+        say(
+          'Your key has signed this file, but its log does not continue the checkpoint in your key ' +
+            'file. Keep both files, and ask the operator of the database.',
+        ),
         reason,
       )
     case 'other-key':
@@ -109,8 +84,8 @@ export function showVerdict(report: Report, viewer: Viewer): void {
         'bad',
         'Not proven: the check has failed',
         say(
-          report.pageHash === null && report.givenKeys.length > 0 && viewer.isChecker
-            ? 'The file was changed, or its signature does not match your key. Keep it, and ask its sender.'
+          report.remarks === null && report.givenKeys.length > 0 && isChecker
+            ? 'The file was changed, or it does not match your key or your checkpoint. Keep it, and ask its sender.'
             : 'The file was changed or damaged, so its records are not shown. Keep it, and ask its sender.',
         ),
         reason,
@@ -123,6 +98,50 @@ export function showVerdict(report: Report, viewer: Viewer): void {
         reason,
       )
   }
+}
+
+/** The question of a file that claims to be complete, and its result. */
+function question({ complete, log, records }: Report): Child {
+  if (complete === null || log === null) return null
+  const filter = element('code', element('bdi', escapedJson(complete.filter)))
+  const result = resultOf(complete, records.length)
+  const parts = ['The sender has asked ', element('code', visible(log.collection)), ' for ', filter]
+  return element('p', ...parts, `. According to the file: ${result}`)
+}
+
+/** What is proven, and what is not. */
+function claims({ points, records, detail, verdict }: Report, isChecker: boolean): HTMLElement {
+  const item = (lead: string, ...rest: Child[]) => element('li', element('b', lead), ' ', ...rest)
+  const shown = ({ topic, standing, label, text }: Point) =>
+    item(
+      sentence(topic),
+      standing !== 'proven' && element('span.tag', label),
+      ' ',
+      verdict !== 'proven' && text === detail ? 'See above.' : visible(sentence(text)),
+    )
+  const proven = points.filter(it => it.standing === 'proven').map(shown)
+  const open = [
+    ...points.filter(it => it.standing !== 'proven').map(shown),
+    records.some(record => record.hasStamp) &&
+      item('Time stamp.', 'The file has one. Only the command “blockdb check” verifies it.'),
+    item('Truth.', 'A record shows what an account has stored, not that it happened.'),
+    !isChecker &&
+      item(
+        'This page.',
+        'It came with the file. If you do not trust the sender, use your own copy of the checker.',
+      ),
+  ]
+  return element(
+    'div.claims',
+    element('section', element('h3', 'What is proven here'), element('ul', ...proven)),
+    element('section', element('h3', 'What is not proven'), element('ul', ...open)),
+  )
+}
+
+/** A text of the verifier as a sentence, with readable times. */
+function sentence(text: string): string {
+  const readable = text.replace(/\d{4}-\d\d-\d\dT[\d:.]+Z/g, readableTime)
+  return `${readable.charAt(0).toUpperCase()}${readable.slice(1)}.`
 }
 
 function fingerprints(list: string[]): Child {

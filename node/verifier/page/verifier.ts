@@ -7,7 +7,7 @@ import type { Report } from './report.js'
 interface Native {
   memory: WebAssembly.Memory
   reserve(length: number): number
-  report(keys: number): number
+  report(keys: number, pages: number, nowMs: number): number
 }
 
 let module: Promise<WebAssembly.Module> | undefined
@@ -18,17 +18,19 @@ async function compile(): Promise<WebAssembly.Module> {
   return WebAssembly.compile(await new Response(unpacked).arrayBuffer())
 }
 
-/** Checks `file` with the user's `keys`. Both are the bytes of a file, and can be empty. */
-export async function examine(keys: Uint8Array, file: Uint8Array): Promise<Report> {
+/** Checks `file` with the user's `keys`. Both are the bytes of a file, and can be empty. `known` has the hashes of pages. */
+export async function examine(keys: Uint8Array, file: Uint8Array, known = ''): Promise<Report> {
+  const pages = new TextEncoder().encode(known)
   module ??= compile()
   // Each check has an instance of its own, so that no file can influence the next check.
   const instance = await WebAssembly.instantiate(await module)
   const { memory, reserve, report } = instance.exports as unknown as Native
   // Both calls can replace `memory.buffer`. They return addresses as signed numbers.
-  const input = reserve(keys.length + file.length) >>> 0
+  const input = reserve(keys.length + pages.length + file.length) >>> 0
   const request = new Uint8Array(memory.buffer, input)
   request.set(keys)
-  request.set(file, keys.length)
-  const output = report(keys.length) >>> 0
+  request.set(pages, keys.length)
+  request.set(file, keys.length + pages.length)
+  const output = report(keys.length, pages.length, Date.now()) >>> 0
   return JSON.parse(new Decoder(new Uint8Array(memory.buffer, output)).value() as string) as Report
 }

@@ -2,8 +2,10 @@
 
 import { checkOptions, textOf } from '../../src/arguments.js'
 import { invalid } from '../../src/errors.js'
+import type { Assessment } from '../../src/receipt.js'
 import type { Document, Record } from '../../src/record.js'
 import { Timestamp } from '../../src/timestamp.js'
+import { assessmentOf } from './assessment.js'
 import type { CheckOptions } from './check.js'
 import { filterJson } from './filter.js'
 import { requireBytes, verdictOf } from './native.js'
@@ -76,10 +78,13 @@ export interface CheckedAnswer<D extends object = Document> {
   since: 'same' | 'ahead' | 'behind' | null
   /** Which earlier log of this name the log replaces, and whether it continues it, in words. */
   replaces: string | null
+  /** What is proven and what is not. */
+  assessment: Assessment
 }
 
 /** The fields of a verdict, in the order in which `bindings/web/src/answer.rs` writes them. */
 type Verdict<D> = [
+  assessment: string,
   origin: string,
   collection: string,
   filter: Document,
@@ -121,13 +126,14 @@ export function checkAnswer<D extends object = Document>(
   const { filter = null, sum = null } = options
   const expected = {
     ...options,
+    nowMs: Date.now(),
     filter: filter === null ? null : filterJson(filter),
     sum: sum === null ? null : textOf('sum', sum),
   }
   return checked(verdictOf('check_answer', answer, expected) as Verdict<D>)
 }
 
-function checked<D extends object>(verdict: Verdict<D>): CheckedAnswer<D> {
+function checked<D extends object>([assessment, ...verdict]: Verdict<D>): CheckedAnswer<D> {
   const [origin, collection, filter, form, asOfSeq, count, sum, sumField, ...ofLog] = verdict
   const [covered, micros, size, statementSeq, erased, witnesses, auditor, ...rest] = ofLog
   const [since, replaces, records, erasedRevisions] = rest
@@ -157,5 +163,6 @@ function checked<D extends object>(verdict: Verdict<D>): CheckedAnswer<D> {
     auditor,
     since,
     replaces,
+    assessment: assessmentOf(assessment),
   }
 }

@@ -4,6 +4,7 @@ import { checkOptions } from '../../src/arguments.js'
 import { invalid } from '../../src/errors.js'
 import type { Checked, CheckOptions as Requirements } from '../../src/receipt.js'
 import type { Document } from '../../src/record.js'
+import { assessmentOf } from './assessment.js'
 import { requireBytes, verdictOf } from './native.js'
 import { type RecordFields, recordOf } from './record.js'
 
@@ -15,6 +16,7 @@ export interface CheckOptions extends Requirements {
 
 /** The fields of a verdict, in the order in which `bindings/web/src/call.rs` writes them. */
 type Verdict<D> = [
+  assessment: string,
   origin: string,
   collection: string,
   size: number,
@@ -45,7 +47,7 @@ export function check<D extends object = Document>(
   return checked(verdictOf('check', receipt, options) as Verdict<D>)
 }
 
-function checked<D extends object>(verdict: Verdict<D>): Checked<D> {
+function checked<D extends object>([assessment, ...verdict]: Verdict<D>): Checked<D> {
   const [origin, collection, size, witnesses, bodyMatches, cose, block, since, ...rest] = verdict
   const [replaces, ...record] = rest
   return {
@@ -56,6 +58,7 @@ function checked<D extends object>(verdict: Verdict<D>): Checked<D> {
     witnesses,
     bodyMatches,
     cose,
+    assessment: assessmentOf(assessment),
     ...(block !== null && { block }),
     ...(since !== null && { since }),
     ...(replaces !== null && { replaces }),

@@ -8,6 +8,6 @@ export {
 } from './answer.js'
 export { check, type CheckOptions } from './check.js'
 export { BlockDBError, type Code, type Violation } from '../../src/errors.js'
-export type { Checked } from '../../src/receipt.js'
+export type { Assessment, Checked } from '../../src/receipt.js'
 export type { Document, Record, Value } from '../../src/record.js'
 export { Timestamp } from '../../src/timestamp.js'

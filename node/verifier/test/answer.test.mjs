@@ -16,7 +16,7 @@ const refused = (name, options, code, detail) =>
 const filter = { customer: 17 }
 
 test('an answer gives its question, its records, and up to where it is complete', () => {
-  const { records, time, origin, covered, size, statementSeq, ...others } = checked('records', {
+  const { records, time, origin, covered, size, statementSeq, assessment, ...others } = checked('records', {
     filter,
   })
   assert.deepEqual(
@@ -28,6 +28,7 @@ test('an answer gives its question, its records, and up to where it is complete'
   )
   assert.ok(time instanceof Timestamp && time >= records[1].timestamp)
   assert.ok(origin.endsWith('/payments') && covered === size && statementSeq < size)
+  assert.equal(assessment.summary, 'proven')
   assert.deepEqual(others, {
     collection: 'payments',
     filter,

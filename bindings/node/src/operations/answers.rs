@@ -49,6 +49,7 @@ fn items(checked: &CheckedAnswer) -> Items {
         "auditor": checked.auditor,
         "since": checked.since,
         "replaces": checked.replaces.as_ref().map(ToString::to_string),
+        "assessment": checked.assessment,
     });
     let mut items = Items::new().info(&report).documents(std::slice::from_ref(&checked.filter));
     checked.records.iter().for_each(|record| items.record(Some(record)));

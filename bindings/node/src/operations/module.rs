@@ -119,7 +119,8 @@ fn check(mut ask: Request<'_>) -> Result<Answer> {
         .optional(checked.block)
         .optional(checked.since)
         .optional(checked.replaces.as_ref().map(ToString::to_string))
-        .optional(existed_before);
+        .optional(existed_before)
+        .info(&checked.assessment);
     items.record(Some(&checked.record));
     Ok(items.into())
 }

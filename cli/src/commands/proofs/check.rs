@@ -5,21 +5,26 @@ mod answer;
 #[cfg(feature = "server")]
 mod evidence;
 
-use std::cmp::Ordering;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use blockdb::api::proofs::progress_word;
-use blockdb::proof::{CheckOptions, LogName, Progress, Receipt, TlogProof, VerifiedCheckpoint};
-use blockdb::{Checked, Code, Error, Timestamp, Trust, check_with};
+use blockdb::host::Host;
+use blockdb::proof::assessment::relation;
+use blockdb::proof::{
+    Assessment, CheckOptions, Checkpoint, ConsistencyProof, LogName, Note, Progress, Reader,
+    Receipt, Replacement, Standing, TlogProof, VerifierKeys,
+};
+use blockdb::{Checked, Code, Error, Reason, Timestamp, Trust};
 #[cfg(feature = "server")]
 use blockdb_audit::timestamp::Authority;
+use blockdb_transfer::files::check_output;
 use clap::Args;
 
 use crate::args::quoted;
 use crate::commands::proofs::prove::read_checkpoint;
-use crate::commands::proofs::receipt;
 use crate::commands::proofs::verifier_key::trust;
+use crate::commands::proofs::{receipt, verdict};
 use crate::exit::{Failure, Outcome};
 use crate::input;
 use crate::output::{Output, note};
@@ -27,26 +32,28 @@ use crate::output::{Output, note};
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Example:
-  blockdb check e-1.receipt --verifier-key auditor.key --key e-1
-  blockdb check e-1.receipt --verifier-key auditor.key --since events.checkpoint
+  blockdb check e-1.receipt --verifier-key auditor.key --collection events --key e-1
   blockdb check case-17.html --verifier-key auditor.key
-  blockdb check a.answer --verifier-key auditor.key --filter '{\"customer\": 17}'
+  blockdb check a.answer --verifier-key auditor.key --collection payments --filter '{\"customer\": 17}'
+  blockdb check --write-checker checker.html
 
 No database and no network are used. Get the verifier key from the operator of the database over a
-channel that you trust. It is one line, or a file with one key per line. --since needs a receipt
-made with prove --since and the same checkpoint. With --state, the last checkpoint of each log is
-stored, and later receipts must be consistent with it, also after a restore. For an evidence file,
-the other options apply to each record, and --since and --state are refused. An answer must be
-complete for all leaves of the checkpoint in --since or --state.
+channel that you trust. Its file can also hold required witnesses and checkpoints, as verifier-key
+writes them. A checkpoint there or in --since needs a file that was made with it: by prove --since,
+or by evidence --verifier-key. With --state, the last checkpoint of each log is stored, and later
+receipts must be consistent with it, also after a restore. For an evidence file, the other options
+apply to each record, and --since and --state are refused. An answer must be complete for all leaves
+of your checkpoint.
 
-Exit status: 0 valid, 1 not proven (no verifier key, too few witnesses, no time stamp, no
-consistency proof for --since or --state, an answer that is too old or not audited, or a changed
-page around valid evidence), 2 not a receipt, 3 invalid receipt, answer, evidence or time stamp, or
-a second history.")]
+Exit status: 0 proven, 1 not proven (no verifier key, too few witnesses, no time stamp, no
+consistency proof from your checkpoint, an answer that is too old, from the future or not audited,
+or a changed page around valid evidence), 2 not a receipt, 3 invalid receipt, answer, evidence or
+time stamp, or a second history.")]
 pub struct Check {
     /// Receipt in CBOR or JSON, answer, evidence file in HTML, or - for standard input
-    receipt: PathBuf,
-    /// Trusted verifier keys: one key, or a file with one key per line
+    #[arg(required_unless_present = "write_checker")]
+    receipt: Option<PathBuf>,
+    /// Trusted verifier keys: one key, or a file with keys, required witnesses and checkpoints
     #[arg(long, value_name = "KEY|FILE", env = "BLOCKDB_VERIFIER_KEY")]
     verifier_key: Option<OsString>,
     /// Checkpoint that you have stored: fail if the log was rewritten since
@@ -62,6 +69,9 @@ pub struct Check {
     #[cfg(feature = "server")]
     #[arg(long, value_name = "FILE")]
     timestamp_authority: Option<PathBuf>,
+    /// Required collection
+    #[arg(long, value_name = "NAME")]
+    collection: Option<String>,
     /// Required origin of the log, NAME/DATABASE/COLLECTION
     #[arg(long, value_name = "ORIGIN")]
     origin: Option<String>,
@@ -70,19 +80,35 @@ pub struct Check {
     key: Option<String>,
     #[command(flatten)]
     of_answer: answer::Required,
+    /// Instead of a check, write the checker: a page that checks files in a browser
+    #[arg(long, value_name = "FILE", conflicts_with = "receipt")]
+    write_checker: Option<PathBuf>,
+}
+
+/// A file to check, and what the user requires of it.
+#[derive(Clone, Copy)]
+struct Case<'a> {
+    path: &'a Path,
+    bytes: &'a [u8],
+    reader: Reader<'a>,
+    options: CheckOptions<'a>,
 }
 
 impl Check {
     pub fn run(&self, output: &mut Output) -> Outcome {
-        let trust = trust(self.verifier_key.as_deref(), self.state.as_deref())?;
+        let Some(path) = &self.receipt else {
+            return self.write_checker.iter().try_for_each(|path| write_checker(path, output));
+        };
+        let trust = trust(self.verifier_key.as_deref(), None)?;
         trust.require_key()?;
-        for skipped in trust.keys().skipped() {
+        let keys = trust.keys();
+        for skipped in keys.skipped() {
             note(
                 output.format(),
                 &format!("the verifier key {skipped} has an unknown type and was skipped"),
             );
         }
-        let known = trust.keys().witness_count();
+        let known = keys.witness_count();
         if self.witnesses > known {
             return Err(Error::invalid(format!(
                 "--witnesses requires {}, but the verifier keys contain {known}; add the keys of the witnesses to the file \
@@ -91,78 +117,95 @@ impl Check {
             ))
             .into());
         }
-        let bytes = input::read_full(&self.receipt, "receipt")?;
-        if blockdb::proof::answer::is_answer(&bytes) {
-            return self.run_on_answer(&bytes, &trust, output);
-        }
-        #[cfg(feature = "server")]
-        if blockdb_evidence::is_html(&bytes) {
-            return self.run_on_evidence(&bytes, &trust, output);
-        }
-        self.of_answer.refuse()?;
-        let receipt = receipt::parse(&bytes, &self.receipt)?;
+        let bytes = &input::read_full(path, "receipt")?;
         let since = self.since.as_deref().map(read_checkpoint).transpose()?;
-        let mut checked = self.check(&bytes, &receipt, since.as_deref(), &trust)?;
-        let existed_before = self.existed_before(&receipt)?;
-        if let Some(state) = &self.state {
-            let progress = remember(&trust, state, &receipt, &checked)?;
-            checked.since = checked.since.or(progress.map(progress_word));
-        }
-        if output.is_json() {
-            return Ok(output.line(&json_line(&checked, existed_before.map(|(time, _)| time)))?);
-        }
-        let mut claims = self.claims(&checked, known);
-        claims.extend(existed_before.map(|(time, authority)| {
-            vec![
-                "time".to_owned(),
-                format!("the record existed before {time}, confirmed by {authority}"),
-            ]
-        }));
-        output.rows(&[], claims)?;
-        if checked.body_matches { output.record(&checked.record) } else { Ok(()) }
-    }
-
-    /// Checks the receipt. If it is valid and only lacks the consistency proof for `since`, the error names this reason.
-    fn check(
-        &self,
-        bytes: &[u8],
-        receipt: &Receipt,
-        since: Option<&str>,
-        trust: &Trust,
-    ) -> Outcome<Checked> {
+        let reader = Reader {
+            now_us: Some(Host::real().clock.wall_us()),
+            collection: self.collection.as_deref(),
+            complete_until_us: self.of_answer.complete_until_us()?,
+            ..Reader::new(keys)
+        };
         let options = CheckOptions {
-            since,
+            since: since.as_deref(),
             origin: self.origin.as_deref(),
             key: self.key.as_deref(),
             witnesses_min: self.witnesses,
             known: None,
         };
-        let error = match check_with(bytes, trust.keys(), options) {
-            Ok(checked) => return Ok(checked),
-            Err(error) => error,
-        };
-        let alone = CheckOptions { since: None, ..options };
-        if let (Some(path), Some(held)) = (&self.since, since)
-            && let Ok(held) = VerifiedCheckpoint::verify(held, trust.keys())
-            && let Ok(checked) = check_with(bytes, trust.keys(), alone)
-        {
-            let held = held.checkpoint();
-            let has_proof =
-                receipt.since.as_ref().is_some_and(|proof| proof.held_size == held.size);
-            let (held_log, log) = (LogName::of(&held.origin), LogName::of(&checked.origin));
-            // A later log that is smaller, or that says it lacks these leaves, needs no proof to be refused.
-            let is_open = match held_log.number.cmp(&log.number) {
-                Ordering::Equal => held.size != checked.size,
-                Ordering::Less => held.size < checked.size && may_contain(&checked, held.size),
-                Ordering::Greater => held.size > checked.size,
-            };
-            let is_refused = error.code() == Code::IntegrityViolation;
-            if held_log.name == log.name && is_refused && is_open && !has_proof {
-                let path = quoted(&path.to_string_lossy());
-                return Err(lacks_proof(&checked, held.size, &path).into());
+        let case = Case { path, bytes, reader, options };
+        if blockdb::proof::answer::is_answer(bytes) {
+            return self.run_on_answer(case, output);
+        }
+        #[cfg(feature = "server")]
+        if blockdb_evidence::is_html(bytes) {
+            return self.run_on_evidence(case, output);
+        }
+        self.run_on_receipt(case, output)
+    }
+
+    fn run_on_receipt(&self, case: Case<'_>, output: &mut Output) -> Outcome {
+        self.of_answer.refuse()?;
+        let receipt = receipt::parse(case.bytes, case.path)?;
+        let signed = TlogProof::parse(&receipt.proof).map(|proof| proof.checkpoint);
+        let state = self.open_state(case.reader.keys)?;
+        let has_state =
+            state.as_ref().zip(signed.as_ref().ok()).is_some_and(|(it, note)| it.knows(note));
+        let assessed = Reader { has_state, ..case.reader }.receipt(case.bytes, case.options);
+        let checked = assessed.and_then(|(verdict, assessment)| Checked::of(verdict, assessment));
+        let mut checked = checked.map_err(|error| match error.reason() {
+            Some(Reason::OtherQuestion) => Failure::Alarm(error),
+            _ => Failure::of_receipt(error),
+        })?;
+        let mut existed_before = None;
+        if checked.assessment.is_proven() {
+            if let Some((time, authority)) = self.existed_before(&receipt)? {
+                checked.assessment.stamped(time, &authority);
+                existed_before = Some(time);
+            }
+            if let Some(state) = &state {
+                let (proof, replaces) = (receipt.since.as_ref(), checked.replaces.as_ref());
+                let progress = state.observe(&signed?, proof, replaces, &mut checked.assessment)?;
+                checked.since = checked.since.or(progress.map(progress_word));
             }
         }
-        Err(Failure::of_receipt(error))
+        let assessment = &checked.assessment;
+        verdict::show(output, assessment, facts(&checked))?;
+        if assessment.is_proven() && output.is_json() {
+            output.line(&json_line(&checked, existed_before))?;
+        } else if assessment.is_proven() && checked.body_matches {
+            output.record(&checked.record)?;
+        }
+        self.advise(&checked, output)?;
+        verdict::finish(output, assessment)
+    }
+
+    /// Prints the command for a receipt that can be compared with the user's checkpoint, if this one cannot.
+    fn advise(&self, checked: &Checked, output: &mut Output) -> Outcome {
+        let open = checked.assessment.deciding().filter(|it| it.standing == Standing::Open);
+        if self.origin.is_some() || open.is_none_or(|it| it.topic != "history") {
+            return Ok(());
+        }
+        if let Some(file) = self.since.as_deref().or(self.verifier_key.as_deref().map(Path::new)) {
+            let (file, record) = (quoted(&file.to_string_lossy()), &checked.record);
+            let (collection, key) =
+                (LogName::of(&checked.origin).collection(), quoted(&record.key));
+            let command = format!(
+                "blockdb prove {collection} {key} --revision {} --since {file} -o new.receipt",
+                record.revision
+            );
+            output.flush()?;
+            note(output.format(), &format!("request a receipt made with: {command}"));
+        }
+        Ok(())
+    }
+
+    /// Opens the file of `--state`. The assessment has compared the checkpoints in `keys` already.
+    fn open_state(&self, keys: &VerifierKeys) -> Outcome<Option<State>> {
+        let Some(path) = &self.state else { return Ok(None) };
+        check_output(path)?;
+        let file = Some((Host::real().vfs, path.clone()));
+        let trust = Trust::new(keys.without_requirements().into_owned(), file)?;
+        Ok(Some(State { trust, path: path.clone() }))
     }
 
     /// Returns the time before which the record existed, and the name of the authority that confirms it.
@@ -179,66 +222,35 @@ impl Check {
     fn existed_before(&self, _: &Receipt) -> Outcome<Option<(Timestamp, String)>> {
         Ok(None)
     }
+}
 
-    /// The sentence about the relation to the checkpoint of `--since` or `--state`.
-    fn history(&self, since: Option<&str>) -> Option<String> {
-        let held = if self.since.is_some() { "your" } else { "the stored" };
-        since.map(|since| match since {
-            "ahead" => format!("the log only grew since {held} checkpoint"),
-            "behind" => format!("the receipt is older than {held} checkpoint of the same log"),
-            _ => format!("the log has the size and the root of {held} checkpoint"),
-        })
-    }
+#[cfg(feature = "server")]
+fn write_checker(path: &Path, output: &mut Output) -> Outcome {
+    crate::files::write(path, blockdb_evidence::checker_page().as_bytes())?;
+    let says = format!("the checker is in {}; open it in a browser", path.display());
+    note(output.format(), &says);
+    Ok(())
+}
 
-    /// The result as rows of claim and value.
-    fn claims(&self, checked: &Checked, known: usize) -> Vec<Vec<String>> {
-        let record = &checked.record;
-        let mut claims = vec![
-            ("record", {
-                let (key, revision) = (&record.key, record.revision);
-                format!("{key:?}, revision {revision}, of {}", checked.origin)
-            }),
-            ("in the log", {
-                let (seq, size) = (record.seq, checked.size);
-                format!("yes: leaf {seq} of {size} signed leaves")
-            }),
-            (
-                "witnesses",
-                match (checked.witnesses, known) {
-                    (_, 0) => "none are configured".to_owned(),
-                    (found, known) => format!("{found} of {known} configured witnesses signed"),
-                },
-            ),
-            (
-                "document",
-                match checked.body_matches {
-                    true => "matches the commitment in the leaf".to_owned(),
-                    false => {
-                        "not in the receipt, because it was erased or withheld; the leaf has its commitment"
-                            .to_owned()
-                    }
-                },
-            ),
-        ];
-        claims.extend(checked.replaces.as_ref().map(|began| ("log replaces", began.to_string())));
-        if let Some(block) = checked.block {
-            claims.push(("block", format!("the record is in block {block}")));
-        }
-        match checked.cose {
-            "signed" => claims.push(("COSE receipt", "valid and signed".to_owned())),
-            "path_holds" => claims.push((
-                "COSE receipt",
-                "valid, but no key is configured for its signature".to_owned(),
-            )),
-            _ => {}
-        }
-        claims.extend(self.history(checked.since).map(|says| ("history", says)));
-        claims.push((
-            "newest",
-            "not proven: no receipt can tell whether a later revision exists".to_owned(),
-        ));
-        claims.into_iter().map(|(claim, says)| vec![claim.to_owned(), says]).collect()
-    }
+#[cfg(not(feature = "server"))]
+fn write_checker(_: &Path, _: &mut Output) -> Outcome {
+    Err(Error::new(Code::Unsupported, "this build has no checker; use one with the server").into())
+}
+
+/// What a receipt shows apart from its verdict.
+fn facts(checked: &Checked) -> Vec<(&'static str, String)> {
+    let (key, revision) = (&checked.record.key, checked.record.revision);
+    let mut facts =
+        vec![("record", format!("{key:?}, revision {revision}, of {}", checked.origin))];
+    facts.extend(checked.replaces.as_ref().map(|began| ("log replaces", began.to_string())));
+    facts.extend(checked.block.map(|block| ("block", format!("the record is in block {block}"))));
+    let cose = match checked.cose {
+        "signed" => Some("valid and signed"),
+        "path_holds" => Some("valid, but no key is configured for its signature"),
+        _ => None,
+    };
+    facts.extend(cose.map(|says| ("COSE receipt", says.to_owned())));
+    facts
 }
 
 /// The result for one record in JSON.
@@ -251,58 +263,69 @@ fn json_line(checked: &Checked, existed_before: Option<Timestamp>) -> String {
     line
 }
 
-/// Compares the receipt's checkpoint with the one of the same log in the file `state`, and stores the larger. Only the
-/// receipt can contain the consistency proof between them.
-fn remember(
-    trust: &Trust,
-    state: &Path,
-    receipt: &Receipt,
-    checked: &Checked,
-) -> Outcome<Option<Progress>> {
-    let note = TlogProof::parse(&receipt.proof)?.checkpoint;
-    let mut missing = None;
-    let is_first = trust.held(&checked.origin).is_none();
-    let observed = trust.observe(&checked.origin, &note, |held, shown| match &receipt.since {
-        Some(since) if since.held_size == held => Ok(since.path.clone()),
-        // The smaller checkpoint is one of an earlier log.
-        _ if is_first && held < shown && !may_contain(checked, held) => {
-            Err(Error::new(Code::NotFound, "the log does not continue the earlier one"))
+/// The file of `--state`.
+struct State {
+    trust: Trust,
+    path: PathBuf,
+}
+
+impl State {
+    /// Whether it has a checkpoint of the log of `note`.
+    fn knows(&self, note: &str) -> bool {
+        stated(note).is_ok_and(|shown| self.trust.held(&shown.origin).is_some())
+    }
+
+    /// Compares the checkpoint `note` of a proven file with the stored one of its name, and stores the larger. Only the file can
+    /// contain the consistency `proof` between them.
+    fn observe(
+        &self,
+        note: &str,
+        proof: Option<&ConsistencyProof>,
+        replaces: Option<&Replacement>,
+        assessment: &mut Assessment,
+    ) -> Outcome<Option<Progress>> {
+        let (Checkpoint { origin, size, .. }, mut missing) = (stated(note)?, None);
+        let is_first = self.trust.held(&origin).is_none();
+        let observed = self.trust.observe(&origin, note, |held, shown| match proof {
+            Some(proof) if proof.held_size == held => Ok(proof.path.clone()),
+            // The smaller checkpoint is one of an earlier log.
+            _ if is_first && held < shown && replaces.is_some_and(|it| !it.may_contain(held)) => {
+                Err(Error::new(Code::NotFound, "the log does not continue the earlier one"))
+            }
+            _ => {
+                missing = Some(held);
+                Err(Error::new(Code::Unavailable, "the file has no consistency proof"))
+            }
+        });
+        match (observed, missing) {
+            (Ok(observed), _) => {
+                if let Some(progress) = observed.progress {
+                    assessment.require(
+                        "history",
+                        Standing::Proven,
+                        relation(progress, "the stored"),
+                    );
+                }
+                Ok(observed.progress)
+            }
+            (Err(_), Some(held)) => {
+                let file = quoted(&self.path.to_string_lossy());
+                let text = format!(
+                    "it is not compared with the stored checkpoint: it has no consistency proof between its {size} leaves and the \
+                     stored {held}; request a new one made with `blockdb prove --since {file}`"
+                );
+                assessment.require("history", Standing::Open, text);
+                Ok(None)
+            }
+            (Err(error), None) if self.trust.successor(&origin).is_some() => {
+                let advice = "check a receipt that you have kept since before that without --state";
+                Err(Failure::of_receipt(error.note(advice)))
+            }
+            (Err(error), None) => Err(Failure::of_receipt(error)),
         }
-        _ => {
-            missing = Some(held);
-            Err(Error::new(Code::Unavailable, "the receipt has no consistency proof"))
-        }
-    });
-    match (observed, missing) {
-        (Ok(observed), _) => Ok(observed.progress),
-        (Err(_), Some(held)) => {
-            Err(lacks_proof(checked, held, &quoted(&state.to_string_lossy())).into())
-        }
-        (Err(error), None) if trust.successor(&checked.origin).is_some() => {
-            let advice = "check a receipt that you have kept since before that without --state";
-            Err(Failure::of_receipt(error.note(advice)))
-        }
-        (Err(error), None) => Err(Failure::of_receipt(error)),
     }
 }
 
-/// Whether the log of the receipt can contain `size` leaves of an earlier log of its name.
-fn may_contain(checked: &Checked, size: u64) -> bool {
-    checked.replaces.as_ref().is_none_or(|began| began.may_contain(size))
-}
-
-/// The error for a valid receipt without a consistency proof from a checkpoint of `held` leaves, which `file` contains.
-/// It is not evidence of a rewritten log, because most receipts are made without such a proof.
-fn lacks_proof(checked: &Checked, held: u64, file: &str) -> Error {
-    let collection = LogName::of(&checked.origin).collection();
-    let (size, record) = (checked.size, &checked.record);
-    let (key, revision) = (quoted(&record.key), record.revision);
-    Error::new(
-        Code::Unverified,
-        format!(
-            "the receipt is valid, but it has no consistency proof between its {size} leaves and the {held} leaves of \
-             your checkpoint, so it does not show whether the log was rewritten; request a receipt made with: blockdb \
-             prove {collection} {key} --revision {revision} --since {file} -o new.receipt"
-        ),
-    )
+fn stated(note: &str) -> blockdb::Result<Checkpoint> {
+    Checkpoint::parse_text(Note::parse(note)?.text())
 }

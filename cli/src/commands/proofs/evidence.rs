@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use blockdb::collection::query::FieldPath;
 use blockdb::host::Host;
+use blockdb::proof::VerifierKeys;
 use blockdb::{Code, Db, Timestamp};
 use blockdb_evidence::{Selection, collect};
 use blockdb_transfer::files::check_output;
@@ -50,6 +51,9 @@ pub struct Evidence {
     period: Period,
     #[command(flatten)]
     moment: Moment,
+    /// The reader's file of verifier keys: add a proof that the log only grew since its checkpoint
+    #[arg(long, value_name = "FILE")]
+    verifier_key: Option<PathBuf>,
     /// HTML file to write, or - for standard output; an existing file is overwritten
     #[arg(short, long = "out", value_name = "FILE|-")]
     out: PathBuf,
@@ -67,9 +71,14 @@ impl Evidence {
             as_of_seq: self.moment.as_of_seq,
             all_revisions: self.all_revisions,
         };
+        let keys = self.verifier_key.as_ref().map(VerifierKeys::from_file).transpose()?;
         let collect = |db: &Db| {
             let now = Timestamp::from_micros(Host::real().clock.wall_us());
-            collect(db, &self.name, &selection, now)
+            let mut made = collect(db, &self.name, &selection, now)?;
+            if let Some(keys) = &keys {
+                made.html = blockdb_evidence::connect(made.html, &db.collection(&self.name), keys)?;
+            }
+            Ok::<_, blockdb::Error>(made)
         };
         let explain = |db: &Db, made| self.explain(db, &selection, made, cli);
         // A missing signature or statement needs write access.

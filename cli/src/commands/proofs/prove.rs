@@ -5,7 +5,7 @@ mod answer;
 use std::path::{Path, PathBuf};
 
 use blockdb::api::trust::{held_in_state, is_state};
-use blockdb::proof::{Checkpoint, Note, Receipt};
+use blockdb::proof::{Checkpoint, Note, Receipt, VerifierKeys};
 use blockdb::{Code, Error, ProveOptions};
 use blockdb_transfer::steps::source_name;
 use clap::{ArgGroup, Args};
@@ -45,7 +45,7 @@ pub struct Prove {
     /// Revision number; the newest revision by default
     #[arg(long, value_name = "N")]
     revision: Option<u64>,
-    /// Checkpoint that the auditor has stored, or their state file: add a proof that the log only grew since then
+    /// Checkpoint that the auditor has stored, or their file of keys or state: add a proof that the log only grew since then
     #[arg(long, value_name = "FILE")]
     since: Option<PathBuf>,
     /// Add the header of the record's block, and its proof
@@ -88,14 +88,17 @@ impl Prove {
         Ok(())
     }
 
-    /// The checkpoint in the file `path`. `None` for a state file without one of this collection, whose owner needs no proof.
+    /// The checkpoint in the file `path`. `None` for an auditor's file or a state file without one of this collection, whose owner needs no proof.
     fn held(&self, cli: &Cli, path: &Path) -> Outcome<Option<String>> {
         let text = read_note_text(path)?;
-        if !is_state(&text) {
-            return Ok(Some(checked_checkpoint(text, path)?));
+        let origin = || Outcome::Ok(cli.open_to_read()?.collection(&self.name).origin()?);
+        if is_state(&text) {
+            return Ok(held_in_state(&text, path, &origin()?)?);
         }
-        let origin = cli.open_to_read()?.collection(&self.name).origin()?;
-        Ok(held_in_state(&text, path, &origin)?)
+        match VerifierKeys::parse(&text) {
+            Ok(keys) => Ok(keys.checkpoint_for(&origin()?).map(|kept| kept.note.clone())),
+            Err(_) => Ok(Some(checked_checkpoint(text, path)?)),
+        }
     }
 
     fn make(&self, cli: &Cli, key: &str, options: &ProveOptions) -> Outcome<Vec<u8>> {

@@ -13,7 +13,7 @@ pub fn show(output: &mut Output, assessment: &Assessment, facts: Vec<(&str, Stri
     let mut rows = vec![("verdict", assessment.summary())];
     rows.extend(
         assessment
-            .worst_first()
+            .in_order()
             .map(|it| (it.topic.as_str(), format!("{}: {}", it.standing.label(), it.text))),
     );
     let rows = rows.into_iter().chain(facts).map(|(name, text)| vec![name.to_owned(), text]);

@@ -1,7 +1,7 @@
 //! `verifier-key`: prints the public keys that auditors need to check receipts.
 
 use std::ffi::OsStr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use blockdb::host::Host;
 use blockdb::proof::{KeyKind, VerifierKey as Line, VerifierKeys};
@@ -18,6 +18,7 @@ use crate::output::Output;
 #[command(after_help = "\
 Example:
   blockdb verifier-key > auditor.key
+  blockdb verifier-key --checkpoints --witness-keys witness.keys > auditor.key
   blockdb verifier-key --collection orders > log.key   # for third-party tools
   blockdb verifier-key --pem > cose.pem
 
@@ -25,7 +26,10 @@ The output has one key per line, the newest pair first. Each pair has a key for 
 for COSE receipts. A revoked key is followed by until SIZE. Give the lines to your auditors over a
 channel that they trust, and again after each rotation. Third-party tools identify a log by a single
 name: with --collection, the checkpoint keys are printed under the origin of this collection,
-and with --collection '*' under the origin of each log.")]
+and with --collection '*' under the origin of each log.
+
+With --checkpoints and --witness-keys, the output is the whole file of an auditor, and check, verify
+and the pages need no further options. Give only the plain keys to witness serve --logs.")]
 pub struct VerifierKey {
     /// Print the keys for checkpoints of this collection, under its origin; * means all logs
     #[arg(long, value_name = "NAME", conflicts_with = "pem")]
@@ -33,6 +37,12 @@ pub struct VerifierKey {
     /// Print the keys for COSE receipts in PEM format, as used by COSE tools
     #[arg(long)]
     pem: bool,
+    /// Add a checkpoint of each collection; pending records are signed first
+    #[arg(long, conflicts_with_all = ["collection", "pem"])]
+    checkpoints: bool,
+    /// Add the witnesses in this file, which their owner has given you, and require their signatures; can be repeated
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["collection", "pem"])]
+    witness_keys: Vec<PathBuf>,
 }
 
 /// A key in the JSON output.
@@ -50,6 +60,13 @@ struct Shown<'a> {
 
 impl VerifierKey {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
+        if self.checkpoints || !self.witness_keys.is_empty() {
+            let file = self.auditor_file(cli)?.to_string();
+            return Ok(match output.is_json() {
+                true => output.object(&serde_json::json!({ "file": file })),
+                false => output.raw(file.as_bytes()),
+            }?);
+        }
         let db = cli.open_to_read()?;
         let keys = match &self.collection {
             None => all(&db)?,
@@ -70,6 +87,19 @@ impl VerifierKey {
             }
         }
         Ok(())
+    }
+
+    fn auditor_file(&self, cli: &Cli) -> Outcome<VerifierKeys> {
+        let mut witnesses = Vec::new();
+        for path in &self.witness_keys {
+            witnesses.extend(VerifierKeys::from_file(path)?.iter().cloned());
+        }
+        if self.checkpoints {
+            return cli.signed(|_| Ok(None), |db| db.auditor_file(&witnesses));
+        }
+        let mut file = VerifierKeys::parse(&cli.open_to_read()?.verifier_key()?)?;
+        file.add_witnesses(&witnesses)?;
+        Ok(file)
     }
 }
 

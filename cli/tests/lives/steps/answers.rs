@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use blockdb::proof::VerifierKeys;
 use blockdb::{
     AnswerOptions, CheckedAnswer, Code, Document, IndexOptions, ProveFindOptions, Value,
-    VerifyOptions, check_answer, doc,
+    VerifyOptions, doc,
 };
 
 use super::{Step, records, restarts};
@@ -189,7 +189,9 @@ fn answer(
     let bytes = life.db().collection(name).prove_find(filter.clone(), options)?;
     let expected =
         AnswerOptions { filter: Some(&filter), as_of_seq: options.as_of_seq, ..Default::default() };
-    let checked = check_answer(&bytes, &VerifierKeys::parse(&life.keys)?, expected)?;
+    // The simulated clock can be ahead of the real one.
+    let keys = VerifierKeys::parse(&life.keys)?;
+    let checked = CheckedAnswer::of(blockdb::proof::answer::check_answer(&bytes, &keys, expected)?);
     let erased = life.model.logs[name].entries.iter().filter(|it| it.fate == Fate::Erased).count();
     require!(checked.erased == erased as u64, "{erased} records are erased, but: {checked:?}");
     if life.dice.chance(1, 3) {

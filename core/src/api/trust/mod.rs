@@ -27,6 +27,7 @@ mod config;
 mod contents;
 mod file;
 mod history;
+mod kept;
 mod names;
 pub(super) mod omissions;
 mod state;
@@ -91,6 +92,8 @@ const NO_KEY: &str = "no verifier key is configured, so nothing can be proven: s
 pub struct Trust {
     keys: VerifierKeys,
     memory: RwLock<HashMap<String, Remembered>>,
+    /// Checkpoints that are not yet known to be in the held ones (`kept.rs`).
+    waiting: RwLock<Vec<Arc<VerifiedCheckpoint>>>,
     names: Names,
     file: Option<StateFile>,
     /// The lock for replacing the file. It guards the contents of the file as this handle last read or wrote
@@ -140,8 +143,8 @@ impl Trust {
     /// version.
     pub fn new(keys: VerifierKeys, state: Option<(Arc<dyn Vfs>, PathBuf)>) -> Result<Trust> {
         let file = state.map(|(vfs, path)| StateFile::new(vfs, path)).transpose()?;
-        let (memory, names, turn) = Default::default();
-        let trust = Trust { keys, memory, names, file, turn };
+        let (memory, waiting, names, turn) = Default::default();
+        let trust = Trust { keys, memory, waiting, names, file, turn };
         if let Some(file) = trust.file.as_ref().filter(|_| !trust.keys.is_empty()) {
             let contents = trust.read(file, &Contents::new())?;
             let mut memory = trust.memory.write();
@@ -155,6 +158,7 @@ impl Trust {
             drop(memory);
             *trust.turn.lock() = contents;
         }
+        trust.hold_kept()?;
         Ok(trust)
     }
 
@@ -195,6 +199,7 @@ impl Trust {
         note: &str,
         mut proof: impl FnMut(u64, u64) -> Result<Vec<Hash>>,
     ) -> Result<Observed> {
+        self.compare_waiting(origin, note, &mut proof)?;
         if let Some(observed) = self.recall(origin, note) {
             return Ok(observed);
         }

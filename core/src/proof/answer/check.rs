@@ -3,6 +3,7 @@
 
 use std::ops::Range;
 
+use super::expected::{Expected, Fate};
 use super::page::{Log, check_runs, value_of};
 use super::{
     Audited, Auditor, Bound, Definition, Entry, Form, FoundRecord, Head, Page, Pieces, Question,
@@ -81,6 +82,8 @@ pub struct AnswerVerdict {
     pub records: Vec<FoundRecord>,
     /// Count and sum, if the answer has this form.
     pub totals: Option<Totals>,
+    /// What it says about the record of [`AnswerOptions::expect`].
+    pub expected: Option<Fate>,
 }
 
 /// Checks an answer with the keys that the caller trusts.
@@ -112,14 +115,25 @@ pub fn check_answer(
     let replaces = Replacement::of(&head.checkpoint, checkpoint).map_err(in_checkpoint)?;
     let since = check_since(options.log, head.since.as_ref(), checkpoint, replaces.as_ref(), keys);
     let since = since.map_err(|error| in_part("since", error))?;
-    options.expect.into_iter().try_for_each(|receipt| checker.expect(receipt))?;
+    let expected = options.expect.map(|receipt| Expected { receipt, checkpoint, keys });
+    if let Some(expected) = expected {
+        expected.require_history(replaces.as_ref())?;
+        checker.expect(expected.receipt)?;
+    }
     let mut records = Vec::new();
     for page in pieces {
         records.extend(checker.page(&page?)?);
     }
-    let totals = checker.finish()?;
+    let fate =
+        expected.map(|it| it.fate(&checker.claim, &records, checker.ended_by)).transpose()?;
+    let lost = expected.filter(|it| checker.lacks_expected && it.is_replaced());
+    let totals = checker.finish().map_err(|error| match lost {
+        Some(expected) if error.code() == Code::IntegrityViolation => expected.replaced(),
+        _ => error,
+    })?;
     if let Some(held) = options.log.since {
-        checker.claim.require(Checkpoint::parse_text(Note::parse(held)?.text())?.size)?;
+        let size = Checkpoint::parse_text(Note::parse(held)?.text())?.size;
+        checker.claim.require_for(size, options.as_of_seq)?;
     }
     check_witnesses(&verified, options.log.witnesses_min.max(keys.witnesses_min()))?;
     Ok(AnswerVerdict {
@@ -135,6 +149,7 @@ pub fn check_answer(
         replaces,
         records,
         totals,
+        expected: fate,
     })
 }
 
@@ -179,14 +194,26 @@ impl AnswerOptions<'_> {
 impl Claim {
     /// Fails with `unverified` unless the answer is complete for the first `size` leaves.
     pub fn require(&self, size: u64) -> Result<()> {
-        if self.covered >= size {
+        self.require_for(size, self.question.as_of_seq)
+    }
+
+    /// Like [`Claim::require`], for a reader who has `asked` for this position. An answer as of another one ends there.
+    pub fn require_for(&self, size: u64, asked: Option<u64>) -> Result<()> {
+        let position = self.earlier_position().filter(|seq| Some(*seq) != asked);
+        let end = position.map_or(self.covered, |seq| seq + 1);
+        if end >= size {
             return Ok(());
         }
         let detail = format!(
-            "the answer is complete only for {} leaves, and you need it for {size}; request a new one",
-            self.covered
+            "the answer is complete only for {end} leaves, and you need it for {size}; request a new one"
         );
         Err(Error::new(Code::Unverified, detail))
+    }
+
+    /// The position after which the answer ignores leaves, unless these can only be the header of the statement's last block.
+    /// Such an answer is complete up to this position, and not up to the time of the statement.
+    pub fn earlier_position(&self) -> Option<u64> {
+        self.question.as_of_seq.filter(|seq| seq.saturating_add(2) < self.statement.end)
     }
 }
 
@@ -204,6 +231,8 @@ pub struct Checker {
     /// The entry of a receipt, and whether an erasure would have removed it.
     expected: Option<(Bound, bool)>,
     lacks_expected: bool,
+    /// The position of the revision that has replaced this entry in an index.
+    ended_by: Option<u64>,
 }
 
 impl Checker {
@@ -262,6 +291,7 @@ impl Checker {
             totals,
             expected: None,
             lacks_expected: false,
+            ended_by: None,
         })
     }
 
@@ -330,6 +360,8 @@ impl Checker {
             let entry = Entry { value: &place.bytes, seq: place.seq, by: 0 };
             self.lacks_expected |=
                 (&page.from..&page.to).contains(&place) && entries.binary_search(&entry).is_err();
+            let ending = entries.iter().find(|it| it.seq == place.seq && it.by > 0);
+            self.ended_by = self.ended_by.or(ending.map(|it| it.by));
         }
         (self.rest.start, self.totals) = (next, totals);
         Ok(records)

@@ -22,6 +22,7 @@ mod amount;
 mod audited;
 mod check;
 mod definition;
+mod expected;
 mod file;
 pub mod hashes;
 mod page;
@@ -32,6 +33,7 @@ pub use amount::{Amount, Sum, Totals};
 pub use audited::{Audited, Auditor};
 pub use check::{AnswerOptions, AnswerVerdict, Checker, Claim, OTHER_QUESTION, check_answer};
 pub use definition::{Definition, Kinds};
+pub use expected::Fate;
 pub use file::{
     ANSWER_MARK, Answer, Content, Head, Page, Pieces, Running, ShownEntry, ShownLeaf, ShownRun,
     is_answer,

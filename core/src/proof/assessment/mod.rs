@@ -1,6 +1,7 @@
 //! The verdict that commands, packages and pages show. A check adds one [`Requirement`] for each thing that it has looked at, and only
 //! [`Assessment`] decides what they add up to.
 
+mod offline;
 mod reader;
 pub mod removals;
 
@@ -8,6 +9,11 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Code, Error, Result};
+
+pub use reader::{Reader, Shown, relation};
+
+/// How far a signed time may be ahead of the reader's clock.
+pub const FUTURE_US_MAX: i64 = 5 * 60_000_000;
 
 /// What is known about a requirement. A later value is worse.
 #[derive(
@@ -144,11 +150,23 @@ impl Assessment {
         self.is_proven() && self.warnings().next().is_none()
     }
 
-    /// The requirements in the order in which they are shown: the worst first.
+    /// The requirements, the worst first.
     pub fn worst_first(&self) -> impl Iterator<Item = &Requirement> {
         let order = [Standing::Failed, Standing::Open, Standing::Claimed, Standing::Proven];
         let with = |standing| self.requirements.iter().filter(move |it| it.standing == standing);
         order.into_iter().flat_map(with)
+    }
+
+    /// The requirements in the order in which they are shown: the worst first, but the limits last.
+    pub fn in_order(&self) -> impl Iterator<Item = &Requirement> {
+        let is_limit = |it: &&Requirement| {
+            !it.is_required
+                && !it.is_warning
+                && matches!(it.standing, Standing::Claimed | Standing::Open)
+        };
+        self.worst_first()
+            .filter(move |it| !is_limit(it))
+            .chain(self.worst_first().filter(is_limit))
     }
 }
 

@@ -1,7 +1,175 @@
-//! The requirements that follow from the reader's own file: its witnesses and its checkpoints.
+//! The requirements that follow from what the reader brings: keys, witnesses, checkpoints and the name of a log.
 
 use super::{Assessment, Standing};
-use crate::proof::VerifierKeys;
+use crate::error::{Reason, Result};
+use crate::proof::check::{check_origin, check_since, in_part};
+use crate::proof::history::{needs_proof, succession};
+use crate::proof::{
+    CheckOptions, Checkpoint, ConsistencyProof, Cosigner, LogName, Progress, Replacement,
+    VerifiedCheckpoint, VerifierKeys, violation,
+};
+
+/// The person or program that checks a file. Write it as `Reader { collection, ..Reader::new(keys) }`, because it can get more fields.
+#[derive(Clone, Copy, Debug)]
+pub struct Reader<'a> {
+    /// The reader's own file, with its keys, required witnesses and checkpoints.
+    pub keys: &'a VerifierKeys,
+    /// The reader's clock, in microseconds since 1970. A result that claims to be complete up to a later time is not proven.
+    pub now_us: Option<i64>,
+    /// The required collection. Unlike an origin, it stays the same after a restore.
+    pub collection: Option<&'a str>,
+    /// The time up to which a result must be complete.
+    pub complete_until_us: Option<i64>,
+    /// Whether the caller compares the file with a stored checkpoint of this collection afterwards.
+    pub has_state: bool,
+}
+
+/// A verified checkpoint in a file.
+#[derive(Clone, Copy, Debug)]
+pub struct Shown<'a> {
+    /// What it states.
+    pub checkpoint: &'a Checkpoint,
+    /// The reader's witnesses that have cosigned it.
+    pub witnesses: &'a [Cosigner],
+    /// The file's consistency proof from a checkpoint of the reader.
+    pub proof: Option<&'a ConsistencyProof>,
+    /// How its log began.
+    pub replaces: Option<&'a Replacement>,
+}
+
+impl<'a> Reader<'a> {
+    /// A reader without a clock, who requires only what `keys` require.
+    pub fn new(keys: &'a VerifierKeys) -> Self {
+        Reader { keys, now_us: None, collection: None, complete_until_us: None, has_state: false }
+    }
+
+    /// Begins the assessment of a file with its log. `signed` is the smallest number of witnesses on its checkpoints. Also returns the
+    /// relation to the reader's checkpoint. Fails for another log than the required one, and for a second history.
+    pub fn assess_log(
+        &self,
+        shown: Shown<'_>,
+        signed: usize,
+        options: CheckOptions<'_>,
+    ) -> Result<(Assessment, Option<Progress>)> {
+        let Checkpoint { origin, size, .. } = shown.checkpoint;
+        let log = LogName::of(origin);
+        if let Some(expected) = self.collection.filter(|expected| *expected != log.collection()) {
+            let found = log.collection();
+            let detail = format!("expected the collection {expected:?}, found {found:?}");
+            return Err(violation(detail).with_reason(Reason::OtherQuestion));
+        }
+        let replaced = options.origin.map(LogName::of);
+        let replaced = replaced.filter(|it| it.name == log.name && it.number < log.number);
+        if replaced.is_none() {
+            check_origin(shown.checkpoint, options).map_err(|error| {
+                in_part("checkpoint", error).with_reason(Reason::InvalidCheckpoint)
+            })?;
+        }
+        let mut assessment = Assessment::default();
+        let text = format!("your key has signed {size} leaves of the log {origin}");
+        assessment.require("signature", Standing::Proven, text);
+        assessment.witnesses(self.keys, options.witnesses_min, signed);
+        let required = options.witnesses_min.max(self.keys.witnesses_min());
+        let is_guarded = self.has_state || (1..=signed).contains(&required);
+        let compared = self.assess_history(&mut assessment, shown, options.since, is_guarded)?;
+        let is_continued = |log| compared.iter().any(|(held, _)| LogName::of(&held.origin) == log);
+        if let Some(expected) = replaced.filter(|expected| !is_continued(*expected)) {
+            let text = format!(
+                "expected the log {expected}, which {origin} has replaced; give a checkpoint of the earlier log, or require only \
+                 the collection"
+            );
+            assessment.require("history", Standing::Open, text);
+        }
+        Ok((assessment, compared.map(|(_, progress)| progress)))
+    }
+
+    /// Compares `shown` with `since`, or else with the newest checkpoint of its name in the reader's file. A file has room for one
+    /// consistency proof, so the other checkpoints can only contradict it.
+    ///
+    /// A missing proof prevents success, because a forger would just leave it out. It is only a warning if `is_guarded`: then
+    /// witnesses or a state file would notice a second history.
+    fn assess_history(
+        &self,
+        assessment: &mut Assessment,
+        shown: Shown<'_>,
+        since: Option<&str>,
+        is_guarded: bool,
+    ) -> Result<Option<(Checkpoint, Progress)>> {
+        let origin = &shown.checkpoint.origin;
+        for kept in self.keys.checkpoints_of(origin) {
+            self.compare(&kept.note, shown)?;
+        }
+        let Some(note) = self.held(origin, since) else {
+            if shown.witnesses.is_empty() && !self.has_state {
+                let text = "without a checkpoint of this log or a witness, a second history is not noticed";
+                assessment.limit("history", Standing::Open, text);
+            }
+            return Ok(None);
+        };
+        let (verified, progress) = self.compare(note, shown)?;
+        let held = verified.checkpoint();
+        if let Some(progress) = progress {
+            assessment.require("history", Standing::Proven, relation(progress, "your"));
+            return Ok(Some((held.clone(), progress)));
+        }
+        let has_signed_both = |one: &&Cosigner| {
+            held.origin == *origin && verified.witnesses().iter().any(|it| it.name == one.name)
+        };
+        let text = format!(
+            "it is not compared with your checkpoint: it has no consistency proof between its {} leaves and your {}",
+            shown.checkpoint.size, held.size
+        );
+        match (since, shown.witnesses.iter().find(has_signed_both)) {
+            (None, Some(Cosigner { name, .. })) => {
+                let text =
+                    format!("the witness {name} has signed both this log and your checkpoint");
+                assessment.require("history", Standing::Proven, text);
+            }
+            (None, None) if is_guarded => assessment.mention("history", Standing::Open, text),
+            _ => {
+                let text = format!("{text}; send your checkpoint with the request for a new file");
+                assessment.require("history", Standing::Open, text);
+            }
+        }
+        Ok(None)
+    }
+
+    /// The note of the checkpoint that a file of the log `origin` must continue.
+    pub(super) fn held<'n>(&'n self, origin: &str, since: Option<&'n str>) -> Option<&'n str> {
+        since.or_else(|| self.keys.checkpoint_for(origin).map(|kept| &kept.note[..]))
+    }
+
+    /// Verifies the reader's checkpoint `note`, and relates `shown` to it. There is no relation if only the consistency proof is missing.
+    fn compare(
+        &self,
+        note: &str,
+        shown: Shown<'_>,
+    ) -> Result<(VerifiedCheckpoint, Option<Progress>)> {
+        let verified = VerifiedCheckpoint::verify(note, self.keys)
+            .map_err(|error| in_part("since", in_part("the checkpoint you hold", error)))?;
+        let (held, Shown { checkpoint, replaces, .. }) = (verified.checkpoint(), shown);
+        let proof = shown.proof.filter(|proof| proof.held_size == held.size);
+        let (held_log, log) = (LogName::of(&held.origin), LogName::of(&checkpoint.origin));
+        let is_disowned = succession(held, checkpoint).is_some_and(|(earlier, _)| earlier == held)
+            && replaces.is_some_and(|began| !began.may_contain(held.size));
+        let is_open = held_log.name == log.name && needs_proof(held, checkpoint) && !is_disowned;
+        if proof.is_none() && is_open && !self.keys.separates(held_log, log) {
+            return Ok((verified, None));
+        }
+        let options = CheckOptions { since: Some(note), ..CheckOptions::default() };
+        let progress = check_since(options, proof, checkpoint, replaces, self.keys);
+        Ok((verified, progress.map_err(|error| in_part("since", error))?))
+    }
+}
+
+/// The sentence about a compared checkpoint. `whose` is `your` or `the stored`.
+pub fn relation(progress: Progress, whose: &str) -> String {
+    match progress {
+        Progress::Ahead => format!("the log only grew since {whose} checkpoint"),
+        Progress::Behind => format!("the file is older than {whose} checkpoint of the same log"),
+        Progress::Same => format!("the log has the size and the root of {whose} checkpoint"),
+    }
+}
 
 impl Assessment {
     /// Adds the witnesses of `keys`, of which `signed` have cosigned. For several checkpoints, pass the smallest number. `asked` is

@@ -1,11 +1,13 @@
 //! The file of verifier keys that a caller trusts, and the choice of the keys for a log.
 
+use std::borrow::Cow;
 use std::fmt;
 
 use super::kept::KeptCheckpoint;
 use super::{KeyKind, ML_DSA_44_TYPE, VerifierKey, split_text};
 use crate::error::{Error, Result};
 use crate::limits::VERIFIER_KEYS_MAX;
+use crate::proof::VerifiedCheckpoint;
 use crate::proof::history::{Acceptance, LogName};
 use crate::proof::text::decimal;
 
@@ -35,6 +37,9 @@ pub struct VerifierKeys {
     /// The checkpoints that every log must continue.
     checkpoints: Vec<KeptCheckpoint>,
 }
+
+/// There is room for an ML-DSA-44 key in lines of 40 characters.
+const WRAPPED_LINES_MAX: usize = 50;
 
 /// Whether a line begins with a keyword of C2SP tlog-policy. The name of a key contains no space.
 fn is_policy(line: &str) -> bool {
@@ -85,7 +90,11 @@ impl VerifierKeys {
                 keys.skipped.push(unknown);
                 continue;
             }
-            keys.push(parse_line(line).map_err(in_line)?)?;
+            let key = parse_line(line).map(|key| (key, 1));
+            let key = key.or_else(|error| parse_wrapped(&lines[number..]).ok_or(error));
+            let (key, count) = key.map_err(in_line)?;
+            keys.push(key)?;
+            read = number + count;
         }
         if keys.is_empty() {
             let skipped = match &keys.skipped[..] {
@@ -160,9 +169,51 @@ impl VerifierKeys {
         Ok(())
     }
 
+    /// Adds the keys of witnesses, and requires the signatures of all witnesses.
+    pub fn add_witnesses(&mut self, keys: &[VerifierKey]) -> Result<()> {
+        for key in keys {
+            super::expect_kind(key, KeyKind::Witness)?;
+            if !self.keys.contains(key) {
+                self.push(key.clone())?;
+            }
+        }
+        self.require_witnesses(self.witness_count())
+    }
+
     /// The checkpoints in the file, in its order. The logs must continue them.
     pub fn checkpoints(&self) -> &[KeptCheckpoint] {
         &self.checkpoints
+    }
+
+    /// The checkpoints of all logs with the name of `origin`, without those that a line `accept` separates from it.
+    pub fn checkpoints_of(&self, origin: &str) -> Vec<&KeptCheckpoint> {
+        let log = LogName::of(origin);
+        let binds = |other: LogName<'_>| {
+            other == log || other.name == log.name && !self.separates(other, log)
+        };
+        self.checkpoints.iter().filter(|it| binds(LogName::of(&it.checkpoint.origin))).collect()
+    }
+
+    /// The newest of these checkpoints. A file of the log `origin` needs a consistency proof from it.
+    pub fn checkpoint_for(&self, origin: &str) -> Option<&KeptCheckpoint> {
+        let all = self.checkpoints_of(origin).into_iter();
+        all.max_by_key(|it| (LogName::of(&it.checkpoint.origin).number, it.checkpoint.size))
+    }
+
+    /// Adds a signed checkpoint. Fails unless one of these keys has signed it.
+    pub fn keep(&mut self, note: &str) -> Result<()> {
+        let checkpoint = VerifiedCheckpoint::verify(note, self)?.checkpoint().clone();
+        self.checkpoints.push(KeptCheckpoint { checkpoint, note: note.to_owned() });
+        Ok(())
+    }
+
+    /// The same keys without checkpoints and required witnesses, for a caller that judges these itself.
+    pub fn without_requirements(&self) -> Cow<'_, VerifierKeys> {
+        if self.witnesses_min == 0 && self.checkpoints.is_empty() {
+            return Cow::Borrowed(self);
+        }
+        let (keys, accepted) = (self.keys.clone(), self.accepted.clone());
+        Cow::Owned(VerifierKeys { keys, accepted, ..VerifierKeys::default() })
     }
 
     /// The number of witnesses that must have signed.
@@ -275,6 +326,12 @@ fn unknown_kind(line: &str) -> Option<String> {
     let is_known = |kind: u8| kind == ML_DSA_44_TYPE || known.contains(&kind);
     let kind = bytes.first().filter(|kind| !is_known(**kind))?;
     Some(format!("{name} (type {kind:#04x})"))
+}
+
+/// The key that `lines` begin with, if a mail program has wrapped it, and its number of lines. The id in a key rules out a wrong join.
+fn parse_wrapped(lines: &[&str]) -> Option<(VerifierKey, usize)> {
+    let mut counts = 2..=lines.len().min(WRAPPED_LINES_MAX);
+    counts.find_map(|count| Some((parse_line(&lines[..count].concat()).ok()?, count)))
 }
 
 fn parse_line(line: &str) -> Result<VerifierKey> {

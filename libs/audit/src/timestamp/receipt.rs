@@ -44,8 +44,9 @@ pub fn check(
     options: CheckOptions<'_>,
     authority: &Authority,
 ) -> Result<Stamped> {
-    let checked = check_with(receipt, keys, options)?;
-    let (existed_before, _) = authority.confirm(&Receipt::read(receipt)?)?;
+    let mut checked = check_with(receipt, keys, options)?;
+    let (existed_before, name) = authority.confirm(&Receipt::read(receipt)?)?;
+    checked.assessment.stamped(existed_before, &name);
     Ok(Stamped { checked, existed_before })
 }
 

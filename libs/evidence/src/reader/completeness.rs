@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use crate::error::{Code, Error, Result};
-use crate::proof::answer::{AnswerOptions, AnswerVerdict, Claim, Form, Pieces, check_answer};
+use crate::proof::answer::{AnswerOptions, AnswerVerdict, Form, Pieces, check_answer};
 use crate::proof::{CheckOptions, Checkpoint, VerifierKeys, compare};
 
 /// Whether the records of a file are all that match a question.
@@ -66,10 +66,10 @@ pub(super) fn absence(
     }
 }
 
-/// The position after which an answer ignores leaves, unless these can only be the header of the statement's last block.
-/// Such an answer is complete up to this position, and not up to the time of the statement.
-pub fn earlier_position(claim: &Claim) -> Option<u64> {
-    claim.question.as_of_seq.filter(|seq| seq.saturating_add(2) < claim.statement.end)
+/// See [`Claim::earlier_position`](crate::proof::answer::Claim::earlier_position).
+#[cfg(not(target_family = "wasm"))]
+pub fn earlier_position(claim: &crate::proof::answer::Claim) -> Option<u64> {
+    claim.earlier_position()
 }
 
 fn verdict_of(answer: &[u8], keys: &VerifierKeys, log: CheckOptions<'_>) -> Result<AnswerVerdict> {

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use crate::error::{Code, Error, Result};
+use crate::proof::ConsistencyProof;
 use crate::text::{decode, hex, without_mark};
 
 /// Records in one file. A browser shows this many within seconds.
@@ -25,6 +26,8 @@ const CLOSING: &str = "</script>";
 pub const VERSION_LINE: &str = "blockdb/evidence@1";
 /// The first line of a data block with an answer. Readers without answers then report a newer format, and no damage.
 pub const ANSWER_VERSION_LINE: &str = "blockdb/evidence@2";
+/// The first line of a data block with a consistency proof from the reader's checkpoint. It can have an answer.
+pub const SINCE_VERSION_LINE: &str = "blockdb/evidence@3";
 
 /// How the maker of a file describes it. Nothing of this is signed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,6 +54,8 @@ pub struct Remarks {
 pub struct EvidenceFile {
     /// The unsigned description.
     pub remarks: Remarks,
+    /// The consistency proof from the reader's checkpoint to the larger of the anchor and the answer's checkpoint.
+    pub since: Option<ConsistencyProof>,
     /// The answer that proves that no record was left out.
     pub answer: Option<Vec<u8>>,
     /// The receipts in CBOR. Without an answer, there is at least one.
@@ -112,9 +117,10 @@ fn parse_block(block: &str, page_hash: String) -> Result<EvidenceFile> {
         return Err(changed("its data does not match the checksum"));
     }
     let mut lines = covered.split_terminator('\n').peekable();
-    let allows_answer = match lines.next() {
-        Some(VERSION_LINE) => false,
-        Some(ANSWER_VERSION_LINE) => true,
+    let (allows_answer, since) = match lines.next() {
+        Some(VERSION_LINE) => (false, None),
+        Some(ANSWER_VERSION_LINE) => (true, None),
+        Some(SINCE_VERSION_LINE) => (true, Some(since_of(lines.next().unwrap_or_default())?)),
         Some(line) if line.starts_with("blockdb/evidence@") => {
             let detail =
                 "the evidence file has a newer format; check it with a newer version of BlockDB";
@@ -135,7 +141,17 @@ fn parse_block(block: &str, page_hash: String) -> Result<EvidenceFile> {
         }
     }
     let receipts = lines.map(|line| value_of("receipt", line)).collect::<Result<_>>()?;
-    Ok(EvidenceFile { remarks, answer, receipts, page_hash })
+    Ok(EvidenceFile { remarks, since, answer, receipts, page_hash })
+}
+
+fn since_of(line: &str) -> Result<ConsistencyProof> {
+    let bytes = value_of("since", line)?;
+    match bytes.split_first_chunk().map(|(size, path)| (size, path.as_chunks())) {
+        Some((size, (path, []))) => {
+            Ok(ConsistencyProof { held_size: u64::from_be_bytes(*size), path: path.to_vec() })
+        }
+        _ => Err(changed("its line `since` is not a size with hashes")),
+    }
 }
 
 /// Decodes the line `NAME BASE64`.

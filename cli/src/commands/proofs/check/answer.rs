@@ -3,15 +3,17 @@
 use std::path::PathBuf;
 
 use blockdb::api::proofs::progress_word;
-use blockdb::proof::answer::{AnswerVerdict, Head, Pieces, check_answer};
-use blockdb::proof::{self, CheckOptions, Checkpoint, LogName, Note, Verdict};
-use blockdb::{AnswerOptions, Auditor, CheckedAnswer, Code, Document, Error, Reason, Trust};
+use blockdb::proof::answer::{AnswerVerdict, Form, Pieces};
+use blockdb::proof::{self, CheckOptions, Reader, Standing, Verdict, VerifierKeys};
+use blockdb::{AnswerOptions, Auditor, CheckedAnswer, Code, Document, Error, Reason};
+use blockdb_transfer::When;
+use blockdb_transfer::period::Period;
 use blockdb_transfer::steps::source_name;
 use clap::Args;
 
-use super::Check;
-use crate::commands::proofs::prove::read_checkpoint;
-use crate::commands::proofs::receipt;
+use super::{Case, Check};
+use crate::args::parsed;
+use crate::commands::proofs::{receipt, verdict};
 use crate::commands::records::find::parse_filter;
 use crate::exit::{Failure, Outcome};
 use crate::input;
@@ -38,6 +40,9 @@ pub struct Required {
     /// Required position in the log as of which it answers; with --filter or --key, the default is none
     #[arg(long, value_name = "SEQ")]
     as_of_seq: Option<u64>,
+    /// Time up to which the answer must be complete, such as 15m, 2026-03-31 (to its end, in UTC) or 2026-03-31T12:00:00Z
+    #[arg(long, value_name = "TIME", value_parser = parsed(When::parse))]
+    complete_until: Option<When>,
     /// Public key of a monitor, or its file auditor.key, that must have audited the answer's statement
     #[arg(long, value_name = "KEY|FILE", requires = "audits")]
     auditor: Option<String>,
@@ -57,6 +62,7 @@ impl Required {
             || self.totals
             || self.sum.is_some()
             || self.as_of_seq.is_some()
+            || self.complete_until.is_some()
             || self.auditor.is_some()
             || self.expect.is_some()
     }
@@ -65,23 +71,29 @@ impl Required {
     pub fn refuse(&self) -> blockdb::Result<()> {
         match self.is_given() {
             true => Err(Error::invalid(
-                "--newest, --filter, --history, --totals, --sum, --as-of-seq, --auditor and --expect need an answer, and this file is not one; \
+                "--newest, --filter, --history, --totals, --sum, --as-of-seq, --complete-until, --auditor and --expect need an answer, and this file is not one; \
                  request it with `blockdb prove --filter` or `--newest`",
             )),
             false => Ok(()),
         }
     }
 
+    /// The time of `--complete-until`.
+    pub fn complete_until_us(&self) -> blockdb::Result<Option<i64>> {
+        let (_, until) = Period::new(None, self.complete_until, None).times()?;
+        Ok(until.map(|time| time.micros()))
+    }
+
     /// Passes these options and those of the `log` to `check`.
     pub fn with_options<T>(
         &self,
-        trust: &Trust,
+        keys: &VerifierKeys,
         log: CheckOptions<'_>,
         check: impl FnOnce(AnswerOptions<'_>) -> Outcome<T>,
     ) -> Outcome<T> {
         let filter = self.filter.as_deref().map(parse_filter).transpose()?;
         let filter = filter.as_ref().map(Document::from_value).transpose()?;
-        let (auditor, receipt) = (self.auditor()?, self.receipt(trust)?);
+        let (auditor, receipt) = (self.auditor()?, self.receipt(keys)?);
         let options = AnswerOptions {
             log,
             filter: filter.as_ref(),
@@ -107,10 +119,9 @@ impl Required {
         Ok(Some((key, blockdb::text::decode(&input::read_whole(audits)?)?.into_owned())))
     }
 
-    fn receipt(&self, trust: &Trust) -> Outcome<Option<Verdict>> {
+    fn receipt(&self, keys: &VerifierKeys) -> Outcome<Option<Verdict>> {
         let Some(path) = &self.expect else { return Ok(None) };
-        let checked =
-            proof::check_receipt(&receipt::read(path)?.1, trust.keys(), CheckOptions::default());
+        let checked = proof::check_receipt(&receipt::read(path)?.1, keys, CheckOptions::default());
         checked
             .map(Some)
             .map_err(|error| Failure::of_receipt(error.note("in the receipt of --expect")))
@@ -118,12 +129,8 @@ impl Required {
 }
 
 impl Check {
-    pub(super) fn run_on_answer(
-        &self,
-        bytes: &[u8],
-        trust: &Trust,
-        output: &mut Output,
-    ) -> Outcome {
+    pub(super) fn run_on_answer(&self, case: Case<'_>, output: &mut Output) -> Outcome {
+        let Case { path, bytes, reader, options } = case;
         #[cfg(feature = "server")]
         if self.timestamp_authority.is_some() {
             return Err(Error::invalid(
@@ -134,57 +141,36 @@ impl Check {
         let head = Pieces(bytes).head().map_err(|error| match error.code() {
             Code::IntegrityViolation => Error::invalid(format!(
                 "{} is a damaged answer: {}",
-                source_name(&self.receipt).display(),
+                source_name(path).display(),
                 error.detail()
             )),
             _ => error,
         })?;
-        let since = self.since.as_deref().map(read_checkpoint).transpose()?;
-        let log = CheckOptions {
-            since: since.as_deref(),
-            origin: self.origin.as_deref(),
-            key: self.key.as_deref(),
-            witnesses_min: self.witnesses,
-            known: None,
-        };
-        let explain = |error: Error, options: AnswerOptions<'_>| {
-            let alone =
-                AnswerOptions { log: CheckOptions { since: None, ..options.log }, ..options };
-            let held = since
-                .as_deref()
-                .and_then(|note| Checkpoint::parse_text(Note::parse(note).ok()?.text()).ok());
-            match held.zip(check_answer(bytes, trust.keys(), alone).ok()) {
-                Some((held, valid)) if lacks_proof(&head, &held, &valid.checkpoint) => {
-                    unconnected(held.size).into()
-                }
-                _ => refusal(error),
+        let state = self.open_state(reader.keys)?;
+        let has_state = state.as_ref().is_some_and(|state| state.knows(&head.checkpoint));
+        let (verdict, mut assessment) =
+            self.of_answer.with_options(reader.keys, options, |options| {
+                Reader { has_state, ..reader }.answer(bytes, options).map_err(refusal)
+            })?;
+        let mut stored = None;
+        if let Some(state) = state.filter(|_| assessment.is_proven()) {
+            let held = state.trust.held(&verdict.checkpoint.origin);
+            let (proof, replaces) = (head.since.as_ref(), verdict.replaces.as_ref());
+            stored = state.observe(&head.checkpoint, proof, replaces, &mut assessment)?;
+            let size = held.map_or(0, |held| held.checkpoint().size);
+            if let Err(old) = verdict.claim.require_for(size, self.of_answer.as_of_seq) {
+                assessment.require("time", Standing::Open, old.detail());
             }
-        };
-        let verdict = self.of_answer.with_options(trust, log, |options| {
-            check_answer(bytes, trust.keys(), options).map_err(|error| explain(error, options))
-        })?;
-        let stored =
-            self.state.as_ref().map(|_| remember(trust, &head, &verdict)).transpose()?.flatten();
-        let mut checked = CheckedAnswer::of(verdict);
-        checked.since = checked.since.or(stored);
-        if output.is_json() {
-            return Ok(output.line(&checked.to_json())?);
         }
-        let mut claims = claims(&checked, trust.keys().witness_count());
-        claims.extend(
-            self.history(checked.since).map(|says| ("history", says.replace("receipt", "answer"))),
-        );
-        let expected = self.of_answer.expect.as_ref();
-        claims
-            .extend(expected.map(|_| ("receipt", "the answer does not contradict it".to_owned())));
-        output.rows(
-            &[],
-            claims.into_iter().map(|(claim, says)| vec![claim.to_owned(), says]).collect(),
-        )?;
-        if !checked.records.is_empty() {
+        verdict::show(output, &assessment, facts(&verdict))?;
+        let mut checked = CheckedAnswer::assessed(verdict, assessment);
+        checked.since = checked.since.or(stored.map(progress_word));
+        if checked.assessment.is_proven() && output.is_json() {
+            output.line(&checked.to_json())?;
+        } else if checked.assessment.is_proven() && !checked.records.is_empty() {
             output.records_with(Columns::WithActor, checked.records.into_iter().map(Ok))?;
         }
-        Ok(())
+        verdict::finish(output, &checked.assessment)
     }
 }
 
@@ -202,96 +188,31 @@ pub(super) fn refusal(error: Error) -> Failure {
     })
 }
 
-/// Whether only a consistency proof is missing between two checkpoints.
-fn lacks_proof(head: &Head, held: &Checkpoint, shown: &Checkpoint) -> bool {
-    LogName::of(&held.origin) == LogName::of(&shown.origin)
-        && held.size != shown.size
-        && head.since.as_ref().is_none_or(|proof| proof.held_size != held.size)
-}
-
-fn unconnected(held: u64) -> Error {
-    let detail = format!(
-        "the answer is valid, but it has no consistency proof from the {held} leaves of your checkpoint, so it does not show whether \
-         the log was rewritten; request a new one with `blockdb prove --since` and your file"
-    );
-    Error::new(Code::Unverified, detail)
-}
-
-/// Compares the answer's checkpoint with the one in the state file, and stores the larger.
-fn remember(trust: &Trust, head: &Head, verdict: &AnswerVerdict) -> Outcome<Option<&'static str>> {
-    let origin = &verdict.checkpoint.origin;
-    let held_size = trust.held(origin).map_or(0, |held| held.checkpoint().size);
-    let observed = trust.observe(origin, &head.checkpoint, |held, _| match &head.since {
-        Some(since) if since.held_size == held => Ok(since.path.clone()),
-        _ => Err(unconnected(held)),
-    });
-    let progress = observed.map_err(Failure::of_receipt)?.progress;
-    verdict.claim.require(held_size)?;
-    Ok(progress.map(progress_word))
-}
-
-/// On whose word an answer is complete.
-pub(super) fn audit_claim(auditor: Option<&str>, statement_seq: u64) -> (&'static str, String) {
-    let says = match auditor {
-        Some(auditor) => format!(
-            "{auditor} has built the maps again from the log, and signed the statement in leaf {statement_seq}"
-        ),
-        None => format!(
-            "none shown, so completeness is the operator's signed word; `verify` or `monitor --copy` audits the statement in leaf {statement_seq}"
-        ),
+/// The question of an answer, and its result.
+pub(super) fn facts(verdict: &AnswerVerdict) -> Vec<(&'static str, String)> {
+    let AnswerVerdict { claim, checkpoint, records, totals, .. } = verdict;
+    let as_of = claim.question.as_of_seq.map(|seq| format!(", as of leaf {seq}"));
+    let (filter, as_of) = (&claim.question.filter, as_of.unwrap_or_default());
+    let asked = match claim.question.form {
+        Form::History => "all revisions",
+        Form::Totals => "totals of the newest revisions",
+        Form::Records => "the newest revisions",
     };
-    ("audit", says)
-}
-
-/// The result as claims and values. `known` is the number of configured witnesses.
-fn claims(checked: &CheckedAnswer, known: usize) -> Vec<(&'static str, String)> {
-    let CheckedAnswer { filter, origin, count, covered, size, time, statement_seq, .. } = checked;
-    let as_of = checked.as_of_seq.map(|seq| format!(", as of leaf {seq}")).unwrap_or_default();
-    let asked = match checked.form {
-        "history" => "all revisions",
-        "totals" => "totals of the newest revisions",
-        _ => "the newest revisions",
+    let shown = records.iter().filter(|found| found.content.is_ok()).count() as u64;
+    let result = match (totals.zip(claim.definition.sum()), totals.map_or(shown, |it| it.count)) {
+        (Some((totals, field)), count) => format!("count {count}, sum of {field} {}", totals.sum),
+        (None, 0) if records.is_empty() => "no record matches".to_owned(),
+        (None, count) => format!("count {count}"),
     };
-    let result = match (checked.sum.as_ref().zip(checked.sum_field.as_ref()), count) {
-        (Some((sum, field)), _) => format!("count {count}, sum of {field} {sum}"),
-        (None, 0) if checked.erased_revisions.is_empty() => "no record matches".to_owned(),
-        (None, _) => format!("count {count}"),
-    };
-    let mut claims =
-        vec![("question", format!("{asked} for {filter}{as_of}, in {origin}")), ("result", result)];
-    claims.extend(checked.erased_revisions.iter().map(|it| {
-        (
-            "erased",
-            format!(
-                "{:?}, revision {}, by leaf {}: {}",
-                it.key, it.revision, it.erasure_seq, it.reason
-            ),
-        )
-    }));
-    if checked.erased > 0 {
-        let says = format!(
-            "the collection has {} erased records; indexes and personal keys leave them out",
-            checked.erased
-        );
-        claims.push(("erasures", says));
+    let question = format!("{asked} for {filter}{as_of}, in {}", checkpoint.origin);
+    let mut facts = vec![("question", question), ("result", result)];
+    for found in records {
+        if let Err((seq, reason)) = &found.content {
+            let (key, revision) = (&found.key, found.leaf.revision.unwrap_or(1));
+            facts
+                .push(("erased", format!("{key:?}, revision {revision}, by leaf {seq}: {reason}")));
+        }
     }
-    let share =
-        if covered == size { format!("all {size}") } else { format!("{covered} of {size}") };
-    claims.push((
-        "complete",
-        format!("up to {time}: for {share} signed leaves; later records can exist"),
-    ));
-    claims.push(audit_claim(checked.auditor.as_deref(), *statement_seq));
-    claims.push((
-        "witnesses",
-        match known {
-            0 => "none are configured".to_owned(),
-            _ => format!(
-                "{} of {known} configured witnesses signed; they do not audit",
-                checked.witnesses
-            ),
-        },
-    ));
-    claims.extend(checked.replaces.as_ref().map(|began| ("log replaces", began.to_string())));
-    claims
+    facts.extend(verdict.replaces.as_ref().map(|began| ("log replaces", began.to_string())));
+    facts
 }

@@ -1,0 +1,221 @@
+//! Tests that `check` succeeds only for what it has proven, and that the auditor's file needs no further options.
+#![allow(clippy::unwrap_used, reason = "a test")]
+
+use std::sync::Arc;
+
+use blockdb::host::simulated::SimClock;
+use blockdb::host::{Background, Host};
+use blockdb::proof::{Note, VerifierKeys, WitnessKey};
+use blockdb::{Code, CollectionOptions, Db, Options, doc};
+
+use crate::shell::Shell;
+
+const OF_17: &str = r#"--filter '{"customer":17}'"#;
+const DAY_US: i64 = 86_400_000_000;
+
+/// An empty provable collection `pay`, its keys in `log.key`, and a copy of the folder in `older`.
+fn payments() -> Shell {
+    let shell = Shell::new();
+    shell.ok("blockdb create pay --revisions && blockdb verifier-key > log.key");
+    shell.ok("blockdb index create pay by_customer customer --provable --sum amount");
+    shell.ok("cp -R data older");
+    shell
+}
+
+fn put(shell: &Shell, db: &str, key: &str, customer: u32, amount: u32) {
+    let document = format!(r#"'{{"customer":{customer},"amount":{amount}}}'"#);
+    shell.ok(&format!("blockdb --db {db} put pay {key} {document}"));
+}
+
+/// Runs `check`, which must end with `status` and print `words`. Returns its standard error.
+#[track_caller]
+fn check(shell: &Shell, arguments: &str, status: i32, words: &str) -> String {
+    let ran = shell.run(&format!("blockdb check {arguments}"));
+    let has_words = ran.stdout.contains(words) || ran.stderr.contains(words);
+    assert!(ran.status == status && has_words, "{arguments}: {ran:?}");
+    ran.stderr
+}
+
+fn restore(shell: &Shell) {
+    shell.ok("blockdb --db restored restore saved");
+    shell.ok("cp -R data/global_metadata/keys restored/global_metadata/");
+}
+
+/// Lets a witness sign the log of `pay` in the folder `data`.
+fn cosign(shell: &Shell, key: &WitnessKey) {
+    let db = Db::open(shell.path("data")).unwrap();
+    let pay = db.collection("pay");
+    let mut note = Note::parse(&pay.checkpoint().unwrap()).unwrap();
+    let [line, _] = key.cosign(note.text(), 1_790_000_000).unwrap();
+    note.put(line).unwrap();
+    blockdb::api::witness::store(&pay, &note.to_string(), &key.verifiers()[..1], 1).unwrap();
+    db.close().unwrap();
+}
+
+#[test]
+fn an_answer_with_another_record_in_the_place_of_a_receipt_is_refused() {
+    let shell = payments();
+    shell.ok("blockdb backup saved");
+    put(&shell, "data", "p-1", 17, 1000);
+    shell.ok("blockdb prove pay p-1 -o receipt");
+    restore(&shell);
+    for (db, cause) in [("older", "two histories"), ("restored", "was replaced by")] {
+        put(&shell, db, "p-1", 17, 10);
+        // The logs then differ in their sizes.
+        put(&shell, db, "p-2", 18, 10);
+        shell.ok(&format!("blockdb --db {db} prove pay p-1 --newest -o key.answer"));
+        shell.ok(&format!("blockdb --db {db} prove pay {OF_17} -o index.answer"));
+        shell.ok(&format!("blockdb --db {db} evidence pay {OF_17} -o case.html"));
+        for file in ["key.answer", "index.answer", "case.html"] {
+            check(&shell, &format!("{file} --verifier-key log.key --expect receipt"), 3, cause);
+        }
+    }
+    shell.ok("blockdb drop pay --yes && blockdb create pay && blockdb configure pay provable=true");
+    shell.ok("blockdb prove pay p-1 --newest -o key.answer");
+    check(&shell, "key.answer --verifier-key log.key --expect receipt", 3, "was replaced by");
+}
+
+#[test]
+fn the_revision_that_has_replaced_the_record_of_a_receipt_is_named() {
+    let shell = payments();
+    put(&shell, "data", "p-1", 17, 1000);
+    shell.ok("blockdb prove pay p-1 -o receipt");
+    put(&shell, "data", "p-1", 18, 1000);
+    let seq = shell.json("get pay p-1", 0)[0]["seq"].to_string();
+    let replaced = format!("a later revision in leaf {seq} has replaced it");
+    for (question, words) in [
+        (OF_17, &replaced[..]),
+        ("p-1 --newest", &replaced[..]),
+        ("p-1 --history", "the answer has its record"),
+    ] {
+        shell.ok(&format!("blockdb prove pay {question} -o answer"));
+        check(&shell, "answer --verifier-key log.key --expect receipt", 0, words);
+    }
+}
+
+#[test]
+fn a_check_can_require_its_collection_and_survives_a_restore() {
+    let shell = payments();
+    put(&shell, "data", "p-1", 17, 1000);
+    shell.ok("blockdb checkpoint pay > held && blockdb backup saved");
+    restore(&shell);
+    shell.ok(&format!("blockdb --db restored prove pay {OF_17} --since held -o answer"));
+    let answer = "answer --verifier-key log.key";
+    check(&shell, &format!("{answer} --since held --collection pay"), 0, "only grew");
+    check(&shell, &format!("{answer} --since held --origin $(head -n 1 held)"), 0, "only grew");
+    check(&shell, &format!("{answer} --origin $(head -n 1 held)"), 1, "has replaced");
+    check(&shell, &format!("{answer} --collection Pay"), 3, "expected the collection");
+}
+
+#[test]
+fn an_answer_ends_at_its_position_and_can_be_required_up_to_a_time() {
+    let shell = payments();
+    put(&shell, "data", "p-1", 17, 1000);
+    put(&shell, "data", "p-2", 17, 1000);
+    shell.ok("blockdb checkpoint pay > held");
+    shell.ok(&format!("blockdb prove pay {OF_17} --since held --as-of-seq 1 -o early"));
+    let early = "early --verifier-key log.key";
+    check(&shell, early, 0, "complete up to leaf 1, and ignores the later ones");
+    check(&shell, &format!("{early} --since held"), 1, "complete only for 2 leaves");
+    check(&shell, &format!("{early} --since held --as-of-seq 1"), 0, "up to leaf 1");
+    check(&shell, &format!("{early} --complete-until 1h"), 1, "you need a result");
+
+    shell.ok(&format!("blockdb prove pay {OF_17} -o answer"));
+    check(&shell, "answer --verifier-key log.key --complete-until 1h", 0, "verdict\tproven");
+    check(&shell, "answer --verifier-key log.key --complete-until now", 1, "you need a result");
+}
+
+#[test]
+fn a_result_that_is_complete_up_to_a_future_time_is_not_proven() {
+    let (shell, real) = (Shell::new(), Host::real());
+    let clock = Arc::new(SimClock::new(real.clock.wall_us() + 20 * DAY_US));
+    let db = Options::new()
+        .host(Host { clock, background: Background::Manual, ..real })
+        .open(shell.path("data"))
+        .unwrap();
+    let pay = db.create_collection("pay", CollectionOptions::new().set("provable", true)).unwrap();
+    let answer = pay.prove_find(doc! { "$key": "p-1" }, &Default::default()).unwrap();
+    let keys = db.verifier_key().unwrap();
+    let refused =
+        blockdb::check_answer(&answer, &VerifierKeys::parse(&keys).unwrap(), Default::default());
+    assert_eq!(refused.unwrap_err().code(), Code::Unverified);
+    shell.write("answer", answer);
+    shell.write("log.key", keys);
+    check(&shell, "answer --verifier-key log.key", 1, "in the future");
+}
+
+#[test]
+fn the_checkpoints_in_the_file_of_an_auditor_need_no_option() {
+    let shell = payments();
+    put(&shell, "data", "p-1", 17, 1000);
+    shell.ok("blockdb verifier-key --checkpoints > auditor.key");
+    put(&shell, "older", "p-1", 17, 10);
+    shell.ok("blockdb --db older prove pay p-1 -o fork");
+    check(&shell, "fork --verifier-key auditor.key", 3, "a fork");
+
+    for db in ["data", "older"] {
+        put(&shell, db, "p-2", 17, 5);
+    }
+    for (make, option) in [
+        ("prove pay p-2".to_owned(), "--since"),
+        (format!("prove pay {OF_17}"), "--since"),
+        (format!("evidence pay {OF_17}"), "--verifier-key"),
+        (r#"evidence pay --filter '{"amount":5}'"#.to_owned(), "--verifier-key"),
+    ] {
+        shell.ok(&format!("blockdb {make} {option} auditor.key -o file"));
+        assert_eq!(check(&shell, "file --verifier-key auditor.key", 0, "only grew"), "");
+        check(&shell, "file --verifier-key log.key", 0, "verdict\tproven");
+        let ran = shell.run(&format!("blockdb --db older {make} {option} auditor.key -o file"));
+        assert_eq!(ran.status, 3, "{ran:?}");
+        shell.ok(&format!("blockdb --db older {make} -o file"));
+        check(&shell, "file --verifier-key auditor.key", 1, "not compared with your checkpoint");
+    }
+
+    let read = |folder: &str, state: &str| {
+        let keys = shell.path("auditor.key");
+        let options = Options::new().verifier_key(keys.to_str().unwrap()).state(shell.path(state));
+        let db = options.open(shell.path(folder)).unwrap();
+        db.collection("pay").get_verified("p-2").map(drop).map_err(|error| error.code())
+    };
+    assert_eq!(read("data", "honest.state"), Ok(()));
+    assert_eq!(read("data", "honest.state"), Ok(()));
+    assert_eq!(read("older", "new.state"), Err(Code::IntegrityViolation));
+    // A state file that knows only the second history does not hide the checkpoint.
+    shell.ok("blockdb --db older prove pay p-2 | blockdb check - --verifier-key log.key --state misled.state");
+    assert_eq!(read("older", "misled.state"), Err(Code::IntegrityViolation));
+}
+
+#[test]
+fn a_witness_that_has_not_signed_is_a_warning_or_prevents_success() {
+    let (shell, key) = (payments(), WitnessKey::from_seed("w1.example", &[7; 32]).unwrap());
+    shell.write("witness.keys", key.verifiers().map(|key| format!("{key}\n")).concat());
+    put(&shell, "data", "p-1", 17, 1000);
+    put(&shell, "older", "p-1", 17, 10);
+    cosign(&shell, &key);
+    shell.ok("cat log.key witness.keys > named.key");
+    shell.ok("blockdb verifier-key --checkpoints --witness-keys witness.keys > auditor.key");
+    put(&shell, "data", "p-2", 17, 5);
+    put(&shell, "older", "p-2", 17, 5);
+    cosign(&shell, &key);
+
+    shell.ok("blockdb prove pay p-2 -o receipt");
+    assert_eq!(check(&shell, "receipt --verifier-key named.key", 0, "verdict\tproven"), "");
+    assert_eq!(check(&shell, "receipt --verifier-key auditor.key", 0, "has signed both"), "");
+    for make in ["prove pay p-2", "prove pay p-2 --newest", "evidence pay"] {
+        shell.ok(&format!("blockdb --db older {make} -o forged"));
+        let unsigned = "verdict\tthe witness w1.example has not signed";
+        let warning = check(&shell, "forged --verifier-key named.key", 0, unsigned);
+        assert!(warning.contains("has not signed"), "{warning}");
+        check(&shell, "forged --verifier-key auditor.key", 1, "but 1 are required");
+    }
+}
+
+#[test]
+fn a_wrapped_key_is_read_and_the_command_writes_the_checker() {
+    let shell = payments();
+    put(&shell, "data", "p-1", 17, 1000);
+    shell.ok("blockdb prove pay p-1 -o receipt && fold -w 72 log.key > mailed.key");
+    check(&shell, "receipt --verifier-key mailed.key", 0, "verdict\tproven");
+    check(&shell, "--write-checker checker.html", 0, "open it in a browser");
+    shell.ok("grep -q 'BlockDB checker' checker.html");
+}

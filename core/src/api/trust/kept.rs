@@ -1,0 +1,54 @@
+//! Holds the checkpoints in the file of verifier keys like stored ones.
+
+use std::sync::Arc;
+
+use super::{Remembered, Trust, size};
+use crate::error::Result;
+use crate::proof::{Hash, Progress, VerifiedCheckpoint};
+
+impl Trust {
+    /// Holds the largest checkpoint of each log. The others wait until a checkpoint of their log is shown, because only then can a
+    /// consistency proof be requested.
+    pub(super) fn hold_kept(&self) -> Result<()> {
+        let (mut memory, mut waiting) = (self.memory.write(), Vec::new());
+        for kept in self.keys.checkpoints() {
+            let origin = &kept.checkpoint.origin;
+            let verified = VerifiedCheckpoint::verify(&kept.note, &self.keys);
+            let mut verified = Arc::new(verified.map_err(|error| {
+                error.within(format!("the checkpoint of {origin} in the verifier keys"))
+            })?);
+            self.names.note(origin);
+            let first = || Remembered { held: Arc::clone(&verified), recent: None };
+            let held = &mut memory.entry(origin.clone()).or_insert_with(first).held;
+            if size(held) < size(&verified) {
+                std::mem::swap(held, &mut verified);
+            }
+            if held.checkpoint() != verified.checkpoint() {
+                waiting.push(verified);
+            }
+        }
+        drop(memory);
+        *self.waiting.write() = waiting;
+        Ok(())
+    }
+
+    /// Compares `note` with the waiting checkpoints of its log, which wait no more once the held one is known to contain them.
+    pub(super) fn compare_waiting(
+        &self,
+        origin: &str,
+        note: &str,
+        proof: &mut impl FnMut(u64, u64) -> Result<Vec<Hash>>,
+    ) -> Result<()> {
+        let is_of_log = |it: &&Arc<VerifiedCheckpoint>| it.checkpoint().origin == origin;
+        let waiting: Vec<_> = self.waiting.read().iter().filter(is_of_log).cloned().collect();
+        for kept in waiting {
+            let shown = VerifiedCheckpoint::verify(note, &self.keys)?;
+            let progress = self.compare(&kept, &shown, proof)?;
+            if let Some(held) = self.held(origin).filter(|_| progress != Progress::Behind) {
+                self.compare(&held, &shown, proof)?;
+                self.waiting.write().retain(|other| !Arc::ptr_eq(other, &kept));
+            }
+        }
+        Ok(())
+    }
+}

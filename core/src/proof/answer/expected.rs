@@ -1,0 +1,132 @@
+//! Compares an answer with a receipt that the reader has kept.
+
+use super::{Claim, FoundRecord};
+use crate::error::{Code, Error, Reason, Result};
+use crate::proof::{
+    Assessment, Checkpoint, LogName, Replacement, Standing, Verdict, VerifierKeys, violation,
+};
+
+/// What a valid answer says about the record of a receipt.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Fate {
+    /// It has the same leaf, with its document.
+    Shown,
+    /// It has the same leaf, and the leaf at this position has erased the document.
+    Erased(u64),
+    /// The revision at this position has replaced it.
+    Replaced(u64),
+    /// The record does not match the question.
+    Unrelated,
+}
+
+impl Fate {
+    /// Adds the sentence about the receipt.
+    pub fn assess(self, assessment: &mut Assessment) {
+        let text = match self {
+            Fate::Shown => "the answer has its record".to_owned(),
+            Fate::Unrelated => "its record does not match the question".to_owned(),
+            Fate::Erased(seq) => format!("the answer has its record, which leaf {seq} has erased"),
+            Fate::Replaced(seq) => {
+                let text = format!(
+                    "the record of your receipt is not in the result: a later revision in leaf {seq} has replaced it, and only \
+                     the history of its key shows both"
+                );
+                return assessment.mention("receipt", Standing::Open, text);
+            }
+        };
+        assessment.require("receipt", Standing::Proven, text);
+    }
+}
+
+/// A receipt, and the log of the answer.
+#[derive(Clone, Copy)]
+pub(super) struct Expected<'a> {
+    pub receipt: &'a Verdict,
+    pub checkpoint: &'a Checkpoint,
+    pub keys: &'a VerifierKeys,
+}
+
+impl Expected<'_> {
+    /// Fails if the checkpoints alone show that the log of the answer lacks the record.
+    pub fn require_history(self, replaces: Option<&Replacement>) -> Result<()> {
+        let Expected { receipt, checkpoint, .. } = self;
+        let (earlier, log) = (LogName::of(&receipt.origin), LogName::of(&checkpoint.origin));
+        let leaves = receipt.leaf.seq.saturating_add(1);
+        if earlier == log && receipt.size == checkpoint.size && receipt.root != checkpoint.root {
+            return Err(self.contradiction(&format!("both have {} leaves", receipt.size)));
+        }
+        if earlier.name == log.name && earlier.number > log.number {
+            let detail = format!(
+                "the answer is of {log}, which {earlier}, the log of the receipt, has replaced; request a new one"
+            );
+            return Err(Error::new(Code::Unverified, detail));
+        }
+        match self.is_replaced() && replaces.is_some_and(|began| !began.may_contain(leaves)) {
+            true => Err(self.replaced()),
+            false => Ok(()),
+        }
+    }
+
+    /// Finds the record among those of the answer. `ended_by` is the later revision that an index names.
+    pub fn fate(
+        self,
+        claim: &Claim,
+        records: &[FoundRecord],
+        ended_by: Option<u64>,
+    ) -> Result<Fate> {
+        let Verdict { key, leaf, .. } = self.receipt;
+        let (revision, mut later) = (leaf.revision.unwrap_or(1), None);
+        for found in records.iter().filter(|it| it.leaf.seq == leaf.seq || it.key == *key) {
+            let (seq, other) = (found.leaf.seq, found.leaf.revision.unwrap_or(1));
+            if found.leaf == *leaf {
+                return Ok(found
+                    .content
+                    .as_ref()
+                    .map_or_else(|it| Fate::Erased(it.0), |_| Fate::Shown));
+            }
+            // A personal key begins with revision 1 again after its erasure, and is empty without its document.
+            let is_ordered = leaf.key.is_none() || seq.cmp(&leaf.seq) == other.cmp(&revision);
+            if seq == leaf.seq || !is_ordered {
+                return Err(self.contradiction(&format!(
+                    "the receipt has revision {revision} of {key:?} in leaf {}, and the answer another record as revision {other} of \
+                     {:?} in leaf {seq}",
+                    leaf.seq, found.key
+                )));
+            }
+            later = later.or((seq > leaf.seq && !key.is_empty()).then_some(seq));
+        }
+        let is_known = |seq: &u64| claim.question.as_of_seq.is_none_or(|last| *seq <= last);
+        Ok(ended_by.filter(is_known).or(later).map_or(Fate::Unrelated, Fate::Replaced))
+    }
+
+    /// Whether the answer is of a later log of the receipt's name.
+    pub fn is_replaced(self) -> bool {
+        let (earlier, log) =
+            (LogName::of(&self.receipt.origin), LogName::of(&self.checkpoint.origin));
+        earlier.name == log.name && earlier.number < log.number
+    }
+
+    /// The error for a later log without the record. It is no alarm if the reader has accepted that log.
+    pub fn replaced(self) -> Error {
+        let (earlier, log) = (&self.receipt.origin, &self.checkpoint.origin);
+        let detail = format!(
+            "the log {earlier} was replaced by {log}, which lacks the record of the receipt, leaf {}: a restore has lost it, or the \
+             collection was dropped and created again",
+            self.receipt.leaf.seq
+        );
+        match self.keys.separates(LogName::of(earlier), LogName::of(log)) {
+            true => Error::new(Code::Unverified, detail),
+            false => Error::because(Reason::OtherHistory, detail),
+        }
+    }
+
+    fn contradiction(self, what: &str) -> Error {
+        match self.is_replaced() {
+            true => self.replaced(),
+            false => violation(format!(
+                "the receipt and the answer are of two histories: {what}; keep both files, which prove this"
+            )),
+        }
+    }
+}

@@ -1,0 +1,185 @@
+//! Assesses receipts and answers. Their proofs are verified without the reader's requirements first, so that an invalid file is an
+//! error, and a valid one has an [`Assessment`] that says what is still open.
+
+use super::{Assessment, FUTURE_US_MAX, Reader, Shown, Standing};
+use crate::document::Timestamp;
+use crate::error::Result;
+use crate::proof::answer::{AnswerOptions, AnswerVerdict, Pieces, check_answer};
+use crate::proof::{CheckOptions, Checkpoint, Note, Receipt, Verdict, check};
+use crate::text::refuse_file_name;
+
+impl<'a> CheckOptions<'a> {
+    /// The options without those that [`Reader::assess_log`] judges.
+    pub fn of_record(self) -> CheckOptions<'a> {
+        CheckOptions { since: None, origin: None, witnesses_min: 0, ..self }
+    }
+}
+
+impl Reader<'_> {
+    /// Checks a receipt. Errors are those of [`check`] for an invalid one. Only the assessment says whether it is proven.
+    pub fn receipt(
+        &self,
+        bytes: &[u8],
+        options: CheckOptions<'_>,
+    ) -> Result<(Verdict, Assessment)> {
+        refuse_file_name("the checkpoint you hold", options.since.unwrap_or_default().as_bytes())?;
+        let verdict = check(bytes, &self.keys.without_requirements(), options.of_record())?;
+        let Verdict { size, root, ref origin, ref witnesses, .. } = verdict;
+        let checkpoint = &Checkpoint { origin: origin.clone(), size, root, extensions: Vec::new() };
+        let proof = match self.held(origin, options.since) {
+            Some(_) => Receipt::read(bytes)?.since,
+            None => None,
+        };
+        let (proof, replaces) = (proof.as_ref(), verdict.replaces.as_ref());
+        let shown = Shown { checkpoint, witnesses, proof, replaces };
+        let (mut assessment, since) = self.assess_log(shown, witnesses.len(), options)?;
+        assessment.records(std::slice::from_ref(&verdict));
+        assessment.incomplete();
+        assessment.own_clock();
+        Ok((Verdict { since, ..verdict }, assessment))
+    }
+
+    /// Checks an answer, as [`Reader::receipt`] does.
+    pub fn answer(
+        &self,
+        bytes: &[u8],
+        options: AnswerOptions<'_>,
+    ) -> Result<(AnswerVerdict, Assessment)> {
+        let own = AnswerOptions { log: options.log.of_record(), ..options };
+        let verdict = check_answer(bytes, &self.keys.without_requirements(), own)?;
+        let AnswerVerdict { checkpoint, witnesses, replaces, .. } = &verdict;
+        let proof = Pieces(bytes).head()?.since;
+        let shown =
+            Shown { checkpoint, witnesses, proof: proof.as_ref(), replaces: replaces.as_ref() };
+        let (mut assessment, since) = self.assess_log(shown, witnesses.len(), options.log)?;
+        let count = verdict.records.iter().filter(|found| found.content.is_ok()).count();
+        assessment.unchanged(count);
+        self.assess_result(&mut assessment, &verdict, Some(options))?;
+        assessment.own_clock();
+        Ok((AnswerVerdict { since, ..verdict }, assessment))
+    }
+
+    /// Adds up to where a valid answer is complete, and on whose word. `asked` is `None` if the reader has not asked for an answer.
+    pub fn assess_result(
+        &self,
+        assessment: &mut Assessment,
+        verdict: &AnswerVerdict,
+        asked: Option<AnswerOptions<'_>>,
+    ) -> Result<()> {
+        let (claim, size) = (&verdict.claim, verdict.checkpoint.size);
+        let (time, covered) = (Timestamp::from_micros(claim.time_us), claim.covered);
+        let end = match claim.earlier_position() {
+            Some(seq) => format!("leaf {seq}, and ignores the later ones of {size}"),
+            None if covered == size => format!("{time}, for all {size} signed leaves"),
+            None => format!("{time}, for {covered} of {size} signed leaves"),
+        };
+        let until_us = claim.earlier_position().is_none().then_some(claim.time_us);
+        if self.assess_time(assessment, until_us) {
+            let text = format!("the operator has signed that the result is complete up to {end}");
+            assessment.require("completeness", Standing::Proven, text);
+        }
+        let options = asked.unwrap_or_default();
+        if let Some(note) = self.held(&verdict.checkpoint.origin, options.log.since) {
+            let held = Checkpoint::parse_text(Note::parse(note)?.text())?.size;
+            match (claim.require_for(held, options.as_of_seq), asked) {
+                (Ok(()), _) => {}
+                (Err(old), None) => assessment.mention("time", Standing::Open, old.detail()),
+                (Err(old), Some(_)) => assessment.require("time", Standing::Open, old.detail()),
+            }
+        }
+        let seq = claim.statement.seq;
+        match &verdict.auditor {
+            Some(name) => {
+                let text = format!(
+                    "{name} has built the maps again from the log, and signed the statement in leaf {seq}"
+                );
+                assessment.require("audit", Standing::Proven, text);
+            }
+            None => {
+                let text = format!(
+                    "none is shown, so completeness is the operator's signed word; `verify` or `monitor --copy` audits the \
+                     statement in leaf {seq}, and witnesses do not"
+                );
+                assessment.limit("audit", Standing::Claimed, text);
+            }
+        }
+        if claim.erased > 0 {
+            let text = format!(
+                "the collection has {} erased records; indexes and personal keys leave them out",
+                claim.erased
+            );
+            assessment.limit("erasures", Standing::Open, text);
+        }
+        verdict.expected.iter().for_each(|fate| fate.assess(assessment));
+        Ok(())
+    }
+
+    /// Compares the time up to which a result is complete with the reader's clock and requirement. `None` means that it ends at a
+    /// position instead. Returns false for a time in the future.
+    pub fn assess_time(&self, assessment: &mut Assessment, until_us: Option<i64>) -> bool {
+        let time = Timestamp::from_micros;
+        if let Some((until_us, now_us)) = until_us.zip(self.now_us)
+            && until_us.saturating_sub(now_us) > FUTURE_US_MAX
+        {
+            let text = format!(
+                "it claims to be complete up to {}, which is in the future: your clock shows {}; records can still be added",
+                time(until_us),
+                time(now_us)
+            );
+            assessment.require("completeness", Standing::Open, text);
+            return false;
+        }
+        if let Some(wanted_us) = self.complete_until_us.filter(|it| Some(*it) > until_us) {
+            let wanted = time(wanted_us);
+            let text =
+                format!("you need a result that is complete up to {wanted}; request a new one");
+            assessment.require("time", Standing::Open, text);
+        }
+        true
+    }
+}
+
+impl Assessment {
+    /// Adds the records that receipts have proven.
+    pub fn records(&mut self, records: &[Verdict]) {
+        match records {
+            [Verdict { leaf, .. }] => {
+                let text = format!("the record is leaf {} of this log, and is unchanged", leaf.seq);
+                self.require("records", Standing::Proven, text);
+            }
+            _ => self.unchanged(records.len()),
+        }
+        let absent = records.iter().filter(|it| !it.body_matches);
+        let absent: Vec<String> = absent.map(|it| format!("leaf {}", it.leaf.seq)).collect();
+        if !absent.is_empty() {
+            let text = format!("erased or withheld for {}", absent.join(", "));
+            self.limit("documents", Standing::Open, text);
+        }
+    }
+
+    fn unchanged(&mut self, count: usize) {
+        let text = match count {
+            0 => return,
+            1 => "the record is in this log, and is unchanged".to_owned(),
+            _ => format!("all {count} records are in this log, and are unchanged"),
+        };
+        self.require("records", Standing::Proven, text);
+    }
+
+    /// Adds that receipts alone do not prove completeness.
+    pub fn incomplete(&mut self) {
+        let text = "other records may match, and later revisions may exist";
+        self.limit("completeness", Standing::Open, text);
+    }
+
+    /// Adds that the times in a log are the operator's word.
+    pub fn own_clock(&mut self) {
+        self.limit("clock", Standing::Claimed, "all times come from the clock of the database");
+    }
+
+    /// Adds the time stamp of an `authority`, which the caller has verified.
+    pub fn stamped(&mut self, time: Timestamp, authority: &str) {
+        let text = format!("each record existed before {time}, confirmed by {authority}");
+        self.require("time", Standing::Proven, text);
+    }
+}

@@ -1,0 +1,94 @@
+//! The verdict about an evidence file, for the command and the pages.
+
+use super::completeness::Completeness;
+use super::file::EvidenceFile;
+use super::proofs::{Findings, examine};
+use crate::error::Result;
+use crate::proof::answer::{AnswerOptions, check_answer};
+use crate::proof::assessment::{Reader, Shown};
+use crate::proof::{self, Assessment, CheckOptions, Standing, Verdict};
+
+/// Checks the data of a file. `log` applies to each record. With `asked`, the file must prove that this result is complete.
+///
+/// Errors are those of [`examine`] for invalid data. Only the assessment says whether the file is proven.
+pub fn assess(
+    file: &EvidenceFile,
+    reader: &Reader<'_>,
+    log: CheckOptions<'_>,
+    asked: Option<AnswerOptions<'_>>,
+) -> Result<(Findings<Verdict>, Assessment)> {
+    let (keys, answer) = (reader.keys.without_requirements(), file.answer.as_deref());
+    let check_one =
+        |receipt: &[u8], options: CheckOptions<'_>| proof::check(receipt, &keys, options);
+    let mut findings = examine(&file.receipts, answer, &keys, log.of_record(), check_one)?;
+    if let (Completeness::Stated(verdict), Some(answer), Some(asked)) =
+        (&mut findings.completeness, answer, asked)
+    {
+        **verdict = check_answer(answer, &keys, AnswerOptions { log: log.of_record(), ..asked })?;
+    }
+    let shown = Shown { proof: file.since.as_ref(), ..largest(&findings) };
+    let of_records = findings.records.iter().map(|record| record.witnesses.len()).min();
+    let of_result = of_result(&findings.completeness).map(|shown| shown.witnesses.len());
+    // Witnesses sign a new statement some seconds later. The records are proven without it.
+    let required = log.witnesses_min.max(reader.keys.witnesses_min());
+    let is_late =
+        of_records.is_some() && asked.is_none() && of_result.is_some_and(|it| it < required);
+    let signed = of_records.into_iter().chain(of_result.filter(|_| !is_late)).min();
+    let (mut assessment, _) = reader.assess_log(shown, signed.unwrap_or(0), log)?;
+    if is_late {
+        let why = "the required witnesses have not cosigned its answer";
+        findings.completeness = Completeness::Unverified(why.to_owned());
+    }
+    assessment.records(&findings.records);
+    match (&findings.completeness, asked) {
+        (Completeness::Stated(verdict), _) => {
+            reader.assess_result(&mut assessment, verdict, asked)?
+        }
+        (Completeness::NotClaimed, None) => assessment.incomplete(),
+        (Completeness::NotClaimed, Some(_)) => {
+            let text = "the records are proven, but the file has no answer, so it does not show that they are all";
+            assessment.require("completeness", Standing::Open, text);
+        }
+        (Completeness::Unverified(why), _) => {
+            let text = format!("the file does not prove that no other record matches: {why}");
+            let add = if asked.is_some() { Assessment::require } else { Assessment::mention };
+            add(&mut assessment, "completeness", Standing::Open, text);
+        }
+    }
+    assessment.own_clock();
+    Ok((findings, assessment))
+}
+
+/// The larger of the anchor and the checkpoint of the answer. A checkpoint that is consistent with it is consistent with both.
+pub fn largest(findings: &Findings<Verdict>) -> Shown<'_> {
+    let last = findings.records.iter().max_by_key(|record| record.leaf.seq);
+    let anchor = Shown {
+        checkpoint: &findings.anchor,
+        witnesses: last.map_or(&[], |record| &record.witnesses),
+        proof: None,
+        replaces: last.and_then(|record| record.replaces.as_ref()),
+    };
+    let is_larger = |it: &Shown<'_>| last.is_none() || it.checkpoint.size > findings.anchor.size;
+    of_result(&findings.completeness).filter(is_larger).unwrap_or(anchor)
+}
+
+/// The checkpoint of the proof of completeness.
+fn of_result(completeness: &Completeness) -> Option<Shown<'_>> {
+    let (checkpoint, witnesses, replaces) = match completeness {
+        Completeness::Stated(it) => (&it.checkpoint, &it.witnesses, &it.replaces),
+        Completeness::NotClaimed | Completeness::Unverified(_) => return None,
+    };
+    Some(Shown { checkpoint, witnesses, proof: None, replaces: replaces.as_ref() })
+}
+
+/// Adds whether the HTML around the data is a page that BlockDB writes.
+pub fn assess_page(assessment: &mut Assessment, is_known: bool) {
+    match is_known {
+        true => assessment.require("page", Standing::Proven, "a browser shows these records"),
+        false => assessment.require("page", Standing::Open, FOREIGN_PAGE),
+    }
+}
+
+/// The sentence about an unknown page.
+pub const FOREIGN_PAGE: &str = "the HTML around the data is not a page that BlockDB writes: it was changed, or it is of a newer \
+    version; do not rely on what a browser shows for this file, and use the records that this check has read";
