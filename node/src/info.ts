@@ -114,13 +114,13 @@ export function readInfo<T>(answer: Reader): T {
 
 /** The outcome of a verification. */
 export interface VerifyReport extends Findings {
-  /** Whether no fault was found, and `against` and `expect` were compared with the log. */
+  /** Whether no fault was found, and everything that the caller has asked for is proven. */
   isClean: boolean
 }
 
 export function readVerification(answer: Reader): VerifyReport {
   const report = readInfo<Findings>(answer)
-  return { ...report, isClean: report.faults.length === 0 && !report.notCompared }
+  return { ...report, isClean: report.assessment?.standing === 'proven' }
 }
 
 function ours(value: unknown): unknown {

@@ -22,4 +22,5 @@ mod serve;
 mod server_kill;
 mod storage_faults;
 mod ui;
+mod verify;
 mod witness;

@@ -17,8 +17,6 @@ fn records_that_are_in_no_block_do_not_hide_a_rollback() {
 
     let server = Server::start_with(&shell.path(""), &[]);
     Db::connect(&server.url).unwrap().collection("o").insert_many(vec![doc! {}; 50]).unwrap();
-    let served = shell.run(&format!("blockdb --db {} verify --against o.checkpoint", server.url));
-    assert!(served.status == 3 && served.stderr.contains("rolled back"), "{served:?}");
     let beside = shell.run("blockdb --db data verify --against o.checkpoint");
     assert!(beside.status != 0 && beside.stdout.contains("NOT COMPARED"), "{beside:?}");
     let json = shell.run("blockdb --db data --output json verify --against o.checkpoint");
@@ -28,6 +26,9 @@ fn records_that_are_in_no_block_do_not_hide_a_rollback() {
     let report: VerifyReport = serde_json::from_str(&json.stdout).unwrap();
     assert!(report.faults.is_empty() && !report.is_clean(), "{report:?}");
     assert_eq!(report.not_compared.unwrap().collection, "o");
+
+    let served = shell.run(&format!("blockdb --db {} verify --against o.checkpoint", server.url));
+    assert!(served.status == 3 && served.stderr.contains("another history"), "{served:?}");
 }
 
 #[test]

@@ -20,6 +20,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::api::Db;
 use crate::api::find::aggregate::group;
 use crate::api::find::{Explain, FindQuery, Page};
 use crate::api::guarded::Guardable;
@@ -40,6 +41,7 @@ use crate::api::watch::Stopper;
 use crate::collection::query::{Aggregate, Aggregation};
 use crate::database::Database;
 use crate::database::backup::BackupReport;
+use crate::database::verify::{VerifyOptions, VerifyReport};
 use crate::document::{Document, Object, Timestamp};
 use crate::error::{Code, Error, Result};
 use crate::shard::commit::entry::Actor;
@@ -186,6 +188,15 @@ pub trait Engine: Debug + Send + Sync {
         let detail =
             "verified leaves are for clients of a server; use `verify` for a database folder";
         Err(Error::new(Code::Unsupported, detail))
+    }
+    /// [`Db::verify`](crate::Db::verify) for a client of a server, whose handle is `db`. `None` for all other engines.
+    fn verify_as_client(
+        &self,
+        _db: &Db,
+        _options: &VerifyOptions,
+        _progress: Progress<'_>,
+    ) -> Option<Result<VerifyReport>> {
+        None
     }
     /// The embedded database, for operations that need its files; `None` for a server.
     fn embedded(&self) -> Option<&Arc<Database>> {

@@ -12,7 +12,7 @@ use crate::collection::{Descriptor, SYSTEM_NAME};
 use crate::database::background::Crew;
 use crate::database::others::OtherGroups;
 use crate::database::recovery::SHARD;
-use crate::database::verify::claims::Claims;
+use crate::database::verify::verdict::Source;
 use crate::database::verify::{VerifyOptions, VerifyReport};
 use crate::database::{Database, Keyring, Options};
 use crate::disk::archive::Archive;
@@ -20,6 +20,7 @@ use crate::document::Document;
 use crate::error::{Code, Error, Result};
 use crate::host::sync::Mutex;
 use crate::ledger::StoredLeaf;
+use crate::proof::LogName;
 use crate::shard::Shard;
 use crate::shard::background::restart::{PartOf, RestartPoint};
 use crate::shard::commit::acts::Act;
@@ -329,30 +330,40 @@ impl Database {
         options: &VerifyOptions,
         progress: &(dyn Fn(u64, u64) + Sync),
     ) -> Result<VerifyReport> {
+        let mut report = self.verify_groups(options, progress)?;
+        report.assess(options, Source::Folder)?;
+        Ok(report)
+    }
+
+    fn verify_groups(
+        &self,
+        options: &VerifyOptions,
+        progress: &(dyn Fn(u64, u64) + Sync),
+    ) -> Result<VerifyReport> {
         let others = self.groups.open();
-        if others.is_empty() {
-            return self.verify_group(options, progress);
-        }
-        let log_name = options.claimed_log()?;
-        if options.collection.is_some() || log_name.is_some() {
-            let is_asked = |group: &&Arc<Database>| {
-                let state = group.shard.snapshot();
-                match &options.collection {
-                    Some(name) => state.by_name(name).is_ok(),
-                    None => state
-                        .collections
-                        .values()
-                        .any(|view| Some(view.descriptor.log_name()) == log_name),
-                }
-            };
-            let group = others.iter().find(is_asked).map_or(self, |group| &**group);
-            return group.verify_group(options, progress);
+        let of_name = |name: &str| {
+            others
+                .iter()
+                .find(|group| group.shard.snapshot().by_name(name).is_ok())
+                .map_or(self, |group| &**group)
+        };
+        if others.is_empty() || options.collection.is_some() {
+            return options
+                .collection
+                .as_deref()
+                .map_or(self, of_name)
+                .verify_group(options, progress);
         }
         let groups: Vec<&Database> =
             std::iter::once(self).chain(others.iter().map(|group| &**group)).collect();
+        // After a restore, a collection continues logs with other numbers.
+        let of_log = |log_name: &str| {
+            let found = groups.iter().copied().find(|group| group.has_log(log_name));
+            found.unwrap_or_else(|| of_name(LogName::of(log_name).name)).shard.env.group
+        };
         let total: u64 = groups.iter().map(|group| group.leaves_in_blocks()).sum();
         let (mut report, mut before) = (VerifyReport::default(), 0);
-        for group in groups {
+        for &group in &groups {
             if report.interrupted.is_some() {
                 let number = group.shard.env.group;
                 report
@@ -361,27 +372,24 @@ impl Database {
                 continue;
             }
             let leaves = group.leaves_in_blocks();
-            let part = group.verify_group(options, &|done, _| progress(before + done, total))?;
+            let own = options.of_group(&|log_name| of_log(log_name) == group.shard.env.group)?;
+            let part = group.verify_group(&own, &|done, _| progress(before + done, total))?;
             before += leaves;
             report.add(part);
         }
         Ok(report)
     }
 
+    /// Whether a collection of this group has a log with this name.
+    pub(crate) fn has_log(&self, log_name: &str) -> bool {
+        let state = self.shard.snapshot();
+        let mut descriptors = state.collections.values().map(|view| &view.descriptor);
+        descriptors.any(|it| it.status.is_own() && it.log_name() == log_name)
+    }
+
     fn leaves_in_blocks(&self) -> u64 {
         let state = self.shard.snapshot();
         state.collections.values().map(|view| view.core.ledger.position().end_seq).sum()
-    }
-}
-
-impl VerifyOptions {
-    /// The name of the log that the checkpoint or the receipt of these options belongs to.
-    #[doc(hidden)]
-    pub fn claimed_log(&self) -> Result<Option<String>> {
-        Ok(Claims::read(self)?
-            .origin()
-            .and_then(|origin| origin.rsplit('/').next())
-            .map(str::to_owned))
     }
 }
 
@@ -393,11 +401,9 @@ impl VerifyReport {
         self.not_checked.extend(other.not_checked);
         self.not_compared = self.not_compared.take().or(other.not_compared);
         self.interrupted = self.interrupted.take().or(other.interrupted);
-        self.seconds += other.seconds;
-        let records: u64 = self.collections.iter().map(|each| each.records).sum();
-        if self.seconds > 0.0 {
-            self.records_per_second = records as f64 / self.seconds;
-        }
+        self.erased_by = self.erased_by.take().or(other.erased_by);
+        self.assessment.requirements.extend(other.assessment.requirements);
+        self.set_seconds(self.seconds + other.seconds);
     }
 }
 

@@ -80,6 +80,34 @@ impl Expected {
         }
         Ok(found)
     }
+
+    /// The number of leaves that the answer is about.
+    pub fn end(&self) -> u64 {
+        let as_of = self.claim.question.as_of_seq;
+        self.claim.statement.end.min(as_of.map_or(u64::MAX, |seq| seq.saturating_add(1)))
+    }
+
+    /// The number of records after [`Expected::end`] that match the question, or that revise a record of the answer.
+    pub fn later_changes(&self, ledger: &Ledger, proceed: &dyn Fn() -> Result<()>) -> Result<u64> {
+        let matches = |leaf: &StoredLeaf| {
+            entry_of(&self.claim.definition, leaf)
+                .is_some_and(|(place, _)| self.window.contains(&place))
+        };
+        let mut count = 0;
+        for leaf in ledger.iter(self.end(), true) {
+            let leaf = leaf?;
+            if leaf.kind != LeafKind::Record {
+                proceed()?;
+                continue;
+            }
+            let previous =
+                leaf.prev_seq.filter(|seq| *seq < self.end()).map(|seq| ledger.read(seq));
+            count += u64::from(
+                matches(&leaf) || previous.transpose()?.flatten().is_some_and(|it| matches(&it)),
+            );
+        }
+        Ok(count)
+    }
 }
 
 /// The place and the amount of a record. `None` if it is erased, or if the map cannot contain it, which an audit reports.

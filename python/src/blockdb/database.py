@@ -305,8 +305,9 @@ class Database(Transfers):
     ) -> results.VerifyReport:
         """Re-hashes all data and compares it with the stored hashes and signatures. Writes nothing.
 
-        `against` is a checkpoint that the log of the collection must continue. `expect` is a
-        receipt that must still be valid.
+        `against` has checkpoints that the logs must continue. `expect` is a receipt or an answer
+        that must still be valid. With one of these or a key, this process reads the logs of a
+        server itself. Otherwise the report of a server is its own claim.
 
         >>> db.verify().is_clean
         True

@@ -119,7 +119,8 @@ impl Observations {
         for (key, receipt) in locked(&self.receipts).iter() {
             let proven = check(receipt, &keys).map_err(text)?.record;
             // The log in the last group must continue the checkpoint of each receipt.
-            let options = VerifyOptions { expect: Some(receipt.clone()), ..Default::default() };
+            let (collection, expect) = (Some(proven.collection.clone()), Some(receipt.clone()));
+            let options = VerifyOptions { collection, expect, ..Default::default() };
             let report = owner.db.database().verify(&options, &|_, _| {}).map_err(text)?;
             let is_stored = all.iter().any(|record| written(record) == written(&proven));
             if proven.key != *key || !is_stored || !report.is_clean() {

@@ -16,4 +16,3 @@ pub mod verifier_key;
 pub mod verify;
 #[cfg(feature = "server")]
 pub mod witness;
-pub mod witnessed;

@@ -2,23 +2,26 @@
 //! database. Faults are printed on stdout. If there are any, the command fails with exit status 3.
 
 use std::ffi::OsString;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
+use blockdb::proof::Standing;
+use blockdb::proof::keys::KeptCheckpoint;
 use blockdb::{
     Code, ErasedBy, Error, Fault, Interrupted, NotCompared, Reason, Result, VerifyOptions,
     VerifyReport,
 };
+use blockdb_transfer::steps::source_name;
 use clap::Args;
 use indicatif::{HumanBytes, HumanCount};
 use serde::Serialize;
 
 use crate::args::{Cli, quoted};
-use crate::commands::proofs::prove::read_checkpoint;
 use crate::commands::proofs::published::{self, Compared, Published, is_place};
 use crate::commands::proofs::receipt;
+use crate::commands::proofs::verdict;
 use crate::commands::proofs::verifier_key::trust;
-use crate::commands::proofs::witnessed;
-use crate::exit::Outcome;
+use crate::exit::{Failure, Outcome};
+use crate::input;
 use crate::interrupt;
 use crate::output::{Output, printable, progress_bar};
 
@@ -39,14 +42,17 @@ compared with the ledger, and the ledger with the signatures. Nothing is written
 writer is not disturbed. Each fault names file, byte offset, block and record. Parts that were not
 checked are listed. After a crash, records that are only in the log are hashed too.
 
+Through a URL, the server verifies its own files, and the result is its word. With --verifier-key,
+--against or --expect, this process reads the signed logs instead, and checks everything itself.
+
 Without --verifier-key, verify trusts the keys stored in the database. An attacker who can replace
 the whole folder can also replace these keys. After a key rotation, an earlier verifier key is
 enough, and the report names the new key. An interrupted run (Ctrl-C) prints the block from which to
-continue. Exit status: 0 clean, 3 faults, 1 interrupted or too few witnesses.")]
+continue. Exit status: 0 clean, 3 faults, 1 interrupted or something is not proven.")]
 pub struct Verify {
-    /// Name of a collection; by default that of the checkpoint file, receipt or answer, and without one all
+    /// Name of a collection; by default all
     name: Option<String>,
-    /// Checkpoint that you have stored: the log must contain everything that was signed then. Or a folder, an S3 bucket or
+    /// File with checkpoints that you have stored: the logs must contain everything that was signed then. Or a folder, an S3 bucket or
     /// a web address with the checkpoints that a server has published
     #[arg(long, value_name = "FILE|PLACE")]
     against: Option<PathBuf>,
@@ -57,7 +63,7 @@ pub struct Verify {
     /// Start at this block. Earlier blocks are not read; their hashes in the tiles are trusted
     #[arg(long, value_name = "BLOCK", requires = "name")]
     from: Option<u64>,
-    /// Trusted verifier keys: one key, or a file with one key per line
+    /// Trusted verifier keys: one key, or a file with one key per line. The logs must contain the checkpoints in that file
     #[arg(long, value_name = "KEY|FILE", env = "BLOCKDB_VERIFIER_KEY")]
     verifier_key: Option<OsString>,
     /// Minimum number of the witnesses in the verifier keys that must have cosigned each log
@@ -80,59 +86,77 @@ impl Verify {
         });
         progress.finish_and_clear();
         let mut report = report?;
-        let keys = options.verifier_keys.as_ref();
-        if keys.is_some_and(|keys| keys.witness_count() > 0 && keys.witnesses_min() == 0) {
-            let what = "whether the witnesses in the verifier keys have signed these logs; add --witnesses 1";
-            report.not_checked.push(what.to_owned());
-        }
         let compared = match published.filter(|_| report.interrupted.is_none()) {
             Some(published) => published.check(&db, &options).map(Some),
             None => Ok(None),
         };
+        if let Err(error) = &compared {
+            let is_failed = error.code() == Code::IntegrityViolation;
+            report.assessment.require(
+                "history",
+                if is_failed { Standing::Failed } else { Standing::Open },
+                error.detail(),
+            );
+        }
         let published = compared.as_ref().ok().and_then(Option::as_ref);
-        match output.is_json() {
-            true => output.object(&Shown { report: &report, published })?,
-            false => {
-                let is_contradicted =
-                    compared.as_ref().is_err_and(|error| error.code() == Code::IntegrityViolation);
-                print(output, &report, is_contradicted)?;
-                published.map_or(Ok(()), |found| published::print(output, found))?;
-            }
+        if published.is_some() {
+            report
+                .assessment
+                .requirements
+                .retain(|it| it.topic != "history" || it.is_required || it.is_warning);
+            report.assessment.require(
+                "history",
+                Standing::Proven,
+                "the logs contain the published checkpoints",
+            );
         }
-        match (report.faults.first(), &report.interrupted, compared) {
-            (Some(first), _, Ok(_)) if keys.is_some() && has_only_wrong_signatures(&report) => {
-                let advice = "first check that the verifier key is that of this database";
-                Err(violation(&report, first).note(advice).into())
+        if output.is_json() {
+            output.object(&Shown { report: &report, published })?;
+        } else {
+            print_findings(output, &report)?;
+            let has_evidence = options.verifier_keys.is_some()
+                || options.against.is_some()
+                || options.expect.is_some();
+            if has_evidence && report.faults.is_empty() {
+                verdict::show(output, &report.assessment, Vec::new())?;
             }
-            (Some(first), _, Ok(_)) => Err(violation(&report, first).into()),
-            (Some(first), _, Err(error)) => {
-                Err(violation(&report, first).note(error.detail()).into())
+            output.line(&summary(&report, cli.url().is_some() && !has_evidence))?;
+            published.map_or(Ok(()), |found| published::print(output, found))?;
+        }
+        if let Some(first) = report.faults.first() {
+            let mut error = violation(&report, first);
+            if let Err(other) = compared {
+                error = error.note(other.detail());
             }
-            (None, Some(at), _) => Err(Error::new(Code::Unavailable, again(cli, at)).into()),
-            (None, None, compared) => {
-                compared?;
-                if let Some(NotCompared { collection, what, is_unaudited }) = &report.not_compared {
-                    let advice = match is_unaudited {
-                        true => "Nothing proves that this answer is complete, so request a new one",
-                        false => {
-                            "Verify again, through the server if one runs. If this stays, the database may be an older copy"
-                        }
-                    };
-                    let detail =
-                        format!("the comparison was not made: {collection}: {what}. {advice}");
-                    return Err(Error::because(Reason::NotCompared, detail).into());
+            return Err(advised(error, &report, options.verifier_keys.is_some()));
+        }
+        if let Some(at) = &report.interrupted {
+            return Err(Error::new(Code::Unavailable, again(cli, at)).into());
+        }
+        match compared {
+            Err(error) if error.code() == Code::IntegrityViolation => {
+                return Err(Failure::Alarm(error));
+            }
+            compared => drop(compared?),
+        }
+        if let Some(NotCompared { collection, what, is_unaudited }) = &report.not_compared {
+            let advice = match is_unaudited {
+                true => ". Nothing proves that this answer is complete, so request a new one",
+                false if cli.url().is_some() => "",
+                false => {
+                    ". Verify again, through the server if one runs. If this stays, the database may be an older copy"
                 }
-                Ok(keys.map_or(Ok(()), |keys| {
-                    witnessed::require_all(&db, keys, &report, cli.url().is_some())
-                })?)
-            }
+            };
+            let detail = format!("the comparison was not made: {collection}: {what}{advice}");
+            return Err(Error::because(Reason::NotCompared, detail).into());
         }
+        report.assessment.to_result().map_err(Failure::Alarm)
     }
 
     fn options(&self) -> Result<VerifyOptions> {
         let keys = self.verifier_key.as_deref().map(|keys| trust(Some(keys), None));
         let against = self.against.as_deref().filter(|file| !is_place(file));
-        let against = against.map(read_checkpoint).transpose()?;
+        let against = against.map(read_checkpoints).transpose()?;
         let mut verifier_keys = keys.transpose()?.map(|trust| trust.keys().clone());
         if let Some((keys, count)) = verifier_keys.as_mut().zip(self.witnesses) {
             keys.require_witnesses(count)?;
@@ -147,6 +171,16 @@ impl Verify {
             stop: Some(interrupt::watch()?),
         })
     }
+}
+
+/// Reads a file with one or more checkpoints.
+fn read_checkpoints(path: &Path) -> Result<String> {
+    let text = input::read_text(path, "checkpoint")?;
+    let all = KeptCheckpoint::parse_all(text.trim_end()).map_err(|error| {
+        let name = source_name(path).display();
+        Error::invalid(format!("{name} is not a checkpoint, or it is damaged: {}", error.detail()))
+    })?;
+    Ok(all.into_iter().map(|kept| kept.note).collect())
 }
 
 /// The report in JSON.
@@ -169,8 +203,8 @@ fn again(cli: &Cli, at: &Interrupted) -> String {
     }
 }
 
-/// Prints the report. `is_contradicted` says whether the comparison with published checkpoints has failed.
-fn print(output: &mut Output, report: &VerifyReport, is_contradicted: bool) -> std::io::Result<()> {
+/// Prints the collections, the faults, the erasures, and what was not checked.
+fn print_findings(output: &mut Output, report: &VerifyReport) -> std::io::Result<()> {
     output.list(&report.collections, &HEADINGS, |each| {
         vec![
             each.name.clone(),
@@ -185,6 +219,11 @@ fn print(output: &mut Output, report: &VerifyReport, is_contradicted: bool) -> s
     for fault in &report.faults {
         output.line(&format!("fault: {}", describe(fault)))?;
     }
+    for each in &report.collections {
+        for removal in &each.removals.0 {
+            output.line(&printable(&format!("removed: {}: {removal}", each.name)))?;
+        }
+    }
     if let Some(ErasedBy { seq, time, reason }) = &report.erased_by {
         let reason = printable(reason);
         output.line(&format!(
@@ -194,27 +233,47 @@ fn print(output: &mut Output, report: &VerifyReport, is_contradicted: bool) -> s
     for what in &report.not_checked {
         output.line(&format!("not checked: {}", printable(what)))?;
     }
-    let records: u64 = report.collections.iter().map(|each| each.records).sum();
-    let bytes: u64 = report.collections.iter().map(|each| each.bytes).sum();
-    output.line(&format!(
-        "{}: {} records and {} of documents in {} collections re-hashed in {:.2} s, {} records/s, {}",
-        match report.is_clean() && !is_contradicted {
-            true => "clean",
-            false if report.faults.is_empty() && !is_contradicted => "NOT COMPARED",
-            false => "NOT CLEAN",
-        },
-        HumanCount(records),
-        HumanBytes(bytes),
-        report.collections.len(),
+    Ok(())
+}
+
+/// The last line. It counts the reserved collections apart. `is_claim` says that only the server has read the data.
+fn summary(report: &VerifyReport, is_claim: bool) -> String {
+    let (reserved, own): (Vec<_>, Vec<_>) =
+        report.collections.iter().partition(|it| it.name.starts_with('_'));
+    let counted = |count: u64, noun: &str| {
+        format!("{} {noun}{}", HumanCount(count), if count == 1 { "" } else { "s" })
+    };
+    let label = match report.assessment.standing() {
+        Standing::Proven => "clean",
+        Standing::Failed => "NOT CLEAN",
+        _ if report.interrupted.is_some() => "INTERRUPTED",
+        _ if report.not_compared.is_some() => "NOT COMPARED",
+        _ => "NOT PROVEN",
+    };
+    let system = match reserved.iter().map(|it| it.records).sum() {
+        0 => String::new(),
+        count => format!(" and {}", counted(count, "system record")),
+    };
+    let removed = match own.iter().fold(0, |sum: u64, it| sum.saturating_add(it.removals.records()))
+    {
+        0 => String::new(),
+        count => format!(", {} without a document", HumanCount(count)),
+    };
+    format!(
+        "{label}: {}{} ({}) in {}{system} re-hashed in {:.2} s, {} records/s{removed}, {}",
+        if is_claim { "by the server's own word, " } else { "" },
+        counted(own.iter().map(|it| it.records).sum(), "record"),
+        HumanBytes(own.iter().map(|it| it.bytes).sum()),
+        counted(own.len() as u64, "collection"),
         report.seconds,
         HumanCount(report.records_per_second as u64),
         match report.faults.len() {
-            0 if is_contradicted => "but the published checkpoints contradict them".to_owned(),
+            0 if report.assessment.standing() == Standing::Failed =>
+                "but signed checkpoints contradict them".to_owned(),
             0 => "no fault".to_owned(),
-            1 => "1 fault".to_owned(),
-            count => format!("{count} faults"),
+            count => counted(count as u64, "fault"),
         }
-    ))
+    )
 }
 
 /// Describes a fault in one line: the location, then the problem.
@@ -235,8 +294,22 @@ pub fn describe(fault: &Fault) -> String {
     printable(&format!("{place}: {}", fault.what))
 }
 
-fn has_only_wrong_signatures(report: &VerifyReport) -> bool {
-    report.faults.iter().all(|fault| fault.reason == Some(Reason::InvalidSignature))
+/// Adds the advice that fits the faults. Only damaged files get the usual advice of a repair.
+fn advised(error: Error, report: &VerifyReport, has_keys: bool) -> Failure {
+    let is_of_key = |fault: &Fault| has_keys && fault.reason == Some(Reason::InvalidSignature);
+    if report.faults.iter().all(is_of_key) {
+        Failure::Alarm(error.note("first check that the verifier key is that of this database"))
+    } else if report.faults.iter().all(|fault| fault.is_of_argument() || is_of_key(fault)) {
+        // An error about a second history has its own advice.
+        let is_advised = error.reason() == Some(Reason::OtherHistory);
+        Failure::Alarm(if is_advised {
+            error
+        } else {
+            error.note("keep your files as evidence, and ask the operator")
+        })
+    } else {
+        error.into()
+    }
 }
 
 fn violation(report: &VerifyReport, first: &Fault) -> Error {

@@ -115,7 +115,8 @@ fn verify_earlier(life: &mut Life, name: &str) -> Outcome {
         answer => Some(answer?),
     };
     for answer in life.model.log(name).answer.take().into_iter().chain(last) {
-        let options = VerifyOptions { threads: 1, expect: Some(answer), ..Default::default() };
+        let (collection, expect) = (Some(name.to_owned()), Some(answer));
+let options = VerifyOptions { collection, threads: 1, expect, ..Default::default() };
         let report = life.site.engine().verify(&options, &|_, _| {})?;
         // An erasure can prevent the audit of a statement.
         let is_explained = report.not_compared.as_ref().is_none_or(|it| it.is_unaudited);

@@ -5,6 +5,7 @@ pub(super) mod opened;
 #[cfg(feature = "client")]
 pub(super) mod shared_folder;
 pub(super) mod subjects;
+pub(super) mod verify;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -18,9 +19,8 @@ use crate::api::engine::{CollectionInfos, Engine, Events};
 use crate::api::info::CollectionInfo;
 use crate::api::operation::access::ManageAccess;
 use crate::api::operation::collections::{CreateCollection, DropCollection};
-use crate::api::operation::database::{StatsOfDatabase, VerifierKey, Verify, lines_of};
+use crate::api::operation::database::{StatsOfDatabase, VerifierKey};
 use crate::api::operation::encryption::{Encrypt, Encryption, RotateMasterKey};
-use crate::api::operation::text::Base64;
 use crate::api::operation::{self, Control, Operation};
 use crate::api::trust::Trust;
 use crate::api::watch::Watch;
@@ -31,7 +31,6 @@ use crate::database::encrypt::EncryptionStatus;
 use crate::database::folder_lock::is_url;
 use crate::database::memory::is_in_memory;
 use crate::database::stats::DatabaseStats;
-use crate::database::verify::{VerifyOptions, VerifyReport};
 use crate::database::{Database, Options, RecoveryReport};
 use crate::error::{Code, Error, Result};
 use crate::shard::environment::Durability;
@@ -206,24 +205,6 @@ impl Db {
     /// the next commit. Collections created later are included.
     pub fn watch(&self, prefix: &str, cursor: Option<&str>) -> Result<Watch> {
         Ok(Watch::new(self.engine.watch_of(prefix, cursor)?))
-    }
-
-    /// Re-hashes all data and compares the result with the stored hashes. Writes nothing. `progress` is
-    /// called with the number of leaves verified so far and the total.
-    pub fn verify(
-        &self,
-        options: &VerifyOptions,
-        progress: &(dyn Fn(u64, u64) + Sync),
-    ) -> Result<VerifyReport> {
-        let operation = Verify {
-            collection: options.collection.clone(),
-            verifier_key: options.verifier_keys.as_ref().map(lines_of),
-            against: options.against.clone(),
-            expect: options.expect.clone().map(Base64),
-            from_block: options.from_block,
-        };
-        let (stop, threads) = (options.stop.clone().unwrap_or_default(), options.threads);
-        operation::perform(&*self.engine, &operation, &Control { progress, stop, threads })
     }
 
     /// Writes a backup into the folder `dir` while the database is in use. If `dir` already has a backup of

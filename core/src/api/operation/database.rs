@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::text::Base64;
-use super::{Answer, Context, Facts, Offer, Operation, Scope, on_database};
+use super::{Answer, Context, Control, Facts, Offer, Operation, Scope, on_database};
 use crate::access::Permission;
 use crate::api::released;
 use crate::database::stats::DatabaseStats;
@@ -39,7 +39,7 @@ pub struct Verify {
     /// The trusted keys, one per line. By default the keys in the database are used.
     #[serde(default)]
     pub verifier_key: Option<String>,
-    /// An earlier checkpoint (a signed note) that the log must continue.
+    /// Earlier checkpoints (signed notes, one after the other) that the logs must continue.
     #[serde(default)]
     pub against: Option<String>,
     /// An earlier receipt that must still be valid.
@@ -48,6 +48,33 @@ pub struct Verify {
     /// The first block to verify. Needs `collection`.
     #[serde(default)]
     pub from_block: Option<u64>,
+}
+
+impl Verify {
+    /// The request for a run with these options.
+    pub(crate) fn of(options: &VerifyOptions) -> Verify {
+        Verify {
+            collection: options.collection.clone(),
+            verifier_key: options.verifier_keys.as_ref().map(lines_of),
+            against: options.against.clone(),
+            expect: options.expect.clone().map(Base64),
+            from_block: options.from_block,
+        }
+    }
+
+    /// The options of the run that it requests.
+    pub(crate) fn options(&self, control: &Control<'_>) -> Result<VerifyOptions> {
+        let Verify { collection, verifier_key, against, expect, from_block } = self.clone();
+        Ok(VerifyOptions {
+            collection,
+            threads: control.threads,
+            verifier_keys: verifier_key.as_deref().map(VerifierKeys::parse).transpose()?,
+            against,
+            expect: expect.map(|receipt| receipt.0),
+            from_block,
+            stop: Some(control.stop.clone()),
+        })
+    }
 }
 
 /// Returns keys as the lines of a key file.
@@ -78,17 +105,7 @@ impl Operation for Verify {
 
     fn run(&self, on: &Context<'_>) -> Result<VerifyReport> {
         on.database.check_open()?;
-        let Verify { collection, verifier_key, against, expect, from_block } = self.clone();
-        let options = VerifyOptions {
-            collection,
-            threads: on.control.threads,
-            verifier_keys: verifier_key.as_deref().map(VerifierKeys::parse).transpose()?,
-            against,
-            expect: expect.map(|receipt| receipt.0),
-            from_block,
-            stop: Some(on.control.stop.clone()),
-        };
-        on.database.verify(&options, on.control.progress)
+        on.database.verify(&self.options(on.control)?, on.control.progress)
     }
 }
 

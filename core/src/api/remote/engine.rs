@@ -9,6 +9,7 @@ use blockdb_proto::v1;
 use tokio::time::Instant;
 use tonic::{Response, Status, Streaming};
 
+use crate::api::Db;
 use crate::api::engine::{
     CollectionInfos, Committed, Engine, Events, Follow, OpenFiles, Records, Session,
 };
@@ -31,6 +32,7 @@ use crate::api::results::{BulkResult, InsertMany};
 use crate::api::transaction::CommitInfo;
 use crate::api::trust::Trust;
 use crate::database::backup::BackupReport;
+use crate::database::verify::{VerifyOptions, VerifyReport};
 use crate::document::{Document, Object};
 use crate::error::{Error, Result};
 use crate::host::suspension;
@@ -325,5 +327,14 @@ impl Engine for Remote {
         trust: &Arc<Trust>,
     ) -> Result<VerifiedLeaves> {
         verified::leaves(self, name, first_seq, end_seq, trust)
+    }
+
+    fn verify_as_client(
+        &self,
+        db: &Db,
+        options: &VerifyOptions,
+        progress: &(dyn Fn(u64, u64) + Sync),
+    ) -> Option<Result<VerifyReport>> {
+        Some(super::verify::run(self, db, options, progress))
     }
 }

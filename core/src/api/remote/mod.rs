@@ -39,6 +39,7 @@ mod shared;
 pub mod status;
 mod stream;
 mod verified;
+mod verify;
 mod waiting;
 pub mod wire;
 

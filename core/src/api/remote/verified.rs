@@ -62,7 +62,7 @@ fn not_for(key: &str) -> Error {
 }
 
 /// Verifies a checkpoint that the server sent for this collection's log.
-fn observe(
+pub(super) fn observe(
     remote: &Remote,
     name: &str,
     note: &str,
@@ -130,6 +130,26 @@ pub fn leaves(
     Ok(Box::new(std::iter::from_fn(move || scan.run(owned))))
 }
 
+/// Passes the verified leaves of a range of the log `origin` to `visit`, message by message. The caller must look for the erasures of
+/// missing documents.
+pub(super) fn visit(
+    remote: &Remote,
+    (name, origin): (&str, &str),
+    seqs: std::ops::Range<u64>,
+    trust: &Arc<Trust>,
+    visit: &mut dyn FnMut(&[Opened<'_>]) -> Result<()>,
+) -> Result<()> {
+    if seqs.is_empty() {
+        return Ok(());
+    }
+    let mut scan = begin(remote, name, seqs.start, seqs.end, trust)?;
+    scan.check_same_log(&Checkpoint { origin: origin.to_owned(), ..scan.checkpoint.clone() })?;
+    while let Some(message) = scan.fetch()? {
+        visit(&scan.verify(&message)?)?;
+    }
+    Ok(())
+}
+
 /// Begins a scan that ends after `until`, or at the end of the log. Returns `None` if this range is empty.
 fn begin_within(
     remote: &Remote,
@@ -150,7 +170,11 @@ fn begin_within(
 }
 
 /// Requests and verifies a checkpoint of the whole log.
-fn newest(remote: &Remote, name: &str, trust: &Trust) -> Result<Arc<VerifiedCheckpoint>> {
+pub(super) fn newest(
+    remote: &Remote,
+    name: &str,
+    trust: &Trust,
+) -> Result<Arc<VerifiedCheckpoint>> {
     let checkpoint = proofs::Checkpoint { collection: name.to_owned(), last: false };
     let signed = perform(remote, &checkpoint, &Control::default())?;
     observe(remote, name, &wire::needed(signed.note, "note")?, trust)
@@ -202,7 +226,7 @@ fn request(
 }
 
 /// A verified leaf of a message, with its salt and its body.
-type Opened<'m> = (LeafRef<'m>, Option<(&'m [u8; 16], &'m Bytes)>);
+pub(super) type Opened<'m> = (LeafRef<'m>, Option<(&'m [u8; 16], &'m Bytes)>);
 
 /// The records among verified leaves.
 fn records(name: &str, leaves: Vec<Opened<'_>>) -> Result<Vec<Record>> {

@@ -461,7 +461,8 @@ impl Mirror {
     }
 }
 
-fn stored(leaf: &Leaf, opening: Option<([u8; 16], Bytes)>) -> StoredLeaf {
+/// A verified leaf as a ledger stores it.
+pub(crate) fn stored(leaf: &Leaf, opening: Option<([u8; 16], Bytes)>) -> StoredLeaf {
     StoredLeaf {
         seq: leaf.seq,
         kind: leaf.kind,

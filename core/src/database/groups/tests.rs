@@ -49,7 +49,10 @@ fn a_receipt_of_another_group_is_valid_under_the_key_of_the_database() {
     assert_eq!(events.origin().unwrap(), other.replace("orders", "events"));
     let expected = VerifyOptions { expect: Some(receipt), ..VerifyOptions::default() };
     let report = db.database().verify(&expected, &|_, _| {}).unwrap();
-    assert!(report.is_clean() && report.collections[0].name == "events", "{report:?}");
+    assert!(
+        report.is_clean() && report.collections.iter().any(|it| it.name == "events"),
+        "{report:?}"
+    );
     third.close().unwrap();
     db.close().unwrap();
 

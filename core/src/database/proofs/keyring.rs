@@ -33,7 +33,7 @@ use crate::shard::read::KeyRange;
 use crate::shard::signing::CheckpointSigner;
 use crate::sorting::ColdSort;
 
-use pair::RECORD_PREFIX;
+pub(crate) use pair::RECORD_PREFIX;
 use revocation::revocations;
 use source::{Secrets, behind_command, given, made, read_pair};
 

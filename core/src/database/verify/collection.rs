@@ -6,13 +6,14 @@ use crate::collection::{Descriptor, Status};
 use crate::database::Database;
 use crate::database::verify::erasures::{ErasureCheck, unremoved};
 use crate::database::verify::indexes;
-use crate::database::verify::maps::MapCheck;
+use crate::database::verify::maps::{AuditedLog, MapCheck};
 use crate::database::verify::pending::{HashedPending, PendingCheck};
 use crate::database::verify::tables::KeyCheck;
-use crate::document::Document;
+use crate::document::{Document, Timestamp};
 use crate::error::Result;
 use crate::ledger::{self, FaultKind, Slot, StoredLeaf, VerifyScope, VerifySummary};
 use crate::limits::LEDGER_FAULTS_MAX;
+use crate::proof::{Removals, Standing};
 use crate::shard::derived::{Flaw, KINDS};
 use crate::shard::state::View;
 use crate::text::hex;
@@ -32,7 +33,8 @@ impl Database {
         // Read the signatures and the manifest first, so that the ledger contains everything to
         // which they refer.
         let mut signatures = self.signature_check(view, &run.keys, &mut faults, report)?;
-        signatures.promised(run.held.roots(view, &run.keys, report));
+        let held = || run.held.iter().filter(|(id, _)| *id == core.id).map(|(_, held)| held);
+        signatures.promised(held().filter_map(|it| it.promise(view, &run.keys, report)));
         let is_behind = self.shard.env.beside_writer || self.shard.opening.lacks_entries();
         let (mut key_check, mut index_checks, mut erasures) = {
             let work = core.table_work.lock();
@@ -86,11 +88,7 @@ impl Database {
         for Flaw { file, seq, error } in derived.into_iter().flat_map(|check| check.finish()) {
             faults.push(Fault { seq, ..of_error(name, &file, error)? });
         }
-        run.held.check_leaf(view, &mut faults)?;
-        match run.held.erased_by(view) {
-            Ok(erased_by) => report.erased_by = erased_by,
-            Err(error) => add_error(name, &core.dir, error, &mut faults)?,
-        }
+        held().try_for_each(|it| it.check_leaf(view, &mut faults, report))?;
         // A purge that was recorded meanwhile removes documents without such leaves.
         let state = self.shard.snapshot();
         let is_purged = state
@@ -103,10 +101,30 @@ impl Database {
         let before = faults.len();
         let signed_size =
             signatures.finish(self, view, &run.keys, &summary, &mut faults, report)?;
+        // An answer of another history has a fault already.
+        let answer = held().find_map(|it| it.answer.as_ref()).filter(|_| faults.len() == before);
         if !is_purged {
-            // An answer of another history has a fault already.
-            let inputs = (run.held.answer.as_ref().filter(|_| faults.len() == before), is_sound);
-            maps.finish((view, &self.shard.env.host, run.options), inputs, &mut faults, report)?;
+            let log = AuditedLog {
+                name,
+                file: &core.dir,
+                ledger: &core.ledger,
+                runs: Some(&core.maps.folder),
+                is_erased: &|seq| core.erasures_for_table().contains(seq),
+                is_erased_after: &|end| core.is_erased_later(0..end),
+                size: (view.end_seq, view.body_bytes),
+            };
+            maps.finish(
+                (&log, &self.shard.env.host, run.options),
+                (answer, is_sound),
+                &mut faults,
+                report,
+            )?;
+        } else if let Some(answer) = answer {
+            let what = format!(
+                "the answer given of {} leaves was not audited, because the collection was purged",
+                answer.claim.covered
+            );
+            report.note_not_compared(name, what, true);
         }
         let (mut entries, mut index_entries) = (0, 0);
         if summary.next_block.is_none() {
@@ -138,7 +156,9 @@ impl Database {
         if let Err(error) = self.note_future(view, report) {
             add_error(name, &core.dir, error, &mut faults)?;
         }
-        if let Err(error) = self.note_lost_end(view, report) {
+        let (mut removals, (gone, gone_bytes)) = (erasures.removals, erasures.gone);
+        let asked = (summary.records, held().next().is_some());
+        if let Err(error) = self.note_drop(now, asked, &mut removals, report) {
             add_error(name, &core.dir, error, &mut faults)?;
         }
         report.not_checked.extend(unremoved(now));
@@ -157,25 +177,50 @@ impl Database {
             blocks: summary.blocks,
             leaves: summary.leaves,
             signed_size,
-            records: summary.records + hashed.records,
-            bytes: summary.body_bytes + hashed.bytes,
+            records: summary.records.saturating_sub(gone) + hashed.records,
+            bytes: summary.body_bytes.saturating_sub(gone_bytes) + hashed.bytes,
             table_entries: entries,
             index_entries,
             root: hex(&summary.root),
             head: (position.blocks > 0).then(|| hex(&position.head)),
+            removals,
         })
     }
 
-    /// Reports the last leaves of a dropped collection if they were missing when the database was restored.
-    fn note_lost_end(&self, view: &View, report: &mut VerifyReport) -> Result<()> {
+    /// Reports the end of a dropped collection: its purge, and its last leaves if they were missing when the database was restored.
+    /// Warns if the caller has brought a file about it (`is_held`).
+    fn note_drop(
+        &self,
+        view: &View,
+        (records, is_held): (u64, bool),
+        removals: &mut Removals,
+        report: &mut VerifyReport,
+    ) -> Result<()> {
         let Some(tombstone) = &view.descriptor.tombstone else { return Ok(()) };
         let state = self.shard.snapshot();
-        let mut size = tombstone.size;
+        let (mut size, mut purge) = (tombstone.size, None);
         for leaf in state.collections[&state.system].history(view.descriptor.key().as_bytes())? {
             if let Slot::Live { body, .. } = leaf.slot {
                 let earlier = Descriptor::from_document(&Document::from_canonical(body)?)?;
                 size = size.max(earlier.tombstone.map_or(0, |earlier| earlier.size));
+                // The revisions are in the order of the log.
+                if earlier.status == Status::Purged {
+                    purge.get_or_insert((leaf.time_us, leaf.actor));
+                }
             }
+        }
+        if let Some((time_us, actor)) = &purge {
+            removals.add_purge(
+                records.saturating_sub(removals.records()),
+                *time_us,
+                actor.as_deref(),
+            );
+        }
+        if is_held {
+            let (name, at) = (&view.descriptor.name, Timestamp::from_micros(tombstone.dropped_us));
+            let purged = if purge.is_some() { ", and its documents were purged" } else { "" };
+            let text = format!("the collection {name:?} of your file was dropped at {at}{purged}");
+            report.assessment.mention("history", Standing::Open, text);
         }
         if size > tombstone.size {
             report.not_checked.push(format!(

@@ -8,7 +8,7 @@ use crate::database::verify::tables::ENTRY_FAULTS_MAX;
 use crate::document::Document;
 use crate::error::Result;
 use crate::ledger::{Slot, StoredLeaf, VerifySummary};
-use crate::proof::{Erasure, Erasures, LeafKind, Positions};
+use crate::proof::{Erasure, Erasures, LeafKind, Positions, Removals};
 use crate::shard::state::View;
 use crate::table::manifest::MANIFEST_NAME;
 
@@ -29,6 +29,10 @@ pub(in crate::database) struct ErasureCheck {
     left: Vec<u64>,
     /// Erasure leaves with an invalid body.
     invalid: Vec<u64>,
+    /// The summary of the erasure leaves.
+    pub removals: Removals,
+    /// The number of records without a document, and the bytes that their documents had.
+    pub gone: (u64, u64),
 }
 
 impl ErasureCheck {
@@ -43,6 +47,8 @@ impl ErasureCheck {
             missing: Positions::default(),
             left: Vec::new(),
             invalid: Vec::new(),
+            removals: Removals::default(),
+            gone: (0, 0),
         }
     }
 
@@ -54,6 +60,7 @@ impl ErasureCheck {
                 match Erasure::from_document(&Document::from_trusted(body.clone()), leaf.seq) {
                     Ok(erasure) => {
                         self.named.add(&erasure.positions);
+                        self.removals.add_erasure(&erasure, leaf.time_us, leaf.actor.as_deref());
                         if is_covered {
                             self.computed.add(leaf.seq, &erasure);
                         }
@@ -68,6 +75,9 @@ impl ErasureCheck {
             }
             _ => {}
         }
+        if leaf.kind == LeafKind::Record && leaf.is_erased() {
+            self.gone = (self.gone.0 + 1, self.gone.1 + leaf.body_len);
+        }
         if let (LeafKind::Record, Some(prev_seq), true) = (leaf.kind, leaf.prev_seq, is_covered) {
             self.computed.note_revision(prev_seq);
         }
@@ -75,7 +85,7 @@ impl ErasureCheck {
 
     /// Compares everything after the last leaf.
     pub fn finish(
-        mut self,
+        &mut self,
         view: &View,
         summary: &VerifySummary,
         faults: &mut Vec<Fault>,
@@ -87,7 +97,9 @@ impl ErasureCheck {
             true => {
                 let now = core.erasures.load_full();
                 for leaf in now.leaves.iter().filter(|leaf| leaf.seq >= summary.leaves) {
-                    self.named.add(&core.erasure_at(leaf.seq)?.positions);
+                    let (erasure, stored) = (core.erasure_at(leaf.seq)?, core.read_leaf(leaf.seq)?);
+                    self.named.add(&erasure.positions);
+                    self.removals.add_erasure(&erasure, stored.time_us, stored.actor.as_deref());
                 }
             }
             // Leaves that were not read may name the records.
@@ -102,7 +114,7 @@ impl ErasureCheck {
             fault(seq, "the document is missing, and no erasure in the log names this record")
         }));
         faults.extend(self.invalid.iter().map(|seq| fault(*seq, "the erasure is not readable")));
-        for seq in self.left.into_iter().take(ENTRY_FAULTS_MAX) {
+        for &seq in self.left.iter().take(ENTRY_FAULTS_MAX) {
             // The files may have been rewritten while they were read.
             if matches!(core.read(seq)?.slot, Slot::Live { .. }) {
                 faults.push(fault(seq, "the document is erased, but still in the ledger"));

@@ -6,22 +6,62 @@ use std::path::{Path, PathBuf};
 
 use crate::database::Database;
 use crate::database::proofs::keyring::{self, KeyPair, REVOCATION, record_key};
+use crate::database::verify::claims::KEYS;
 use crate::database::verify::signatures::KnownKeys;
 use crate::database::verify::{Fault, VerifyReport};
 use crate::document::{Document, Timestamp};
-use crate::error::{Code, Error, Result};
+use crate::error::{Code, Error, Reason, Result};
 use crate::ledger::Slot;
-use crate::proof::{Note, VerifierKey, VerifierKeys};
+use crate::proof::{KeyKind, LogName, Note, VerifierKey, VerifierKeys};
 use crate::shard::state::View;
 
 impl KnownKeys {
+    /// The name of the database, with which its origins begin. `None` without recorded keys.
+    pub(crate) fn database(&self) -> Option<&str> {
+        // The lines of a revoked key have the longer names of single logs.
+        let logs = self.recorded.as_ref()?.iter().filter(|key| key.kind() == KeyKind::Log);
+        logs.map(VerifierKey::name).min_by_key(|name| name.len())
+    }
+
+    /// Whether the caller has only the keys of single logs of this database, and none for the collection `name`.
+    pub(crate) fn leave_out(&self, name: &str) -> bool {
+        let Some((keys, database)) =
+            self.deciding.as_ref().filter(|_| self.are_pinned).zip(self.database())
+        else {
+            return false;
+        };
+        let lines = || keys.iter().filter(|key| key.kind() == KeyKind::Log).map(VerifierKey::name);
+        let is_of_log =
+            |line: &str| line.strip_prefix(database).is_some_and(|it| it.starts_with('/'));
+        lines().any(is_of_log)
+            && lines().all(|line| line != database && LogName::of(line).collection() != name)
+    }
+
+    /// Adds a fault if the caller's keys are those of another database. Otherwise they would pass wherever nothing is signed, as
+    /// after a restore without the signing keys.
+    pub(in crate::database) fn require_own(&self, report: &mut VerifyReport) {
+        let Some(keys) = self.deciding.as_ref().filter(|_| self.are_pinned && !self.unreadable)
+        else {
+            return;
+        };
+        let is_own = |key: &VerifierKey| {
+            self.pairs.iter().any(|pair| pair.log.public_bytes() == key.public_bytes())
+        };
+        let is_decided = report.collections.iter().any(|it| it.signed_size.is_some())
+            || report.faults.iter().any(|it| it.reason == Some(Reason::InvalidSignature));
+        if !is_decided && !keys.iter().any(is_own) {
+            let fault = Fault::new(
+                KEYS,
+                "invalid signature: none of the verifier keys is a signing key of this database",
+            );
+            report.faults.push(Fault { reason: Some(Reason::InvalidSignature), ..fault });
+        }
+    }
+
     /// Adds the successors of the caller's keys. The old key and the new one sign each rotation, so
     /// a caller who trusts the old key can verify signatures of the new one. The report names the
     /// new key, because only the operator can confirm the rotation.
-    pub(in crate::database) fn follow_rotations(
-        &mut self,
-        report: &mut VerifyReport,
-    ) -> Result<()> {
+    pub(crate) fn follow_rotations(&mut self, report: &mut VerifyReport) -> Result<()> {
         if !self.are_pinned {
             return Ok(());
         }

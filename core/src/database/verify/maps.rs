@@ -1,37 +1,46 @@
 //! Verifies the maps of a collection: the bytes of its run files, its newest statements, and an answer of the caller. The audit builds
 //! its own runs, so it also works on a folder that is read-only.
 
-use std::path::PathBuf;
-use std::sync::Arc;
+use std::path::Path;
 
+use super::claims::EXPECT;
+use super::scratch::in_scratch;
 use super::{Fault, VerifyOptions, VerifyReport, add_error};
-use crate::disk::Vfs;
-use crate::disk::encryption::{EncryptedVfs, MasterKey};
-use crate::disk::found::{list_found, remove_found};
-use crate::disk::memory::MemoryVfs;
-use crate::disk::pool::FilePool;
-use crate::error::{Code, Error, Result, Storage};
+use crate::error::{Code, Error, Result};
 use crate::host::Host;
-use crate::ledger::StoredLeaf;
+use crate::ledger::{Ledger, StoredLeaf};
 use crate::maps::audit::{Audit, Finding};
 use crate::maps::{Expected, Folder};
-use crate::proof::LeafKind;
 use crate::proof::answer::Statement;
-use crate::shard::state::View;
-use crate::text::hex;
+use crate::proof::{LeafKind, Standing};
 
 /// The number of the newest statements that are audited. A monitor audits all of them as they arrive.
 const STATEMENTS_MAX: usize = 100;
 /// The runs of a collection within these limits are built in memory.
 const IN_MEMORY_LEAVES: u64 = 1 << 17;
 const IN_MEMORY_BYTES: u64 = 32 << 20;
-const FILE_HANDLES: usize = 32;
 /// The number of positions that a sentence lists.
 const LISTED_MAX: usize = 10;
 
+/// A log whose leaves were read: that of a folder, or a temporary copy of a server's.
+pub(crate) struct AuditedLog<'a> {
+    pub name: &'a str,
+    /// The file that its faults name.
+    pub file: &'a Path,
+    pub ledger: &'a Ledger,
+    /// The run files of the database.
+    pub runs: Option<&'a Folder>,
+    /// Whether an erasure names a position.
+    pub is_erased: &'a dyn Fn(u64) -> bool,
+    /// Whether a leaf after a number of leaves may have erased one of them.
+    pub is_erased_after: &'a dyn Fn(u64) -> bool,
+    /// The number of leaves, and the bytes of the documents.
+    pub size: (u64, u64),
+}
+
 /// The statements of a ledger.
 #[derive(Default)]
-pub(super) struct MapCheck {
+pub(crate) struct MapCheck {
     seqs: Vec<u64>,
 }
 
@@ -47,20 +56,22 @@ impl MapCheck {
     /// Runs the checks. `is_sound` says that all leaves were read, and that they have no fault.
     pub fn finish(
         self,
-        (view, host, options): (&View, &Host, &VerifyOptions),
+        (log, host, options): (&AuditedLog<'_>, &Host, &VerifyOptions),
         (expected, is_sound): (Option<&Expected>, bool),
         faults: &mut Vec<Fault>,
         report: &mut VerifyReport,
     ) -> Result<()> {
-        let (name, core) = (&view.descriptor.name, &view.core);
+        let name = log.name;
         let proceed = || match options.stopped() {
             true => Err(Error::new(Code::Closed, "the run was interrupted")),
             false => Ok(()),
         };
-        let mut notes = Vec::new();
+        let (mut notes, mut later) = (Vec::new(), 0);
         let mut check = || {
-            for error in core.maps.folder.check(&proceed)? {
-                add_error(name, core.maps.folder.dir(), error, faults)?;
+            if let Some(runs) = log.runs {
+                for error in runs.check(&proceed)? {
+                    add_error(name, runs.dir(), error, faults)?;
+                }
             }
             if self.seqs.is_empty() && expected.is_none() {
                 return Ok(None);
@@ -71,13 +82,30 @@ impl MapCheck {
                     "an audit needs all leaves, without a fault",
                 ));
             }
-            let mut wrong = |seq: u64, what: String| {
-                faults.push(Fault::of_file(view, core.dir.clone(), Some(seq), what))
+            let mut wrong = |file: &Path, seq: u64, what: String| {
+                faults.push(Fault {
+                    collection: Some(name.to_owned()),
+                    seq: Some(seq),
+                    ..Fault::new(file, what)
+                })
             };
             if let Some(expected) = expected {
-                compare(view, expected, &proceed, &mut wrong, &mut notes)?;
+                compare(
+                    log,
+                    expected,
+                    &proceed,
+                    &mut |seq, what| wrong(Path::new(EXPECT), seq, what),
+                    &mut notes,
+                )?;
+                later = expected.later_changes(log.ledger, &proceed)?;
             }
-            self.audit((view, host), expected, &proceed, &mut wrong, &mut notes)
+            self.audit(
+                (log, host),
+                expected,
+                &proceed,
+                &mut |seq, what| wrong(log.file, seq, what),
+                &mut notes,
+            )
         };
         match check() {
             // The ledger was read before, so this concerns the temporary folder, the archive, or a purge.
@@ -94,6 +122,13 @@ impl MapCheck {
                 checked?.into_iter().for_each(|what| report.note_not_compared(name, what, true))
             }
         }
+        if let Some(expected) = expected.filter(|_| later > 0) {
+            let text = format!(
+                "the answer is only about the first {} leaves; {later} later records match its question or revise one that does",
+                expected.end()
+            );
+            report.assessment.mention("completeness", Standing::Open, text);
+        }
         report.not_checked.extend(notes.into_iter().map(|note| format!("{name}: {note}")));
         Ok(())
     }
@@ -101,7 +136,7 @@ impl MapCheck {
     /// Returns a sentence if the statement of the answer `expected` was not audited.
     fn audit(
         &self,
-        (view, host): (&View, &Host),
+        (log, host): (&AuditedLog<'_>, &Host),
         expected: Option<&Expected>,
         proceed: &dyn Fn() -> Result<()>,
         wrong: &mut dyn FnMut(u64, String),
@@ -110,10 +145,11 @@ impl MapCheck {
         let (older, newest) = self.seqs.split_at(self.seqs.len().saturating_sub(STATEMENTS_MAX));
         let asked_seq = expected.map(|it| it.claim.statement.seq);
         let is_wanted = |seq: u64| newest.contains(&seq) || asked_seq == Some(seq);
-        let is_erased = |seq: u64| view.core.erasures_for_table().contains(seq);
-        let findings = in_scratch(view, host, |folder| {
-            let mut audit = Audit::new(&view.core.ledger, folder, proceed);
-            audit.is_erased = &is_erased;
+        let is_small = log.size.0 <= IN_MEMORY_LEAVES && log.size.1 <= IN_MEMORY_BYTES;
+        let findings = in_scratch(host, is_small, |pool, dir| {
+            let folder = Folder::new(pool, dir, log.ledger.collection());
+            let mut audit = Audit::new(log.ledger, &folder, proceed);
+            audit.is_erased = log.is_erased;
             audit.run(&is_wanted)
         })?;
         let (mut unchecked, mut unaudited) = (Vec::new(), None);
@@ -149,13 +185,13 @@ fn given(expected: &Expected) -> String {
 }
 
 fn compare(
-    view: &View,
+    log: &AuditedLog<'_>,
     expected: &Expected,
     proceed: &dyn Fn() -> Result<()>,
     wrong: &mut dyn FnMut(u64, String),
     notes: &mut Vec<String>,
 ) -> Result<()> {
-    let (found, claim) = (expected.compare(&view.core.ledger, proceed)?, &expected.claim);
+    let (found, claim) = (expected.compare(log.ledger, proceed)?, &expected.claim);
     for (seqs, what) in
         [(&found.omitted, "leaves out"), (&found.replaced, "shows as current the replaced")]
     {
@@ -163,7 +199,7 @@ fn compare(
             wrong(*first, format!("the answer given {what} records in leaves {}", listed(seqs)));
         }
     }
-    let is_erased_since = view.core.is_erased_later(0..claim.statement.end);
+    let is_erased_since = (log.is_erased_after)(claim.statement.end);
     if let Some(totals) = found.other_totals {
         let now = format!("the log gives the count {} and the sum {}", totals.count, totals.sum);
         match is_erased_since {
@@ -190,35 +226,4 @@ fn listed(seqs: &[u64]) -> String {
         0 => first.join(", "),
         more => format!("{} and {more} more", first.join(", ")),
     }
-}
-
-/// Passes an empty folder for runs to `act`. On a disk, it is encrypted with a key that is never stored, because no erasure would
-/// reach what a crash leaves there.
-fn in_scratch<T>(view: &View, host: &Host, act: impl FnOnce(&Folder) -> Result<T>) -> Result<T> {
-    let folder = |vfs: Arc<dyn Vfs>, dir: PathBuf| {
-        Folder::new(Arc::new(FilePool::new(vfs, FILE_HANDLES)), dir, view.core.id.0)
-    };
-    let files = host.vfs.encryption().map_or(&host.vfs, EncryptedVfs::files).clone();
-    if view.end_seq <= IN_MEMORY_LEAVES && view.body_bytes <= IN_MEMORY_BYTES {
-        let root = PathBuf::from("audit");
-        return act(&folder(Arc::new(MemoryVfs::new(&root, files)), root.join("runs")));
-    }
-    let dir =
-        std::env::temp_dir().join(format!("blockdb-audit-{}", hex(&host.random.array::<8>())));
-    let advice = |error: Error| {
-        error.note("the audit builds the maps in the temporary folder of the system, which TMPDIR can change")
-    };
-    files.create_private_dir(&dir).during("create folder", &dir).map_err(advice)?;
-    let encrypted = EncryptedVfs::new(
-        files.clone(),
-        host.random.clone(),
-        MasterKey::new(&MasterKey::generate()),
-    );
-    let acted =
-        encrypted.begin(&dir, false).and_then(|()| act(&folder(Arc::new(encrypted), dir.clone())));
-    for entry in list_found(&*files, &dir)? {
-        remove_found(&*files, &dir.join(entry.name))?;
-    }
-    files.remove_dir(&dir).during("remove", &dir)?;
-    acted.map_err(|error| if error.code() == Code::StorageFull { advice(error) } else { error })
 }

@@ -10,28 +10,33 @@
 //!
 //! This file chooses the collections of a run. `verify/collection.rs` checks one of them, and `verify/report.rs` has the results.
 //! `recheck.rs` repeats a check whose files can have changed while they were read.
-//! `signatures.rs` checks signatures, `keys.rs` their keys, and `claims.rs` data of the caller.
+//! `signatures.rs` checks signatures, `keys.rs` their keys, and `claims.rs` and `kept.rs` data of the caller. `verdict.rs` adds up
+//! the findings.
 
-pub(super) mod claims;
+pub(crate) mod claims;
 mod collection;
 mod erasures;
 pub(super) mod folder;
 pub(super) mod indexes;
+mod kept;
 pub(super) mod keys;
-mod maps;
+pub(crate) mod maps;
 pub(super) mod pending;
 pub(super) mod recheck;
 mod report;
-pub(super) mod signatures;
+pub(crate) mod scratch;
+pub(crate) mod signatures;
 pub(super) mod tables;
+pub(crate) mod verdict;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
+use crate::collection::CollectionId;
 use crate::database::Database;
-use crate::database::verify::claims::{Claims, Held, is_other_log};
+use crate::database::verify::claims::Held;
 use crate::database::verify::signatures::KnownKeys;
 use crate::error::{Error, Result};
 use crate::host::supervision;
@@ -50,14 +55,15 @@ pub struct VerifyOptions {
     /// Number of worker threads; 0 means one per processor.
     pub threads: usize,
     /// The trusted keys. After a rotation, an earlier key is enough; the report then names the new one. By default the
-    /// keys in the system collection are used. An attacker who can write to the whole folder can replace those.
+    /// keys in the system collection are used. An attacker who can write to the whole folder can replace those. The logs must
+    /// continue the checkpoints in the file of these keys, and the witnesses that it requires must have signed them.
     pub verifier_keys: Option<VerifierKeys>,
-    /// An earlier signed checkpoint, as a signed note. The log must be a continuation of it. If `collection` is not
-    /// set, the origin of the note selects it. Faults of the note itself have the file name `against`.
+    /// Earlier signed checkpoints of any collections, one note after the other. The logs must continue them. Their faults have the
+    /// file name `against`.
     pub against: Option<String>,
     /// An earlier receipt. It must be valid, and its leaf must be at the same position in the log. It can also be an answer, whose
     /// question must give the same result on the log.
-    /// Faults of the receipt itself have the file name `expect`.
+    /// Their faults have the file name `expect`.
     pub expect: Option<Vec<u8>>,
     /// The first block to read, as named by an interrupted run. Needs `collection`. If damage hides
     /// the position of this block, all blocks are read.
@@ -67,7 +73,7 @@ pub struct VerifyOptions {
 }
 
 impl VerifyOptions {
-    pub(super) fn stopped(&self) -> bool {
+    pub(crate) fn stopped(&self) -> bool {
         self.stop.as_ref().is_some_and(|stop| stop.load(std::sync::atomic::Ordering::Relaxed))
             || supervision::check_now().is_err()
     }
@@ -81,7 +87,8 @@ struct Run<'a> {
     options: &'a VerifyOptions,
     threads: usize,
     keys: KnownKeys,
-    held: Held,
+    /// What the caller has brought, with the collection that it is compared with.
+    held: Vec<(CollectionId, Held)>,
 }
 
 impl Database {
@@ -94,14 +101,13 @@ impl Database {
         let mut topics = Topics::new();
         let mut report = self.read_once(options, None, &mut topics, progress)?;
         self.recheck(options, &mut report, &mut topics)?;
-        // A log that contradicts a checkpoint or receipt of the caller has no damaged file. The caller may have chosen the keys too,
-        // and a verification without these arguments would not confirm the alert.
-        let (state, has_claims) =
-            (self.shard.snapshot(), options.against.is_some() || options.expect.is_some());
-        let is_of_claim = |fault: &&Fault| {
-            has_claims && state.collections.values().any(|view| view.core.dir == fault.file)
-        };
-        self.note_faults(report.faults.iter().filter(|fault| !is_of_claim(fault)));
+        // The caller's keys and files can be wrong, so such a run must not raise an alert or start a rebuild.
+        if !options.has_evidence() {
+            self.note_damages(&report);
+        }
+        if options.verifier_keys.is_some() {
+            report.warn_of_unsigned();
+        }
         Ok(report)
     }
 
@@ -128,26 +134,25 @@ impl Database {
         let begun_us = clock.monotonic_us();
         let mut report = VerifyReport::default();
         self.note_opening(&mut report);
-        let claims = Claims::read(options)?;
-        let origin = claims.origin().map(str::to_owned);
+        let claims = options.claims()?;
         let mut keys = self.known_keys(options, &mut report)?;
         keys.follow_rotations(&mut report)?;
-        let held = claims.promises(&keys, &mut report.faults);
+        let mut held = Vec::new();
+        for claim in claims {
+            let Some(valid) = claim.verify(&keys, &mut report.faults)? else { continue };
+            held.extend(self.log_of(&valid, &keys, &mut report)?.map(|id| (id, valid)));
+        }
         let threads = match options.threads {
             0 => std::thread::available_parallelism().map_or(1, usize::from),
             threads => threads,
         };
         let run = Run { options, threads, keys, held };
-        let Some(mut views) = self.views_to_verify(&run, origin.as_deref(), &mut report)? else {
-            return Ok(report);
-        };
-        report.faults.extend(
-            views.iter().filter_map(|view| self.replaced_fault(&run.held, &run.keys, view)),
-        );
+        let mut views = self.views_to_verify(&run)?;
         views.retain(|view| only.is_none_or(|names| names.contains(&view.descriptor.name)));
         self.verify_key_records(&run.keys, &mut report)?;
         self.verify_views(&run, &views, &mut report, topics, progress)?;
-        let whole = options.collection.is_none() && origin.is_none();
+        run.keys.require_own(&mut report);
+        let whole = options.collection.is_none();
         if whole && report.interrupted.is_none() {
             self.verify_folder(&run.keys, &mut report)?;
         } else if !run.keys.are_pinned && run.keys.deciding.is_some() && !whole {
@@ -163,111 +168,48 @@ impl Database {
         {
             report.faults.remove(0);
         }
-        report.seconds = (clock.monotonic_us() - begun_us) as f64 / 1e6;
-        let records: u64 = report.collections.iter().map(|each| each.records).sum();
-        if report.seconds > 0.0 {
-            report.records_per_second = records as f64 / report.seconds;
-        }
+        report.set_seconds((clock.monotonic_us() - begun_us) as f64 / 1e6);
         Ok(report)
     }
 
     /// Notes damaged files of collections. A worker rebuilds those that follow from the ledger.
     #[doc(hidden)]
     pub fn note_damages(&self, report: &VerifyReport) {
-        self.note_faults(report.faults.iter());
-    }
-
-    fn note_faults<'f>(&self, faults: impl Iterator<Item = &'f Fault>) {
         let env = &self.shard.env;
         if env.read_only {
             return;
         }
         let state = self.shard.snapshot();
-        // A fault names the whole folder if the log of a checkpoint is missing. No file is damaged then, and nothing could end the alert.
+        // Nothing could end an alert about the whole folder.
         let is_kept = |file: &Path| {
             file.starts_with(&env.dir) && file != env.dir && !state.is_discarded(&env.dir, file)
         };
-        for fault in faults.filter(|fault| is_kept(&fault.file)) {
+        for fault in report.faults.iter().filter(|fault| is_kept(&fault.file)) {
             let offset = fault.offset.unwrap_or(0);
             env.pool.damages().note(&Error::corrupt(&fault.file, offset, fault.what.as_str()));
         }
     }
 
-    /// The collections to verify; `None` if the checkpoint or receipt belongs to a log that does
-    /// not exist here.
-    fn views_to_verify(
-        &self,
-        run: &Run<'_>,
-        origin: Option<&str>,
-        report: &mut VerifyReport,
-    ) -> Result<Option<Vec<View>>> {
+    /// The collections to verify.
+    fn views_to_verify(&self, run: &Run<'_>) -> Result<Vec<View>> {
         let state = self.shard.snapshot();
-        let options = run.options;
-        let system = &state.collections[&state.system];
-        // A collection that moves is verified by the group in which it is live.
-        let own = || state.collections.values().filter(|view| view.descriptor.status.is_own());
-        // `None` if damage hides the earlier logs of a collection with the right name.
-        let mut is_asked = |view: &View, origin: &str| -> Result<Option<bool>> {
-            match self.had_origin(&run.keys, view, origin) {
-                Ok(is_asked) => Ok(Some(is_asked)),
-                Err(error) => {
-                    let (name, dir) = (&system.descriptor.name, &system.core.dir);
-                    add_error(name, dir, error, &mut report.faults).map(|()| None)
-                }
-            }
-        };
-        if let Some(name) = &options.collection {
-            let view = state.by_name(name)?;
-            if let Some(origin) = origin
-                && is_asked(view, origin)? == Some(false)
-            {
-                // The log of a dropped collection with this name is verified instead.
-                for earlier in own().filter(|earlier| earlier.descriptor.name == *name) {
-                    if is_asked(earlier, origin)? == Some(true) {
-                        return Ok(Some(vec![earlier.clone()]));
-                    }
-                }
-                // A restore has lost that log, or this is a copy from before it.
-                if run.keys.origin(view).is_some_and(|own| is_other_log(&own, origin)) {
-                    return Ok(Some(vec![view.clone()]));
-                }
-                let detail = format!(
-                    "the checkpoint or receipt is of the log {origin:?}, which collection {name:?} of this database \
-                     never had; check that this is the right database"
-                );
-                return Err(Error::invalid(detail));
-            }
-            return Ok(Some(vec![view.clone()]));
-        }
-        if let Some(origin) = origin {
-            let mut found = None;
-            for view in own() {
-                match is_asked(view, origin)? {
-                    Some(true) => {
-                        found = Some(view);
-                        break;
-                    }
-                    None => found = Some(view),
-                    Some(false) => {}
-                }
-            }
-            if found.is_none() && run.keys.unreadable {
-                // The damage of the keys is already a fault.
-                report.not_checked.push(format!("anything else: no log {origin:?} was found"));
-            } else if found.is_none() {
-                report.faults.push(self.unknown_log(origin, &run.held, &run.keys)?);
-                report.not_checked.push("anything else: the log is missing".to_owned());
-            }
-            return Ok(found.map(|view| vec![view.clone()]));
-        }
-        if options.from_block.is_some() {
+        let named = run.options.collection.as_ref().map(|name| state.by_name(name)).transpose()?;
+        if named.is_none() && run.options.from_block.is_some() {
             return Err(Error::invalid("`from_block` needs the name of a collection"));
         }
-        let mut views: Vec<View> = own().cloned().collect();
+        let is_asked = |view: &&View| match named {
+            // The caller's files can be about a dropped collection with this name.
+            Some(named) => {
+                view.core.id == named.core.id || run.held.iter().any(|(id, _)| *id == view.core.id)
+            }
+            // A collection that moves is verified by the group in which it is live.
+            None => view.descriptor.status.is_own(),
+        };
+        let mut views: Vec<View> = state.collections.values().filter(is_asked).cloned().collect();
         views.cold_sort_by(|a, b| {
             (&a.descriptor.name, a.core.id).cmp(&(&b.descriptor.name, b.core.id))
         });
-        Ok(Some(views))
+        Ok(views)
     }
 
     fn verify_views(

@@ -139,6 +139,7 @@ impl VerifyReport {
         self.not_checked.extend(later.not_checked);
         let kept = self.not_compared.take().filter(|it| !names.contains(&it.collection));
         self.not_compared = kept.or(later.not_compared);
+        self.assessment.requirements.extend(later.assessment.requirements);
         self.seconds += later.seconds;
     }
 }

@@ -6,13 +6,15 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Code, Error, Reason, Result};
+use crate::proof::{Assessment, Removals};
 use crate::shard::state::View;
 
 /// A fault and its place.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
 pub struct Fault {
-    /// The file.
+    /// The file. It is `against`, `expect` or `verifier_key` if the data contradicts that argument, and `server` for a log that a
+    /// server has sent.
     pub file: PathBuf,
     /// The offset of the fault, or of the smallest checksummed piece around it.
     pub offset: Option<u64>,
@@ -32,7 +34,7 @@ pub struct Fault {
 
 impl Fault {
     /// A fault of a whole file that belongs to no collection.
-    pub(in crate::database) fn new(file: impl Into<PathBuf>, what: impl Into<String>) -> Self {
+    pub(crate) fn new(file: impl Into<PathBuf>, what: impl Into<String>) -> Self {
         let (file, what) = (file.into(), what.into());
         Fault { file, offset: None, collection: None, block: None, seq: None, what, reason: None }
     }
@@ -69,7 +71,7 @@ pub struct VerifiedCollection {
     pub leaves: u64,
     /// Leaves under a checkpoint with a valid signature and root; absent without one.
     pub signed_size: Option<u64>,
-    /// Records hashed, including those that are in no block yet.
+    /// Records hashed, including those that are in no block yet. Records without a document are left out.
     pub records: u64,
     /// Bytes of their documents.
     pub bytes: u64,
@@ -81,6 +83,9 @@ pub struct VerifiedCollection {
     pub root: String,
     /// Hash of the newest block header, hexadecimal; absent before the first block.
     pub head: Option<String>,
+    /// The records that were erased, have expired or were purged, with the times and the users.
+    #[serde(default)]
+    pub removals: Removals,
 }
 
 /// The outcome of a verification.
@@ -104,6 +109,10 @@ pub struct VerifyReport {
     pub seconds: f64,
     /// Records read per second.
     pub records_per_second: f64,
+    /// The verdict: what this process has proven, what only the server claims, what is open and what has failed.
+    #[serde(default)]
+    #[schemars(with = "Option<Assessment>")]
+    pub assessment: Assessment,
 }
 
 /// A comparison that the caller has asked for, and that was not made.
@@ -141,18 +150,27 @@ pub struct ErasedBy {
 }
 
 impl VerifyReport {
-    /// Whether no faults were found, and the comparisons with `against` and `expect` were made.
+    /// Whether the run has ended without a fault, and has proven everything that the caller has asked for. `assessment` has the
+    /// details.
     pub fn is_clean(&self) -> bool {
-        self.faults.is_empty() && self.not_compared.is_none()
+        let is_proven = self.assessment.requirements.is_empty() || self.assessment.is_proven();
+        self.faults.is_empty()
+            && self.not_compared.is_none()
+            && self.interrupted.is_none()
+            && is_proven
+    }
+
+    /// Sets the duration and the rate.
+    pub(crate) fn set_seconds(&mut self, seconds: f64) {
+        let records: u64 = self.collections.iter().map(|each| each.records).sum();
+        self.seconds = seconds;
+        if seconds > 0.0 {
+            self.records_per_second = records as f64 / seconds;
+        }
     }
 
     /// Adds a comparison that was not made, also to `not_checked`.
-    pub(in crate::database) fn note_not_compared(
-        &mut self,
-        collection: &str,
-        what: String,
-        is_unaudited: bool,
-    ) {
+    pub(crate) fn note_not_compared(&mut self, collection: &str, what: String, is_unaudited: bool) {
         self.not_checked.push(format!("{collection}: {what}"));
         let collection = collection.to_owned();
         self.not_compared.get_or_insert(NotCompared { collection, what, is_unaudited });

@@ -25,12 +25,14 @@ use crate::shard::signing::{SIGN_INTERVAL_US, note_path, stored_note};
 use crate::shard::state::View;
 
 /// The keys for verifying signatures.
-pub(in crate::database) struct KnownKeys {
+pub(crate) struct KnownKeys {
     /// The keys in the system collection, oldest first.
     pub pairs: Vec<KeyPair>,
     /// The keys that are used: those of the caller if given, otherwise the recorded ones. `None` if
     /// there are neither.
     pub deciding: Option<VerifierKeys>,
+    /// The keys that the database names.
+    pub recorded: Option<VerifierKeys>,
     /// Whether the keys come from the caller.
     pub are_pinned: bool,
     /// Whether the recorded keys could not be read. The first fault of the report is about this.
@@ -39,7 +41,7 @@ pub(in crate::database) struct KnownKeys {
 
 impl KnownKeys {
     /// The origin of a collection's log; `None` without recorded keys.
-    pub fn origin(&self, view: &View) -> Option<String> {
+    pub(in crate::database) fn origin(&self, view: &View) -> Option<String> {
         let first = self.pairs.first()?;
         Some(format!("{}/{}", first.log.name(), view.descriptor.log_name()))
     }
@@ -115,13 +117,13 @@ impl Database {
             }
         };
         let are_pinned = options.verifier_keys.is_some();
-        let deciding = options.verifier_keys.clone().or(own);
+        let deciding = options.verifier_keys.clone().or_else(|| own.clone());
         if deciding.is_none() {
             let why =
                 if unreadable { "the keys cannot be read" } else { "the database has no keys" };
             report.not_checked.push(format!("signatures: {why}"));
         }
-        Ok(KnownKeys { pairs, deciding, are_pinned, unreadable })
+        Ok(KnownKeys { pairs, deciding, recorded: own, are_pinned, unreadable })
     }
 
     /// Reads the signed checkpoint of a collection and verifies its signature. Must be called
@@ -168,7 +170,11 @@ impl Database {
                         path.display()
                     ));
                 }
-                Err(error) => faults.push(Fault::of_signature(view, path.clone(), &error)),
+                Err(error) => {
+                    // One fault is enough. The leaves of this checkpoint are not also reported as overdue.
+                    check.agreed_size = check.agreed_size.max(note.signed.size);
+                    faults.push(Fault::of_signature(view, path.clone(), &error));
+                }
             }
         }
         if !is_behind {
@@ -203,7 +209,11 @@ impl Database {
         note: &str,
         keys: &KnownKeys,
     ) -> Result<VerifiedCheckpoint> {
-        let verified = keys.verify(note)?;
+        let verified =
+            match keys.recorded.as_ref().filter(|_| keys.leave_out(&view.descriptor.name)) {
+                Some(recorded) => VerifiedCheckpoint::verify(note, recorded)?,
+                None => keys.verify(note)?,
+            };
         let origin = &verified.checkpoint().origin;
         match keys.origin(view) {
             Some(expected) if *origin != expected => Err(Error::new(
@@ -322,7 +332,7 @@ impl SignatureCheck {
                 false => report.not_checked.push(format!("{name}: {what}")),
             };
             let own = *file == note_path(&view.core);
-            let is_in_folder = file.starts_with(&view.core.dir);
+            let is_in_folder = *is_given || file.starts_with(&view.core.dir);
             if *size > end_seq && is_in_folder && self.is_behind {
                 skip(format!(
                     "{what} of {size} leaves is newer than the {end_seq} leaves that are visible here"
@@ -355,7 +365,7 @@ impl SignatureCheck {
         if summary.next_block.is_none() && keys.deciding.is_some() {
             self.judge_tail(database, view, summary, faults, report);
         }
-        Ok(signed_size)
+        Ok(signed_size.filter(|_| !keys.leave_out(name)))
     }
 
     /// Reports leaves that no signature covers, and a fault if they should have been signed.

@@ -18,7 +18,8 @@ use crate::database::erasure::expire::ExpiryReport;
 use crate::database::erasure::file::ErasureFile;
 use crate::database::erasure::subjects::{SubjectExport, SubjectReport};
 use crate::database::stats::DatabaseStats;
-use crate::database::verify::{VerifyOptions, VerifyReport};
+use crate::database::verify::verdict::Source;
+use crate::database::verify::{Interrupted, VerifyReport};
 use crate::document::Document;
 use crate::error::Result;
 use crate::groups::messages::calls::{At, Call, LONG, PART_BYTES, messages};
@@ -83,11 +84,7 @@ impl Call for HasLog {
     type Reply = bool;
 
     fn answer(&self, at: &At<'_>) -> Result<bool> {
-        at.newest(|| {
-            let state = at.shard().snapshot();
-            let mut descriptors = state.collections.values().map(|view| &view.descriptor);
-            Ok(descriptors.any(|it| it.status.is_own() && it.log_name() == self.log_name))
-        })
+        at.newest(|| Ok(at.database().has_log(&self.log_name)))
     }
 }
 
@@ -230,32 +227,32 @@ impl Hub {
         perform: &Perform,
         control: &Control<'_>,
     ) -> Result<String> {
-        let Verify { against, expect, .. } = perform.arguments.deserialize()?;
-        let claims = VerifyOptions {
-            against,
-            expect: expect.map(|receipt| receipt.0),
-            ..VerifyOptions::default()
-        };
-        if let Some(log_name) = claims.claimed_log()? {
-            return self.without_switches(|directory| {
-                let groups = directory.founded();
-                let has_log = self.call_all(&groups, &HasLog { log_name: log_name.clone() })?;
-                let found = groups.into_iter().zip(has_log).find(|(_, has_log)| *has_log);
-                // After a restore, a collection continues logs with other numbers.
-                let name = log_name.split('~').next().unwrap_or_default();
-                self.call(found.map_or(directory.group_of(name), |(group, _)| group), perform)
-            });
-        }
+        let options = perform.arguments.deserialize::<Verify>()?.options(control)?;
         let (whole, is_complete) = self.try_without_switches(|directory| {
             let (groups, mut whole) = (directory.founded(), VerifyReport::default());
+            let mut owners = std::collections::BTreeMap::new();
+            for log_name in options.claimed_logs()? {
+                let has_log = self.call_all(&groups, &HasLog { log_name: log_name.clone() })?;
+                let found = groups.iter().zip(has_log).find(|(_, has_log)| *has_log);
+                // After a restore, a collection continues logs with other numbers.
+                let name = log_name.split('~').next().unwrap_or_default();
+                let owner = found.map_or(directory.group_of(name), |(group, _)| *group);
+                owners.insert(log_name, owner);
+            }
             for (done, group) in groups.iter().enumerate() {
                 if control.is_stopped() {
                     whole
                         .not_checked
                         .push(format!("group {group}: the run was interrupted before it"));
+                    let collection = format!("group {group}");
+                    whole.interrupted.get_or_insert(Interrupted { collection, from_block: 0 });
                     continue;
                 }
-                whole.add(answer_of(&self.call(*group, perform)?)?);
+                let own = options.of_group(&|log_name| owners.get(log_name) == Some(group))?;
+                let arguments = Document::from_serialize(&Verify::of(&own))?;
+                whole.add(answer_of(
+                    &self.call(*group, &Perform { arguments, ..perform.clone() })?,
+                )?);
                 (control.progress)(done as u64 + 1, groups.len() as u64);
             }
             Ok(whole)
@@ -267,6 +264,7 @@ impl Hub {
                 .push("collections that have moved between groups during the run".to_owned());
         }
         whole.collections.cold_sort_by(|a, b| a.name.cmp(&b.name));
+        whole.assess(&options, Source::Folder)?;
         to_json(&whole)
     }
 }

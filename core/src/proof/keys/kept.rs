@@ -15,6 +15,24 @@ pub struct KeptCheckpoint {
 }
 
 impl KeptCheckpoint {
+    /// Parses one or more checkpoints that follow each other.
+    pub fn parse_all(text: &str) -> Result<Vec<KeptCheckpoint>> {
+        let lines: Vec<&str> =
+            text.lines().map(|line| line.trim_start_matches('\u{FEFF}')).collect();
+        let (mut all, mut read) = (Vec::new(), 0);
+        while let Some(empty) = lines[read..].iter().position(|line| !line.trim().is_empty()) {
+            let Some((kept, count)) = KeptCheckpoint::at_start(&lines[read + empty..])? else {
+                return Err(Error::invalid(format!(
+                    "line {} does not begin a checkpoint",
+                    read + empty + 1
+                )));
+            };
+            all.push(kept);
+            read += empty + count;
+        }
+        if all.is_empty() { Err(Error::invalid("it has no checkpoint")) } else { Ok(all) }
+    }
+
     /// The checkpoint that `lines` begin with, and its number of lines. `None` if they begin with something else.
     pub(super) fn at_start(lines: &[&str]) -> Result<Option<(KeptCheckpoint, usize)>> {
         let [_, size, root, ..] = lines else { return Ok(None) };

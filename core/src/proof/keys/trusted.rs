@@ -216,6 +216,11 @@ impl VerifierKeys {
         Cow::Owned(VerifierKeys { keys, accepted, ..VerifierKeys::default() })
     }
 
+    /// Removes the checkpoints for which `keep` is false.
+    pub fn retain_checkpoints(&mut self, keep: impl FnMut(&KeptCheckpoint) -> bool) {
+        self.checkpoints.retain(keep);
+    }
+
     /// The number of witnesses that must have signed.
     pub fn witnesses_min(&self) -> usize {
         self.witnesses_min

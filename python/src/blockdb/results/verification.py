@@ -130,8 +130,9 @@ class VerifyReport(VerifyReportFields):
 
     @property
     def is_clean(self) -> bool:
-        """Whether no fault was found, and `against` and `expect` were compared with the log."""
-        return not self.faults and self.not_compared is None
+        """Whether no fault was found, and everything that the caller has asked for is proven."""
+        is_proven = self.assessment is None or self.assessment.standing == "proven"
+        return not self.faults and self.not_compared is None and is_proven
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -354,7 +354,7 @@ fn verified(
 ) -> Result<Option<VerifyReport>> {
     let read = || find_faults(db.database(), name, from_block, records_max);
     let report = match read() {
-        Ok(report) if report.is_clean() => Ok(report),
+        Ok(report) if report.faults.is_empty() => Ok(report),
         // Writers and workers can have changed the files while they were read.
         Ok(first) => read().map(|mut second| {
             let files: BTreeSet<_> = first.faults.iter().map(|fault| &fault.file).collect();

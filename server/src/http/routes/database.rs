@@ -144,7 +144,7 @@ pub async fn verify(mut call: Call, options: VerifyOptions) -> Answer {
         if body.is_empty() || body.trim() == "{}" {
             app.verifications.note_report(&app.engine, &report);
         }
-        Ok(report)
+        Ok(report.into_claim())
     };
     if !call.accepts(NDJSON) {
         return call.answer(verify).await;

@@ -17,8 +17,8 @@ extension SubjectReport {
 }
 
 extension VerifyReport {
-    /// Whether no fault was found, and `against` and `expect` were compared with the log.
-    public var isClean: Bool { faults.isEmpty && notCompared == nil }
+    /// Whether no fault was found, and everything that the caller has asked for is proven.
+    public var isClean: Bool { assessment?.standing == "proven" }
 }
 
 /// A checkpoint as a C2SP signed note, the names of the witnesses that have signed it, and the others with their reasons.

@@ -6,7 +6,7 @@ use crate::error::{Code, Error, Result};
 use crate::proof::{KeyKind, VerifierKey};
 
 /// Prefix of the keys of system records about signing keys.
-pub(super) const RECORD_PREFIX: &str = "signing/";
+pub(crate) const RECORD_PREFIX: &str = "signing/";
 const ROTATION: &str = "blockdb/rotation@1";
 
 /// One pair of keys, as recorded in the system collection.
@@ -81,7 +81,7 @@ impl KeyPair {
         Document::from_value(&object)
     }
 
-    pub(in crate::database) fn from_document(document: &Document) -> Result<Self> {
+    pub(crate) fn from_document(document: &Document) -> Result<Self> {
         let malformed = |field: &str| {
             Error::new(
                 Code::Corrupt,

@@ -32,9 +32,11 @@ sealed interface SubjectReportMembers {
 sealed interface VerifyReportMembers {
     val faults: List<Fault>
     val notCompared: NotCompared?
+    val assessment: Assessment?
 
-    /** Whether no fault was found, and `against` and `expect` were compared with the log. */
-    val isClean: Boolean get() = faults.isEmpty() && notCompared == null
+    /** Whether no fault was found, and everything that the caller has asked for is proven. */
+    val isClean: Boolean
+        get() = faults.isEmpty() && notCompared == null && (assessment?.standing ?: "proven") == "proven"
 }
 
 /**

@@ -1,0 +1,256 @@
+//! Verifies one collection of a server: its signed log, the caller's checkpoints, the missing documents, and the caller's answer.
+
+use std::ops::Range;
+use std::path::Path;
+use std::sync::Arc;
+
+use super::leaves::{Log, Tally};
+use super::{SERVER, Verification, interrupted};
+use crate::api::operation::proofs::path_between;
+use crate::api::remote::verified::newest;
+use crate::api::trust::omissions::refuse_withheld;
+use crate::collection::SYSTEM_NAME;
+use crate::database::backup::mirror::stored;
+use crate::database::verify::claims::Held;
+use crate::database::verify::maps::{AuditedLog, MapCheck};
+use crate::database::verify::scratch::in_scratch;
+use crate::database::verify::{ErasedBy, Fault, VerifiedCollection, VerifyReport};
+use crate::document::Timestamp;
+use crate::error::{Code, Reason, Result, Storage};
+use crate::ledger::{Ledger, LedgerOptions, LedgerPosition};
+use crate::maps::Expected;
+use crate::proof::{Checkpoint, LeafKind, LogName, Removals, Standing, verify_consistency};
+use crate::table::BlockCache;
+use crate::text::hex;
+
+/// The number of further checkpoints that are requested before a missing document counts as withheld. A record can be erased while
+/// the log is read, and in a cluster the node that signs can apply that a moment later.
+const CHECKPOINTS_MAX: usize = 3;
+/// The cache of the temporary ledger of an audit.
+const CACHE_BYTES: u64 = 4 << 20;
+
+impl Verification<'_> {
+    /// Verifies the log of the collection `name` up to `signed`, its verified checkpoint. Calls `progress` with the number of leaves
+    /// that were read.
+    pub(super) fn collection(
+        &self,
+        (name, signed): (&str, &Checkpoint),
+        report: &mut VerifyReport,
+        progress: &dyn Fn(u64),
+    ) -> Result<Tally> {
+        let mut continued = Vec::new();
+        for held in self.held.iter().filter(|it| it.collection() == name) {
+            if self.compare(held, signed, report)? {
+                continued.push(held);
+            }
+        }
+        let log = Arc::new(Log {
+            remote: self.remote.share(),
+            trust: self.trust.clone(),
+            name: name.to_owned(),
+            origin: signed.origin.clone(),
+            is_system: name.split('.').next() == Some(SYSTEM_NAME),
+        });
+        let first_seq = self.first_seq(name, report)?.min(signed.size);
+        let proceed = |read: u64| {
+            progress(first_seq + read);
+            if self.options.stopped() { Err(interrupted()) } else { Ok(()) }
+        };
+        let tally = match continued.iter().find_map(|it| it.answer.as_ref()) {
+            Some(answer) if first_seq == 0 => {
+                self.audit(&log, signed.size, answer, report, &proceed)?
+            }
+            answer => {
+                if answer.is_some() {
+                    report.note_not_compared(
+                        name,
+                        "the answer given, because an audit needs all leaves".to_owned(),
+                        false,
+                    );
+                }
+                let mut tally = log.read_in_parts(
+                    first_seq..signed.size,
+                    (&self.host, self.threads),
+                    &proceed,
+                )?;
+                self.explain(&log, signed.size, &mut tally).map(|()| tally)?
+            }
+        };
+
+        let mut removals = Removals::default();
+        let receipt_seq = continued.iter().find_map(|it| Some(it.leaf.as_ref()?.0));
+        for (act, erasure) in &tally.erasures {
+            removals.add_erasure(erasure, act.time_us, act.actor.as_deref());
+            if receipt_seq.is_some_and(|seq| erasure.positions.contains(seq)) {
+                let time = Timestamp::from_micros(act.time_us).to_string();
+                report.erased_by =
+                    Some(ErasedBy { seq: act.seq, time, reason: erasure.reason.clone() });
+            }
+        }
+        let (missing, stated) = (tally.missing.count(), removals.records());
+        if missing > stated {
+            let text = format!(
+                "{missing} documents of {name:?} are gone, but its erasures count only {stated}"
+            );
+            report.assessment.mention("erasures", Standing::Open, text);
+        }
+        report.collections.push(VerifiedCollection {
+            name: name.to_owned(),
+            status: "live".to_owned(),
+            blocks: tally.blocks,
+            leaves: signed.size,
+            signed_size: Some(signed.size),
+            records: tally.records,
+            bytes: tally.bytes,
+            table_entries: 0,
+            index_entries: 0,
+            root: hex(&signed.root),
+            head: tally.head.map(|hash| hex(&hash)),
+            removals,
+        });
+        Ok(tally)
+    }
+
+    /// Whether the log of `signed` continues the checkpoint of `held`. Then it also contains the leaf of a receipt.
+    fn compare(&self, held: &Held, signed: &Checkpoint, report: &mut VerifyReport) -> Result<bool> {
+        let (name, what, kept) = (held.collection(), held.what, &held.checkpoint);
+        if LogName::of(&kept.origin).name != LogName::of(&signed.origin).name {
+            report.faults.push(held.missing());
+            return Ok(false);
+        }
+        if let Some(why) = held.waiver(&signed.origin, &self.keys) {
+            match held.leaf.is_some() || held.answer.is_some() {
+                true => report.note_not_compared(name, why, false),
+                false => report.not_checked.push(format!("{name}: {why}")),
+            }
+            return Ok(false);
+        }
+        let (size, end) = (kept.size, signed.size);
+        let contradiction = if size > end {
+            format!(
+                "{what} is of {size} leaves, the log has {end}: it was rolled back, or this is an older copy"
+            )
+        } else {
+            let path = if size > 0 && size < end {
+                path_between(self.remote, name, size, end)?
+            } else {
+                Vec::new()
+            };
+            if size == 0 || verify_consistency(size, &kept.root, end, &signed.root, &path).is_ok() {
+                return Ok(true);
+            }
+            format!(
+                "the first {size} leaves do not have the root of {what}: history was rewritten since, or it is of another history"
+            )
+        };
+        let other = held.other_history(&signed.origin);
+        let reason = other.as_ref().map(|_| Reason::OtherHistory);
+        report.faults.push(Fault { reason, ..held.fault(other.unwrap_or(contradiction)) });
+        Ok(false)
+    }
+
+    /// The first leaf to read.
+    fn first_seq(&self, name: &str, report: &mut VerifyReport) -> Result<u64> {
+        let Some(block) = self.options.from_block.filter(|block| *block > 0) else { return Ok(0) };
+        let first_seq = self.db.collection(name).block(block)?.first_seq;
+        report
+            .not_checked
+            .push(format!("{name}: the {first_seq} leaves before block {block} were not read"));
+        Ok(first_seq)
+    }
+
+    /// Fails unless an erasure in the signed log names each missing document of `tally`, which ends at `end_seq`.
+    fn explain(&self, log: &Log, mut end_seq: u64, tally: &mut Tally) -> Result<()> {
+        let mut missing = tally.missing.clone();
+        missing.remove(&tally.erased());
+        for _ in 0..CHECKPOINTS_MAX {
+            if missing.is_empty() {
+                break;
+            }
+            let seqs: Range<u64> =
+                end_seq..newest(self.remote, &log.name, &self.trust)?.checkpoint().size;
+            end_seq = end_seq.max(seqs.end);
+            let later = log.read(seqs, &mut |_| {
+                if self.options.stopped() { Err(interrupted()) } else { Ok(()) }
+            })?;
+            missing.remove(&later.erased());
+            tally.erasures.extend(later.erasures);
+        }
+        refuse_withheld(&log.name, &missing)
+    }
+
+    /// Reads the first `size` leaves into a temporary ledger, and audits `answer` on it.
+    fn audit(
+        &self,
+        log: &Log,
+        size: u64,
+        answer: &Expected,
+        report: &mut VerifyReport,
+        proceed: &dyn Fn(u64) -> Result<()>,
+    ) -> Result<Tally> {
+        in_scratch(&self.host, false, |pool, dir| {
+            let (mut ledger, mut block, mut maps) =
+                (None::<Ledger>, Vec::new(), MapCheck::default());
+            let dir = dir.join("log");
+            pool.vfs().create_dir(&dir).during("create folder", &dir)?;
+            let mut tally = log.read(0..size, &mut |leaves| {
+                for (leaf, opening) in leaves {
+                    if leaf.kind != LeafKind::BlockHeader {
+                        let leaf = stored(
+                            &leaf.to_owned(),
+                            opening.map(|(salt, body)| (*salt, body.clone())),
+                        );
+                        maps.add_leaf(&leaf);
+                        block.push(leaf);
+                        continue;
+                    }
+                    let ledger = ledger.get_or_insert_with(|| {
+                        let (cache, options) =
+                            (Arc::new(BlockCache::new(CACHE_BYTES)), LedgerOptions::default());
+                        Ledger::open(
+                            pool.clone(),
+                            cache,
+                            dir.clone(),
+                            leaf.collection,
+                            options,
+                            LedgerPosition::default(),
+                        )
+                    });
+                    ledger.append_received(&std::mem::take(&mut block), &leaf.to_owned())?;
+                }
+                proceed(leaves.last().map_or(0, |(leaf, _)| leaf.seq + 1))
+            })?;
+            self.explain(log, size, &mut tally)?;
+            let Some(ledger) = ledger.filter(|_| block.is_empty()) else {
+                return Err(crate::Error::new(
+                    Code::IntegrityViolation,
+                    "the signed log does not end with a block",
+                ));
+            };
+            let erased = tally.erased();
+            let audited = AuditedLog {
+                name: &log.name,
+                file: Path::new(SERVER),
+                ledger: &ledger,
+                runs: None,
+                is_erased: &|seq| erased.contains(seq),
+                is_erased_after: &|end| {
+                    tally
+                        .erasures
+                        .iter()
+                        .any(|(act, it)| act.seq >= end && it.positions.meets(0, end))
+                },
+                size: (size, tally.bytes),
+            };
+            let mut faults = Vec::new();
+            maps.finish(
+                (&audited, &self.host, self.options),
+                (Some(answer), true),
+                &mut faults,
+                report,
+            )?;
+            report.faults.extend(faults);
+            Ok(tally)
+        })
+    }
+}

@@ -1,0 +1,176 @@
+//! Adds up the findings of a verification to its [`Assessment`].
+
+use crate::database::verify::claims::EXPECT;
+use crate::database::verify::{Fault, VerifyOptions, VerifyReport};
+use crate::error::{Reason, Result};
+use crate::proof::Standing::{Claimed, Failed, Open, Proven};
+use crate::proof::answer::is_answer;
+use crate::proof::{Assessment, RemovalKind};
+
+/// The number of collections that a sentence names.
+const NAMED_MAX: usize = 5;
+
+/// The source of a report.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Source {
+    /// This process has read the files.
+    Folder,
+    /// This process has read the logs that a server has sent.
+    Logs,
+    /// A server has read its files, and has sent the report.
+    Server,
+}
+
+impl VerifyReport {
+    /// Sets `assessment` from the other fields. It keeps the warnings that the run has added.
+    pub(crate) fn assess(&mut self, options: &VerifyOptions, source: Source) -> Result<()> {
+        let mut verdict = Assessment::default();
+        let own = if source == Source::Server { Claimed } else { Proven };
+        let mut failed: Vec<&str> = Vec::new();
+        for fault in &self.faults {
+            let topic = topic_of(fault, options);
+            if !failed.contains(&topic) {
+                failed.push(topic);
+                verdict.require(topic, Failed, fault.what.as_str());
+            }
+        }
+        if let Some(at) = &self.interrupted {
+            verdict.require(
+                "records",
+                Open,
+                format!("the run was interrupted in {:?}", at.collection),
+            );
+        }
+        if let Some(it) = &self.not_compared {
+            verdict.require(
+                "history",
+                Open,
+                format!("not compared: {}: {}", it.collection, it.what),
+            );
+        }
+        // A contradiction can hide others, so nothing is called proven next to it.
+        if verdict.requirements.is_empty() {
+            self.add_proofs(&mut verdict, options, source)?;
+        }
+        let removals = || self.collections.iter().flat_map(|it| &it.removals.0);
+        let count = |kind| {
+            removals()
+                .filter(|it| it.kind == kind)
+                .fold(0_u64, |sum, it| sum.saturating_add(it.records))
+        };
+        if removals().next().is_some() {
+            let [erased, expired, purged] =
+                [RemovalKind::Erased, RemovalKind::Expired, RemovalKind::Purged].map(count);
+            let text = format!(
+                "records without a document: {erased} erased, {expired} expired, {purged} purged"
+            );
+            verdict.limit("erasures", own, text);
+        }
+        // A server must not add sentences to the verdict of its client.
+        let earlier = std::mem::take(&mut self.assessment.requirements);
+        for warning in earlier.into_iter().filter(|it| it.is_warning && source != Source::Server) {
+            if !verdict.requirements.contains(&warning) {
+                verdict.requirements.push(warning);
+            }
+        }
+        self.assessment = verdict;
+        Ok(())
+    }
+
+    /// Adds what a complete run without faults has shown.
+    fn add_proofs(
+        &self,
+        verdict: &mut Assessment,
+        options: &VerifyOptions,
+        source: Source,
+    ) -> Result<()> {
+        match source {
+            Source::Folder => verdict.require("files", Proven, "the files have the stored hashes"),
+            Source::Logs => verdict.require(
+                "records",
+                Proven,
+                "the records that the server has sent are those of its signed logs",
+            ),
+            Source::Server => {
+                verdict.require(
+                    "files",
+                    Proven,
+                    "the server has answered the request to verify its files",
+                );
+                let text = "the server says that its files have no fault; give a verifier key to check its logs in this process";
+                verdict.mention("files", Claimed, text);
+            }
+        }
+        if !options.has_evidence() {
+            return Ok(());
+        }
+        if options.verifier_keys.is_none() {
+            verdict.limit(
+                "signature",
+                Open,
+                "no verifier key was given, so the keys of the database were trusted",
+            );
+        } else if self.collections.iter().any(|it| it.signed_size.is_some()) {
+            verdict.require("signature", Proven, "the verifier keys have signed the logs");
+        }
+        let claims = options.claims()?;
+        match claims.iter().filter(|it| it.argument != EXPECT).count() {
+            0 if claims.is_empty() => verdict.limit(
+                "history",
+                Open,
+                "no checkpoint was given, so an older copy would pass too",
+            ),
+            0 => {}
+            1 => verdict.require("history", Proven, "the log agrees with the kept checkpoint"),
+            count => verdict.require(
+                "history",
+                Proven,
+                format!("the logs agree with the {count} kept checkpoints"),
+            ),
+        }
+        match options.expect.as_deref().map(is_answer) {
+            Some(true) => verdict.require(
+                "completeness",
+                Proven,
+                "the log gives the same answer, and its statement was audited",
+            ),
+            Some(false) => verdict.require("receipt", Proven, "its leaf is in the log"),
+            None => {}
+        }
+        Ok(())
+    }
+
+    /// Warns of the live collections that the caller's keys have not signed.
+    pub(crate) fn warn_of_unsigned(&mut self) {
+        let unsigned = self
+            .collections
+            .iter()
+            .filter(|it| it.status == "live" && it.leaves > 0 && it.signed_size.is_none());
+        let names: Vec<&str> = unsigned.map(|it| &*it.name).collect();
+        if !names.is_empty() {
+            let more = if names.len() > NAMED_MAX { " and more" } else { "" };
+            let names = names[..names.len().min(NAMED_MAX)].join(", ");
+            let text =
+                format!("no signature of the verifier keys covers the logs of {names}{more}");
+            self.assessment.mention("signature", Open, text);
+        }
+    }
+
+    /// The report as a server sends it to a client that checks nothing itself. Everything that the server has proven is its claim.
+    #[doc(hidden)]
+    pub fn into_claim(mut self) -> Self {
+        let proven = self.assessment.requirements.iter_mut().filter(|it| it.standing == Proven);
+        proven.for_each(|it| it.standing = Claimed);
+        self
+    }
+}
+
+fn topic_of(fault: &Fault, options: &VerifyOptions) -> &'static str {
+    match options.expect.as_deref().filter(|_| fault.file.as_os_str() == EXPECT) {
+        _ if fault.reason == Some(Reason::InvalidSignature) => "signature",
+        Some(bytes) if is_answer(bytes) => "completeness",
+        Some(_) => "receipt",
+        None if fault.is_of_argument() => "history",
+        None => "records",
+    }
+}
