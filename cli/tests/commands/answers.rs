@@ -169,7 +169,7 @@ fn the_options_for_answers_apply_to_an_evidence_file() {
     let check = "check case.html --verifier-key log.key";
     shell.ok(&format!("blockdb evidence payments {OF_17} -o case.html"));
     let told = shell.ok(&format!("blockdb {check} {OF_17}"));
-    assert!(told.contains("no other record matches"), "{told}");
+    assert!(told.contains("the result is complete up to"), "{told}");
     fails(&shell, &format!(r#"{check} --filter '{{"customer":18}}'"#), 3, "another question");
     shell.ok("blockdb verify --expect case.html");
     shell.ok("head -n 1 log.key > monitor.key && touch audits");

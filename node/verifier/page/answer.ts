@@ -37,7 +37,11 @@ export function answerSection(
   const shown = records.length > 0 ? `The ${counted(records.length, 'record')} below. ` : ''
   return element(
     'section.answer',
-    element('h2', 'The question and its answer ', !isSigned && element('span.tag.open', 'Not proven')),
+    element(
+      'h2',
+      'The question and its answer ',
+      !isSigned && element('span.tag.open', 'Not proven'),
+    ),
     element(
       'p.note',
       'The sender has chosen this question. Other questions can have other records.',
@@ -53,7 +57,7 @@ export function answerSection(
         sum !== null &&
           element('span', element('b', sum[1]), ' in the field ', element('code', visible(sum[0]))),
       ],
-      ['Complete up to', until(complete)],
+      ['Complete up to', isSigned && until(complete)],
       ['Erased', erased !== '0' && `${counted(Number(erased), 'record')} of the whole collection`],
       ['Erased matches', revisions.length > 0 && element('div', ...revisions, more)],
       [

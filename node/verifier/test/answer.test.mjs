@@ -16,9 +16,12 @@ const refused = (name, options, code, detail) =>
 const filter = { customer: 17 }
 
 test('an answer gives its question, its records, and up to where it is complete', () => {
-  const { records, time, origin, covered, size, statementSeq, assessment, ...others } = checked('records', {
-    filter,
-  })
+  const { records, time, origin, covered, size, statementSeq, assessment, ...others } = checked(
+    'records',
+    {
+      filter,
+    },
+  )
   assert.deepEqual(
     records.map(({ collection, key, revision, document }) => [collection, key, revision, document]),
     [

@@ -175,15 +175,18 @@ impl Check {
         } else if assessment.is_proven() && checked.body_matches {
             output.record(&checked.record)?;
         }
-        self.advise(&checked, output)?;
+        self.advise(&checked, output);
         verdict::finish(output, assessment)
     }
 
     /// Prints the command for a receipt that can be compared with the user's checkpoint, if this one cannot.
-    fn advise(&self, checked: &Checked, output: &mut Output) -> Outcome {
+    fn advise(&self, checked: &Checked, output: &Output) {
         let open = checked.assessment.deciding().filter(|it| it.standing == Standing::Open);
-        if self.origin.is_some() || open.is_none_or(|it| it.topic != "history") {
-            return Ok(());
+        if self.origin.is_some()
+            || self.state.is_some()
+            || open.is_none_or(|it| it.topic != "history")
+        {
+            return;
         }
         if let Some(file) = self.since.as_deref().or(self.verifier_key.as_deref().map(Path::new)) {
             let (file, record) = (quoted(&file.to_string_lossy()), &checked.record);
@@ -193,10 +196,8 @@ impl Check {
                 "blockdb prove {collection} {key} --revision {} --since {file} -o new.receipt",
                 record.revision
             );
-            output.flush()?;
             note(output.format(), &format!("request a receipt made with: {command}"));
         }
-        Ok(())
     }
 
     /// Opens the file of `--state`. The assessment has compared the checkpoints in `keys` already.

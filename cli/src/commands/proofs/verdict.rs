@@ -1,5 +1,7 @@
 //! Shows an [`Assessment`], and ends the command as it demands. In JSON, the report of the command has it in the field `assessment`.
 
+use std::io::ErrorKind;
+
 use blockdb::proof::Assessment;
 
 use crate::exit::{Failure, Outcome};
@@ -17,7 +19,11 @@ pub fn show(output: &mut Output, assessment: &Assessment, facts: Vec<(&str, Stri
             .map(|it| (it.topic.as_str(), format!("{}: {}", it.standing.label(), it.text))),
     );
     let rows = rows.into_iter().chain(facts).map(|(name, text)| vec![name.to_owned(), text]);
-    Ok(output.rows(&[], rows.collect())?)
+    match output.rows(&[], rows.collect()) {
+        // A closed pipe would end the command with 0.
+        Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(()),
+        shown => Ok(shown?),
+    }
 }
 
 /// Writes the warnings to stderr, and returns the outcome: status 0 if proven, 1 if a required proof is missing, and 3 after a failure.

@@ -47,14 +47,17 @@ test('the page and the command say up to when a file is complete, and on what th
   withPage('case.html', async page => {
     assert.match(made.stdout, /^complete\t/m, made.stderr)
     assert.equal(await state(page), 'needs-key')
-    assert.doesNotMatch(await textOf(page, '#verdict'), /Complete/)
+    assert.doesNotMatch(await textOf(page, '#verdict'), /complete/i)
     assert.match(await textOf(page, '.answer h2'), /Not proven/)
     assert.equal(await choose(page, 'key', 'auditor.key'), 'proven')
-    assert.match(await textOf(page, '#verdict'), RegExp(`Complete up to ${TIME.source}.*audited`))
+    assert.match(
+      await textOf(page, '#verdict'),
+      RegExp(`complete up to ${TIME.source}[^]*signed word`),
+    )
     assert.ok((await textOf(page, '.answer')).includes(`{"customer":"${SHOWN}\\u202e"}`))
     const claims = await textOf(page, '.claims')
-    assert.match(claims, /monitor --copy”. Witnesses do not audit/)
-    assert.match(claims, /1 record of the collection is erased/)
+    assert.match(claims, /monitor --copy` audits .* witnesses do not/)
+    assert.match(claims, /Erasures\. .*1 /)
     assert.equal(await page.locator('article').count(), 2)
     assert.equal(await page.locator('img').count(), 0)
     await assertAccessible(page)
@@ -62,7 +65,8 @@ test('the page and the command say up to when a file is complete, and on what th
     const { status, stdout } = check('case.html')
     assert.equal(status, 0)
     assert.match(stdout, /^question\tthe newest revisions for \{"customer":/m)
-    assert.match(stdout, /^complete\tup to 2.*\nerasures\t.*: 1;.*\naudit\t.*signed word/m)
+    assert.match(stdout, /^completeness\tproven here: .* up to 2/m)
+    assert.match(stdout, /^audit\tclaimed by the server: .*signed word/m)
     const [line] = check('case.html', '--output', 'json').stdout.split('\n')
     const { filter, count, erased } = JSON.parse(line).complete
     assert.deepEqual([filter, count, erased], [{ customer: MARKUP }, 2, 1])
@@ -77,10 +81,10 @@ test('a file without an answer does not claim completeness, and the command says
   return withPage('checker.html', async page => {
     await choose(page, 'key', 'auditor.key')
     for (const file of files) {
-      assert.match(check(file).stdout, /^complete\tnot proven/m)
+      assert.match(check(file).stdout, /^completeness\topen/m)
       assert.equal(await choose(page, 'file', file), 'proven')
       assert.doesNotMatch(await textOf(page, 'main'), /complete up to/i)
-      assert.match(await textOf(page, '.claims'), /The log can contain other records/)
+      assert.match(await textOf(page, '.claims'), /Other records may match/)
     }
     write(
       'fewer.html',
@@ -123,5 +127,5 @@ test('the checker shows plain answers, and evidence that no record matches', () 
     assert.equal(await choose(page, 'file', write('changed.answer', bytes)), 'invalid')
     // The first page begins with the bound of an empty filter.
     const head = bytes.subarray(0, bytes.indexOf(Buffer.from('8582410100', 'hex')))
-    assert.equal(await choose(page, 'file', write('cut.answer', head)), 'partial')
+    assert.equal(await choose(page, 'file', write('cut.answer', head)), 'open')
   }))

@@ -135,7 +135,8 @@ test('the checker takes dropped files, runs none of their code, and reports a ch
     assert.equal(await page.locator('#file-name').innerText(), '<b>name')
 
     write('page.html', html.replace('<main>', `<main><script>alert(1)</script>${MARKUP}`))
-    assert.equal(await choose(page, 'file', 'page.html'), 'foreign-page')
+    assert.equal(await choose(page, 'file', 'page.html'), 'open')
+    assert.match(await page.locator('#verdict').innerText(), /not a page that BlockDB writes/)
     assert.equal(await page.locator('article').count(), 2)
     await assertAccessible(page)
     const checked = attempt('check', 'page.html', '--verifier-key', 'auditor.key')
@@ -162,9 +163,10 @@ test('the checker judges all receipts of the test vectors as the command does', 
 
     // A vector states the verdict for options that the checker lacks. So the command decides if the
     // two differ. It also runs for a sample of the others, or for all with BLOCKDB_ALL_VECTORS=1.
-    const statuses = { proven: [0], 'needs-witnesses': [1], unreadable: [1, 2], invalid: [3] }
+    const statuses = { proven: [0], warned: [0], open: [1], unreadable: [1, 2], invalid: [3] }
+    const isSuccess = state => state === 'proven' || state === 'warned'
     for (const [place, vector] of cases.entries()) {
-      const isAsStated = (states[place] === 'proven') === vector.valid
+      const isAsStated = isSuccess(states[place]) === vector.valid
       if (isAsStated && place % 32 !== 0 && !process.env.BLOCKDB_ALL_VECTORS) continue
       const found = status(write('vector', bytes(vector)), write('vector.key', keys[vector.keys]))
       assert.ok(
@@ -172,7 +174,7 @@ test('the checker judges all receipts of the test vectors as the command does', 
         `${vector.name}: ${states[place]}, ${found}`,
       )
     }
-    assert.ok(states.filter(it => it === 'proven').length >= 20 && states.length >= 200)
+    assert.ok(states.filter(isSuccess).length >= 20 && states.length >= 200)
   }))
 
 /** Runs in the checker: enters each pair of keys and receipt into its fields, and returns the states. */
