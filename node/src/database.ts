@@ -327,7 +327,10 @@ export class Database<M extends Mode = 'async'> {
     return { handle: this.#handle, operation, with: args, options }
   }
 
-  /** Re-hashes all data and compares it with the stored hashes and signatures. Writes nothing. */
+  /**
+   * Re-hashes all data and compares it with the stored hashes and signatures. With `verifierKey`, `against` or `expect`,
+   * this process reads the logs of a server itself. Otherwise a `ProofWarning` says that the report is the server's claim.
+   */
   verify(options: VerifyOptions & { collection?: string } & Waiting = {}): Answer<M, VerifyReport> {
     const args = () => verifyArguments(options.collection, options)
     return this.#ask('verify', readVerification, args, options)

@@ -120,6 +120,9 @@ export interface VerifyReport extends Findings {
 
 export function readVerification(answer: Reader): VerifyReport {
   const report = readInfo<Findings>(answer)
+  for (const { isWarning, text } of report.assessment?.requirements ?? []) {
+    if (isWarning) process.emitWarning(text, 'ProofWarning')
+  }
   return { ...report, isClean: report.assessment?.standing === 'proven' }
 }
 

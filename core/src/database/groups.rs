@@ -13,7 +13,7 @@ use crate::database::background::Crew;
 use crate::database::others::OtherGroups;
 use crate::database::recovery::SHARD;
 use crate::database::verify::verdict::Source;
-use crate::database::verify::{VerifyOptions, VerifyReport};
+use crate::database::verify::{Verification, VerifyOptions, VerifyReport};
 use crate::database::{Database, Keyring, Options};
 use crate::disk::archive::Archive;
 use crate::document::Document;
@@ -348,11 +348,8 @@ impl Database {
                 .map_or(self, |group| &**group)
         };
         if others.is_empty() || options.collection.is_some() {
-            return options
-                .collection
-                .as_deref()
-                .map_or(self, of_name)
-                .verify_group(options, progress);
+            let group = options.collection.as_deref().map_or(self, of_name);
+            return Verification::new(group, options).run(progress);
         }
         let groups: Vec<&Database> =
             std::iter::once(self).chain(others.iter().map(|group| &**group)).collect();
@@ -373,7 +370,8 @@ impl Database {
             }
             let leaves = group.leaves_in_blocks();
             let own = options.of_group(&|log_name| of_log(log_name) == group.shard.env.group)?;
-            let part = group.verify_group(&own, &|done, _| progress(before + done, total))?;
+            let part =
+                Verification::new(group, &own).run(&|done, _| progress(before + done, total))?;
             before += leaves;
             report.add(part);
         }

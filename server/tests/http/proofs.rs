@@ -163,6 +163,7 @@ fn a_verification_reports_how_much_it_read() {
         (&report["faults"], &report["collections"][0]["name"]),
         (&json!([]), &json!("events"))
     );
+    assert_eq!(report["assessment"]["standing"], "claimed", "an HTTP client has checked nothing");
     let refused = server.post("/v1/verify", r#"{"expect": "%"}"#).problem(400);
     assert!(refused.1.contains("expect"));
 }

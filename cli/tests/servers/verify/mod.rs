@@ -95,7 +95,7 @@ fn a_file_about_one_collection_does_not_hide_the_damage_of_another() {
     let shell = audited();
     for (path, mut bytes) in shell.files("data/collections") {
         if let Some(at) = memchr::memmem::find(&bytes, b"marked") {
-            bytes[at] ^= 1;
+            bytes[at..at + 6].copy_from_slice(b"FORGED");
             std::fs::write(path, bytes).unwrap();
         }
     }
@@ -168,7 +168,7 @@ fn erasures_and_purges_are_shown_and_not_counted_as_hashed() {
     server.terminate();
     expect(verify(&shell, "data", BROUGHT[3]), 1, "the collection was purged");
     expect(verify(&shell, "data", BROUGHT[2]), 0, "its documents were purged");
-    expect(verify(&shell, "data", ""), 0, "removed: pay: 1 record purged at ");
+    expect(verify(&shell, "data", ""), 0, "removed: pay: 2 records purged at ");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Cosignatures of witnesses: storing them, adding them to checkpoints and receipts, and verifying their file.
+//! Cosignatures of witnesses: storing them, and adding them to checkpoints and receipts.
 //!
 //! A collection keeps one cosigned checkpoint. A newer one replaces it when enough witnesses have signed that. So
 //! receipts satisfy the policy while a witness is absent, if their records are old enough.
@@ -7,13 +7,10 @@ use std::sync::Arc;
 
 use crate::database::Database;
 use crate::database::proofs::Proven;
-use crate::database::verify::signatures::{KnownKeys, Promise};
-use crate::database::verify::{Fault, VerifyReport, of_error};
 use crate::error::{Code, Error, Result};
 use crate::proof::timestamp::is_timestamp;
 use crate::proof::{self, Checkpoint, Note, NoteSignature, VerifierKey};
 use crate::shard::signing::SignedNote;
-use crate::shard::signing::cosigned;
 use crate::shard::signing::signed::Signed;
 use crate::shard::state::View;
 
@@ -124,48 +121,6 @@ impl Database {
         };
         let is_like = newest.signatures().iter().all(|line| has(&line.name, line.key_id));
         Ok(Some(cosigned).filter(|_| is_like))
-    }
-
-    /// Verifies the file of the cosigned checkpoint. Returns the root that it promises. Cosignatures are verified if the
-    /// caller has given the keys of their witnesses.
-    pub(in crate::database) fn cosigned_promise(
-        &self,
-        view: &View,
-        keys: &KnownKeys,
-        faults: &mut Vec<Fault>,
-        report: &mut VerifyReport,
-    ) -> Result<Option<Promise>> {
-        // The writer can be ahead of the leaves that are visible here.
-        if self.shard.env.beside_writer {
-            return Ok(None);
-        }
-        let file = cosigned::path(&view.core.dir);
-        let note = match cosigned::read(&self.shard.env, &view.core.dir) {
-            Ok(Some(note)) => note,
-            Ok(None) => return Ok(None),
-            Err(error) if error.code() == Code::Corrupt && !self.is_untouched() => {
-                report.not_checked.push(format!(
-                    "{}: damaged by a crash; the next cosignature replaces it",
-                    file.display()
-                ));
-                return Ok(None);
-            }
-            Err(error) => {
-                faults.push(of_error(&view.descriptor.name, &file, error)?);
-                return Ok(None);
-            }
-        };
-        match self.verified(view, &note.text, keys) {
-            Ok(_) => {
-                let Signed { size, root } = note.signed;
-                Ok(Some(Promise::new("the cosigned checkpoint", file, size, root)))
-            }
-            Err(_) if keys.unreadable && !keys.are_pinned => Ok(None),
-            Err(error) => {
-                faults.push(Fault::of_signature(view, file, &error));
-                Ok(None)
-            }
-        }
     }
 }
 

@@ -3,7 +3,7 @@
 
 use super::{Fault, Interrupted, Run, VerifiedCollection, VerifyReport, add_error, of_error};
 use crate::collection::{Descriptor, Status};
-use crate::database::Database;
+use crate::database::verify::Verification;
 use crate::database::verify::erasures::{ErasureCheck, unremoved};
 use crate::database::verify::indexes;
 use crate::database::verify::maps::{AuditedLog, MapCheck};
@@ -18,12 +18,12 @@ use crate::shard::derived::{Flaw, KINDS};
 use crate::shard::state::View;
 use crate::text::hex;
 
-impl Database {
+impl Verification<'_> {
     /// Verifies one collection, and adds its faults to `report`. Calls `progress` with the number of leaves that were read.
     pub(super) fn verify_collection(
         &self,
         view: &View,
-        run: &Run<'_>,
+        run: &Run,
         report: &mut VerifyReport,
         progress: &dyn Fn(u64),
     ) -> Result<VerifiedCollection> {
@@ -66,7 +66,7 @@ impl Database {
         let (listed_before, mut unlisted) = (report.faults.len(), 0_u64);
         let mut found = |fault: ledger::Fault| {
             // After a crash, the log restores everything beyond the restart point.
-            let ours = self.writes_live() || beside_writer || !self.is_untouched();
+            let ours = self.writes_live() || beside_writer || !self.database.is_untouched();
             match fault.kind {
                 FaultKind::Trailing if ours => live_tail = true,
                 _ if listed_before + faults.len() >= LEDGER_FAULTS_MAX => unlisted += 1,
@@ -75,9 +75,9 @@ impl Database {
         };
         let scope = VerifyScope {
             threads: run.threads,
-            from_block: run.options.from_block.unwrap_or(0),
+            from_block: self.options.from_block.unwrap_or(0),
             sizes: &sizes,
-            stop: &|| run.options.stopped(),
+            stop: &|| self.options.stopped(),
         };
         let summary = ledger::verify(&core.ledger, &scope, &mut each, &mut found, progress)?;
         if unlisted > 0 {
@@ -114,7 +114,7 @@ impl Database {
                 size: (view.end_seq, view.body_bytes),
             };
             maps.finish(
-                (&log, &self.shard.env.host, run.options),
+                (&log, &self.shard.env.host, self.options),
                 (answer, is_sound),
                 &mut faults,
                 report,

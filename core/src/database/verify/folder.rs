@@ -6,8 +6,8 @@ use std::path::Path;
 
 use crate::collection::render::metadata_toml;
 use crate::collection::{Descriptor, SYSTEM_NAME};
-use crate::database::Database;
 use crate::database::groups::GROUPS;
+use crate::database::verify::Verification;
 use crate::database::verify::signatures::KnownKeys;
 use crate::database::verify::{Fault, VerifyReport, add_error, of_error};
 use crate::document::Document;
@@ -16,7 +16,7 @@ use crate::ledger::Slot;
 use crate::shard::background::{rendering, statistics};
 use crate::shard::state::{ShardState, View};
 
-impl Database {
+impl Verification<'_> {
     /// Verifies the files outside the collections' ledgers and tables.
     pub(in crate::database) fn verify_folder(
         &self,
@@ -64,7 +64,7 @@ impl Database {
         // A crash may leave an older text, which the next open replaces. After a clean close the
         // file always exists. It can still be old, if a process was killed after renaming it and a
         // later power loss undid the rename.
-        let crashed = self.writes_live() || !self.is_untouched();
+        let crashed = self.writes_live() || !self.database.is_untouched();
         let stale = crashed || (found.is_some() && view.is_some());
         if stale {
             match self.is_older_text(found.as_deref(), view) {

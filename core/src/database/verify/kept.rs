@@ -1,7 +1,7 @@
 //! Finds the log in a folder that each checkpoint, receipt and answer of the caller belongs to, and compares them with it.
 
 use crate::collection::{CollectionId, Descriptor, Status};
-use crate::database::Database;
+use crate::database::verify::Verification;
 use crate::database::verify::claims::{Held, is_other_log};
 use crate::database::verify::signatures::{KnownKeys, Promise};
 use crate::database::verify::{ErasedBy, Fault, VerifyReport, add_error};
@@ -71,7 +71,7 @@ fn erased_by(view: &View, seq: u64) -> Result<Option<ErasedBy>> {
     Ok(None)
 }
 
-impl Database {
+impl Verification<'_> {
     /// Whether `origin` names this collection's log, or did so before a restore or a recovery.
     fn had_origin(&self, keys: &KnownKeys, view: &View, origin: &str) -> Result<bool> {
         if keys.origin(view).as_deref() == Some(origin) {

@@ -4,8 +4,8 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::database::Database;
 use crate::database::proofs::keyring::{self, KeyPair, REVOCATION, record_key};
+use crate::database::verify::Verification;
 use crate::database::verify::claims::KEYS;
 use crate::database::verify::signatures::KnownKeys;
 use crate::database::verify::{Fault, VerifyReport};
@@ -116,14 +116,14 @@ fn successors(
     lines.map(|line| new.for_origin(line.name())).collect()
 }
 
-impl Database {
+impl Verification<'_> {
     /// Verifies the records of the keys.
     pub(in crate::database) fn verify_key_records(
         &self,
         keys: &KnownKeys,
         report: &mut VerifyReport,
     ) -> Result<()> {
-        if self.parent.is_some() {
+        if self.database.parent.is_some() {
             // The verification of group 0 checks them.
             return Ok(());
         }
@@ -153,7 +153,7 @@ impl Database {
         keys: &KnownKeys,
         report: &mut VerifyReport,
     ) -> Result<()> {
-        if self.parent.is_some() {
+        if self.database.parent.is_some() {
             return Ok(());
         }
         let (vfs, dir) = (&*self.shard.env.host.vfs, &self.shard.env.dir);

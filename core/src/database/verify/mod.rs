@@ -41,6 +41,7 @@ use crate::database::verify::signatures::KnownKeys;
 use crate::error::{Error, Result};
 use crate::host::supervision;
 use crate::proof::VerifierKeys;
+use crate::shard::Shard;
 use crate::shard::state::View;
 use crate::sorting::ColdSort;
 
@@ -82,9 +83,15 @@ impl VerifyOptions {
 /// The collection that each sentence of `not_checked` is about, if it is about one.
 type Topics = BTreeMap<String, String>;
 
-/// The inputs of one run.
-struct Run<'a> {
+/// The verification of the files of one group.
+pub(super) struct Verification<'a> {
+    database: &'a Database,
+    shard: &'a Shard,
     options: &'a VerifyOptions,
+}
+
+/// What a [`Verification`] determines before each reading of the collections.
+struct Run {
     threads: usize,
     keys: KnownKeys,
     /// What the caller has brought, with the collection that it is compared with.
@@ -92,25 +99,6 @@ struct Run<'a> {
 }
 
 impl Database {
-    /// Verifies this group, or one collection of it.
-    pub(super) fn verify_group(
-        &self,
-        options: &VerifyOptions,
-        progress: &(dyn Fn(u64, u64) + Sync),
-    ) -> Result<VerifyReport> {
-        let mut topics = Topics::new();
-        let mut report = self.read_once(options, None, &mut topics, progress)?;
-        self.recheck(options, &mut report, &mut topics)?;
-        // The caller's keys and files can be wrong, so such a run must not raise an alert or start a rebuild.
-        if !options.has_evidence() {
-            self.note_damages(&report);
-        }
-        if options.verifier_keys.is_some() {
-            report.warn_of_unsigned();
-        }
-        Ok(report)
-    }
-
     /// Reads this group once, without noting damaged files. The faults are not certain if the files change meanwhile.
     /// `only` leaves out the collections with other names.
     #[doc(hidden)]
@@ -120,22 +108,60 @@ impl Database {
         only: Option<&BTreeSet<String>>,
         progress: &(dyn Fn(u64, u64) + Sync),
     ) -> Result<VerifyReport> {
-        self.read_once(options, only, &mut Topics::new(), progress)
+        Verification::new(self, options).read_once(only, &mut Topics::new(), progress)
+    }
+
+    /// Notes damaged files of collections. A worker rebuilds those that follow from the ledger.
+    #[doc(hidden)]
+    pub fn note_damages(&self, report: &VerifyReport) {
+        let env = &self.shard.env;
+        if env.read_only {
+            return;
+        }
+        let state = self.shard.snapshot();
+        // Nothing could end an alert about the whole folder.
+        let is_kept = |file: &Path| {
+            file.starts_with(&env.dir) && file != env.dir && !state.is_discarded(&env.dir, file)
+        };
+        for fault in report.faults.iter().filter(|fault| is_kept(&fault.file)) {
+            let offset = fault.offset.unwrap_or(0);
+            env.pool.damages().note(&Error::corrupt(&fault.file, offset, fault.what.as_str()));
+        }
+    }
+}
+
+impl<'a> Verification<'a> {
+    pub fn new(database: &'a Database, options: &'a VerifyOptions) -> Self {
+        Verification { database, shard: &database.shard, options }
+    }
+
+    /// Verifies the group, or one collection of it. The caller adds the verdict.
+    pub fn run(&self, progress: &(dyn Fn(u64, u64) + Sync)) -> Result<VerifyReport> {
+        let mut topics = Topics::new();
+        let mut report = self.read_once(None, &mut topics, progress)?;
+        self.recheck(&mut report, &mut topics)?;
+        // The caller's keys and files can be wrong, so such a run must not raise an alert or start a rebuild.
+        if !self.options.has_evidence() {
+            self.database.note_damages(&report);
+        }
+        if self.options.verifier_keys.is_some() {
+            report.warn_of_unsigned();
+        }
+        Ok(report)
     }
 
     fn read_once(
         &self,
-        options: &VerifyOptions,
         only: Option<&BTreeSet<String>>,
         topics: &mut Topics,
         progress: &(dyn Fn(u64, u64) + Sync),
     ) -> Result<VerifyReport> {
-        let clock = &self.shard.env.host.clock;
+        let (clock, options) = (&self.shard.env.host.clock, self.options);
         let begun_us = clock.monotonic_us();
         let mut report = VerifyReport::default();
         self.note_opening(&mut report);
         let claims = options.claims()?;
-        let mut keys = self.known_keys(options, &mut report)?;
+        let mut keys = self.known_keys(&mut report)?;
         keys.follow_rotations(&mut report)?;
         let mut held = Vec::new();
         for claim in claims {
@@ -146,7 +172,7 @@ impl Database {
             0 => std::thread::available_parallelism().map_or(1, usize::from),
             threads => threads,
         };
-        let run = Run { options, threads, keys, held };
+        let run = Run { threads, keys, held };
         let mut views = self.views_to_verify(&run)?;
         views.retain(|view| only.is_none_or(|names| names.contains(&view.descriptor.name)));
         self.verify_key_records(&run.keys, &mut report)?;
@@ -172,29 +198,11 @@ impl Database {
         Ok(report)
     }
 
-    /// Notes damaged files of collections. A worker rebuilds those that follow from the ledger.
-    #[doc(hidden)]
-    pub fn note_damages(&self, report: &VerifyReport) {
-        let env = &self.shard.env;
-        if env.read_only {
-            return;
-        }
-        let state = self.shard.snapshot();
-        // Nothing could end an alert about the whole folder.
-        let is_kept = |file: &Path| {
-            file.starts_with(&env.dir) && file != env.dir && !state.is_discarded(&env.dir, file)
-        };
-        for fault in report.faults.iter().filter(|fault| is_kept(&fault.file)) {
-            let offset = fault.offset.unwrap_or(0);
-            env.pool.damages().note(&Error::corrupt(&fault.file, offset, fault.what.as_str()));
-        }
-    }
-
     /// The collections to verify.
-    fn views_to_verify(&self, run: &Run<'_>) -> Result<Vec<View>> {
+    fn views_to_verify(&self, run: &Run) -> Result<Vec<View>> {
         let state = self.shard.snapshot();
-        let named = run.options.collection.as_ref().map(|name| state.by_name(name)).transpose()?;
-        if named.is_none() && run.options.from_block.is_some() {
+        let named = self.options.collection.as_ref().map(|name| state.by_name(name)).transpose()?;
+        if named.is_none() && self.options.from_block.is_some() {
             return Err(Error::invalid("`from_block` needs the name of a collection"));
         }
         let is_asked = |view: &&View| match named {
@@ -214,7 +222,7 @@ impl Database {
 
     fn verify_views(
         &self,
-        run: &Run<'_>,
+        run: &Run,
         views: &[View],
         report: &mut VerifyReport,
         topics: &mut Topics,

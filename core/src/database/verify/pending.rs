@@ -5,8 +5,8 @@
 use std::sync::Arc;
 
 use crate::collection::Status;
-use crate::database::Database;
 use crate::database::opening::times_apart;
+use crate::database::verify::Verification;
 use crate::database::verify::{Fault, VerifyReport, add_error};
 use crate::error::Result;
 use crate::proof::LeafKind;
@@ -34,12 +34,12 @@ impl PendingCheck {
     /// as `get` does.
     pub fn finish(
         self,
-        database: &Database,
+        verification: &Verification<'_>,
         view: &View,
         from_seq: u64,
         faults: &mut Vec<Fault>,
     ) -> Result<HashedPending> {
-        let log = database.shard.env.dir.join("log");
+        let log = verification.shard.env.dir.join("log");
         let tables = view.core.tables.load_full();
         let mut hashed = HashedPending::default();
         for part in self.0 {
@@ -68,10 +68,10 @@ impl PendingCheck {
     }
 }
 
-impl Database {
+impl Verification<'_> {
     /// Reports the removed end of the log, and commit times that differ from the machine's clock.
     pub(in crate::database) fn note_opening(&self, report: &mut VerifyReport) {
-        report.not_checked.extend(self.recovery.cut_warning(self.shard.env.read_only));
+        report.not_checked.extend(self.database.recovery.cut_warning(self.shard.env.read_only));
         report.not_checked.extend(times_apart(self.shard.times_ahead_ms()));
     }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use crate::database::folder_lock::is_locked;
 use crate::database::recovery::{self, Opened, SHARD};
-use crate::database::verify::{Fault, Topics, VerifyOptions, VerifyReport};
+use crate::database::verify::{Fault, Topics, Verification, VerifyReport};
 use crate::database::{Database, Options};
 use crate::disk::Vfs;
 use crate::error::{Code, Result};
@@ -53,15 +53,10 @@ fn was_written(vfs: &dyn Vfs, dir: &Path, before: Option<&RestartPoint>) -> Resu
     Ok(is_locked(vfs, dir)? || stored_restart_point(vfs, dir).is_some_and(is_replaced))
 }
 
-impl Database {
+impl Verification<'_> {
     /// Verifies the collections with faults again, if their files can have changed. A fault stays in `report` if two runs
     /// in a row find faults in its file. A run that was interrupted is not repeated.
-    pub(super) fn recheck(
-        &self,
-        options: &VerifyOptions,
-        report: &mut VerifyReport,
-        topics: &mut Topics,
-    ) -> Result<()> {
+    pub(super) fn recheck(&self, report: &mut VerifyReport, topics: &mut Topics) -> Result<()> {
         if report.faults.is_empty() || report.interrupted.is_some() || !self.can_have_changed()? {
             return Ok(());
         }
@@ -69,8 +64,8 @@ impl Database {
         for _ in 0..RECHECKS_MAX {
             let names: BTreeSet<String> =
                 report.faults.iter().filter_map(|fault| fault.collection.clone()).collect();
-            let mut again = self.find_faults_again(options, &names, topics)?;
-            if again.interrupted.is_some() || options.stopped() {
+            let mut again = self.find_faults_again(&names, topics)?;
+            if again.interrupted.is_some() || self.options.stopped() {
                 return Ok(());
             }
             // A worker may have rebuilt a damaged file meanwhile.
@@ -107,19 +102,19 @@ impl Database {
     /// Verifies the current state of the collections `names`, and the files that belong to no collection.
     fn find_faults_again(
         &self,
-        options: &VerifyOptions,
         names: &BTreeSet<String>,
         topics: &mut Topics,
     ) -> Result<VerifyReport> {
-        let Some(reopening) = &self.reopening else {
-            return self.read_once(options, Some(names), topics, &|_, _| {});
+        let Some(reopening) = &self.database.reopening else {
+            return self.read_once(Some(names), topics, &|_, _| {});
         };
         let env = &self.shard.env;
         if env.host.background == Background::Threads {
             env.progress.wait(env.progress.seen(), Some(SEALED_WITHIN));
         }
         let reopening = Options { assumes_writer: true, ..reopening.clone() };
-        Database::open(&env.dir, &reopening)?.read_once(options, Some(names), topics, &|_, _| {})
+        let database = Database::open(&env.dir, &reopening)?;
+        Verification::new(&database, self.options).read_once(Some(names), topics, &|_, _| {})
     }
 }
 

@@ -6,15 +6,16 @@
 //! Signatures are verified with the caller's keys or, without any, with the keys in the system
 //! collection.
 
+mod cosigned;
 mod span;
 
 use std::path::PathBuf;
 
 use self::span::{Span, length_us};
 use crate::collection::Status;
-use crate::database::Database;
 use crate::database::proofs::keyring::{KeyPair, Keyring, verifier_lines};
-use crate::database::verify::{Fault, VerifyOptions, VerifyReport, add_error, of_error};
+use crate::database::verify::Verification;
+use crate::database::verify::{Fault, VerifyReport, add_error, of_error};
 use crate::error::{Code, Error, Reason, Result};
 use crate::ledger::{StoredLeaf, VerifySummary, hash_leaves};
 use crate::proof::{self, BlockHeader, Frontier, Hash, LeafKind, VerifiedCheckpoint, VerifierKeys};
@@ -89,14 +90,10 @@ pub(in crate::database) struct SignatureCheck {
     agreed_size: u64,
 }
 
-impl Database {
+impl Verification<'_> {
     /// Determines the keys for this verification.
-    pub(in crate::database) fn known_keys(
-        &self,
-        options: &VerifyOptions,
-        report: &mut VerifyReport,
-    ) -> Result<KnownKeys> {
-        let recorded = Keyring::recorded(self.key_shard()).and_then(|pairs| {
+    pub(in crate::database) fn known_keys(&self, report: &mut VerifyReport) -> Result<KnownKeys> {
+        let recorded = Keyring::recorded(self.database.key_shard()).and_then(|pairs| {
             let lines = verifier_lines(&pairs, &|_| true)?.join("\n");
             let keys = (!pairs.is_empty()).then(|| VerifierKeys::parse(&lines)).transpose()?;
             Ok((pairs, keys))
@@ -116,8 +113,8 @@ impl Database {
                 Default::default()
             }
         };
-        let are_pinned = options.verifier_keys.is_some();
-        let deciding = options.verifier_keys.clone().or_else(|| own.clone());
+        let are_pinned = self.options.verifier_keys.is_some();
+        let deciding = self.options.verifier_keys.clone().or_else(|| own.clone());
         if deciding.is_none() {
             let why =
                 if unreadable { "the keys cannot be read" } else { "the database has no keys" };
@@ -258,7 +255,7 @@ impl Database {
                     stored.size
                 ));
             }
-            (None, Some(_)) if self.is_untouched() && !self.writes_live() => {
+            (None, Some(_)) if self.database.is_untouched() && !self.writes_live() => {
                 fault("the checkpoint is missing".to_owned());
             }
             (None, Some(_)) => {
@@ -305,7 +302,7 @@ impl SignatureCheck {
     /// signature.
     pub fn finish(
         self,
-        database: &Database,
+        verification: &Verification<'_>,
         view: &View,
         keys: &KnownKeys,
         summary: &VerifySummary,
@@ -315,7 +312,7 @@ impl SignatureCheck {
         let name = &view.descriptor.name;
         let roots = Roots::new(view, summary, &self.sizes())?;
         // The promises can be newer than `view`, and a follower writes its blocks after it learns of their signatures.
-        let state = database.shard.snapshot();
+        let state = verification.shard.snapshot();
         let now = state.collections.get(&view.core.id).unwrap_or(view);
         let end_seq = now.end_seq.max(view.core.ledger.position().end_seq);
         // Only whole blocks are signed.
@@ -363,7 +360,7 @@ impl SignatureCheck {
             }
         }
         if summary.next_block.is_none() && keys.deciding.is_some() {
-            self.judge_tail(database, view, summary, faults, report);
+            self.judge_tail(verification, view, summary, faults, report);
         }
         Ok(signed_size.filter(|_| !keys.leave_out(name)))
     }
@@ -371,7 +368,7 @@ impl SignatureCheck {
     /// Reports leaves that no signature covers, and a fault if they should have been signed.
     fn judge_tail(
         &self,
-        database: &Database,
+        verification: &Verification<'_>,
         view: &View,
         summary: &VerifySummary,
         faults: &mut Vec<Fault>,
@@ -388,15 +385,15 @@ impl SignatureCheck {
         // Closing signs all leaves. A running or killed process gets a grace period while blocks
         // arrive: one interval to sign, and another until the checkpoint file survives a power
         // loss.
-        let closed = database.is_untouched() && !database.shard.env.beside_writer;
+        let closed = verification.database.is_untouched() && !verification.shard.env.beside_writer;
         let overdue = match closed {
             true => length_us(self.unsigned.leaves) > SIGN_INTERVAL_US,
             false => self.unsigned.busy_us_max > 3 * SIGN_INTERVAL_US,
         };
         let live = view.descriptor.status == Status::Live;
         // The signatures of a running follower are only in its log.
-        let is_hidden = self.is_behind && database.is_member();
-        if overdue && live && !database.writes_live() && !is_hidden {
+        let is_hidden = self.is_behind && verification.is_member();
+        if overdue && live && !verification.writes_live() && !is_hidden {
             let seconds = length_us(self.unsigned.leaves) / 1_000_000;
             let what = format!(
                 "no checkpoint covers the leaves from {size} on, though they span {seconds} s: it \

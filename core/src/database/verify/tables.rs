@@ -8,7 +8,7 @@ use std::sync::Arc;
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::collection::Status;
-use crate::database::Database;
+use crate::database::verify::Verification;
 use crate::database::verify::indexes;
 use crate::database::verify::{Fault, VerifyReport, is_damage, of_error};
 use crate::disk::archive::is_object;
@@ -42,7 +42,7 @@ impl Fingerprint {
     }
 }
 
-impl Database {
+impl Verification<'_> {
     /// Checks that the manifest on disk matches the tables in use, and that there are no other
     /// table files.
     pub(in crate::database) fn verify_manifest(
@@ -59,7 +59,7 @@ impl Database {
         // A purge first records its status. The new manifest is written last, under this lock.
         let under_way = match self.writes_live() {
             true => !core.purged.load(Ordering::Acquire),
-            false => !self.is_untouched(),
+            false => !self.database.is_untouched(),
         };
         match Manifest::load(&self.shard.env.pool, &core.dir, core.id.0) {
             Err(error) => faults.push(of_error(&view.descriptor.name, &path, error)?),
@@ -94,7 +94,7 @@ impl Database {
         let of_indexes = vfs.list(&core.dir.join("indexes")).unwrap_or_default();
         let names = of_indexes.into_iter().map(|entry| entry.name);
         unnamed.extend(indexes::unnamed_files(view, &work.manifest, names));
-        if self.is_untouched()
+        if self.database.is_untouched()
             && !unnamed.is_empty()
             && vfs.list(&core.dir).is_ok_and(|own| own.iter().all(|e| e.name != MANIFEST_NAME))
         {

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::leaves::{Log, Tally};
-use super::{SERVER, Verification, interrupted};
+use super::{LogCheck, SERVER, interrupted};
 use crate::api::operation::proofs::path_between;
 use crate::api::remote::verified::newest;
 use crate::api::trust::omissions::refuse_withheld;
@@ -29,7 +29,7 @@ const CHECKPOINTS_MAX: usize = 3;
 /// The cache of the temporary ledger of an audit.
 const CACHE_BYTES: u64 = 4 << 20;
 
-impl Verification<'_> {
+impl LogCheck<'_> {
     /// Verifies the log of the collection `name` up to `signed`, its verified checkpoint. Calls `progress` with the number of leaves
     /// that were read.
     pub(super) fn collection(

@@ -37,7 +37,7 @@ use crate::sorting::ColdSort;
 const SERVER: &str = "server";
 
 /// One run that reads the logs of a server.
-struct Verification<'a> {
+struct LogCheck<'a> {
     remote: &'a Remote,
     db: &'a Db,
     options: &'a VerifyOptions,
@@ -71,7 +71,10 @@ pub fn run(
 ) -> Result<VerifyReport> {
     if !options.has_evidence() {
         let mut report = db.perform_verify(options, progress)?;
-        report.assess(options, Source::Server)?;
+        // The owner of a shared folder is a process of the same user, which has read the caller's own files.
+        let source =
+            if db.engine.shared_folder().is_some() { Source::Folder } else { Source::Server };
+        report.assess(options, source)?;
         return Ok(report);
     }
     if options.collection.is_none() && options.from_block.is_some() {
@@ -87,7 +90,7 @@ pub fn run(
         for claim in claims {
             held.extend(claim.verify(&keys, &mut report.faults)?);
         }
-        // `Verification::compare` judges the kept checkpoints.
+        // `LogCheck::compare` judges the kept checkpoints.
         let mut trusted = keys.deciding.clone().unwrap_or_default();
         trusted.retain_checkpoints(|_| false);
         let threads = match options.threads {
@@ -95,7 +98,7 @@ pub fn run(
             threads => threads,
         };
         let trust = Arc::new(Trust::new(trusted, None)?);
-        let run = Verification { remote, db, options, host, threads, keys, trust, held };
+        let run = LogCheck { remote, db, options, host, threads, keys, trust, held };
         let found = run.read_all(&mut report, progress)?;
         report.set_seconds((run.host.clock.monotonic_us() - begun_us) as f64 / 1e6);
         report.assess(options, Source::Logs)?;
@@ -150,7 +153,7 @@ fn interrupted() -> Error {
     Error::new(Code::Closed, "the run was interrupted")
 }
 
-impl Verification<'_> {
+impl LogCheck<'_> {
     /// Reads the collections that the server lists, and those that the system collections or the caller's files name.
     fn read_all(&self, report: &mut VerifyReport, progress: Progress<'_>) -> Result<Found> {
         let mut found = Found::default();
