@@ -205,6 +205,29 @@ impl Cli {
         }
     }
 
+    /// [`Cli::signed`] for a proof that is complete up to a time. If a reader gets one that `is_stale`, a writer makes a newer one.
+    /// Without the means for this, the earlier one is the result.
+    pub fn signed_now<T>(
+        &self,
+        already: impl FnOnce(&Db) -> Result<Option<T>>,
+        is_stale: impl FnOnce(&T) -> bool,
+        sign: impl FnOnce(&Db) -> Result<T>,
+    ) -> Outcome<T> {
+        let mut stale = None;
+        let fresh = |db: &Db| {
+            stale = already(db)?;
+            Ok(stale.take_if(|found| !is_stale(found)))
+        };
+        match (self.signed(fresh, sign), stale) {
+            (Err(crate::exit::Failure::Error(error)), Some(stale)) => {
+                let what = "so the proof is complete only up to the last leaf of the log";
+                note(self.output, &format!("{}; {what}", error.detail_with_place()));
+                Ok(stale)
+            }
+            (made, _) => made,
+        }
+    }
+
     /// The folder of the signing keys, if the database stores them itself.
     pub fn own_keys(&self) -> Option<PathBuf> {
         let elsewhere = self.signing_key.is_some() || self.signing_command.is_some();

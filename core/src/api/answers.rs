@@ -90,7 +90,7 @@ pub struct CheckedAnswer {
     pub sum_field: Option<String>,
     /// The answer is complete for this many leaves of the log.
     pub covered: u64,
-    /// The time of the last leaf that the statement covers.
+    /// The time of the last of these leaves.
     pub time: Timestamp,
     /// Number of leaves of the signed checkpoint. If it equals `covered`, the answer is current for it.
     pub size: u64,

@@ -10,9 +10,10 @@ use crate::api::collection::Collection;
 use crate::api::operation::witnesses::LastCosigned;
 use crate::api::trust::Trust;
 use crate::error::{Code, Error, Result};
-use crate::host::Host;
+use crate::host::{Host, supervision};
 use crate::proof::history::{compare_in_history, needs_proof};
-use crate::proof::{Checkpoint, ConsistencyProof, VerifiedCheckpoint, VerifierKeys};
+use crate::proof::timestamp::is_timestamp;
+use crate::proof::{Checkpoint, ConsistencyProof, Note, VerifiedCheckpoint, VerifierKeys};
 
 /// A server sends a new checkpoint to its witnesses within a second or two.
 const WAIT_US: u64 = 8_000_000;
@@ -23,6 +24,7 @@ const LOOK: Duration = Duration::from_millis(200);
 pub struct WitnessWait {
     host: Host,
     until_us: u64,
+    is_served: bool,
 }
 
 impl WitnessWait {
@@ -30,7 +32,7 @@ impl WitnessWait {
     pub fn begin(is_served: bool) -> Self {
         let host = Host::real();
         let until_us = host.clock.monotonic_us() + if is_served { WAIT_US } else { 0 };
-        WitnessWait { host, until_us }
+        WitnessWait { host, until_us, is_served }
     }
 
     /// Waits until the witnesses that `keys` require have signed all leaves of `checkpoint`.
@@ -51,6 +53,56 @@ impl WitnessWait {
             }
         }
     }
+}
+
+/// The end of [`WitnessWait::for_proof`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Waited {
+    /// Witnesses have signed the proof, or none are asked.
+    Needless,
+    /// They have signed its leaves meanwhile, so the same request now gets their signatures.
+    Signed,
+    /// They have not signed in time.
+    TooLong,
+}
+
+impl WitnessWait {
+    /// Waits for the witnesses that have signed earlier checkpoints, if the checkpoint `note` of a new proof lacks them. The maker
+    /// of a proof need not know their keys, so nothing is verified.
+    #[allow(clippy::disallowed_methods, reason = "this delay is never replayed")]
+    pub fn for_proof(&self, collection: &Collection, note: &str) -> Result<Waited> {
+        let (size, has_witness) = size_and_witness(note)?;
+        if has_witness || !self.is_served {
+            return Ok(Waited::Needless);
+        }
+        let operation = LastCosigned { collection: collection.name().to_owned() };
+        loop {
+            match collection
+                .perform(&operation)?
+                .note
+                .as_deref()
+                .map(size_and_witness)
+                .transpose()?
+            {
+                None | Some((_, false)) => return Ok(Waited::Needless),
+                Some((signed, true)) if signed >= size => return Ok(Waited::Signed),
+                _ if self.host.clock.monotonic_us() >= self.until_us => return Ok(Waited::TooLong),
+                _ => {
+                    supervision::rest();
+                    supervision::check()?;
+                    std::thread::sleep(LOOK);
+                }
+            }
+        }
+    }
+}
+
+/// The size of a signed checkpoint, and whether it has the line of a witness. Lines that carry leaves have our own names.
+fn size_and_witness(note: &str) -> Result<(u64, bool)> {
+    let note = Note::parse(note)?;
+    let Checkpoint { origin, size, .. } = Checkpoint::parse_text(note.text())?;
+    let mut lines = note.signatures().iter().filter(|line| !is_timestamp(line));
+    Ok((size, lines.any(|line| line.name != origin && !line.name.starts_with("blockdb/"))))
 }
 
 /// Checks that as many witnesses as `keys` require have signed all leaves of `verified`, a checkpoint of this collection.

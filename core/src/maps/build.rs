@@ -10,6 +10,7 @@ use super::{Batch, Facts, Folder, Footer, Run, Writer};
 use crate::document::DocumentRef;
 use crate::document::fields::order;
 use crate::error::{Code, Error, Result, Storage};
+use crate::host::bugs::bug;
 use crate::ledger::{Ledger, LedgerReader, Slot, StoredLeaf};
 use crate::proof::answer::hashes::{Secret, map_key, map_root};
 use crate::proof::answer::{Definition, Kinds, StatedMap};
@@ -196,7 +197,7 @@ impl<'a> Builder<'a> {
     }
 
     fn is_erased(&self, facts: &Facts) -> bool {
-        facts.blind.is_some() && self.erased.contains(facts.seq)
+        facts.blind.is_some() && self.erased.contains(facts.seq) && !bug!("map_keeps_erased")
     }
 
     fn entries_left(&self, run: &Run) -> Result<u64> {
@@ -250,7 +251,7 @@ impl Piece<'_> {
             return self.add_key(key, Facts { seq, ..Facts::default() });
         }
         self.add_salted(seq, 0, Some(leaf))?;
-        match leaf.prev_seq.filter(|_| !is_of_keys) {
+        match leaf.prev_seq.filter(|_| !is_of_keys && !bug!("map_without_endings")) {
             Some(prev_seq) => self.add_salted(prev_seq, seq, None),
             None => Ok(()),
         }

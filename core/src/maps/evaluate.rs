@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use crate::document::DocumentRef;
+use crate::document::fields::{FieldPath, Reached};
+use crate::document::{Document, DocumentRef, Value};
 use crate::error::Result;
 use crate::ledger::{Ledger, Slot, StoredLeaf};
 use crate::proof::answer::{
@@ -22,6 +23,8 @@ pub struct Comparison {
     pub erased: Vec<u64>,
     /// The totals of the ledger, if the answer has others.
     pub other_totals: Option<Totals>,
+    /// The ended field of the collection, and the records with it that the answer counts.
+    pub ended: Option<(String, Vec<u64>)>,
 }
 
 /// A valid answer.
@@ -53,9 +56,15 @@ impl Expected {
         let had_document = self.records.iter().filter(|record| record.content.is_ok());
         let had_document: BTreeSet<u64> = had_document.map(|record| record.leaf.seq).collect();
         let (mut matches, mut found) = (BTreeMap::new(), Comparison::default());
+        let mut ended = None;
         for leaf in ledger.iter(0, true).take(end as usize) {
             let leaf = leaf?;
             if leaf.kind != LeafKind::Record {
+                ended = match ended_field_of(&leaf) {
+                    Some(Some(field)) => Some((field, true)),
+                    Some(None) => ended.map(|(field, _)| (field, false)),
+                    None => ended,
+                };
                 proceed()?;
                 continue;
             }
@@ -69,6 +78,20 @@ impl Expected {
             let inside =
                 entry_of(definition, &leaf).filter(|(place, _)| self.window.contains(place));
             matches.extend(inside.map(|(_, amount)| (leaf.seq, amount)));
+        }
+        if let Some((field, is_set)) = ended.filter(|it| question.counts_ended(&it.0))
+            && (is_set || is_set_again(ledger, end, &field)?)
+        {
+            let (path, mut reader, mut seqs) =
+                (FieldPath::parse(&field)?, ledger.reader(), Vec::new());
+            for seq in matches.keys() {
+                if let Some(Slot::Live { body, .. }) = reader.read(*seq)?.map(|leaf| leaf.slot)
+                    && !Reached::in_document(DocumentRef::from_trusted(&body), &path)?.is_missing()
+                {
+                    seqs.push(*seq);
+                }
+            }
+            found.ended = (!seqs.is_empty()).then_some((field, seqs));
         }
         let totals =
             matches.values().fold(Totals::default(), |all, amount| all.with(*amount, false));
@@ -108,6 +131,26 @@ impl Expected {
         }
         Ok(count)
     }
+}
+
+/// Whether a leaf from `first` on makes `field` the ended field. It can have been cleared only for an answer.
+fn is_set_again(ledger: &Ledger, first: u64, field: &str) -> Result<bool> {
+    for leaf in ledger.iter(first, true) {
+        if ended_field_of(&leaf?).flatten().as_deref() == Some(field) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// The ended field in the settings that `leaf` has. The outer `None` means that it has no settings.
+fn ended_field_of(leaf: &StoredLeaf) -> Option<Option<String>> {
+    let leaf =
+        Some(leaf).filter(|it| [LeafKind::Genesis, LeafKind::Settings].contains(&it.kind))?;
+    let body = Document::from_canonical(leaf.body()?).ok()?.try_to_object().ok()?;
+    let settings = body.get("settings").and_then(Value::as_object).unwrap_or(&body);
+    let field = settings.get("ended_field").and_then(Value::as_str).map(str::to_owned);
+    settings.contains("revisions").then_some(field)
 }
 
 /// The place and the amount of a record. `None` if it is erased, or if the map cannot contain it, which an audit reports.

@@ -67,6 +67,7 @@ use sha2::{Digest, Sha256};
 
 use crate::error::{Code, Error};
 
+pub use answer::period;
 pub use assessment::removals::{Removal, RemovalKind, Removals};
 pub use assessment::{Assessment, Reader, Requirement, Standing};
 pub use check::{CheckOptions, CoseStanding, Verdict, check, check_receipt};

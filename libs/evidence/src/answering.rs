@@ -1,11 +1,12 @@
-//! Requests the answer for an evidence file, if the collection can prove that the selection is complete.
+//! Requests the proof that the selection of an evidence file is complete: an answer, or the leaves of a period.
 
 use blockdb::api::operation::answers::{AnswerPiece, ProveFind};
 use blockdb::proof::answer::{Head, Pieces};
+use blockdb::proof::period::{self, PeriodVerdict, check_period};
 use blockdb::proof::{ConsistencyProof, VerifierKeys};
-use blockdb::{AnswerOptions, Code, Db, Document, Error, Record, Result, check_answer};
+use blockdb::{AnswerOptions, Code, Collection, Db, Document, Error, Record, Result, check_answer};
 
-use crate::collecting::{RECEIPTS_BYTES_MAX, Selection};
+use crate::collecting::{RECEIPTS_BYTES_MAX, Selection, check_bytes};
 use crate::reader::file::RECORDS_MAX;
 
 /// Why a file has no answer. Its records are proven, but not that they are all.
@@ -37,45 +38,54 @@ impl Unanswered {
     }
 }
 
-/// A checked answer.
+/// A checked answer, or the proof of a period.
 pub(crate) struct Answered {
     /// Its head.
     pub head: Head,
-    /// The encoded pages.
-    pub pages: Vec<u8>,
+    /// The encoded pages. A period has none.
+    pages: Option<Vec<u8>>,
     /// Its records, without erased ones.
     pub records: Vec<Record>,
     /// The position of the last leaf whose state it shows.
     pub last_seq: u64,
+    /// Whether the end of the log limits it, so that it could be complete up to a later time.
+    pub is_open: bool,
 }
 
 impl Answered {
-    /// The bytes of the answer, with `link` as the consistency proof from the anchor of its file.
+    /// Its bytes, with `link` as the consistency proof from the anchor of its file.
     pub fn encode(self, link: Option<ConsistencyProof>) -> Vec<u8> {
-        [Head { since: link, ..self.head }.encode(), self.pages].concat()
+        let head = Head { since: link, ..self.head };
+        match self.pages {
+            Some(pages) => [head.encode(), pages].concat(),
+            None => period::encode(&head),
+        }
     }
 }
 
-/// Requests the answer to `selection`, and checks it with `keys`. After the inner error, the file is made without it.
+/// Requests the proof that `selection` is complete, and checks it with `keys`. With `last`, it is the last one that witnesses have
+/// signed. After the inner error, the file is made without it.
 pub(crate) fn ask(
     db: &Db,
     name: &str,
     selection: &Selection,
-    keys: &VerifierKeys,
+    (keys, last): (&VerifierKeys, bool),
 ) -> Result<Result<Answered, Unanswered>> {
     if selection.as_of.is_some() {
         let detail = "an answer cannot be proven as of a time; give a position in the log instead";
         return Ok(Err(Unanswered::invalid(detail)));
     }
+    let filter = Document::from_value(&selection.filter)?;
     let mut request = ProveFind {
         collection: name.to_owned(),
-        filter: Document::from_value(&selection.filter)?,
+        period: period::times_of(&filter).is_some(),
+        filter,
         history: selection.all_revisions,
         totals: false,
         sum: None,
         as_of_seq: selection.as_of_seq,
         since: None,
-        last: false,
+        last,
         cursor: None,
     };
     // `Collection::prove_find` has no limit. An answer can be far larger than its records, because it has erased ones too.
@@ -101,20 +111,61 @@ pub(crate) fn ask(
         as_of_seq: question.as_of_seq,
         ..AnswerOptions::default()
     };
-    let checked = check_answer(&bytes, keys, expected)?;
-    if selection.limit.is_some_and(|limit| checked.count > limit) {
-        return Ok(Err(Unanswered::by_limit()));
-    }
-    if checked.records.len() > RECORDS_MAX {
-        return Ok(Err(Unanswered::by_size()));
-    }
-    let mut pieces = Pieces(&bytes);
-    Ok(Ok(Answered {
+    let answered = match request.period {
+        true => of_period(&db.collection(name), selection, &bytes, keys, expected)?,
+        false => of_answer(&bytes, keys, expected)?,
+    };
+    Ok(match answered.records.len() {
+        count if selection.limit.is_some_and(|limit| count as u64 > limit) => {
+            Err(Unanswered::by_limit())
+        }
+        count if count > RECORDS_MAX => Err(Unanswered::by_size()),
+        _ => Ok(answered),
+    })
+}
+
+fn of_answer(bytes: &[u8], keys: &VerifierKeys, expected: AnswerOptions<'_>) -> Result<Answered> {
+    let (checked, mut pieces) = (check_answer(bytes, keys, expected)?, Pieces(bytes));
+    Ok(Answered {
         head: pieces.head()?,
-        pages: pieces.0.to_vec(),
-        last_seq: question.as_of_seq.unwrap_or(checked.covered - 1),
+        pages: Some(pieces.0.to_vec()),
+        last_seq: expected.as_of_seq.unwrap_or(checked.covered - 1),
         records: checked.records,
-    }))
+        is_open: true,
+    })
+}
+
+/// The proof names the records of the period, and a search in all revisions reads them.
+fn of_period(
+    collection: &Collection,
+    selection: &Selection,
+    bytes: &[u8],
+    keys: &VerifierKeys,
+    expected: AnswerOptions<'_>,
+) -> Result<Answered> {
+    let PeriodVerdict { period: proven, checkpoint, .. } = check_period(bytes, keys, expected)?;
+    let all =
+        Selection { filter: selection.filter.clone(), all_revisions: true, ..Selection::default() };
+    let (mut records, mut size) = (Vec::new(), 0);
+    for record in all.find(collection)?.iter()? {
+        let record = record?;
+        if proven.records.contains(&record.seq) {
+            size += record.document.len_bytes();
+            check_bytes(size)?;
+            records.push(record);
+        }
+    }
+    if records.len() < proven.records.len() {
+        let detail = "a record of the period was erased while the file was made; try again";
+        return Err(Error::new(Code::Conflict, detail));
+    }
+    Ok(Answered {
+        head: period::decode(bytes)?,
+        pages: None,
+        last_seq: expected.as_of_seq.unwrap_or(checkpoint.size - 1),
+        records,
+        is_open: !proven.is_closed,
+    })
 }
 
 fn piece(db: &Db, request: &ProveFind) -> Result<AnswerPiece> {

@@ -1,6 +1,7 @@
 //! Checks an evidence file offline.
 
 use blockdb::host::Host;
+use blockdb::proof::period::is_period;
 use blockdb::proof::{Assessment, CheckOptions, Reader, VerifierKeys};
 use blockdb::{AnswerOptions, Checked, Code, Error, Result};
 
@@ -86,6 +87,10 @@ fn assess_data(
 
 /// The answer in an evidence file, for a database that audits it. Nothing is verified. Fails with `invalid_argument` if it has none.
 pub fn answer_of(html: &[u8]) -> Result<Vec<u8>> {
-    let lacks = || Error::invalid("this evidence file has no answer; `check` verifies its records");
-    EvidenceFile::read(html)?.answer.ok_or_else(lacks)
+    let lacks = || {
+        Error::invalid(
+            "this evidence file has no answer to audit; `check` verifies its records and its period",
+        )
+    };
+    EvidenceFile::read(html)?.answer.filter(|bytes| !is_period(bytes)).ok_or_else(lacks)
 }

@@ -3,6 +3,7 @@
 
 use std::collections::HashMap;
 
+use blockdb::api::witnessed::{Waited, WitnessWait};
 use blockdb::proof::{
     CheckOptions, Checkpoint, ConsistencyProof, Note, Receipt, TlogProof, VerifierKeys,
 };
@@ -75,18 +76,34 @@ pub struct Evidence {
     pub fingerprints: Vec<String>,
     /// Why the file does not prove that no other record matches. `None` if it has an answer.
     pub unanswered: Option<Unanswered>,
+    /// Whether a database that is open for writing would prove completeness up to a later time.
+    pub is_stale: bool,
+    /// Whether the witnesses of the collection have not signed in time.
+    pub lacks_witnesses: bool,
 }
 
 /// Makes the evidence file for the selected records of the collection `name`. `now` is stated as the time of making.
 ///
-/// If the collection has an answer to the selection, the file contains it and has exactly its records, which can be none.
+/// If the collection has an answer to the selection, the file contains it and has exactly its records, which can be none. A range
+/// of `$time` without other conditions is proven for every collection. The call waits some seconds for the witnesses of a server.
 ///
 /// Errors: `not_found` if no record matches and no answer proves this, or `read_only` if only a statement is missing
 /// for it; `too_large` beyond [`RECORDS_MAX`] or
 /// [`RECEIPTS_BYTES_MAX`]; `conflict` if a record is erased meanwhile; and those of [`Collection::find`] and
 /// [`Collection::prove`].
 pub fn collect(db: &Db, name: &str, selection: &Selection, now: Timestamp) -> Result<Evidence> {
-    complete(db, name, selection, matches(&db.collection(name), selection)?, now)
+    collect_served(db, name, selection, now, !db.is_embedded())
+}
+
+/// [`collect`] for the process of a server. `asks_witnesses` says whether waiting for them can help.
+pub fn collect_served(
+    db: &Db,
+    name: &str,
+    selection: &Selection,
+    now: Timestamp,
+    asks_witnesses: bool,
+) -> Result<Evidence> {
+    complete(db, name, selection, matches(&db.collection(name), selection)?, (now, asks_witnesses))
 }
 
 /// The records that a query has found.
@@ -102,14 +119,34 @@ pub(crate) fn complete(
     name: &str,
     selection: &Selection,
     found: Matches,
-    now: Timestamp,
+    (now, asks_witnesses): (Timestamp, bool),
 ) -> Result<Evidence> {
     let (collection, key_lines) = (db.collection(name), db.verifier_key()?);
     let keys = VerifierKeys::parse(&key_lines)?;
     let mut answered = match found.is_cut {
         true => Err(Unanswered::by_limit()),
-        false => ask(db, name, selection, &keys)?,
+        false => ask(db, name, selection, (&keys, false))?,
     };
+
+    // A new request would make a newer proof that lacks the witnesses again, so the second one asks for what they have signed.
+    let newest = match (&answered, found.records.iter().max_by_key(|record| record.seq)) {
+        (Ok(answered), _) => Some(answered.head.checkpoint.clone()),
+        (Err(_), Some(last)) if asks_witnesses => {
+            Some(TlogProof::parse(&prove(&collection, last, None)?.proof)?.checkpoint)
+        }
+        (Err(_), _) => None,
+    };
+    let wait = WitnessWait::begin(asks_witnesses);
+    let waited = newest.map(|note| wait.for_proof(&collection, &note)).transpose()?;
+    let mut lacks_witnesses = waited == Some(Waited::TooLong);
+    if waited == Some(Waited::Signed) && answered.is_ok() {
+        match ask(db, name, selection, (&keys, true))? {
+            Ok(signed) => answered = Ok(signed),
+            Err(_) => lacks_witnesses = true,
+        }
+    }
+    let is_stale = answered.as_ref().is_ok_and(|it| it.is_open && it.head.is_stale(now.micros()));
+
     let records = match &mut answered {
         Ok(answered) => in_order(&collection, selection, answered, found.records)?,
         Err(why) if found.records.is_empty() => return Err(no_match(why)),
@@ -136,6 +173,8 @@ pub(crate) fn complete(
         records: records.len(),
         fingerprints: findings.fingerprints,
         unanswered: answer.err(),
+        is_stale,
+        lacks_witnesses,
     })
 }
 
@@ -232,7 +271,7 @@ fn size_of_log(proof: &TlogProof) -> Result<u64> {
     Ok(Checkpoint::parse_text(Note::parse(&proof.checkpoint)?.text())?.size)
 }
 
-fn check_bytes(bytes: usize) -> Result<()> {
+pub(crate) fn check_bytes(bytes: usize) -> Result<()> {
     if bytes <= RECEIPTS_BYTES_MAX {
         return Ok(());
     }

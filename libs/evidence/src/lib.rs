@@ -50,7 +50,7 @@ use blockdb::{error, proof, text};
 
 pub use answering::Unanswered;
 pub use checking::{CheckedEvidence, answer_of, assess, check};
-pub use collecting::{Evidence, RECEIPTS_BYTES_MAX, Selection, collect};
+pub use collecting::{Evidence, RECEIPTS_BYTES_MAX, Selection, collect, collect_served};
 pub use connecting::connect;
 pub use pages::checker_page;
 pub use reader::completeness::{Completeness, earlier_position};

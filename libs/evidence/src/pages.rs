@@ -6,8 +6,10 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use blockdb::proof::ConsistencyProof;
 
+use crate::proof::period::is_period;
 use crate::reader::file::{
-    ANSWER_VERSION_LINE, OPENING, Remarks, SINCE_VERSION_LINE, VERSION_LINE, checksum_line,
+    ANSWER_VERSION_LINE, EMPTY_PERIOD_VERSION_LINE, OPENING, PERIOD_OPENING, Remarks,
+    SINCE_VERSION_LINE, VERSION_LINE, checksum_line,
 };
 
 /// The verifier as WebAssembly. Both pages contain it, in the place of [`VERIFIER_MARK`].
@@ -27,7 +29,12 @@ pub fn checker_page() -> &'static str {
 /// An evidence file with this content.
 pub fn evidence_page(remarks: &Remarks, answer: Option<&[u8]>, receipts: &[Vec<u8>]) -> String {
     let remarks = serde_json::to_vec(remarks).expect("texts can always be written");
-    let version = if answer.is_some() { ANSWER_VERSION_LINE } else { VERSION_LINE };
+    let (period, answer) = (answer.filter(|it| is_period(it)), answer.filter(|it| !is_period(it)));
+    let version = match (answer, period) {
+        (Some(_), _) => ANSWER_VERSION_LINE,
+        (None, Some(_)) if receipts.is_empty() => EMPTY_PERIOD_VERSION_LINE,
+        (None, _) => VERSION_LINE,
+    };
     let mut block = format!("{version}\nremarks {}\n", STANDARD.encode(remarks));
     let receipts = receipts.iter().map(|receipt| ("receipt ", &receipt[..]));
     for (name, bytes) in answer.map(|answer| ("answer ", answer)).into_iter().chain(receipts) {
@@ -37,7 +44,8 @@ pub fn evidence_page(remarks: &Remarks, answer: Option<&[u8]>, receipts: &[Vec<u
     }
     let page = complete(include_str!("../pages/evidence.html"));
     let (before, after) = page.split_once(OPENING).expect("the page has an empty data block");
-    [before, OPENING, &block, &checksum_line(&block), after].concat()
+    let period = period.map(|bytes| format!("{PERIOD_OPENING}{}\n", STANDARD.encode(bytes)));
+    [before, OPENING, &block, &checksum_line(&block), &period.unwrap_or_default(), after].concat()
 }
 
 /// The file `html`, which [`evidence_page`] has made, with a consistency proof from the reader's checkpoint.

@@ -23,15 +23,17 @@ use crate::period::Period;
 Example:
   blockdb evidence orders --filter '{\"customer\": \"c-4\"}' -o case-17.html
   blockdb evidence people --filter '{\"$key\": \"ada\"}' --all-revisions -o ada.html
+  blockdb evidence orders --since 2026-03-01 --until 2026-03-31 -o march.html
   blockdb check case-17.html --verifier-key auditor.key
 
 The file contains the whole records that find shows with the same arguments, at most 5,000 and
 20 MiB. It opens offline in a browser, and checks itself with the reader's verifier key. Give that
 key to the reader separately. Records that are not signed yet are signed first, as by prove.
 
-If the collection can prove the filter, as for prove --filter, the file also proves that no other
-record matches, or that none does. Otherwise a note gives the reason. This proof is not possible
-with --as-of, with a --limit that leaves records out, or with --all-revisions for several keys.")]
+For a period without a filter, or if the collection can prove the filter as for prove --filter,
+the file also proves that no other record matches, or that none does. Otherwise a note gives the
+reason. This proof is not possible with --as-of, or with a --limit that leaves records out.
+The command waits some seconds for the witnesses of a server.")]
 pub struct Evidence {
     /// Name of the collection
     name: String,
@@ -89,7 +91,12 @@ impl Evidence {
             }
             made => explain(db, made).map(Some),
         };
-        let evidence = cli.signed(already, |db| explain(db, collect(db)))?;
+        let evidence =
+            cli.signed_now(already, |made| made.is_stale, |db| explain(db, collect(db)))?;
+        if evidence.lacks_witnesses {
+            let lack = "the witnesses have not signed in time, so a reader who requires them refuses this file; make it again later";
+            note(cli.output, lack);
+        }
         let is_complete = evidence.unanswered.is_none();
         let Some(path) = path else { return Ok(output.raw(evidence.html.as_bytes())?) };
         files::write(path, evidence.html.as_bytes())?;

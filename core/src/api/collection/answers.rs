@@ -108,6 +108,7 @@ impl Collection {
             since,
             last,
             cursor: None,
+            period: false,
         })
     }
 

@@ -70,6 +70,9 @@ pub struct ProveFind {
     /// The `next_cursor` of the piece before. The other arguments must stay the same.
     #[serde(default)]
     pub cursor: Option<String>,
+    /// Return the proof of a period for an evidence file, instead of an answer. The filter is a range of `$time`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub period: bool,
 }
 
 /// A piece of an answer.
@@ -130,7 +133,10 @@ impl Operation for ProveFind {
             last: self.last,
             cursor: self.cursor.as_deref(),
         };
-        let (bytes, next_cursor) = on.database.prove_find(&self.collection, &request)?;
+        let (bytes, next_cursor) = match self.period {
+            true => (on.database.prove_period(&self.collection, &request)?, None),
+            false => on.database.prove_find(&self.collection, &request)?,
+        };
         Ok(AnswerPiece { answer: Base64(bytes), next_cursor })
     }
 }

@@ -11,10 +11,12 @@ use crate::collection::Descriptor;
 use crate::database::Database;
 use crate::disk::fields::Field;
 use crate::error::{Code, Error, Result};
-use crate::limits::PAGE_RECORDS_MAX;
+use crate::limits::{FRESH_US, PAGE_RECORDS_MAX};
 use crate::maps::{Prover, show};
-use crate::proof::answer::{Bound, Checker, Definition, Form, Head, Kinds, Question};
-use crate::proof::{Checkpoint, LeafKind, root_at};
+use crate::proof::answer::{
+    Bound, Checker, Definition, Form, Head, Kinds, LogFacts, Question, period,
+};
+use crate::proof::{Checkpoint, LeafKind, Note, root_at};
 use crate::shard::environment::Durability;
 use crate::shard::maps::Stated;
 use crate::shard::state::View;
@@ -78,12 +80,28 @@ impl Database {
                 view.end_seq - 1
             )));
         }
-        let stated = if request.last { self.last_statement(view)? } else { self.statement(view)? };
+        let since_us = match request.question.as_of_seq {
+            Some(_) => i64::MIN,
+            None => self.shard.env.times.now_us() - FRESH_US,
+        };
+        let stated = match request.last {
+            true => self.last_statement(view)?,
+            false => self.statement(view, since_us)?,
+        };
+        // An earlier statement keeps the meaning that it had.
+        let ended = stated.facts.as_ref().and_then(|(_, facts)| facts.ended_field.as_deref());
+        request.refuse_ended(&view.descriptor.name, ended)?;
         let (view, note) = self.signed_beyond(view, stated.seq)?;
         let proven = Proven::new(view.clone(), view.core.read(stated.seq)?, note)?;
         let note = self.with_replacement(self.below_cosigned(proven)?)?.note;
         let mut head = head(&view, &stated, request, note.signed.size)?;
         head.checkpoint.clone_from(&note.text);
+        if let Some((seq, _)) = &stated.facts {
+            let (core, mut signed) = (&view.core, Note::parse(&note.text)?);
+            let (leaves, path) = show(&core.ledger, [core.read(*seq)?].iter(), note.signed.size)?;
+            signed.put(LogFacts::line(&leaves, &path))?;
+            head.checkpoint = signed.to_string();
+        }
         head.since = held.map(|held| self.since(&view, &note.signed, &held)).transpose()?;
         let (page, cursor) = self.page(&view, &stated, &head, (note.signed.size, None))?;
         Ok(([head.encode(), page].concat(), cursor))
@@ -106,11 +124,18 @@ impl Database {
         )
     }
 
-    /// A statement that is complete for `view`.
-    fn statement(&self, view: &View) -> Result<Arc<Stated>> {
-        if let Some(current) = self.shard.current_statement(view)? {
-            return Ok(current);
+    /// A statement that is complete for `view`. One from before `since_us` is used only if no new one can be made. The answer
+    /// shows its time.
+    fn statement(&self, view: &View, since_us: i64) -> Result<Arc<Stated>> {
+        match self.shard.current_statement(view)? {
+            Some(current) if current.time_us >= since_us => Ok(current),
+            current => self
+                .new_statement(view, since_us)
+                .or_else(|error| current.filter(|_| cannot_refresh(&error)).ok_or(error)),
         }
+    }
+
+    fn new_statement(&self, view: &View, since_us: i64) -> Result<Arc<Stated>> {
         if self.shard.env.read_only {
             let detail = "the newest records are in no statement, and a database that was opened read-only cannot make one; \
                           open it for writing, or ask for the last statement with `last`";
@@ -119,7 +144,7 @@ impl Database {
         if self.shard.env.durability == Durability::None {
             return Err(unsigned_mode());
         }
-        self.shard.state_maps(view)
+        self.shard.state_maps(view, since_us)
     }
 
     /// The newest statement that witnesses have cosigned, or else the newest one.
@@ -228,6 +253,23 @@ impl AnswerRequest<'_> {
         best.map(|(at, (map, kinds))| self.question.window(map, kinds).map(|_| at)).transpose()
     }
 
+    /// Refuses a question whose result would count the records that the field `ended` marks.
+    fn refuse_ended(&self, name: &str, ended: Option<&str>) -> Result<()> {
+        let Some(field) = ended.filter(|it| self.question.counts_ended(it)) else { return Ok(()) };
+        let advice = match self.question.filter.to_object().contains("$key") {
+            true => {
+                "no index has the key, so ask for one key, or for the evidence file of a period"
+                    .to_owned()
+            }
+            false => format!(
+                "make an index provable whose first field is {field}, and add {{{field:?}: null}} to the filter"
+            ),
+        };
+        Err(Error::invalid(format!(
+            "queries of collection {name:?} leave out ended records, but maps have them; {advice}"
+        )))
+    }
+
     /// Refuses a question that no map of the collection answers, before a statement is made for it.
     fn check(&self, descriptor: &Descriptor) -> Result<()> {
         let (name, filter) = (&descriptor.name, self.question.filter.try_to_object()?);
@@ -235,21 +277,21 @@ impl AnswerRequest<'_> {
         if self.sum.is_some() && self.question.form != Form::Totals {
             return Err(Error::invalid("a sum is a part of totals; ask for these"));
         }
+        if filter.contains("$time") {
+            let way = match period::times_of(&self.question.filter) {
+                Some(_) => "an evidence file proves it without one",
+                None => "an evidence file proves a period that has no other condition",
+            };
+            let detail = format!("no map has the commit time, but {way}");
+            return Err(Error::new(Code::PreconditionFailed, detail));
+        }
         if !descriptor.settings.provable {
             let detail = format!(
                 "collection {name:?} has no maps, so it cannot prove answers; configure it with provable=true"
             );
             return Err(Error::new(Code::PreconditionFailed, detail));
         }
-        let ended = descriptor.settings.ended_field.as_deref();
-        if let Some(field) =
-            ended.filter(|field| !filter.contains(field) && self.question.key().is_none())
-        {
-            return Err(Error::invalid(format!(
-                "queries of collection {name:?} leave out ended records, but maps have them; make an index provable whose first field \
-                 is {field}, and add {{{field:?}: null}} to the filter"
-            )));
-        }
+        self.refuse_ended(name, descriptor.settings.ended_field.as_deref())?;
         let maps = descriptor.maps()?;
         if self.choose(maps.iter().map(|map| (map, &[][..])))?.is_some() {
             return Ok(());
@@ -280,6 +322,12 @@ impl AnswerRequest<'_> {
         );
         Err(Error::new(Code::PreconditionFailed, detail))
     }
+}
+
+/// Whether this error only prevents a leaf with the present time, so that a proof up to an earlier time is still possible.
+pub(super) fn cannot_refresh(error: &Error) -> bool {
+    use Code::{NotLeader, RateLimited, ReadOnly, StorageFull, Unsupported};
+    [ReadOnly, NotLeader, RateLimited, StorageFull, Unsupported].contains(&error.code())
 }
 
 fn outdated() -> Error {

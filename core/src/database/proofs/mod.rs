@@ -5,12 +5,14 @@
 //! signed root before it is returned.
 //!
 //! This folder also has the signing keys (`keyring.rs`), the additions of witnesses and time stamp authorities to a receipt
-//! (`cosigned.rs`, `timestamps.rs`), proofs of whole ranges and logs (`range.rs`, `export_tlog.rs`), and `answers.rs`.
+//! (`cosigned.rs`, `timestamps.rs`), proofs of whole ranges and logs (`range.rs`, `export_tlog.rs`),
+//! and proofs of completeness (`answers.rs`, `period.rs`).
 
 pub mod answers;
 pub(super) mod cosigned;
 pub mod export_tlog;
 pub mod keyring;
+mod period;
 pub mod range;
 pub(super) mod replacement;
 pub mod timestamps;

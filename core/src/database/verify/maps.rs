@@ -66,7 +66,7 @@ impl MapCheck {
             true => Err(Error::new(Code::Closed, "the run was interrupted")),
             false => Ok(()),
         };
-        let (mut notes, mut later) = (Vec::new(), 0);
+        let (mut notes, mut later, mut ended) = (Vec::new(), 0, None);
         let mut check = || {
             if let Some(runs) = log.runs {
                 for error in runs.check(&proceed)? {
@@ -90,7 +90,7 @@ impl MapCheck {
                 })
             };
             if let Some(expected) = expected {
-                compare(
+                ended = compare(
                     log,
                     expected,
                     &proceed,
@@ -121,6 +121,13 @@ impl MapCheck {
             checked => {
                 checked?.into_iter().for_each(|what| report.note_not_compared(name, what, true))
             }
+        }
+        if let Some((field, seqs)) = ended {
+            let text = format!(
+                "the answer counts the records in leaves {}, which {field:?} marks as ended",
+                listed(&seqs)
+            );
+            report.assessment.require("completeness", Standing::Open, text);
         }
         if let Some(expected) = expected.filter(|_| later > 0) {
             let text = format!(
@@ -153,6 +160,11 @@ impl MapCheck {
             audit.run(&is_wanted)
         })?;
         let (mut unchecked, mut unaudited) = (Vec::new(), None);
+        let vouches = |finding: &Finding| match (finding, expected) {
+            (Finding::Right(right), Some(it)) => right.vouches_for(&it.claim),
+            _ => false,
+        };
+        let is_audited = findings.iter().any(vouches);
         for finding in findings {
             match finding {
                 Finding::Right(_) => {}
@@ -160,7 +172,9 @@ impl MapCheck {
                     seq,
                     format!("the statement is false, so its answers can be incomplete: {why}"),
                 ),
-                Finding::Unchecked(seq, why) => match expected.filter(|_| asked_seq == Some(seq)) {
+                Finding::Unchecked(seq, why) => match expected
+                    .filter(|_| asked_seq == Some(seq) && !is_audited)
+                {
                     Some(it) => {
                         unaudited = Some(format!("{} was not audited, because {why}", given(it)))
                     }
@@ -184,13 +198,14 @@ fn given(expected: &Expected) -> String {
     format!("the answer given of {} leaves", expected.claim.covered)
 }
 
+/// Returns the ended field, and the records with it that the answer counts.
 fn compare(
     log: &AuditedLog<'_>,
     expected: &Expected,
     proceed: &dyn Fn() -> Result<()>,
     wrong: &mut dyn FnMut(u64, String),
     notes: &mut Vec<String>,
-) -> Result<()> {
+) -> Result<Option<(String, Vec<u64>)>> {
     let (found, claim) = (expected.compare(log.ledger, proceed)?, &expected.claim);
     for (seqs, what) in
         [(&found.omitted, "leaves out"), (&found.replaced, "shows as current the replaced")]
@@ -217,7 +232,7 @@ fn compare(
             listed(&found.erased)
         ));
     }
-    Ok(())
+    Ok(found.ended)
 }
 
 fn listed(seqs: &[u64]) -> String {

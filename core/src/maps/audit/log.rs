@@ -4,8 +4,9 @@
 use crate::disk::fields::fields;
 use crate::document::Document;
 use crate::error::{Code, Error, Result};
+use crate::host::bugs::bug;
 use crate::ledger::{Ledger, LedgerReader, StoredLeaf};
-use crate::proof::answer::Statement;
+use crate::proof::answer::{LogFacts, Statement};
 use crate::proof::{Erasure, Hash, LeafKind, Positions, root_at};
 
 /// Leaves between two calls of `proceed`.
@@ -38,6 +39,8 @@ pub struct Log {
     pub erasures: Vec<(u64, Erasure)>,
     /// The records that they name.
     pub erased: Positions,
+    /// For each expiry among them, the records that have expired so far, and the last leaf that was named so far.
+    expiries: Vec<(u64, u64)>,
 }
 
 /// The leaf that was read at `seq`, which is inside the ledger.
@@ -45,27 +48,50 @@ pub fn leaf(read: Option<StoredLeaf>, seq: u64) -> Result<StoredLeaf> {
     read.ok_or_else(|| Error::new(Code::Corrupt, format!("the ledger lacks leaf {seq}")))
 }
 
-fn erasure_at(reader: &mut LedgerReader, seq: u64) -> Result<Option<Erasure>> {
-    let body =
-        leaf(reader.read(seq)?, seq)?.body().and_then(|body| Document::from_canonical(body).ok());
-    Ok(body.and_then(|body| Erasure::from_document(&body, seq).ok()))
-}
-
 impl Log {
+    /// Reads the erasure at `seq`, and counts it if it is expiry. Each is read once, in order.
+    fn erasure_at(&mut self, reader: &mut LedgerReader, seq: u64) -> Result<Option<Erasure>> {
+        let leaf = leaf(reader.read(seq)?, seq)?;
+        let body = leaf.body().and_then(|body| Document::from_canonical(body).ok());
+        let erasure = body.and_then(|body| Erasure::from_document(&body, seq).ok());
+        if let Some(it) =
+            erasure.as_ref().filter(|it| LogFacts::is_expiry(it, leaf.actor.as_deref()))
+        {
+            let (records, last) = self.expiries.last().copied().unwrap_or_default();
+            let last = last.max(it.positions.last().unwrap_or(0));
+            self.expiries.push((records.saturating_add(it.records), last));
+        }
+        Ok(erasure)
+    }
+
+    /// Finds erasures that `facts` pass off as expiry.
+    fn check_facts(&self, facts: &LogFacts, reader: &mut LedgerReader) -> Result<Option<String>> {
+        let Some((records, until)) = facts.expired else { return Ok(None) };
+        let is_true = match self.expiries.get(self.expiries.partition_point(|it| it.0 < records)) {
+            Some(&(_, last)) => leaf(reader.read_leaf(last)?, last)?.time_us <= until.micros(),
+            None => false,
+        };
+        Ok((!is_true).then(|| {
+            format!(
+                "states that {records} records up to {until} have expired, but the log has fewer"
+            )
+        }))
+    }
+
     /// Continues after `seen`, if `ledger` has these leaves.
     pub fn resume(ledger: &Ledger, seen: Seen) -> Result<Log> {
         let (tiles, mut reader) = (ledger.tiles(), ledger.reader());
         if seen.size > tiles.size() || root_at(&tiles, seen.size)? != seen.root {
             return Ok(Log::default());
         }
-        let mut erasures = Vec::new();
+        let (mut log, mut erasures) = (Log::default(), Vec::new());
         for seq in &seen.erasure_seqs {
-            erasures.extend(erasure_at(&mut reader, *seq)?.map(|erasure| (*seq, erasure)));
+            erasures.extend(log.erasure_at(&mut reader, *seq)?.map(|erasure| (*seq, erasure)));
         }
         let erased = Positions::from_runs(
             erasures.iter().flat_map(|(_, it)| it.positions.runs().iter().copied()),
         );
-        Ok(Log { seen, erasures, erased })
+        Ok(Log { seen, erasures, erased, ..log })
     }
 
     /// Why no statement of the first `end` leaves can be right.
@@ -89,11 +115,12 @@ impl Log {
                 LeafKind::Erasure => self.add_erasure(seq, &mut reader, proceed)?,
                 LeafKind::Settings => {
                     let body = leaf(reader.read(seq)?, seq)?.body();
+                    let facts = body.as_ref().and_then(|body| LogFacts::of_leaf(next.kind, body));
                     statements.extend(
                         body.is_none_or(|body| Statement::is_claimed(next.kind, &body))
                             .then_some(seq),
                     );
-                    None
+                    self.check_facts(&facts.unwrap_or_default(), &mut reader)?
                 }
                 _ => None,
             };
@@ -124,7 +151,7 @@ impl Log {
         let (replaced, word, bit) =
             (&mut self.seen.replaced, (prev_seq / 64) as usize, 1 << (prev_seq % 64));
         replaced.resize(replaced.len().max(word + 1), 0);
-        let is_second = replaced[word] & bit != 0;
+        let is_second = replaced[word] & bit != 0 && !bug!("audit_allows_two_endings");
         replaced[word] |= bit;
         Ok(is_second.then(|| format!("replaces leaf {prev_seq}, which was replaced before")))
     }
@@ -135,7 +162,7 @@ impl Log {
         reader: &mut LedgerReader,
         proceed: &dyn Fn() -> Result<()>,
     ) -> Result<Option<String>> {
-        let Some(erasure) = erasure_at(reader, seq)? else {
+        let Some(erasure) = self.erasure_at(reader, seq)? else {
             return Ok(Some("is not a valid erasure".to_owned()));
         };
         let mut new = erasure.positions.clone();

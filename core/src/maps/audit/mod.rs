@@ -14,6 +14,7 @@ use crate::disk::found::read_found;
 use crate::disk::header::{FileHeader, FileKind, body_of, header_of, with_body};
 use crate::disk::replace::replace_file;
 use crate::error::{Code, Result};
+use crate::host::bugs::bug;
 use crate::ledger::Ledger;
 use crate::proof::answer::{Audited, StatedMap, Statement};
 use crate::proof::{LeafKind, Positions, hash_leaf, root_at};
@@ -26,7 +27,7 @@ const PROGRESS: &str = "audit";
 /// The result for one statement.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Finding {
-    /// Its maps are those of the log.
+    /// Its maps are those of the log. After [`Finding::Unchecked`], this names each map of that statement that is right.
     Right(Audited),
     /// The statement at this position is false, for this reason.
     Wrong(u64, String),
@@ -150,15 +151,15 @@ impl<'a> Audit<'a> {
         }
     }
 
-    fn audit(&mut self, seq: u64, is_wanted: bool) -> Result<Option<Finding>> {
-        let wrong = |why: String| Ok(Some(Finding::Wrong(seq, why)));
+    fn audit(&mut self, seq: u64, is_wanted: bool) -> Result<Vec<Finding>> {
+        let wrong = |why: String| Ok(vec![Finding::Wrong(seq, why)]);
         let leaf = log::leaf(self.ledger.read(seq)?, seq)?;
         let Some(body) = leaf.body() else { return wrong("its body is withheld".to_owned()) };
         let statement = match Statement::of_leaf(leaf.kind, seq, &body) {
             Ok(Some(statement)) => statement,
-            Ok(None) => return Ok(None),
+            Ok(None) => return Ok(Vec::new()),
             Err(error) if error.code() == Code::Unsupported => {
-                return Ok(Some(Finding::Unchecked(seq, error.detail().to_owned())));
+                return Ok(vec![Finding::Unchecked(seq, error.detail().to_owned())]);
             }
             Err(error) => return wrong(error.detail().to_owned()),
         };
@@ -183,11 +184,14 @@ impl<'a> Audit<'a> {
             return wrong(why.to_owned());
         }
         if !is_wanted {
-            return Ok(None);
+            return Ok(Vec::new());
         }
-        let mut findings = Vec::new();
-        for map in &statement.maps {
-            findings.extend(self.audit_map(seq, map)?);
+        let (mut findings, mut right_maps) = (Vec::new(), Vec::new());
+        for (at, map) in (0..).zip(&statement.maps) {
+            match self.audit_map(seq, map)? {
+                Some(finding) => findings.push(finding),
+                None => right_maps.push(at),
+            }
         }
         self.runs
             .retain(|run| statement.maps.iter().any(|map| map.definition == run.footer.definition));
@@ -199,10 +203,18 @@ impl<'a> Audit<'a> {
             leaf_hash: hash_leaf(&encoded),
             end,
             root: root_at(&self.ledger.tiles(), end)?,
+            map: None,
         };
         let worst =
             findings.into_iter().min_by_key(|finding| !matches!(finding, Finding::Wrong(..)));
-        Ok(worst.or(Some(Finding::Right(right))))
+        let of_map = |at: u64| Finding::Right(Audited { map: Some(at), ..right });
+        Ok(match worst {
+            None => vec![Finding::Right(right)],
+            Some(false_one @ Finding::Wrong(..)) => vec![false_one],
+            Some(unchecked) => {
+                [unchecked].into_iter().chain(right_maps.into_iter().map(of_map)).collect()
+            }
+        })
     }
 
     /// Builds one map of the statement at `seq`. Returns `None` if it is right.
@@ -250,7 +262,7 @@ impl<'a> Audit<'a> {
             .retain(|run| run.footer.definition != *definition || run.seqs().start >= made_end);
         self.runs.extend(runs);
         Ok(match (made, lost) {
-            (Ok(()), _) => (found != *map).then(|| {
+            (Ok(()), _) => (found != *map && !bug!("audit_trusts_roots")).then(|| {
                 Finding::Wrong(seq, format!("{name} differs from the one that the log gives"))
             }),
             (Err(_), Some(lost))

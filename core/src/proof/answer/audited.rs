@@ -3,6 +3,7 @@
 
 use std::fmt;
 
+use super::Claim;
 use crate::error::{Code, Error, Result};
 use crate::proof::keys::{expect_kind, sign_statement};
 use crate::proof::text::to_base64;
@@ -19,9 +20,17 @@ pub struct Audited {
     pub end: u64,
     /// Their root.
     pub root: Hash,
+    /// The position of the one map that is right, if others could not be built. `None` means all maps.
+    pub map: Option<u64>,
 }
 
 impl Audited {
+    /// Whether this covers the map of an answer.
+    pub fn vouches_for(&self, claim: &Claim) -> bool {
+        Audited { map: None, ..*self } == claim.statement
+            && self.map.is_none_or(|it| it == claim.map)
+    }
+
     /// The signed note.
     pub fn sign(&self, signer: &dyn Signer) -> Result<String> {
         Ok(sign_statement(&self.to_string(), &[signer])?.to_string())
@@ -32,7 +41,8 @@ impl fmt::Display for Audited {
     /// The text that is signed. Its second line is not a number, so it cannot pass for a checkpoint.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "blockdb/audit/v1\nstatement {} {}", self.seq, to_base64(&self.leaf_hash))?;
-        writeln!(f, "log {} {}", self.end, to_base64(&self.root))
+        writeln!(f, "log {} {}", self.end, to_base64(&self.root))?;
+        self.map.map_or(Ok(()), |map| writeln!(f, "map {map}"))
     }
 }
 
@@ -54,8 +64,8 @@ impl<'a> Auditor<'a> {
         Ok(key.zip(audits).map(|(key, audits)| Auditor { key, audits }))
     }
 
-    /// Returns the name of the auditor. Fails with `unverified` if no note about this statement has the signature.
-    pub(super) fn require(&self, audited: &Audited) -> Result<String> {
+    /// Returns the name of the auditor. Fails with `unverified` if no note about the map of `claim` has the signature.
+    pub(super) fn require(&self, claim: &Claim) -> Result<String> {
         let line = self.key.trim_start_matches('\u{FEFF}').trim();
         if line.contains('\n') {
             return Err(Error::invalid(
@@ -65,8 +75,10 @@ impl<'a> Auditor<'a> {
         let key = VerifierKey::parse(line)
             .map_err(|error| Error::invalid(format!("the auditor's key: {}", error.detail())))?;
         expect_kind(&key, KeyKind::Log)?;
-        let (text, audits) = (format!("{audited}\n"), self.audits.replace("\r\n", "\n"));
-        for rest in audits.split(&text).skip(1) {
+        let (audited, audits) = (claim.statement, self.audits.replace("\r\n", "\n"));
+        let texts = [None, Some(claim.map)].map(|map| format!("{}\n", Audited { map, ..audited }));
+        let after = |text| audits.split(text).skip(1).map(move |rest| (text, rest));
+        for (text, rest) in texts.iter().map(String::as_str).flat_map(after) {
             let note = Note::parse(&format!("{text}{}\n", rest.lines().next().unwrap_or_default()));
             // A crash of the auditor can leave half a line. It is followed by a whole note.
             let signers = note.and_then(|note| note.signers(std::slice::from_ref(&key)));

@@ -1,13 +1,14 @@
 //! Checks an answer, using only the keys that the caller configured. [`Checker`] takes it page by page, so that a client need not
 //! keep all of a long one.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 use super::expected::{Expected, Fate};
 use super::page::{Log, check_runs, value_of};
 use super::{
-    Audited, Auditor, Bound, Definition, Entry, Form, FoundRecord, Head, Page, Pieces, Question,
-    StatedMap, Statement, Totals, after, is_answer, key_bound, results,
+    Audited, Auditor, Bound, Definition, Entry, Form, FoundRecord, Head, LogFacts, Page, Pieces,
+    Question, StatedMap, Statement, Totals, after, is_answer, key_bound, results,
 };
 use crate::document::Document;
 use crate::error::{Code, Error, Reason, Result};
@@ -53,12 +54,18 @@ pub struct Claim {
     pub definition: Definition,
     /// The statement. The answer is complete for the leaves before its `end`.
     pub statement: Audited,
-    /// The time of the last of these leaves, in microseconds since 1970.
+    /// The position of the map in it.
+    pub map: u64,
+    /// The time of the last leaf before `covered`, in microseconds since 1970.
     pub time_us: i64,
     /// The leaves from the statement's end up to this position contain no record and no erasure.
     pub covered: u64,
     /// The number of erased records of the collection. Index maps and maps of personal keys leave them out.
     pub erased: u64,
+    /// The ended field and the expired records, if the answer states them.
+    pub facts: LogFacts,
+    /// Fields of the filter, each with a type of its values that the filter cannot match. The pages add them.
+    pub other_types: BTreeSet<(String, &'static str)>,
 }
 
 /// The facts that an answer proves, if its statement is right.
@@ -137,10 +144,7 @@ pub fn check_answer(
     }
     check_witnesses(&verified, options.log.witnesses_min.max(keys.witnesses_min()))?;
     Ok(AnswerVerdict {
-        auditor: options
-            .auditor
-            .map(|auditor| auditor.require(&checker.claim.statement))
-            .transpose()?,
+        auditor: options.auditor.map(|auditor| auditor.require(&checker.claim)).transpose()?,
         claim: checker.claim,
         collection: collection_of(&checkpoint.origin).to_owned(),
         checkpoint: checkpoint.clone(),
@@ -275,11 +279,21 @@ impl Checker {
         let claim = Claim {
             question: head.question.clone(),
             definition: map.definition.clone(),
-            statement: Audited { seq: leaf.seq, leaf_hash: hash_leaf(&shown.leaf), end, root },
-            time_us: leaves[0].time_us,
+            statement: Audited {
+                seq: leaf.seq,
+                leaf_hash: hash_leaf(&shown.leaf),
+                end,
+                root,
+                map: None,
+            },
+            map: head.map,
+            time_us: leaves[(covered - end) as usize].time_us,
             covered,
             erased,
+            facts: LogFacts::of_note(&head.checkpoint, &log, end)?,
+            other_types: BTreeSet::new(),
         };
+        claim.check_facts()?;
         claim.require(head.question.as_of_seq.map_or(0, |seq| seq.saturating_add(1)))?;
         let (collection, totals) = (leaf.collection, Totals::default());
         Ok(Checker {
@@ -363,6 +377,7 @@ impl Checker {
             let ending = entries.iter().find(|it| it.seq == place.seq && it.by > 0);
             self.ended_by = self.ended_by.or(ending.map(|it| it.by));
         }
+        self.claim.note_types(&self.map, page);
         (self.rest.start, self.totals) = (next, totals);
         Ok(records)
     }

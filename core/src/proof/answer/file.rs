@@ -11,7 +11,8 @@ use super::hashes::Secret;
 use super::{Bound, Form, Question, Sum, Totals};
 use crate::document::Document;
 use crate::error::{Code, Error, Result};
-use crate::proof::leaf::{Decoded, fixed};
+use crate::limits::FRESH_US;
+use crate::proof::leaf::{Decoded, decode_leaf, fixed};
 use crate::proof::{ConsistencyProof, Hash, Opening, violation};
 
 /// The first bytes of an answer: the text `blockdb/answer@1`.
@@ -172,6 +173,10 @@ impl Pieces<'_> {
             ));
         }
         self.0 = self.0.strip_prefix(ANSWER_MARK).ok_or_else(|| violation("not an answer"))?;
+        self.head_without_mark()
+    }
+
+    pub(super) fn head_without_mark(&mut self) -> Result<Head> {
         self.take("head", Head::read, Head::write)
     }
 
@@ -203,6 +208,12 @@ impl Iterator for Pieces<'_> {
 }
 
 impl Head {
+    /// Whether a database that can write would give a newer answer at the time `now_us`. Nothing is verified.
+    pub fn is_stale(&self, now_us: i64) -> bool {
+        let last = self.leaves.last().and_then(|shown| decode_leaf(&shown.leaf).ok());
+        self.question.as_of_seq.is_none() && last.is_some_and(|it| it.time_us < now_us - FRESH_US)
+    }
+
     /// The beginning of the file: the mark and the head.
     pub fn encode(&self) -> Vec<u8> {
         written(ANSWER_MARK.to_vec(), |out| self.write(out))
@@ -280,13 +291,13 @@ impl Page {
     }
 }
 
-fn written(start: Vec<u8>, write: impl FnOnce(&mut Out) -> Written) -> Vec<u8> {
+pub(super) fn written(start: Vec<u8>, write: impl FnOnce(&mut Out) -> Written) -> Vec<u8> {
     let mut out = Encoder::new(start);
     write(&mut out).expect("writing to a vector cannot fail");
     out.into_writer()
 }
 
-fn write_leaves(leaves: &[ShownLeaf], path: &[Hash], out: &mut Out) -> Written {
+pub(super) fn write_leaves(leaves: &[ShownLeaf], path: &[Hash], out: &mut Out) -> Written {
     out.array(leaves.len() as u64)?;
     for ShownLeaf { leaf, opening } in leaves {
         match opening {
@@ -312,7 +323,7 @@ fn write_entry(entry: &ShownEntry, out: &mut Out) -> Written {
 }
 
 /// Memory grows with the items that are there, and not with the stated length.
-fn read_list<T>(
+pub(super) fn read_list<T>(
     from: &mut Decoder<'_>,
     read: fn(&mut Decoder<'_>) -> Decoded<T>,
 ) -> Decoded<Vec<T>> {
@@ -324,7 +335,7 @@ fn read_list<T>(
     Ok(items)
 }
 
-fn read_hashes(from: &mut Decoder<'_>) -> Decoded<Vec<Hash>> {
+pub(super) fn read_hashes(from: &mut Decoder<'_>) -> Decoded<Vec<Hash>> {
     Ok(from.bytes()?.as_chunks().0.to_vec())
 }
 
@@ -333,7 +344,7 @@ fn read_bound(from: &mut Decoder<'_>) -> Decoded<Bound> {
     Ok(Bound { bytes: from.bytes()?.to_vec(), seq: from.u64()? })
 }
 
-fn read_leaf(from: &mut Decoder<'_>) -> Decoded<ShownLeaf> {
+pub(super) fn read_leaf(from: &mut Decoder<'_>) -> Decoded<ShownLeaf> {
     let (length, leaf) = (from.array()?, from.bytes()?.to_vec());
     let opening = match length {
         Some(3) => Some(Opening { salt: fixed(from.bytes()?)?, body: from.bytes()?.to_vec() }),

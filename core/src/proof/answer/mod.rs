@@ -12,6 +12,7 @@
 //! | run | the entries of the leaves `first..end`, with a tree of their own. A map consists of runs |
 //! | ending | the entry that says that a later revision has replaced a record |
 //! | statement | a leaf of the log with the root of each map |
+//! | facts | a leaf before the statement that names the ended field, and counts the expired records |
 //! | window | the entries between the two bounds that follow from a question |
 //! | audit | building the runs again from the log, and comparing their roots |
 //!
@@ -23,9 +24,12 @@ mod audited;
 mod check;
 mod definition;
 mod expected;
+mod facts;
 mod file;
 pub mod hashes;
+mod meaning;
 mod page;
+pub mod period;
 mod question;
 mod statement;
 
@@ -34,6 +38,7 @@ pub use audited::{Audited, Auditor};
 pub use check::{AnswerOptions, AnswerVerdict, Checker, Claim, OTHER_QUESTION, check_answer};
 pub use definition::{Definition, Kinds};
 pub use expected::Fate;
+pub use facts::LogFacts;
 pub use file::{
     ANSWER_MARK, Answer, Content, Head, Page, Pieces, Running, ShownEntry, ShownLeaf, ShownRun,
     is_answer,

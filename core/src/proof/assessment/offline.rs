@@ -5,6 +5,7 @@ use super::{Assessment, FUTURE_US_MAX, Reader, Shown, Standing};
 use crate::document::Timestamp;
 use crate::error::Result;
 use crate::proof::answer::{AnswerOptions, AnswerVerdict, Pieces, check_answer};
+use crate::proof::period::PeriodVerdict;
 use crate::proof::{CheckOptions, Checkpoint, Note, Receipt, Verdict, check};
 use crate::text::refuse_file_name;
 
@@ -103,15 +104,33 @@ impl Reader<'_> {
                 assessment.limit("audit", Standing::Claimed, text);
             }
         }
-        if claim.erased > 0 {
-            let text = format!(
-                "the collection has {} erased records; indexes and personal keys leave them out",
-                claim.erased
-            );
-            assessment.limit("erasures", Standing::Open, text);
-        }
+        claim.assess(assessment);
         verdict.expected.iter().for_each(|fate| fate.assess(assessment));
         Ok(())
+    }
+
+    /// Adds up to where the valid proof of a period is complete, as [`Reader::assess_result`] does.
+    pub fn assess_period(
+        &self,
+        assessment: &mut Assessment,
+        verdict: &PeriodVerdict,
+        is_asked: bool,
+    ) {
+        let period = &verdict.period;
+        if self.assess_time(assessment, Some(period.time_us)) {
+            period.assess(assessment);
+        }
+        let held =
+            self.keys.checkpoint_for(&verdict.checkpoint.origin).map(|it| it.checkpoint.size);
+        let is_open = !period.is_closed && period.question.as_of_seq.is_none();
+        if let Some(held) = held.filter(|held| is_open && period.seqs.end < *held) {
+            let text = format!(
+                "the period is complete only for {} leaves, and your checkpoint has {held}; request a new file",
+                period.seqs.end
+            );
+            let add = if is_asked { Assessment::require } else { Assessment::mention };
+            add(assessment, "time", Standing::Open, text);
+        }
     }
 
     /// Compares the time up to which a result is complete with the reader's clock and requirement. `None` means that it ends at a

@@ -8,6 +8,7 @@
 //! Writers hash nothing. Every replica builds full runs, and only the leader makes tails and statements. An erasure ends the use
 //! of all earlier statements, because their runs have its entries.
 
+mod facts;
 mod schedule;
 mod stating;
 
@@ -20,8 +21,8 @@ use crate::error::{Code, Error, Result};
 use crate::host::sync::Mutex;
 use crate::host::sync::atomic::{AtomicU64, Ordering};
 use crate::maps::{Builder, FOLDER, Folder, Run, stated};
-use crate::proof::Erasures;
-use crate::proof::answer::{Definition, Statement};
+use crate::proof::answer::{Definition, LogFacts, Statement};
+use crate::proof::{Erasures, LeafKind};
 use crate::shard::core::Core;
 use crate::shard::environment::Environment;
 use crate::sorting::ColdSort;
@@ -32,12 +33,15 @@ pub use schedule::MapProgress;
 const MARKER: &str = ".statement";
 /// A statement is kept for so long after its last use, for cursors and for witnesses.
 const KEPT_US: u64 = 60_000_000;
+/// So many leaves before the end of a statement are searched for its facts after the opening.
+const FACTS_DISTANCE_MAX: u64 = 256;
 
 /// The maps of one collection. The locks are taken in the order of the fields.
 #[derive(Debug)]
 pub struct Maps {
-    /// Held while a statement is made. It has the time until which earlier ones count for the rate, in monotonic microseconds.
-    stating: Mutex<u64>,
+    /// Held while a statement is made. It has the time until which earlier ones count for the rate, in monotonic microseconds,
+    /// and the facts for the next one.
+    stating: Mutex<(u64, facts::Gathered)>,
     /// Held while full runs are built.
     building: Mutex<()>,
     /// Held while tails are built.
@@ -68,6 +72,10 @@ pub struct Stated {
     pub seq: u64,
     /// Its content.
     pub statement: Statement,
+    /// The time of its leaf, in microseconds since 1970.
+    pub time_us: i64,
+    /// The position and the content of the leaf with its facts, if there are any.
+    pub facts: Option<(u64, LogFacts)>,
     /// The runs of each of its maps.
     pub runs: Vec<Vec<Arc<Run>>>,
     /// When it was last used, in monotonic microseconds. 0 if this was before the opening.
@@ -172,6 +180,7 @@ impl Core {
             Some(Err(error)) if error.code() == Code::Corrupt => None,
             read => read.transpose()?.flatten(),
         };
+        let time_us = leaf.as_ref().map_or(0, |leaf| leaf.time_us);
         let read = leaf.and_then(|leaf| Statement::of_leaf(leaf.kind, seq, &leaf.body()?).ok()?);
         let Some(statement) = read else { return Ok(None) };
         let of_maps = statement.maps.iter().map(|map| {
@@ -181,7 +190,26 @@ impl Core {
             own.filter(|own| stated(&map.definition, own) == *map)
         });
         let runs: Option<Vec<_>> = of_maps.collect();
-        Ok(runs.map(|runs| Stated { seq, statement, runs, used_us: AtomicU64::new(0) }))
+        let Some(runs) = runs else { return Ok(None) };
+        let facts = match self.facts_before(statement.end) {
+            Err(error) if error.code() == Code::Corrupt => return Ok(None),
+            facts => facts?,
+        };
+        Ok(Some(Stated { seq, statement, time_us, facts, runs, used_us: AtomicU64::new(0) }))
+    }
+
+    /// The facts of the statement that covers `end` leaves. Only the writes of a moment can follow them.
+    fn facts_before(&self, end: u64) -> Result<Option<(u64, LogFacts)>> {
+        let first = end.saturating_sub(FACTS_DISTANCE_MAX).max(self.ledger.archived_end()?);
+        let mut reader = self.ledger.reader();
+        for seq in (first..end).rev() {
+            if reader.read_leaf(seq)?.is_some_and(|leaf| leaf.kind == LeafKind::Settings) {
+                let facts =
+                    reader.read(seq)?.and_then(|it| LogFacts::of_leaf(it.kind, &it.body()?));
+                return Ok(facts.filter(|it| *it != LogFacts::default()).map(|facts| (seq, facts)));
+            }
+        }
+        Ok(None)
     }
 
     /// The statements from which this node can answer, the oldest first.

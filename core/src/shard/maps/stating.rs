@@ -6,11 +6,12 @@ use std::time::Duration;
 use super::Stated;
 use super::schedule::unbroken;
 use crate::error::{Code, Error, Reason, Result, Storage, Violation};
+use crate::host::bugs::bug;
 use crate::host::sync::atomic::AtomicU64;
 use crate::host::{Background, supervision};
 use crate::maps::{Builder, Run, stated};
 use crate::proof::LeafKind;
-use crate::proof::answer::{RUNS_MAX, Statement};
+use crate::proof::answer::{LogFacts, RUNS_MAX, Statement};
 use crate::shard::Shard;
 use crate::shard::commit::acts::add_own_leaf;
 use crate::shard::commit::committer::Work;
@@ -42,24 +43,31 @@ impl Shard {
             2 => core
                 .look_with(&mut core.ledger.reader(), seq + 1)?
                 .is_none_or(|it| it.kind == LeafKind::BlockHeader),
-            _ => false,
+            _ => bug!("statement_never_renewed"),
         };
         let has_all =
             wanted.iter().all(|definition| maps.iter().any(|map| map.definition == *definition));
         Ok((has_all && (*end >= view.end_seq || *end == seq && is_last)).then_some(newest))
     }
 
-    /// Returns a statement that is complete for all leaves of `asked`. Callers at the same time share one. It is not signed yet.
-    pub fn state_maps(&self, asked: &View) -> Result<Arc<Stated>> {
+    /// Returns a statement that is complete for all leaves of `asked`, and not older than `since_us`. Callers at the same time
+    /// share one. It is not signed yet.
+    pub fn state_maps(&self, asked: &View, since_us: i64) -> Result<Arc<Stated>> {
         let (env, core, name) = (&*self.env, &asked.core, &asked.descriptor.name);
         let deadline_us = env.host.clock.monotonic_us() + PATIENCE_US;
         supervision::rest();
-        let mut counted_until_us = core.maps.stating.lock();
+        let mut turn = core.maps.stating.lock();
+        let (counted_until_us, gathered) = &mut *turn;
+        let mut written: Option<(u64, LogFacts)> = None;
         loop {
             // The permit must be taken before the state is read (`shard/replica/epoch.rs`).
             let permit = self.permit()?;
             let view = self.snapshot().view_of(core, name)?.clone();
-            if let Some(current) = self.current_statement(&view.clone().before(asked.end_seq))? {
+            let current = self.current_statement(&view.clone().before(asked.end_seq))?;
+            // A statement of this call counts as new, also if the clock was set back meanwhile.
+            if let Some(current) =
+                current.filter(|it| it.time_us >= since_us || it.seq >= asked.end_seq)
+            {
                 return Ok(current);
             }
             let proceed = || {
@@ -79,11 +87,19 @@ impl Shard {
                 continue;
             }
             let counted_us = self.rate_allows(&view, *counted_until_us)?;
+            if counted_us.is_some() {
+                // The statement covers their leaf. After the statement, it would end the leaves for which an answer is complete.
+                let facts = gathered.update(self, &view)?;
+                if facts != written.as_ref().map(|it| it.1.clone()).unwrap_or_default() {
+                    written = Some((self.commit_facts(&view, permit, &facts)?, facts));
+                    continue;
+                }
+            }
             let draft = counted_us.map(|_| self.draft(&view, &proceed)).transpose()?.flatten();
             match draft.zip(counted_us) {
                 Some((draft, counted_us)) => {
                     *counted_until_us = counted_us;
-                    self.commit_statement(&view, permit, draft)?;
+                    self.commit_statement(&view, permit, draft, written.clone())?;
                 }
                 None if env.host.background == Background::Threads => {
                     env.progress.wait(seen, Some(LOOK))
@@ -100,10 +116,14 @@ impl Shard {
         let now_us = self.env.host.clock.monotonic_us();
         let until_us = counted_until_us.max(now_us) + interval_us;
         match until_us <= now_us + burst * interval_us {
-            false if expires => Err(Error::new(
-                Code::RateLimited,
-                "a collection whose records expire gets one statement per minute; wait, or ask for the last one with `last`",
-            )),
+            false if expires => {
+                let seconds = (until_us - now_us - burst * interval_us).div_ceil(1_000_000);
+                let detail = format!(
+                    "a collection whose records expire gets one statement per minute; ask again in {seconds} s, or ask for the \
+                     last one with `last`"
+                );
+                Err(Error::new(Code::RateLimited, detail))
+            }
             // Without threads, no time passes while this one waits.
             is_allowed => {
                 Ok((is_allowed || self.env.host.background == Background::Manual)
@@ -192,9 +212,11 @@ impl Shard {
         view: &View,
         permit: Permit,
         (statement, runs): Draft,
+        facts: Option<(u64, LogFacts)>,
     ) -> Result<()> {
         let (env, core, body) = (&*self.env, &view.core, statement.to_document()?);
-        let mut stated = Stated { seq: 0, statement, runs, used_us: AtomicU64::new(0) };
+        let used_us = AtomicU64::new(0);
+        let mut stated = Stated { seq: 0, statement, time_us: 0, facts, runs, used_us };
         let gate = core.gate.read();
         self.snapshot().view_of(core, &view.descriptor.name)?;
         if !stated.knows(&core.erasures_for_table()) {
@@ -208,6 +230,7 @@ impl Shard {
         let unplaced =
             || Error::new(Code::Internal, "a statement was committed without a position");
         stated.seq = committed.first_seqs.first().copied().ok_or_else(unplaced)?;
+        stated.time_us = committed.time_us;
         stated.note_use(env);
         let marker = core.maps.marker(stated.seq);
         core.with_maps(|held| {

@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use crate::error::{Code, Result};
 use crate::proof::LeafKind;
-use crate::proof::answer::Statement;
+use crate::proof::answer::{LogFacts, Statement};
 use crate::shard::state::View;
 
 impl View {
@@ -66,7 +66,7 @@ impl View {
     }
 
     /// Returns when a record or a change of settings was last written, in microseconds since the epoch. `None` if nothing
-    /// was written since the collection was created. A statement is not a change. Reads no documents of records.
+    /// was written since the collection was created. Statements and their facts are not changes. Reads no documents of records.
     pub fn last_changed_us(&self) -> Result<Option<i64>> {
         for seq in (0..self.end_seq).rev() {
             let leaf = match self.core.pending.get(seq) {
@@ -89,6 +89,9 @@ impl View {
 
     fn is_statement(&self, seq: u64) -> Result<bool> {
         let leaf = self.core.read(seq)?;
-        Ok(leaf.body().is_some_and(|body| Statement::is_claimed(leaf.kind, &body)))
+        let is_claimed = |body| {
+            Statement::is_claimed(leaf.kind, &body) || LogFacts::is_claimed(leaf.kind, &body)
+        };
+        Ok(leaf.body().is_some_and(is_claimed))
     }
 }

@@ -82,7 +82,7 @@ impl Audits {
                 .is_some_and(|it| !it.is_empty());
             let due = audits.newest.values().filter(|it| !(it.is_signed && has_notes));
             let notes = due.map(|&Newest { seq, leaf_hash, end, root, .. }| {
-                Audited { seq, leaf_hash, end, root }.sign(&key)
+                Audited { seq, leaf_hash, end, root, map: None }.sign(&key)
             });
             audits.append(host, &notes.collect::<Result<String>>()?)?;
             audits.newest.values_mut().for_each(|it| it.is_signed = true);
@@ -117,10 +117,11 @@ impl Audits {
 
     /// Signs the statements, if the monitor has a key, and remembers the last one.
     fn sign(&mut self, host: &Host, collection: &str, right: &[Audited]) -> Result<()> {
-        let Some(&Audited { seq, leaf_hash, end, root }) = right.last() else { return Ok(()) };
-        if let Some(key) = &self.key {
+        if let Some(key) = self.key.as_ref().filter(|_| !right.is_empty()) {
             self.append(host, &right.iter().map(|it| it.sign(key)).collect::<Result<String>>()?)?;
         }
+        let whole = right.iter().rfind(|it| it.map.is_none());
+        let Some(&Audited { seq, leaf_hash, end, root, .. }) = whole else { return Ok(()) };
         self.newest.insert(
             collection.to_owned(),
             Newest { seq, leaf_hash, end, root, is_signed: self.key.is_some() },
@@ -185,6 +186,7 @@ impl Monitor {
             self.log(Level::Warning, &format!("{collection}: {detail}"));
         }
         self.audits.sign(&self.memory.host, collection, &right)?;
+        right.retain(|it| it.map.is_none());
         if !right.is_empty() {
             self.log(
                 Level::Info,

@@ -6,6 +6,7 @@ use super::proofs::{Findings, examine};
 use crate::error::Result;
 use crate::proof::answer::{AnswerOptions, check_answer};
 use crate::proof::assessment::{Reader, Shown};
+use crate::proof::period::check_period;
 use crate::proof::{self, Assessment, CheckOptions, Standing, Verdict};
 
 /// Checks the data of a file. `log` applies to each record. With `asked`, the file must prove that this result is complete.
@@ -26,6 +27,11 @@ pub fn assess(
     {
         **verdict = check_answer(answer, &keys, AnswerOptions { log: log.of_record(), ..asked })?;
     }
+    if let (Completeness::Period(_), Some(period), Some(asked)) =
+        (&findings.completeness, answer, asked)
+    {
+        check_period(period, &keys, AnswerOptions { log: log.of_record(), ..asked })?;
+    }
     let shown = Shown { proof: file.since.as_ref(), ..largest(&findings) };
     let of_records = findings.records.iter().map(|record| record.witnesses.len()).min();
     let of_result = of_result(&findings.completeness).map(|shown| shown.witnesses.len());
@@ -43,6 +49,9 @@ pub fn assess(
     match (&findings.completeness, asked) {
         (Completeness::Stated(verdict), _) => {
             reader.assess_result(&mut assessment, verdict, asked)?
+        }
+        (Completeness::Period(verdict), _) => {
+            reader.assess_period(&mut assessment, verdict, asked.is_some())
         }
         (Completeness::NotClaimed, None) => assessment.incomplete(),
         (Completeness::NotClaimed, Some(_)) => {
@@ -76,6 +85,7 @@ pub fn largest(findings: &Findings<Verdict>) -> Shown<'_> {
 fn of_result(completeness: &Completeness) -> Option<Shown<'_>> {
     let (checkpoint, witnesses, replaces) = match completeness {
         Completeness::Stated(it) => (&it.checkpoint, &it.witnesses, &it.replaces),
+        Completeness::Period(it) => (&it.checkpoint, &it.witnesses, &it.replaces),
         Completeness::NotClaimed | Completeness::Unverified(_) => return None,
     };
     Some(Shown { checkpoint, witnesses, proof: None, replaces: replaces.as_ref() })

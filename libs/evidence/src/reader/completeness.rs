@@ -6,8 +6,9 @@
 use std::collections::BTreeSet;
 
 use crate::error::{Code, Error, Result};
-use crate::proof::answer::{AnswerOptions, AnswerVerdict, Form, Pieces, check_answer};
-use crate::proof::{CheckOptions, Checkpoint, VerifierKeys, compare};
+use crate::proof::answer::{AnswerOptions, AnswerVerdict, Form, Head, Pieces, check_answer};
+use crate::proof::period::{self, PeriodVerdict};
+use crate::proof::{CheckOptions, Checkpoint, Note, VerifierKeys, compare};
 
 /// Whether the records of a file are all that match a question.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -18,6 +19,8 @@ pub enum Completeness {
     Unverified(String),
     /// They are all records of this answer, if the operator's statement is right.
     Stated(Box<AnswerVerdict>),
+    /// They are all records of this period. The log itself shows this.
+    Period(Box<PeriodVerdict>),
 }
 
 impl Completeness {
@@ -29,41 +32,38 @@ impl Completeness {
         options: CheckOptions<'_>,
     ) -> Result<Completeness> {
         // An expected key is compared with each record. The question can be any filter that matches them.
-        let verdict = match verdict_of(answer, keys, CheckOptions { key: None, ..options }) {
-            // Witnesses sign a new statement some seconds later. The records are proven without it.
-            Err(error) if error.code() == Code::Unverified => {
-                return Ok(Completeness::Unverified(error.detail().to_owned()));
-            }
-            verdict => verdict?,
-        };
-        let link = Pieces(answer).head()?.since;
-        compare(anchor, &verdict.checkpoint, link.as_ref()).map_err(|error| {
+        let (completeness, head, shown) =
+            match read(answer, keys, CheckOptions { key: None, ..options }) {
+                // Witnesses sign a new statement some seconds later. The records are proven without it.
+                Err(error) if error.code() == Code::Unverified => {
+                    return Ok(Completeness::Unverified(error.detail().to_owned()));
+                }
+                read => read?,
+            };
+        let checkpoint = Checkpoint::parse_text(Note::parse(&head.checkpoint)?.text())?;
+        compare(anchor, &checkpoint, head.since.as_ref()).map_err(|error| {
             let detail = "it is not shown to be of the same history as the records";
             refusal(&format!("{detail}: {}", error.detail()))
         })?;
-        let shown = verdict.records.iter().filter(|found| found.content.is_ok());
-        let shown: BTreeSet<u64> = shown.map(|found| found.leaf.seq).collect();
         if let Some(seq) = shown.symmetric_difference(seqs).next() {
             return Err(match shown.contains(seq) {
                 true => left_out(*seq),
                 false => refusal(&format!("it does not have leaf {seq}, which the file shows")),
             });
         }
-        Ok(Completeness::Stated(Box::new(verdict)))
+        Ok(completeness)
     }
 }
 
-/// Checks the answer of a file without receipts. It must prove that no record matches, except erased ones.
+/// Checks the answer of a file without receipts. It must prove that no record matches, except erased ones. Also returns its signed
+/// checkpoint.
 pub(super) fn absence(
     answer: &[u8],
     keys: &VerifierKeys,
     options: CheckOptions<'_>,
-) -> Result<AnswerVerdict> {
-    let verdict = verdict_of(answer, keys, options)?;
-    match verdict.records.iter().find(|found| found.content.is_ok()) {
-        Some(found) => Err(left_out(found.leaf.seq)),
-        None => Ok(verdict),
-    }
+) -> Result<(Completeness, String)> {
+    let (completeness, head, shown) = read(answer, keys, options)?;
+    shown.first().map_or(Ok((completeness, head.checkpoint)), |seq| Err(left_out(*seq)))
 }
 
 /// See [`Claim::earlier_position`](crate::proof::answer::Claim::earlier_position).
@@ -72,16 +72,29 @@ pub fn earlier_position(claim: &crate::proof::answer::Claim) -> Option<u64> {
     claim.earlier_position()
 }
 
-fn verdict_of(answer: &[u8], keys: &VerifierKeys, log: CheckOptions<'_>) -> Result<AnswerVerdict> {
+/// Checks an answer or the proof of a period. Also returns its head, and the positions of the records that need receipts.
+fn read(
+    answer: &[u8],
+    keys: &VerifierKeys,
+    log: CheckOptions<'_>,
+) -> Result<(Completeness, Head, BTreeSet<u64>)> {
     let options = AnswerOptions { log, ..AnswerOptions::default() };
-    let verdict = check_answer(answer, keys, options).map_err(|error| match error.code() {
+    let refused = |error: Error| match error.code() {
         Code::Unverified | Code::Unsupported => error.within("the answer"),
         _ => refusal(error.detail()),
-    })?;
-    match verdict.claim.question.form {
-        Form::Totals => Err(refusal("it has totals instead of records")),
-        Form::Records | Form::History => Ok(verdict),
+    };
+    if period::is_period(answer) {
+        let verdict = period::check_period(answer, keys, options).map_err(refused)?;
+        let shown = verdict.period.records.clone();
+        return Ok((Completeness::Period(Box::new(verdict)), period::decode(answer)?, shown));
     }
+    let verdict = check_answer(answer, keys, options).map_err(refused)?;
+    if verdict.claim.question.form == Form::Totals {
+        return Err(refusal("it has totals instead of records"));
+    }
+    let shown = verdict.records.iter().filter(|found| found.content.is_ok());
+    let shown = shown.map(|found| found.leaf.seq).collect();
+    Ok((Completeness::Stated(Box::new(verdict)), Pieces(answer).head()?, shown))
 }
 
 fn left_out(seq: u64) -> Error {

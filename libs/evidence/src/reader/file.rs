@@ -10,6 +10,7 @@ use sha2::{Digest, Sha256};
 
 use crate::error::{Code, Error, Result};
 use crate::proof::ConsistencyProof;
+use crate::proof::period::is_period;
 use crate::text::{decode, hex, without_mark};
 
 /// Records in one file. A browser shows this many within seconds.
@@ -22,6 +23,11 @@ const MEDIA_TYPE: &str = "application/vnd.blockdb.evidence";
 /// The text before the data block.
 pub const OPENING: &str = "<script type=\"application/vnd.blockdb.evidence\">\n";
 const CLOSING: &str = "</script>";
+/// The text between the data block and the proof of a period. This has an element of its own, so that readers without periods
+/// still check the receipts.
+pub const PERIOD_OPENING: &str = "</script><script type=\"application/vnd.blockdb.period\">\n";
+/// The first line of a data block without receipts that such a proof follows.
+pub const EMPTY_PERIOD_VERSION_LINE: &str = "blockdb/evidence@4";
 /// The first line of the data block.
 pub const VERSION_LINE: &str = "blockdb/evidence@1";
 /// The first line of a data block with an answer. Readers without answers then report a newer format, and no damage.
@@ -56,7 +62,7 @@ pub struct EvidenceFile {
     pub remarks: Remarks,
     /// The consistency proof from the reader's checkpoint to the larger of the anchor and the answer's checkpoint.
     pub since: Option<ConsistencyProof>,
-    /// The answer that proves that no record was left out.
+    /// The answer or the proof of a period, which proves that no record was left out.
     pub answer: Option<Vec<u8>>,
     /// The receipts in CBOR. Without an answer, there is at least one.
     pub receipts: Vec<Vec<u8>>,
@@ -83,8 +89,9 @@ impl EvidenceFile {
         let html = decode(bytes).map_err(|error| changed(&format!("it is {}", error.detail())))?;
         let html = html.replace("\r\n", "\n").replace('\r', "\n");
         let (before, block, after) = split(&html)?;
+        let (period, after) = split_period(after)?;
         let page_hash = hex(&Sha256::new().chain_update(before).chain_update(after).finalize());
-        parse_block(block, page_hash)
+        parse_block(block, period, page_hash)
     }
 }
 
@@ -110,7 +117,15 @@ fn split(html: &str) -> Result<(&str, &str, &str)> {
     Ok((before, &rest[..end], &rest[end..]))
 }
 
-fn parse_block(block: &str, page_hash: String) -> Result<EvidenceFile> {
+/// Returns the proof of a period at the beginning of `text`, and the text after it.
+fn split_period(text: &str) -> Result<(Option<Vec<u8>>, &str)> {
+    let Some(rest) = text.strip_prefix(PERIOD_OPENING) else { return Ok((None, text)) };
+    let (line, after) = rest.split_once('\n').unwrap_or_default();
+    let period = STANDARD.decode(line).ok().filter(|bytes| is_period(bytes));
+    Ok((Some(period.ok_or_else(|| changed("the proof of its period is malformed"))?), after))
+}
+
+fn parse_block(block: &str, period: Option<Vec<u8>>, page_hash: String) -> Result<EvidenceFile> {
     // All versions end with the checksum, so that damage is never reported as a newer version.
     let covered = &block[..block.rfind("\nsha256 ").map_or(0, |at| at + 1)];
     if block[covered.len()..] != checksum_line(covered) {
@@ -119,6 +134,7 @@ fn parse_block(block: &str, page_hash: String) -> Result<EvidenceFile> {
     let mut lines = covered.split_terminator('\n').peekable();
     let (allows_answer, since) = match lines.next() {
         Some(VERSION_LINE) => (false, None),
+        Some(EMPTY_PERIOD_VERSION_LINE) if period.is_some() => (false, None),
         Some(ANSWER_VERSION_LINE) => (true, None),
         Some(SINCE_VERSION_LINE) => (true, Some(since_of(lines.next().unwrap_or_default())?)),
         Some(line) if line.starts_with("blockdb/evidence@") => {
@@ -132,6 +148,10 @@ fn parse_block(block: &str, page_hash: String) -> Result<EvidenceFile> {
         .map_err(|error| changed(&format!("its remarks are invalid: {error}")))?;
     let answer = lines.next_if(|line| allows_answer && line.starts_with("answer "));
     let answer = answer.map(|line| value_of("answer", line)).transpose()?;
+    if answer.is_some() && period.is_some() {
+        return Err(changed("it has an answer and the proof of a period"));
+    }
+    let answer = answer.or(period);
     match lines.clone().count() {
         0 if answer.is_none() => return Err(changed("it contains no record")),
         0..=RECORDS_MAX => {}

@@ -9,7 +9,6 @@ use sha2::{Digest, Sha256};
 
 use super::completeness::{Completeness, absence, refusal};
 use crate::error::{Code, Error, Result};
-use crate::proof::answer::Pieces;
 use crate::proof::{
     CheckOptions, Checkpoint, Receipt, TlogProof, VerifiedCheckpoint, VerifierKey, VerifierKeys,
     compare,
@@ -98,13 +97,13 @@ fn examine_absence<T>(
     keys: &VerifierKeys,
     options: CheckOptions<'_>,
 ) -> Result<Findings<T>> {
-    let verdict = absence(answer, keys, options)?;
-    let signed = VerifiedCheckpoint::verify(&Pieces(answer).head()?.checkpoint, keys)?;
+    let (completeness, note) = absence(answer, keys, options)?;
+    let signed = VerifiedCheckpoint::verify(&note, keys)?;
     Ok(Findings {
         records: Vec::new(),
-        anchor: verdict.checkpoint.clone(),
+        anchor: signed.checkpoint().clone(),
         fingerprints: fingerprints_of_signers(&signed, keys),
-        completeness: Completeness::Stated(Box::new(verdict)),
+        completeness,
     })
 }
 

@@ -113,11 +113,11 @@ fn after_writes_between_the_query_and_the_answer_the_file_has_the_records_of_the
     for (key, total) in [("o-2", 5), ("o-4", 50), ("o-5", 26)] {
         shop.orders.put(key, doc! { "total": total }, None).unwrap();
     }
-    let evidence = complete(&shop.db, "orders", &large(), found, NOW).unwrap();
+    let evidence = complete(&shop.db, "orders", &large(), found, (NOW, false)).unwrap();
     assert_eq!(evidence.unanswered, None);
     assert_eq!(shop.shown(&evidence.html), ["o-4/1", "o-1/2", "o-5/1"]);
 
-    let evidence = complete(&shop.db, "orders", &limited, within_limit, NOW).unwrap();
+    let evidence = complete(&shop.db, "orders", &limited, within_limit, (NOW, false)).unwrap();
     assert!(evidence.unanswered.unwrap().detail.contains("the limit"));
     assert_eq!(shop.shown(&evidence.html), ["o-1/2", "o-2/1"]);
 }

@@ -4,7 +4,7 @@ use axum::http::header::{CACHE_CONTROL, CONTENT_DISPOSITION};
 use axum::http::{HeaderName, Method};
 use blockdb::host::Host;
 use blockdb::{Code, Error, Result, Timestamp};
-use blockdb_evidence::{Selection, collect};
+use blockdb_evidence::{Selection, collect_served};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::json;
 
@@ -78,7 +78,12 @@ async fn make_evidence(mut call: Call) -> Answer {
     let (body, name) = (call.text().await?, call.path("collection"));
     let selection = call.convert(body.len(), move || selection(&body)).await?;
     let now = Timestamp::from_micros(Host::real().clock.wall_us());
-    let evidence = call.run(move |app: &App| collect(&app.db, &name, &selection, now)).await?;
+    let evidence = call
+        .run(move |app: &App| {
+            let asks_witnesses = app.attesting().is_some_and(|it| !it.witnesses.load().is_empty());
+            collect_served(&app.db, &name, &selection, now, asks_witnesses)
+        })
+        .await?;
     let response = typed("text/html; charset=utf-8", evidence.html);
     let mut response = with(response, RECORDS, &evidence.records.to_string());
     if let Some(why) = evidence.unanswered {

@@ -191,11 +191,12 @@ const LOGS: &[Log] = &[
     }),
 ];
 
-fn word(finding: &Finding) -> &'static str {
+/// The result for a whole statement.
+fn word(finding: &Finding) -> Option<&'static str> {
     match finding {
-        Finding::Right(_) => "right",
-        Finding::Wrong(..) => "wrong",
-        Finding::Unchecked(..) => "unchecked",
+        Finding::Right(audited) => audited.map.is_none().then_some("right"),
+        Finding::Wrong(..) => Some("wrong"),
+        Finding::Unchecked(..) => Some("unchecked"),
     }
 }
 
@@ -215,7 +216,7 @@ fn the_audit_reports_every_false_statement() {
         let findings =
             Audit::new(&forge.ledger, &forge.scratch(), &|| Ok(())).run(&|_| true).unwrap();
         assert_eq!(
-            findings.iter().map(word).collect::<Vec<_>>(),
+            findings.iter().filter_map(word).collect::<Vec<_>>(),
             *expected,
             "{name}: {findings:?}"
         );
@@ -236,7 +237,7 @@ fn the_audit_reports_every_false_statement() {
 #[test]
 fn an_audit_that_continues_needs_no_erased_record_again_and_remembers_what_was_replaced() {
     let (mut forge, words) =
-        (small(), |forge: &Forge| round(forge).iter().map(word).collect::<Vec<_>>());
+        (small(), |forge: &Forge| round(forge).iter().filter_map(word).collect::<Vec<_>>());
     tell(&mut forge);
     assert_eq!(words(&forge), ["right"]);
     forge.put("k7", doc! { "customer": 5 });

@@ -2,6 +2,7 @@
 
 use blockdb::proof::Receipt;
 use blockdb::proof::answer::AnswerVerdict;
+use blockdb::proof::period::PeriodVerdict;
 use blockdb::{CheckedAnswer, Code, Error, Reason, Timestamp};
 use blockdb_audit::timestamp::Authority;
 use blockdb_evidence::{CheckedEvidence, Completeness};
@@ -47,6 +48,7 @@ impl Check {
         if output.is_json() {
             let complete = match &findings.completeness {
                 Completeness::Stated(verdict) => Some(json_field(verdict)),
+                Completeness::Period(verdict) => Some(json_field_of_period(verdict)),
                 _ => None,
             };
             for (place, checked) in records.iter_mut().enumerate() {
@@ -96,6 +98,23 @@ fn facts(evidence: &CheckedEvidence) -> Vec<(&'static str, String)> {
     };
     facts.extend(findings.fingerprints.iter().map(|key| ("key fingerprint", key.clone())));
     facts
+}
+
+/// [`json_field`] for a period, which has no statement. `erased` counts only its own records.
+fn json_field_of_period(verdict: &PeriodVerdict) -> String {
+    let (period, question) = (&verdict.period, &verdict.period.question);
+    let others = serde_json::json!({
+        "origin": verdict.checkpoint.origin,
+        "form": question.form.as_str(),
+        "as_of_seq": question.as_of_seq,
+        "count": period.records.len(),
+        "covered": period.seqs.end,
+        "time": Timestamp::from_micros(period.time_us).to_string(),
+        "statement_seq": null,
+        "erased": period.erased.records(),
+        "replaced": period.replaced,
+    });
+    format!("\"complete\":{{\"filter\":{},{}", question.filter.to_json(), &others.to_string()[1..])
 }
 
 /// The field `complete` of a line in JSON: some fields of the result of `check` for the answer alone.

@@ -2,6 +2,8 @@
 
 use std::path::Path;
 
+use blockdb::host::Host;
+use blockdb::proof::answer::Pieces;
 use blockdb::{Code, Db, Document, Error, ProveFindOptions, doc};
 use clap::Args;
 
@@ -84,7 +86,10 @@ impl Prove {
             Err(error) if error.code() == Code::ReadOnly => Ok(None),
             proven => proven.map(Some),
         };
-        let answer = cli.signed(already, prove)?;
+        let is_stale = |answer: &Vec<u8>| {
+            !last && Pieces(answer).head().is_ok_and(|it| it.is_stale(Host::real().clock.wall_us()))
+        };
+        let answer = cli.signed_now(already, is_stale, prove)?;
         let Some(path) = out else { return Ok(output.raw(&answer)?) };
         files::write(path, &answer)?;
         note(cli.output, &format!("the answer, {} bytes, is in {}", answer.len(), path.display()));

@@ -1,0 +1,147 @@
+//! The proof of all records of a period (`proof/answer/period.rs`). It is checked as a client does before it is returned.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
+use super::answers::{AnswerRequest, cannot_refresh};
+use super::{Proven, damaged, encoded};
+use crate::database::Database;
+use crate::document::Document;
+use crate::error::{Code, Error, Result};
+use crate::host::supervision;
+use crate::ledger::{Slot, StoredLeaf};
+use crate::limits::{FRESH_US, PERIOD_BYTES_MAX};
+use crate::proof::answer::period::{self, Period};
+use crate::proof::answer::{Form, Head, Question, ShownLeaf};
+use crate::proof::multi::multi_path;
+use crate::proof::{Checkpoint, Erasure, LeafKind, Opening, Positions};
+use crate::shard::environment::Durability;
+use crate::shard::state::View;
+use crate::shard::two_phase::Reach;
+
+impl Database {
+    /// Returns the proof of all records whose commit times match the filter. With `last`, the log ends at the last checkpoint
+    /// that witnesses have cosigned, and nothing is written.
+    pub fn prove_period(&self, name: &str, request: &AnswerRequest<'_>) -> Result<Vec<u8>> {
+        self.check_open()?;
+        let (question, env) = (&request.question, &self.shard.env);
+        let is_plain = question.form != Form::Totals && request.since.or(request.cursor).is_none();
+        let times = period::times_of(&question.filter).filter(|_| is_plain).ok_or_else(|| {
+            Error::invalid(
+                "the proof of a period takes a filter with only a range of $time, and no totals, since or cursor",
+            )
+        })?;
+        let settled = || self.shard.readers().settled_view(name, Reach::Collection);
+        let view = settled()?;
+        let is_current = question.as_of_seq.is_none_or(|seq| seq.saturating_add(2) >= view.end_seq);
+        if is_current && !request.last && !env.read_only && env.durability != Durability::None {
+            let since_us = times.end().saturating_add(1).min(env.times.now_us() - FRESH_US);
+            match self.shard.mark_time(&view, since_us) {
+                Err(error) if cannot_refresh(&error) => {}
+                marked => marked?,
+            }
+        }
+        let view = settled()?;
+        let (view, note) = match request.last.then(|| self.last_witnessed(name)).transpose()? {
+            Some(Some(note)) => (view, note),
+            _ => self.signed_beyond(&view, view.end_seq - 1)?,
+        };
+        let end_seq = note.signed.size.min(view.end_seq);
+        let shown = Shown::of(&view.clone().before(end_seq), question, &times)?.leaves;
+        let positions: Vec<u64> = shown.keys().copied().collect();
+        let last_seq = positions.last().copied().unwrap_or(0);
+        let proven = Proven::new(view.clone(), view.core.read(last_seq)?, note)?;
+        let note = self.with_replacement(self.below_cosigned(proven)?)?.note;
+        let (size, root) = (note.signed.size, note.signed.root);
+        let head = Head {
+            question: question.clone(),
+            map: 0,
+            checkpoint: note.text.clone(),
+            leaves: shown.into_values().collect(),
+            path: multi_path(&view.core.ledger.tiles().path(), &positions, size)?,
+            since: None,
+        };
+        let checkpoint = Checkpoint { origin: String::new(), size, root, extensions: Vec::new() };
+        Period::of(&head, &checkpoint)
+            .map_err(|error| damaged(&view, last_seq).note(error.detail()))?;
+        Ok(period::encode(&head))
+    }
+}
+
+/// The leaves of a proof.
+#[derive(Default)]
+struct Shown {
+    leaves: BTreeMap<u64, ShownLeaf>,
+    bytes: usize,
+    /// The records that the erasures among them name.
+    explained: Positions,
+}
+
+impl Shown {
+    /// Reads the range of `times`, and the leaves that erase or replace its records. All leaves of `view` are in the ledger.
+    fn of(view: &View, question: &Question, times: &RangeInclusive<i64>) -> Result<Shown> {
+        let asked_end = question.as_of_seq.map_or(u64::MAX, |seq| seq.saturating_add(1));
+        let then = view.clone().before(asked_end.min(view.end_seq));
+        let first_seq = then.seq_at(*times.start())?.saturating_sub(1);
+        let mut shown = Shown::default();
+        for leaf in view.core.ledger.iter(first_seq, true).take((view.end_seq - first_seq) as usize)
+        {
+            supervision::check()?;
+            let leaf = leaf?;
+            let is_record = leaf.kind == LeafKind::Record;
+            if is_record && leaf.seq >= asked_end {
+                break;
+            }
+            shown.add(view, &leaf, None)?;
+            if leaf.time_us > *times.end() {
+                break;
+            } else if !is_record || leaf.time_us < *times.start() {
+                continue;
+            }
+            if leaf.is_erased() {
+                shown.add_erasure(view, leaf.seq)?;
+            } else if question.form == Form::Records && view.descriptor.settings.revisions {
+                let key = leaf.key.as_deref().unwrap_or_default();
+                let next = then.get(key, Some(leaf.revision.unwrap_or(1) + 1))?;
+                next.map(|next| shown.add(view, &next, None)).transpose()?;
+            }
+        }
+        Ok(shown)
+    }
+
+    /// Adds the leaf that erases the record at `seq`.
+    fn add_erasure(&mut self, view: &View, seq: u64) -> Result<()> {
+        let erasures = view.core.erasures_for_table();
+        let mut about = erasures.leaves_about(seq).filter(|leaf| *leaf < view.end_seq);
+        while !self.explained.contains(seq) {
+            let leaf = view.core.read(about.next().ok_or_else(|| {
+                let detail = format!("the record of leaf {seq} was erased a moment ago; ask again");
+                Error::new(Code::PreconditionFailed, detail)
+            })?)?;
+            let Slot::Live { salt, body } = &leaf.slot else { continue };
+            let erasure = Erasure::from_document(&Document::from_trusted(body.clone()), leaf.seq)?;
+            if erasure.positions.contains(seq) {
+                self.explained.add(&erasure.positions);
+                self.add(view, &leaf, Some(Opening { salt: *salt, body: body.to_vec() }))?;
+            }
+        }
+        Ok(())
+    }
+
+    fn add(&mut self, view: &View, leaf: &StoredLeaf, opening: Option<Opening>) -> Result<()> {
+        if opening.is_none() && self.leaves.contains_key(&leaf.seq) {
+            return Ok(());
+        }
+        let shown = ShownLeaf { leaf: encoded(view, leaf)?, opening };
+        self.bytes += shown.leaf.len() + shown.opening.as_ref().map_or(0, |it| it.body.len());
+        self.leaves.insert(leaf.seq, shown);
+        if self.bytes <= PERIOD_BYTES_MAX {
+            return Ok(());
+        }
+        let detail = format!(
+            "the leaves of the period exceed {} MiB; divide it into shorter ones",
+            PERIOD_BYTES_MAX >> 20
+        );
+        Err(Error::new(Code::TooLarge, detail))
+    }
+}

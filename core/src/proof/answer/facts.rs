@@ -1,0 +1,127 @@
+//! Facts about a log that give its answers their meaning: the field that ends records, and which erasures were expiry.
+//!
+//! A statement has no room for them, and earlier verifiers accept no further leaf in a head. So they are a leaf of their own, of
+//! the kind for settings, and an answer carries this leaf as a signature line of its checkpoint, which such verifiers ignore.
+
+use bytes::Bytes;
+use minicbor::Decoder;
+use sha2::{Digest, Sha256};
+
+use super::file::{read_hashes, read_leaf, read_list, write_leaves, written};
+use super::page::Log;
+use super::{Question, ShownLeaf};
+use crate::document::{Document, Object, Timestamp, Value};
+use crate::error::Result;
+use crate::proof::assessment::removals::expiry_days;
+use crate::proof::{Erasure, Hash, LeafKind, Note, NoteSignature, violation};
+
+/// The field that marks the leaf, and the name in its line.
+const MARK: &str = "blockdb/facts";
+/// The signature type of the line: 0xff, which C2SP signed-note reserves for types without a number, and a name.
+const TYPE: &[u8] = b"\xffblockdb/facts@1";
+
+/// The body of such a leaf. Without any fact, the leaf only proves that the log had no further record up to its time.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LogFacts {
+    /// The field that marks ended records.
+    pub ended_field: Option<String>,
+    /// Other fields that have marked them earlier.
+    pub ended_before: Vec<String>,
+    /// At least so many erased records have expired, and none of them was committed after this time.
+    pub expired: Option<(u64, Timestamp)>,
+}
+
+impl LogFacts {
+    /// The body of the leaf.
+    pub fn to_document(&self) -> Result<Document> {
+        let mut object = Object::new();
+        object.insert(MARK, 1_i64);
+        if let Some(field) = &self.ended_field {
+            object.insert("ended", field.as_str());
+        }
+        if !self.ended_before.is_empty() {
+            let fields: Vec<&str> = self.ended_before.iter().map(String::as_str).collect();
+            object.insert("ended_before", fields);
+        }
+        if let Some((records, until)) = self.expired {
+            object.insert("expired", records as i64);
+            object.insert("expired_until", until);
+        }
+        Document::from_value(&object)
+    }
+
+    /// Whether a leaf with this kind and this body claims to have such facts.
+    pub fn is_claimed(kind: LeafKind, body: &Bytes) -> bool {
+        let marked = || Document::from_canonical(body.clone())?.get(MARK);
+        kind == LeafKind::Settings && marked().is_ok_and(|version| version.is_some())
+    }
+
+    /// Reads a leaf. Returns `None` unless it claims to have facts. Unknown fields are ignored, so that later versions can add
+    /// some, and a field of another type states nothing.
+    pub fn of_leaf(kind: LeafKind, body: &Bytes) -> Option<LogFacts> {
+        let body = Some(body).filter(|body| LogFacts::is_claimed(kind, body))?;
+        let object = Document::from_trusted(body.clone()).try_to_object().ok()?;
+        let text = |value: &Value| value.as_str().map(str::to_owned);
+        let before = object.get("ended_before").and_then(Value::as_array).unwrap_or_default();
+        let expired = match (object.get("expired"), object.get("expired_until")) {
+            (Some(Value::Int(records @ 1..)), Some(Value::Timestamp(until))) => {
+                Some((records.unsigned_abs(), *until))
+            }
+            _ => None,
+        };
+        Some(LogFacts {
+            ended_field: object.get("ended").and_then(text),
+            ended_before: before.iter().filter_map(text).collect(),
+            expired,
+        })
+    }
+
+    /// Whether an erasure whose leaf has this `actor` counts as expiry.
+    pub fn is_expiry(erasure: &Erasure, actor: Option<&str>) -> bool {
+        actor.is_none() && expiry_days(&erasure.reason).is_some()
+    }
+
+    /// The signature line with the leaf, which is the only one in `leaves`, and with its proof.
+    pub fn line(leaves: &[ShownLeaf], path: &[Hash]) -> NoteSignature {
+        let signature = written(Vec::new(), |out| write_leaves(leaves, path, out));
+        NoteSignature { name: MARK.to_owned(), key_id: key_id(), signature }
+    }
+
+    /// Reads and proves the line in `note`. Its leaf must be before `end`. A note without the line states nothing.
+    pub(super) fn of_note(note: &str, log: &Log, end: u64) -> Result<LogFacts> {
+        // A server checks its own later pages without a note.
+        if !note.contains(MARK) {
+            return Ok(LogFacts::default());
+        }
+        let (note, id) = (Note::parse(note)?, key_id());
+        let line = note.signatures().iter().find(|line| line.name == MARK && line.key_id == id);
+        let Some(line) = line else { return Ok(LogFacts::default()) };
+        let malformed = || violation(format!("the line {MARK} is malformed"));
+        let mut from = Decoder::new(&line.signature);
+        let shown = read_list(&mut from, read_leaf).map_err(|_| malformed())?;
+        let path = read_hashes(&mut from).map_err(|_| malformed())?;
+        if LogFacts::line(&shown, &path) != *line {
+            return Err(malformed());
+        }
+        match (&log.check(&shown, &path)?.0[..], &shown[0].opening) {
+            ([leaf], Some(opening)) if leaf.seq < end => {
+                LogFacts::of_leaf(leaf.kind, &opening.body.clone().into()).ok_or_else(malformed)
+            }
+            _ => Err(malformed()),
+        }
+    }
+}
+
+impl Question {
+    /// Whether the result can count records that `field` marks as ended, although a query would leave them out. The answer about
+    /// one key shows its revision, as `get` does.
+    pub fn counts_ended(&self, field: &str) -> bool {
+        !self.filter.to_object().contains(field) && self.key().is_none()
+    }
+}
+
+/// The key id of C2SP signed-note, with an empty public key.
+fn key_id() -> u32 {
+    let hash = Sha256::new().chain_update(MARK).chain_update(b"\n").chain_update(TYPE).finalize();
+    u32::from_be_bytes([hash[0], hash[1], hash[2], hash[3]])
+}

@@ -1,0 +1,115 @@
+//! Gathers the facts that answers carry next to their statement, and commits their leaf.
+
+use crate::document::{Document, Timestamp, Value};
+use crate::error::{Code, Error, Result};
+use crate::proof::answer::LogFacts;
+use crate::proof::{Erasure, LeafKind};
+use crate::shard::Shard;
+use crate::shard::commit::acts::add_own_leaf;
+use crate::shard::commit::committer::Work;
+use crate::shard::commit::entry::BatchBuilder;
+use crate::shard::replica::epoch::Permit;
+use crate::shard::replica::level::Level;
+use crate::shard::state::View;
+
+/// The facts of one collection, as far as its descriptors and erasures were read.
+#[derive(Debug, Default)]
+pub(super) struct Gathered {
+    revisions: u64,
+    /// Each field that has marked ended records.
+    ended: Vec<String>,
+    has_had_expiry: bool,
+    erasures: usize,
+    expired: Option<(u64, Timestamp)>,
+}
+
+impl Gathered {
+    /// Reads what is new, and returns the facts.
+    pub fn update(&mut self, shard: &Shard, view: &View) -> Result<LogFacts> {
+        let settings = &view.descriptor.settings;
+        self.has_had_expiry |= settings.retain_max_days > 0;
+        // Answers do not depend on these old leaves. Without them, expired records count as other erasures.
+        for read in [self.read_descriptors(shard, view), self.read_erasures(view)] {
+            match read {
+                Err(error) if error.code() == Code::Corrupt => {
+                    shard.env.pool.damages().note(&error)
+                }
+                Err(error) if shard.env.archive.has_caused(&error) => {}
+                read => read?,
+            }
+        }
+        let before = self.ended.iter().filter(|it| Some(*it) != settings.ended_field.as_ref());
+        Ok(LogFacts {
+            ended_field: settings.ended_field.clone(),
+            ended_before: before.cloned().collect(),
+            expired: self.expired,
+        })
+    }
+
+    fn read_descriptors(&mut self, shard: &Shard, view: &View) -> Result<()> {
+        let (state, key) = (shard.snapshot(), view.descriptor.key());
+        let system = &state.collections[&state.system];
+        while let Some(leaf) = system.get(key.as_bytes(), Some(self.revisions + 1))? {
+            let settings = leaf.body().map(|body| Document::from_trusted(body).get("settings"));
+            if let Some(Value::Object(settings)) = settings.transpose()?.flatten() {
+                let field = settings.get("ended_field").and_then(Value::as_str).map(str::to_owned);
+                self.ended.extend(field.filter(|field| !self.ended.contains(field)));
+                self.has_had_expiry |=
+                    settings.get("retain_max_days").and_then(Value::as_i64) > Some(0);
+            }
+            self.revisions += 1;
+        }
+        Ok(())
+    }
+
+    fn read_erasures(&mut self, view: &View) -> Result<()> {
+        let (core, erasures) = (&view.core, view.core.erasures_for_table());
+        let new = erasures.leaves.iter().skip(self.erasures);
+        let end_seq = if self.has_had_expiry { view.end_seq } else { 0 };
+        for named in new.take_while(|it| it.seq < end_seq) {
+            let leaf = core.read(named.seq)?;
+            let body = Document::from_trusted(leaf.body().unwrap_or_default());
+            let erasure = Erasure::from_document(&body, named.seq)?;
+            if LogFacts::is_expiry(&erasure, leaf.actor.as_deref()) {
+                let time = Timestamp::from_micros(core.read_leaf(named.last)?.time_us);
+                let (records, until) = self.expired.unwrap_or((0, time));
+                self.expired = Some((records + erasure.records, until.max(time)));
+            }
+            self.erasures += 1;
+        }
+        Ok(())
+    }
+}
+
+impl Shard {
+    /// Commits a leaf with `facts`, and returns its position. It needs the level of statements, whose programs skip it.
+    pub(super) fn commit_facts(
+        &self,
+        view: &View,
+        permit: Permit,
+        facts: &LogFacts,
+    ) -> Result<u64> {
+        let _gate = view.core.gate.read();
+        self.snapshot().view_of(&view.core, &view.descriptor.name)?;
+        view.core.check_end()?;
+        let mut batch = BatchBuilder::new(permit, None);
+        batch.part(view.core.id);
+        add_own_leaf(&self.env, &mut batch, LeafKind::Settings, &facts.to_document()?);
+        let committed = self.commit(Work::Write(batch.finish()))?;
+        let unplaced = || Error::new(Code::Internal, "a leaf was committed without a position");
+        committed.first_seqs.first().copied().ok_or_else(unplaced)
+    }
+
+    /// Adds a leaf without facts, unless the log has one from `since_us` on. It proves that no record was written meanwhile. The
+    /// system collection has only records.
+    pub fn mark_time(&self, view: &View, since_us: i64) -> Result<()> {
+        let _turn = view.core.maps.stating.lock();
+        let (permit, state) = (self.permit()?, self.snapshot());
+        let view = state.view_of(&view.core, &view.descriptor.name)?;
+        let may_write = view.core.id != state.system && self.all_read(Level::Archives);
+        if may_write && view.seq_at(since_us)? == view.end_seq {
+            self.commit_facts(view, permit, &LogFacts::default())?;
+        }
+        Ok(())
+    }
+}
