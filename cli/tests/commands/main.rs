@@ -6,6 +6,7 @@ mod shell;
 mod answers;
 mod archive;
 mod command;
+mod completeness;
 mod damage;
 mod deployment;
 mod errors;

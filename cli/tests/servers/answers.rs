@@ -292,3 +292,26 @@ fn the_last_cosigned_statement_gives_an_answer_with_witnesses_while_the_log_grow
     assert!(last["count"] == 2 && last["covered"] == last["size"], "{last}");
     assert_eq!(shell.json(&format!("{CHECK} --witnesses 1"), 0)[0]["witnesses"], 1);
 }
+
+#[test]
+fn evidence_waits_for_the_witnesses_while_the_collection_gets_writes() {
+    let shell = database();
+    shell.ok("cp log.key logs.txt");
+    let keys = shell.ok("blockdb witness serve witness --name w1.example --print-key");
+    shell.write("log.key", [shell.read("log.key"), keys.clone().into_bytes()].concat());
+    let serve = shell.blockdb("witness serve witness --logs logs.txt --listen 127.0.0.1:0");
+    let witness = Server::with_own_log_format(serve);
+    let asked = format!("{} {}", witness.url, keys.lines().next().unwrap());
+    shell.ok(&format!("blockdb witness ask payments --witness '{asked}'"));
+    shell.write("server.toml", format!("[witness]\nwitnesses = [{asked:?}]\n"));
+    let server = Server::start_with(&shell.path(""), &["--config", "server.toml"]);
+    let served = Served { server, shell };
+
+    for (n, options) in [OF_ADA, "--since 1h", "--limit 1 --sort '-$seq'"].iter().enumerate() {
+        served.insert(&format!("new-{n}"));
+        served.ok(&format!("evidence payments {options} -o e.html"));
+        let lines = served.shell.json("check e.html --verifier-key log.key --witnesses 1", 0);
+        assert!(lines.iter().any(|line| line["key"] == format!("new-{n}")), "{lines:?}");
+        assert_eq!(lines[0]["complete"].is_object(), n < 2, "{lines:?}");
+    }
+}

@@ -14,6 +14,12 @@ fn verifiers_and_monitors_of_an_earlier_build_accept_a_log_with_statements() {
     let (newer, url) = (format!("blockdb --db {}", server.url), &server.url);
     let monitor = format!("{older} monitor {url} --verifier-key log.key --once --patience 0");
     shell.ok(&format!("{newer} index create payments by_customer customer --provable --sum n"));
+    // Each statement of this collection follows a leaf with facts, which its answers carry.
+    shell.ok(&format!("{newer} create people --revisions"));
+    shell.ok(&format!("{newer} configure people provable=true ended_field=left"));
+    shell.ok(&format!(
+        "{newer} put people ada '{{}}' && {newer} prove people ada --newest -o ada.answer"
+    ));
     for n in 1..=3 {
         shell.ok(&format!("{newer} checkpoint payments > held"));
         shell.ok(&format!(r#"{newer} put payments p-{n} '{{"customer":17,"n":{n}}}'"#));
@@ -38,6 +44,13 @@ fn verifiers_and_monitors_of_an_earlier_build_accept_a_log_with_statements() {
     assert!(files.iter().any(|(path, _)| path.extension() == Some("run".as_ref())));
     if shell.ok(&format!("{older} prove --help")).contains("--newest") {
         shell.ok(&format!("{older} verify --expect a.answer"));
+        shell.ok(&format!("{older} check ada.answer --verifier-key log.key --key ada --newest"));
+        shell.ok(&format!("{older} verify --expect ada.answer"));
+
+        // It does not know the new page, but it checks the receipts next to the proof of a period.
+        shell.ok("blockdb evidence people --since 1h -o period.html");
+        let ran = shell.run(&format!("{older} check period.html --verifier-key log.key"));
+        assert!(ran.status <= 1 && ran.stdout.contains("ada"), "{ran:?}");
         return;
     }
     let ran = shell.run(&format!("{older} erase payments p-2 --reason 'request 18' --yes"));

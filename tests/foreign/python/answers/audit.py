@@ -5,6 +5,7 @@ from dataclasses import dataclass
 
 import cbor2
 from encoding import Refused, require
+from facts import check_expiry
 from log import Kind, Leaf, read_erasure
 from maps import (
     Map,
@@ -62,6 +63,7 @@ def _check_statement(statement: Statement, log: list[Leaf]) -> bool:
     erased, counted = _erased(leaves)
     require(counted == statement.erased, "the erasure leaves count other records")
     _check_revisions(leaves)
+    check_expiry(leaves)
 
     later = [
         read_erasure(leaf)

@@ -3,7 +3,8 @@
 from dataclasses import dataclass, field
 
 from checkpoint import Checkpoint, Key, read_checkpoint
-from encoding import array, optional_unsigned, require, sequence, typed, unsigned
+from encoding import Refused, array, decode, document, optional_unsigned, require, sequence, typed, unsigned
+from facts import read_facts
 from log import Kind, Leaf, read_erasure, read_leaf
 from maps import Map, Statement, is_statement, map_root, read_statement
 from question import Question, after, window
@@ -52,6 +53,7 @@ def check(answer: bytes, caller: Caller) -> Result:
     within = statement.maps[unsigned(position)]
     require(caller.sum in (None, within.sum), "the map adds up another field")
     low, high = window(question, within)
+    _check_facts(checkpoint, statement, typed(conditions, bytes))
 
     # Steps 5 to 10: the pages.
     result = Result(covered)
@@ -106,6 +108,22 @@ def _statement(head: list[Leaf]) -> tuple[Statement, int]:
         covered += 1
     require(headers[-1] < covered, "the head has a header after a gap")
     return statement, covered
+
+
+def _check_facts(checkpoint: Checkpoint, statement: Statement, conditions: bytes) -> None:
+    """Step 4, for the line with the facts."""
+    if checkpoint.facts is None:
+        return
+    items, path = array(sequence(checkpoint.facts), 2)
+    leaves = _proven_leaves(array(items, 1), path, checkpoint)
+    facts = read_facts(leaves[0])
+    if facts is None or leaves[0].seq >= statement.end:
+        raise Refused("the line has no facts from before the statement's end")
+    require(facts.expired <= statement.erased, "more records have expired than are erased")
+    named = document(decode(conditions))
+    key = named.get("$key")
+    is_of_one_key = isinstance(key, str) or (isinstance(key, dict) and "$eq" in key)
+    require(facts.ended in (None, *named) or is_of_one_key, "the answer counts ended records")
 
 
 def _bound(item: object) -> Bound:

@@ -51,6 +51,7 @@ class Checkpoint:
     size: int
     root: bytes
     witnesses: int
+    facts: bytes | None
 
 
 def read_keys(text: str) -> list[Key]:
@@ -83,6 +84,7 @@ def read_checkpoint(note: str, keys: list[Key]) -> Checkpoint:
     require(size > 0 or root == sha256(), "an empty log has another root")
 
     signed = False
+    facts = None
     witnesses: list[Key] = []
     for line in block.split("\n")[:-1]:
         name, encoded = _match(r"— ([^\s+]+) (\S+)", line)
@@ -90,6 +92,8 @@ def read_checkpoint(note: str, keys: list[Key]) -> Checkpoint:
         require(len(data) > 4, "a signature is empty")
         if name == "blockdb/replaces":
             raise NotImplementedError("later logs")
+        if name == "blockdb/facts" and data[:4] == _key_id(name, b"\xffblockdb/facts@1"):
+            facts = facts or data[4:]
         signers = [key for key in keys if data[:4] == _key_id(name, key.type + key.public)]
         logs = [key for key in signers if key.type == LOG and name == origin and key.covers(name)]
         if logs:
@@ -105,7 +109,7 @@ def read_checkpoint(note: str, keys: list[Key]) -> Checkpoint:
                 if name != origin and all(size <= other.size_max for other in lines):
                     witnesses.append(key)
     require(signed, "the checkpoint lacks the signature of a trusted key")
-    return Checkpoint(origin, size, root, len({_names_of(key, keys) for key in witnesses}))
+    return Checkpoint(origin, size, root, len({_names_of(key, keys) for key in witnesses}), facts)
 
 
 def _names_of(witness: Key, keys: list[Key]) -> frozenset[str]:

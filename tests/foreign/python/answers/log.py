@@ -42,6 +42,7 @@ class Leaf:
     collection: bytes
     key: bytes | None
     prev_seq: int | None
+    time_us: int
     actor: str | None
     salt: bytes
     body: bytes | None
@@ -90,7 +91,8 @@ def read_leaf(item: object) -> Leaf:
         matches = sha256(b"blockdb/body/v1\n", salt, body) == commitment and len(body) == body_len
         require(matches, f"leaf {seq} does not match its body")
     collection = sized(fields[3], 16)
-    return Leaf(sha256(b"\0", data), Kind(kind), seq, collection, key, prev_seq, actor, salt, body)
+    digest, time_us = sha256(b"\0", data), typed(fields[7], int)
+    return Leaf(digest, Kind(kind), seq, collection, key, prev_seq, time_us, actor, salt, body)
 
 
 @dataclass(frozen=True)

@@ -3,14 +3,14 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use blockdb::maps::audit::{Audit, Finding};
-use blockdb::proof::answer::{Amount, Definition, Form, Kinds, Question, Statement};
-use blockdb::proof::{Signer, VerifierKeys};
+use blockdb::proof::answer::{Amount, Definition, Form, Kinds, LogFacts, Question, Statement};
+use blockdb::proof::{Erasure, LeafKind, Signer, VerifierKeys};
 use blockdb::{AnswerOptions, Auditor, Code, Timestamp, Value, doc};
 use serde_json::json;
 
 use super::forge::{Entries, Forge};
 
-fn definitions() -> [Definition; 2] {
+pub fn definitions() -> [Definition; 2] {
     [Definition::default(), Definition::new(&["customer"], Some("amount")).unwrap()]
 }
 
@@ -96,6 +96,19 @@ fn personal(forge: &mut Forge, erased: &[u64]) {
         forge.put(key, doc! { "customer": 1, "amount": 1 });
     }
     forge.erase(erased);
+    tell(forge);
+}
+
+/// Two records expire, and one is erased. The facts count `records`, up to the time of the expired ones plus `later_us`.
+fn expire(forge: &mut Forge, records: u64, later_us: i64) {
+    let (positions, reason) = ([2, 3].into_iter().collect(), "older than 30 days".to_owned());
+    let erasure = Erasure { positions, records: 2, keys: 0, reason };
+    let seq = forge.add(LeafKind::Erasure, &erasure.to_document().unwrap());
+    forge.erasures.add(seq, &erasure);
+    forge.erase(&[4]);
+    let until = Timestamp::from_micros(forge.ledger.read(3).unwrap().unwrap().time_us + later_us);
+    let facts = LogFacts { expired: Some((records, until)), ..LogFacts::default() };
+    forge.add(LeafKind::Settings, &facts.to_document().unwrap());
     tell(forge);
 }
 
@@ -189,6 +202,9 @@ const LOGS: &[Log] = &[
         lie(it, 0, |all| drop(all.pop()));
         it.erase(&[3]);
     }),
+    ("facts that count the expired records", &["right"], |it| expire(it, 2, 0)),
+    ("facts that count another erasure as expiry", WRONG, |it| expire(it, 3, 0)),
+    ("facts with too early an end of expiry", WRONG, |it| expire(it, 2, -1)),
 ];
 
 /// The result for a whole statement.

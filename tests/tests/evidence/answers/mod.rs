@@ -6,6 +6,7 @@
 mod audits;
 mod forge;
 mod lies;
+mod meaning;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
