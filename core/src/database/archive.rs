@@ -1,5 +1,6 @@
 //! The archive of a database, as callers see it. `shard/archive` does the work.
 
+mod taking;
 pub mod unused;
 
 use std::path::Path;

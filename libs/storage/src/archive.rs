@@ -74,6 +74,15 @@ impl Stores for Places {
         let place = Place::with_retries(address, &options, RETRIES)?;
         Ok(Arc::new(ArchivePlace { place, runtime: OwnRuntime::new()? }))
     }
+
+    fn service(&self, endpoint: &str) -> String {
+        let set = (!endpoint.is_empty()).then(|| endpoint.to_owned());
+        let options = PlaceOptions {
+            endpoint: set.or_else(|| self.0.endpoint.clone()),
+            ..PlaceOptions::default()
+        };
+        options.endpoint().unwrap_or_else(|| crate::options::AMAZON.to_owned())
+    }
 }
 
 impl ArchivePlace {

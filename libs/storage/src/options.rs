@@ -6,6 +6,9 @@ use std::{env, fmt};
 use blockdb::{Error, Result};
 use object_store::aws::AwsCredential;
 
+/// The endpoint that names Amazon's service, also if the environment names another one.
+pub(crate) const AMAZON: &str = "amazon";
+
 /// Options of [`Place::open`](crate::Place::open). Each is for buckets. The variables of AWS in the environment replace
 /// those that are `None`.
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -49,6 +52,7 @@ impl PlaceOptions {
     pub(crate) fn endpoint(&self) -> Option<String> {
         let set = self.endpoint.clone();
         set.or_else(|| variable(&["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"]))
+            .filter(|it| it != AMAZON)
     }
 
     pub(crate) fn region(&self) -> String {

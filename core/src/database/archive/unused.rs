@@ -1,4 +1,4 @@
-//! Takes the ownership of the archive, and finds and deletes the objects that nothing uses.
+//! Finds and deletes the objects that nothing uses.
 //!
 //! ```text
 //!   list the objects ──▶ read those in the stubs ──▶ ask each replica for its shelves ──▶ delete what was listed and is not used
@@ -13,9 +13,10 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::taking::has;
 use crate::collection::Status;
 use crate::database::Database;
-use crate::disk::archive::{Archive, OWNER_FOLDER, Place};
+use crate::disk::archive::{Archive, Place};
 use crate::disk::fields::fields;
 use crate::document::Timestamp;
 use crate::error::{Code, Error, Result};
@@ -89,7 +90,7 @@ fn hash(address: &str, shelf: &str) -> u64 {
     xxh3_64(format!("{address}\n{shelf}").as_bytes())
 }
 
-fn check_any(folders: &[(Arc<Place>, String)]) -> Result<()> {
+pub(super) fn check_any(folders: &[(Arc<Place>, String)]) -> Result<()> {
     match folders.is_empty() {
         true => Err(Error::new(Code::PreconditionFailed, "the database has no archive")),
         false => Ok(()),
@@ -158,7 +159,7 @@ impl Uses {
         }
     }
 
-    fn has_place(&self, address: &str) -> bool {
+    pub(super) fn has_place(&self, address: &str) -> bool {
         self.places.iter().any(|it| it == address)
     }
 
@@ -252,11 +253,11 @@ impl Database {
         if *clean {
             self.clean_archive(folder.as_deref(), *confirm, &mut report)?;
         }
-        Ok(report)
+        self.note_inherited(*confirm, &mut report).map(|()| report)
     }
 
     /// The folders in which this database has or can have objects.
-    fn archive_folders(&self) -> Result<Vec<(Arc<Place>, String)>> {
+    pub(super) fn archive_folders(&self) -> Result<Vec<(Arc<Place>, String)>> {
         let (archive, mut uses) = (&self.shard.env.archive, Uses::default());
         let (mut all, own) = (archive.claimed()?, archive.own_folder());
         self.all_shards().iter().try_for_each(|shard| uses.add_shelves(shard, false))?;
@@ -268,102 +269,6 @@ impl Database {
         Ok(all)
     }
 
-    /// The places from which archived segments are read.
-    fn places_read(&self) -> Result<Vec<Arc<Place>>> {
-        let (archive, mut all) = (&self.shard.env.archive, Vec::<Arc<Place>>::new());
-        for state in self.all_shards().iter().map(|shard| shard.snapshot()) {
-            for view in
-                state.collections.values().filter(|it| it.descriptor.status != Status::Moved)
-            {
-                for shelf in view.core.ledger.shelves()? {
-                    let is_new = |address: &String| all.iter().all(|it| it.address() != address);
-                    let Some(address) = shelf.address.filter(is_new) else { continue };
-                    let folder = format!("{}/{}", archive.folder(view.core.id), shelf.name);
-                    let place = archive.place_of(&address, &folder)?;
-                    if all.iter().all(|it| it.address() != place.address()) {
-                        all.push(place);
-                    }
-                }
-            }
-        }
-        Ok(all)
-    }
-
-    fn take_over(&self, report: &mut ArchiveReport) -> Result<()> {
-        let (archive, mut uses) = (&self.shard.env.archive, Uses::default());
-        self.all_shards().iter().try_for_each(|shard| uses.add_shelves(shard, false))?;
-        let (mut folders, mut inherited) = (self.archive_folders()?, archive.inherited()?);
-        // A copy with its own copy of the objects leaves the place in its stubs to its original.
-        let (claimed, read) = (archive.claimed()?, self.places_read()?);
-        folders.retain(|(place, _)| {
-            let mut needed = claimed.iter().map(|it| &it.0).chain(&read);
-            needed.any(|it| it.address() == place.address())
-        });
-        let (count, is_empty) = (inherited.len(), folders.is_empty());
-        inherited.retain(|it| {
-            folders.iter().all(|own| (own.0.address(), &own.1) != (it.0.address(), &it.1))
-        });
-        // A folder that takes the place of its original gets the former places too. One with a place of its own does not.
-        if is_empty || inherited.len() < count {
-            folders.append(&mut inherited);
-        }
-        for (place, folder) in inherited {
-            let path = place.path(&folder);
-            report.notes.push(format!(
-                "{} stays with the original of this folder, and erasures here do not reach it",
-                path.display()
-            ));
-        }
-        check_any(&folders)?;
-        for (place, folder) in folders.iter().filter(|it| it.1 == archive.own_folder()) {
-            let path = place.path(folder);
-            if uses.has_place(place.address())
-                && place
-                    .folders(folder)
-                    .is_ok_and(|all| all.iter().all(|it| it.ends_with(OWNER_FOLDER)))
-            {
-                report.notes.push(format!("{} lacks all archived records; check that it is mounted, and that its endpoint is right", path.display()));
-            }
-            report.notes.push(match archive.take_over(place, folder) {
-                Ok(()) => format!(
-                    "this database owns the objects in {}; other copies of it cannot change them",
-                    path.display()
-                ),
-                Err(error)
-                    if archive.settings().place.is_empty()
-                        || place.address() == archive.settings().place =>
-                {
-                    return Err(error);
-                }
-                Err(error) => format!(
-                    "the former place {} was not taken over: {}",
-                    place.address(),
-                    error.detail()
-                ),
-            });
-        }
-        self.all_shards().iter().for_each(|shard| shard.hurry_removals());
-        Ok(())
-    }
-
-    /// The place with `folder`, which is that of another copy of this database.
-    fn given_up(&self, folder: &str) -> Result<(Arc<Place>, String)> {
-        self.other_copies()?.into_iter().find(|(_, it)| it == folder).ok_or_else(|| {
-            let detail = format!("the archive has no folder {folder:?} of another copy of this database; `blockdb archive --clean` names them");
-            Error::new(Code::NotFound, detail)
-        })
-    }
-
-    /// The folders in the place of the settings that belong to the original of this database, or to one that was restored from it.
-    fn other_copies(&self) -> Result<Vec<(Arc<Place>, String)>> {
-        let archive = &self.shard.env.archive;
-        let Some(place) = archive.own_place() else { return Ok(Vec::new()) };
-        let (prefix, own) = (format!("{}-", self.shard.env.root_id), archive.own_folder());
-        let others =
-            place.folders("")?.into_iter().filter(|it| it.starts_with(&prefix) && *it != own);
-        Ok(others.map(|folder| (place.clone(), folder)).collect())
-    }
-
     fn clean_archive(
         &self,
         given_up: Option<&str>,
@@ -372,13 +277,16 @@ impl Database {
     ) -> Result<()> {
         let (archive, shards) = (&self.shard.env.archive, self.all_shards());
         let mut folders = self.archive_folders()?;
-        check_any(&folders)?;
-        if let Some(folder) = given_up {
-            folders.retain(|(_, it)| it != folder);
-            folders.push(self.given_up(folder)?);
+        let given_up = Vec::from_iter(given_up.map(|name| self.given_up(name)).transpose()?);
+        folders.retain(|(place, folder)| !has(&given_up, place, folder));
+        folders.extend(given_up.clone());
+        if archive.inherited()?.is_empty() {
+            check_any(&folders)?;
         }
         let list = |(place, folder): &(Arc<Place>, String)| {
-            (given_up != Some(folder)).then(|| archive.check_owner(place, folder)).transpose()?;
+            (!has(&given_up, place, folder))
+                .then(|| archive.check_owner(place, folder))
+                .transpose()?;
             Listed::read(place, folder)
         };
         let listed: Vec<_> = folders.iter().map(list).collect();
@@ -412,6 +320,7 @@ impl Database {
 
         let (own, settings) = (archive.own_folder(), archive.settings());
         for ((place, folder), listed) in folders.iter().zip(listed) {
+            let is_given_up = has(&given_up, place, folder);
             let is_needed = *folder == own
                 && (used.has_place(place.address())
                     || settings.moves_segments() && settings.place == place.address());
@@ -430,6 +339,7 @@ impl Database {
                         place.path(folder).display(),
                         error.detail()
                     ));
+                    (deletes && is_given_up).then(|| archive.succeed(place, folder)).transpose()?;
                     deletes.then(|| archive.give_up(place, folder, false)).transpose()?;
                     continue;
                 }
@@ -448,14 +358,12 @@ impl Database {
             }
             listed.keep_unused(&used, &checked);
             report.unused.extend(listed.summary());
-            if given_up == Some(folder)
-                && let Some(time_us) = archive.last_use_us(place, folder)?
-            {
+            if is_given_up && let Some(time_us) = archive.last_use_us(place, folder)? {
                 let time = Timestamp::from_micros(time_us);
                 report.notes.push(format!("the database that owns {folder} was running at {time}; without these objects, it lacks all archived records"));
             }
             if deletes {
-                (given_up == Some(folder)).then(|| archive.take_over(place, folder)).transpose()?;
+                is_given_up.then(|| archive.take_over(place, folder)).transpose()?;
                 listed.delete(archive)?;
                 (!is_needed).then(|| archive.give_up(place, folder, !is_alias)).transpose()?;
             }
@@ -465,28 +373,5 @@ impl Database {
             report.notes.push("older backups with references may need these objects; make a new backup before they are deleted".to_owned());
         }
         self.note_other_copies(&folders, report)
-    }
-
-    fn note_other_copies(
-        &self,
-        own: &[(Arc<Place>, String)],
-        report: &mut ArchiveReport,
-    ) -> Result<()> {
-        for (place, folder) in
-            self.other_copies()?.iter().filter(|(_, it)| own.iter().all(|own| own.1 != *it))
-        {
-            if place.list(folder)?.is_empty() {
-                continue;
-            }
-            let used =
-                self.shard.env.archive.last_use_us(place, folder)?.map(Timestamp::from_micros);
-            report.notes.push(format!(
-                "{} has the objects of another copy of this database{}, and erasures here do not reach them. If that copy is given up, \
-                 add `--take-over {folder}`",
-                place.path(folder).display(),
-                used.map(|time| format!(", which was running at {time}")).unwrap_or_default()
-            ));
-        }
-        Ok(())
     }
 }

@@ -13,7 +13,7 @@ use crate::disk::found::{list_found, read_found};
 use crate::disk::pool::FilePool;
 use crate::disk::replace::replace_file;
 use crate::disk::{Vfs, VfsLock};
-use crate::error::{Code, Error, Result, Storage};
+use crate::error::{Error, Result, Storage};
 use crate::host::Host;
 use crate::ledger::{Destination, Ledger, LedgerOptions, LedgerPosition, OldestLocal, Sending};
 use crate::limits::NOTE_BYTES_MAX;
@@ -175,6 +175,15 @@ impl Copy {
         Ok(ledger.position())
     }
 
+    /// Whether an erasure or a purge has passed over damage in the ledger of `id`.
+    pub fn has_met_damage(&self, id: CollectionId) -> bool {
+        self.pool
+            .damages()
+            .list()
+            .iter()
+            .any(|it| !it.is_repaired && it.file.starts_with(self.folder(id)))
+    }
+
     /// Erases the documents of the records `due`, which were copied before their erasure. Returns the new end of the
     /// ledger, or `corrupt` if one of their segments is damaged.
     pub fn erase(
@@ -185,7 +194,7 @@ impl Copy {
     ) -> Result<LedgerPosition> {
         let ledger = self.ledger(id, end);
         ledger.hide(due);
-        ledger.erase(due, &|| {}).and_then(|()| ledger.check_frames(due)).map_err(damaged_copy)?;
+        ledger.erase(due, &|| {}).and_then(|()| ledger.check_frames(due))?;
         Ok(ledger.position())
     }
 
@@ -222,16 +231,6 @@ impl Copy {
         let empty =
             RestartPoint { copied: Some(restart::Copied::Backup), ..RestartPoint::default() };
         self.store(&empty, database_id)
-    }
-}
-
-/// Adds advice to the error of a damaged file in a backup.
-pub(super) fn damaged_copy(error: Error) -> Error {
-    match error.code() {
-        Code::Corrupt => error.note(
-            "this copy cannot be restored completely, and may keep erased documents; make one in a new place, and then delete this one",
-        ),
-        _ => error,
     }
 }
 

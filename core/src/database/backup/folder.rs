@@ -50,7 +50,7 @@ impl<'a> FolderBackup<'a> {
         Ok(FolderBackup { shard, leader, dir, copy, before, _lock })
     }
 
-    /// Adds the current state. Also returns whether blocks were fetched for references.
+    /// Adds the current state. Also returns whether a second pass must follow.
     pub fn run(self, keep: &Keep) -> Result<(BackupReport, bool)> {
         let (env, copy, mut report) = (&self.shard.env, &self.copy, BackupReport::default());
         let refers = copy.refers(&env.archive, &self.before)?;
@@ -75,10 +75,8 @@ impl<'a> FolderBackup<'a> {
         let outcome = outcome.and(self.erase_in_copy(&cut, &mut next)?);
         // Purge only after the restart point is stored. The previous backup may end within a
         // segment, and a purge completes that segment.
-        for (id, end) in &next.collections {
-            if cut.state.collections[id].descriptor.status == Status::Purged {
-                copy.purge(*id, *end)?;
-            }
+        if self.purge_in_copy(&cut, &mut next)? {
+            return Ok((report, true));
         }
         states::add(&*env.host.vfs, self.dir, env.database_id, &next, keep)?;
         if let Some(encryption) = env.host.vfs.encryption().filter(|_| !bug!("backup_stays_plain"))
@@ -197,6 +195,27 @@ impl<'a> FolderBackup<'a> {
         let system = &state.collections[&state.system];
         let newest = system.core.newest(view.descriptor.key().as_bytes(), system.end_seq)?;
         Ok(newest.is_some_and(|hit| hit.seq >= cut.ends[&state.system]))
+    }
+
+    /// Removes the documents of purged collections. A ledger in which this meets damage is deleted, because it may keep some. Returns
+    /// whether there was one.
+    fn purge_in_copy(&self, cut: &Cut, next: &mut RestartPoint) -> Result<bool> {
+        let (copy, mut has_deleted) = (&self.copy, false);
+        for (id, end) in next.collections.clone() {
+            if cut.state.collections[&id].descriptor.status != Status::Purged {
+                continue;
+            }
+            match copy.purge(id, end) {
+                Ok(_) if !copy.has_met_damage(id) => continue,
+                Err(error) if error.code() != Code::Corrupt => return Err(error),
+                _ => has_deleted = true,
+            }
+            next.collections.remove(&id);
+            next.signed.remove(&id);
+            copy.store(next, self.shard.env.database_id)?;
+            copy.begin(id, LedgerPosition::default())?;
+        }
+        Ok(has_deleted)
     }
 
     /// Removes the documents of records from a copy that earlier backups have added, and that were erased since. The inner error is the

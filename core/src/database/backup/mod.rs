@@ -41,7 +41,7 @@ use crate::database::Database;
 use crate::database::backup::folder::FolderBackup;
 use crate::database::backup::keep::Keep;
 use crate::database::backup::references::in_passes;
-use crate::error::{Code, Error, Result};
+use crate::error::{Code, Error, Reason, Result};
 use crate::shard::background::restart::{Copied, RestartPoint};
 
 /// How many cuts one backup takes at most.
@@ -61,7 +61,7 @@ pub struct BackupReport {
     /// Records that are not in the backup, because it only refers to them in the archive. A restore then needs the archive.
     #[serde(default)]
     pub referred: u64,
-    /// Purged collections that are not in the backup, because their logs are damaged. They have no documents, but their proofs are lost.
+    /// Purged collections that are not in the backup, because their logs cannot be read. They have no documents, but their proofs are lost.
     #[serde(default)]
     pub left_out: u64,
 }
@@ -78,7 +78,7 @@ impl BackupReport {
         });
         let left_out = (self.left_out > 0).then(|| {
             format!(
-                "this backup lacks the damaged logs of {} purged collections; it has all documents, and `blockdb verify` names the damage",
+                "this backup lacks the logs of {} purged collections, which cannot be read; it has all documents, and `blockdb verify` names the cause",
                 self.left_out
             )
         });
@@ -113,7 +113,14 @@ impl Database {
 
     /// [`Database::backup_and_keep`] that leaves out these further groups of a cluster. If there are any, the new state is partial.
     pub fn backup_without(&self, dir: &Path, keep: &Keep, groups: &[u32]) -> Result<BackupReport> {
-        self.update_backup(dir, keep, groups).map_err(|error| self.explain_mismatch(dir, error))
+        let is_in_backup =
+            |error: &Error| error.place().is_some_and(|(path, _)| path.starts_with(dir));
+        self.update_backup(dir, keep, groups).map_err(|error| match error.code() {
+            Code::Corrupt if is_in_backup(&error) => error.note(
+                "this backup cannot be restored completely, and may keep erased documents; back up to a new place, and then delete this one",
+            ),
+            _ => self.explain_mismatch(dir, error),
+        })
     }
 
     fn update_backup(&self, dir: &Path, keep: &Keep, without: &[u32]) -> Result<BackupReport> {
@@ -150,13 +157,15 @@ pub(super) fn check_own(
     }
 }
 
-/// Whether `error` names a damaged file or object of the collection `id`, other than one of the backup in `backup`.
+/// Whether `error` names a damaged file or object of the collection `id`, other than one of the backup in `backup`. An archive that is
+/// away counts too, because it may be gone for good.
 fn is_damage_of(id: CollectionId, error: &Error, backup: &Path) -> bool {
     let names = [id.to_string(), id.folder()];
     let is_own =
         |path: &Path| path.iter().any(|part| names.iter().any(|name| part == name.as_str()));
     error.code() == Code::Corrupt
         && error.place().is_some_and(|(path, _)| is_own(path) && !path.starts_with(backup))
+        || error.reason() == Some(Reason::ArchiveUnavailable)
 }
 
 pub(super) fn newer(dir: &Path, what: String) -> Error {

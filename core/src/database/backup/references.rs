@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use super::BackupReport;
-use super::copy::{Copy, damaged_copy};
+use super::copy::Copy;
 use crate::collection::CollectionId;
 use crate::disk::archive::Archive;
 use crate::error::{Code, Error, Reason, Result};
@@ -67,7 +67,7 @@ impl Copy {
             aligned.has_fetched |= matches!(fetched, Ok(true));
             aligned.outcome = aligned.outcome.and(fetched.map(drop));
             // Its blocks were read back when they were copied, but a whole file is easily lost.
-            aligned.outcome = aligned.outcome.and(ledger.check_segments().map_err(damaged_copy));
+            aligned.outcome = aligned.outcome.and(ledger.check_segments());
             aligned.referred += ledger.referred_records()?;
         }
         if unfinished.removed != next.removed {
@@ -77,11 +77,11 @@ impl Copy {
     }
 }
 
-/// Runs `pass`, which makes a backup and says whether it has fetched blocks for references. These may lack documents that were erased
-/// after its state, so a second pass then adds the erasures.
+/// Runs `pass`, which makes a backup and says whether a second one must follow. Blocks that it has fetched for references may lack
+/// documents that were erased after its state, and a purged log that it has found damaged has to be copied again.
 pub(crate) fn in_passes(pass: impl Fn() -> Result<(BackupReport, bool)>) -> Result<BackupReport> {
-    let (first, has_fetched) = pass()?;
-    if !has_fetched {
+    let (first, is_unfinished) = pass()?;
+    if !is_unfinished {
         return Ok(first);
     }
     let (last, _) = pass()?;

@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::collection::{CollectionId, Descriptor, Status};
 use crate::database::Database;
-use crate::error::{Error, Result};
+use crate::error::{Code, Error, Reason, Result};
 use crate::host::supervision;
 use crate::ledger::{Ledger, Slot};
 use crate::proof::{Hash, LeafKind, Positions};
@@ -168,12 +168,24 @@ fn list(view: &View) -> Result<ListedCollection> {
         }
     }
     let postponed = if is_purged { Positions::default() } else { postponed_positions(view)? };
+    let (ledger, erased) = (&core.ledger, Positions::from_runs(runs));
+    let blocks = match blocks_of(ledger, &erased) {
+        // The status is enough for a restore to name the purge, and the other collections must be listed.
+        Err(error)
+            if is_purged
+                && (error.code() == Code::Corrupt
+                    || error.reason() == Some(Reason::ArchiveUnavailable)) =>
+        {
+            blocks_of(ledger, &erased.within(ledger.archived_end()?, view.end_seq))?
+        }
+        blocks => blocks?,
+    };
     Ok(ListedCollection {
         id: core.id,
         name: view.descriptor.name.clone(),
         status,
         lineage: Lineage::default(),
-        blocks: blocks_of(&core.ledger, &Positions::from_runs(runs))?,
+        blocks,
         postponed: blocks_of(&core.ledger, &postponed)?,
     })
 }

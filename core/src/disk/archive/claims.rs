@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Archive, ArchiveSettings};
+use super::Archive;
 use crate::disk::found::read_found;
 use crate::disk::replace::replace_file;
 use crate::error::{Code, Error, Result};
@@ -22,6 +22,12 @@ pub(super) struct Claims {
     /// The backups that a copy of the folder has begun, with its fingerprint.
     #[serde(default)]
     pub backups: BTreeMap<String, String>,
+    /// Whether this folder or its original has ever claimed a place.
+    #[serde(default)]
+    pub has_claimed: bool,
+    /// Whether the file was found damaged since the last clean-up. It may have listed further places.
+    #[serde(default)]
+    pub was_damaged: bool,
     /// The id of the master key that `encrypt` has last asked for.
     pub wanted_master: Option<String>,
     /// For each collection, the id of the master key that all its objects were found to have.
@@ -56,18 +62,16 @@ impl Claim {
 }
 
 impl Claims {
-    /// If `settings` name another service for a claimed address, the earlier one becomes a former place.
-    fn with_settings(mut self, settings: &ArchiveSettings) -> Claims {
+    /// If the bucket at `address` was claimed in another service than `endpoint`, that one becomes a former place.
+    fn with_service(mut self, address: &str, endpoint: &str) -> Claims {
         let is_moved = |it: &&mut Claim| {
-            it.address == settings.place
-                && it.address.contains("://")
-                && it.endpoint != settings.endpoint
+            it.address == address && address.contains("://") && it.endpoint != endpoint
         };
         let mut former = Vec::new();
         for claim in self.claims.iter_mut().filter(is_moved) {
             former
                 .push(Claim { address: claim.address.clone() + &claim.service(), ..claim.clone() });
-            claim.endpoint.clone_from(&settings.endpoint);
+            endpoint.clone_into(&mut claim.endpoint);
         }
         for claim in former {
             self.remove(&claim.address, &claim.folder);
@@ -95,12 +99,18 @@ impl Archive {
     pub(super) fn change_claims(&self, change: impl FnOnce(&mut Claims)) -> Result<Claims> {
         let (mut known, path) = (self.claims.lock(), self.dir.join(CLAIMS_FILE));
         if known.is_none() {
-            let bytes = match read_found(&*self.vfs, &path, FILE_BYTES_MAX) {
-                Err(error) if error.code() == Code::Corrupt => None,
-                bytes => bytes?,
+            let damaged = || Claims { was_damaged: true, ..Claims::default() };
+            let read = match read_found(&*self.vfs, &path, FILE_BYTES_MAX) {
+                Ok(Some(bytes)) => serde_json::from_slice(&bytes).unwrap_or_else(|_| damaged()),
+                Ok(None) => Claims::default(),
+                Err(error) if error.code() == Code::Corrupt => damaged(),
+                Err(error) => return Err(error),
             };
-            let parsed = bytes.and_then(|bytes| serde_json::from_slice(&bytes).ok());
-            *known = Some(Claims::with_settings(parsed.unwrap_or_default(), &self.settings));
+            *known = Some(match &self.stores {
+                Some(stores) => read
+                    .with_service(&self.settings.place, &stores.service(&self.settings.endpoint)),
+                None => read,
+            });
         }
         let mut claims = known.clone().unwrap_or_default();
         change(&mut claims);
@@ -113,32 +123,10 @@ impl Archive {
         Ok(claims)
     }
 
-    /// Refuses to let a copy of the folder continue the backup of its original at `address`. Its erasures would reach that backup, and
-    /// the original could not continue it any more.
-    pub(crate) fn check_backup(&self, address: &str, is_new: bool) -> Result<()> {
-        let Claims { claims, backups, .. } = self.claims()?;
-        if claims.is_empty() && (self.settings.place.is_empty() || self.identity().is_replica) {
-            return Ok(());
-        }
-        let (own, born_us) = self.fingerprint()?;
-        // Earlier versions wrote no claims, so only its age tells a copy of such a folder.
-        let is_copy = match claims.is_empty() {
-            true => self.identity().is_before(born_us),
-            false => claims.iter().any(|it| it.fingerprint != own),
-        };
-        if !is_copy || backups.get(address) == Some(&own) {
-            return Ok(());
-        }
-        if is_new {
-            return self
-                .change_claims(|it| drop(it.backups.insert(address.to_owned(), own)))
-                .map(drop);
-        }
-        let detail = format!(
-            "this folder is a copy, or was moved, so it does not continue the backup in {address}. Back up to a new place. If it has \
-             replaced its original for good, run `blockdb archive --take-over`"
-        );
-        Err(Error::new(Code::PreconditionFailed, detail))
+    /// Whether the file was found damaged, so that former places may be forgotten. With `accepts`, this is reported for the last time.
+    pub(crate) fn has_lost_claims(&self, accepts: bool) -> Result<bool> {
+        let was_damaged = self.claims()?.was_damaged;
+        self.change_claims(|it| it.was_damaged &= !accepts).map(|_| was_damaged)
     }
 
     /// The id of the master key of the folder, if it is encrypted, and whether it has had another one.

@@ -12,6 +12,7 @@ mod owner;
 mod place;
 mod settings;
 mod standing;
+mod succession;
 
 use std::collections::BTreeMap;
 use std::fmt::{Debug, Display};
@@ -81,6 +82,11 @@ pub fn is_object(file: &Path) -> bool {
 pub trait Stores: Send + Sync + Debug {
     /// Returns the store at `address`, without a request. `settings` say how to reach a bucket.
     fn open(&self, address: &str, settings: &ArchiveSettings) -> Result<Arc<dyn ObjectStore>>;
+
+    /// The service that the setting `endpoint` leads to now, in a form that leads there also after the environment has changed.
+    fn service(&self, endpoint: &str) -> String {
+        endpoint.to_owned()
+    }
 }
 
 /// The settings, places and cache of the archive of one database. All its groups share it.
@@ -188,14 +194,6 @@ impl Archive {
             }
         }
         Ok(all)
-    }
-
-    /// The folders that the original of this copy has claimed, or this folder before it was moved, with their places.
-    pub(crate) fn inherited(&self) -> Result<Vec<(Arc<Place>, String)>> {
-        let own = self.fingerprint()?.0;
-        let claims =
-            self.claims()?.claims.into_iter().filter(|it| it.term > 0 && it.fingerprint != own);
-        Ok(claims.map(|claim| (self.place(&claim.address), claim.folder)).collect())
     }
 
     /// Creates the folder of `place`, unless this database has used it. Then a missing folder is a disk that is not mounted.

@@ -238,7 +238,8 @@ impl Archive {
             if let Some(marker) = marker.as_ref().filter(|_| found == Standing::Owner) {
                 if token == written.as_ref() {
                     renewed_us.insert(key, now_us);
-                    if takes_over && folder == self.own_folder() || marker.owners.len() > 1 {
+                    let is_node = takes_over && self.identity().is_replica;
+                    if is_node && folder == self.own_folder() || marker.owners.len() > 1 {
                         self.adopt_claims(&fingerprint)?;
                     }
                     return self.store_claim(place, folder, Some(marker), written.as_slice());
@@ -267,6 +268,7 @@ impl Archive {
                 self.test(place, folder)?;
             }
 
+            takes_over.then(|| self.succeed(place, folder)).transpose()?;
             // In this order. After a crash, the claim has the token of whichever marker exists.
             let new = self.new_token();
             let kept = token.filter(|_| found == Standing::Owner);
@@ -338,10 +340,13 @@ impl Archive {
         tokens: &[String],
     ) -> Result<()> {
         let (id, term) = marker.map(|it| (it.id.clone(), it.term)).unwrap_or_default();
-        let (endpoint, region) = (place.endpoint().to_owned(), place.region().to_owned());
+        let endpoint =
+            self.stores.as_ref().map(|it| it.service(place.endpoint())).unwrap_or_default();
+        let region = place.region().to_owned();
         let (address, fingerprint) = (place.address().to_owned(), self.fingerprint()?.0);
         let (folder, tokens) = (folder.to_owned(), tokens.to_vec());
         let stored = self.change_claims(|claims| {
+            claims.has_claimed = true;
             claims.remove(&address, &folder);
             claims.claims.push(Claim {
                 address,
@@ -355,15 +360,6 @@ impl Archive {
             });
         });
         stored.map(drop)
-    }
-
-    /// Ends the state of a copy, after a take-over or the word of another node. Inherited claims only keep their endpoints.
-    fn adopt_claims(&self, own: &str) -> Result<()> {
-        let adopt = |claim: &mut Claim| (claim.fingerprint, claim.term) = (own.to_owned(), 0);
-        self.change_claims(|it| {
-            it.claims.iter_mut().filter(|it| it.fingerprint != own).for_each(adopt)
-        })
-        .map(drop)
     }
 
     fn note_seen(&self, key: &str, marker: Option<(&Marker, bool)>) {

@@ -341,23 +341,25 @@ fn each_run_fails_after_an_erasure_has_met_damage_in_the_backup() {
     erase(&db, "k95");
     for _ in 0..2 {
         let error = db.backup(BACKUP).unwrap_err();
-        assert!(error.detail().contains("in a new place"), "{error}");
+        assert!(error.detail().contains("to a new place"), "{error}");
         assert!(!in_backup(&site, 5) && !in_backup(&site, 95));
     }
 }
 
 #[test]
 fn a_new_backup_leaves_out_a_purged_log_that_has_lost_an_object() {
-    for settings in [at_once(), referring()] {
+    for (settings, is_gone) in [(at_once(), false), (referring(), false), (at_once(), true)] {
         let site = Site::new(28);
         site.archived(100).close().unwrap();
         let db = site.open_with(settings);
         let lost = site.names().remove(1);
         site.stores.held().objects.remove(&lost);
         assert_eq!(db.backup("/early").unwrap_err().code(), Code::Corrupt);
-        db.drop_collection("things", true).unwrap();
+        site.stores.held().away_from = is_gone.then_some(0);
+        assert_eq!(db.drop_collection("things", true).is_err(), is_gone);
         create(&db);
         add(&db, 500..510);
+        assert!(db.erasures().unwrap().contains("purged"));
         for _ in 0..2 {
             let report = db.backup(BACKUP).unwrap();
             assert!(report.warning().unwrap().contains("logs of 1 purged"), "{report:?}");
@@ -386,4 +388,26 @@ fn a_partial_restore_applies_a_file_of_erasures_although_the_archive_is_gone() {
     assert!(things.get("k166").unwrap().is_some());
     assert_eq!(things.get("k165").unwrap_err().code(), Code::Erased);
     assert!(site.traces_of(&text_of(165)).iter().all(|it| !it.starts_with("/restored")));
+}
+
+#[test]
+fn a_purge_replaces_a_damaged_log_in_the_backup() {
+    for is_cut in [false, true] {
+        let site = Site::new(31);
+        let db = site.archived(100);
+        db.backup(BACKUP).unwrap();
+        let earlier = site.options().backup_times(BACKUP).unwrap()[0];
+        let path =
+            site.traces_of(&text_of(5)).into_iter().find(|it| it.starts_with(BACKUP)).unwrap();
+        let mut bytes = site.machine.disk.read_file(&path);
+        let late = bytes.len() * 2 / 3;
+        bytes[late..late + 20].fill(0x55);
+        site.machine.disk.write_file(&path, if is_cut { &bytes[..late] } else { &bytes });
+        db.drop_collection("things", true).unwrap();
+        site.machine.clock.advance_us(1_000_000);
+        assert_eq!(db.backup(BACKUP).unwrap().warning(), None);
+        assert!((0..100).all(|n| !in_backup(&site, n)));
+        assert_eq!(restored(&alone(&site), "/restored").collections("").unwrap().len(), 0);
+        site.options().restore_at(BACKUP, "/earlier", earlier).unwrap();
+    }
 }

@@ -11,7 +11,7 @@ use super::{
     text_of, verify,
 };
 
-fn try_erase(db: &Db, key: &str) -> Result<()> {
+pub(super) fn try_erase(db: &Db, key: &str) -> Result<()> {
     let options = EraseOptions { reason: "asked".into(), ..Default::default() };
     db.collection("things").erase(&[key], &options).map(drop)
 }
@@ -20,7 +20,7 @@ fn moving_error(db: &Db) -> Error {
     db.database().archive_due(&mut || {}).unwrap_err()
 }
 
-fn clean(db: &Db, confirm: bool) -> Result<ArchiveReport> {
+pub(super) fn clean(db: &Db, confirm: bool) -> Result<ArchiveReport> {
     db.archive(&ArchiveOptions { clean: true, confirm, ..Default::default() })
 }
 
@@ -29,7 +29,7 @@ fn unused(report: &ArchiveReport) -> usize {
 }
 
 /// Copies all objects to `place`, as an operator does.
-fn copy_objects(site: &Site, place: &str) {
+pub(super) fn copy_objects(site: &Site, place: &str) {
     let objects = site.stores.held().objects.clone();
     site.stores
         .held()
@@ -146,7 +146,7 @@ fn a_copy_continues_only_the_backups_that_it_has_begun() {
     clean(&db, true).unwrap();
     assert_eq!(db.backup("/backup").unwrap_err().code(), Code::PreconditionFailed);
     db.backup("/own").and_then(|_| db.backup("/own")).unwrap();
-    take_over(&db);
+    super::succeeding::follow_notes(&db);
     db.backup("/backup").unwrap();
 }
 

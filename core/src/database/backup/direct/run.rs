@@ -225,8 +225,10 @@ impl<'a> Run<'a> {
                 Err(error) if has_advanced && is_lost(&error) && self.fill_from_outdated()? => {}
                 Err(error) => {
                     let bucket = Path::new(self.attempt.bucket.address());
-                    let purged = cut.collections.iter().filter(|(_, it)| it.is_purged());
-                    let mut ids = purged.map(|(_, it)| it.descriptor.id);
+                    let logs = self.catalog.logs.iter();
+                    let mut ids = logs
+                        .filter(|(_, it)| it.original.is_purged() && !it.gaps().is_empty())
+                        .map(|(id, _)| *id);
                     let found =
                         ids.find(|id| !known.contains(id) && is_damage_of(*id, &error, bucket));
                     let id = found.ok_or(error)?;

@@ -1,0 +1,97 @@
+//! What a copied or moved folder gets from the folder that it came from. It has the claims of that one, with its fingerprint.
+//!
+//! A folder that takes over a place succeeds the folder that has claimed this place, and no other one. It gets the former places and the
+//! backups of that predecessor. All other inherited claims stay as they are until an operator names them.
+
+use std::sync::Arc;
+
+use super::claims::{Claim, Claims};
+use super::{Archive, Place};
+use crate::error::{Code, Error, Result};
+
+/// A folder in a place that another copy of the database has claimed, or this folder before it was moved.
+#[derive(Debug)]
+pub(crate) struct Inherited {
+    pub place: Arc<Place>,
+    pub folder: String,
+    /// The fingerprint of the folder that has claimed it.
+    pub predecessor: String,
+}
+
+impl Archive {
+    /// The claims of other folders.
+    pub(crate) fn inherited(&self) -> Result<Vec<Inherited>> {
+        let own = self.fingerprint()?.0;
+        let claims =
+            self.claims()?.claims.into_iter().filter(|it| it.term > 0 && it.fingerprint != own);
+        let inherited = |Claim { address, folder, fingerprint, .. }| Inherited {
+            place: self.place(&address),
+            folder,
+            predecessor: fingerprint,
+        };
+        Ok(claims.map(inherited).collect())
+    }
+
+    /// Makes the claim of `folder` and the backups of its predecessor those of this folder.
+    pub(crate) fn succeed(&self, place: &Place, folder: &str) -> Result<()> {
+        let own = self.fingerprint()?.0;
+        let succeed = |all: &mut Claims| {
+            let Some(predecessor) =
+                all.find(place.address(), folder).map(|it| it.fingerprint.clone())
+            else {
+                return;
+            };
+            all.backups
+                .values_mut()
+                .filter(|it| **it == predecessor)
+                .for_each(|it| it.clone_from(&own));
+            // A claim without a marker was an attempt that failed.
+            let is_taken = |it: &&mut Claim| {
+                it.fingerprint == predecessor
+                    && (it.term == 0 || it.address == place.address() && it.folder == folder)
+            };
+            all.claims.iter_mut().filter(is_taken).for_each(|it| it.fingerprint.clone_from(&own));
+        };
+        self.change_claims(succeed).map(drop)
+    }
+
+    /// Ends the state of a copy for a node of a cluster. Inherited claims only keep their endpoints, because the marker lists the
+    /// former places.
+    pub(super) fn adopt_claims(&self, own: &str) -> Result<()> {
+        let adopt = |claim: &mut Claim| (claim.fingerprint, claim.term) = (own.to_owned(), 0);
+        self.change_claims(|it| {
+            it.claims.iter_mut().filter(|it| it.fingerprint != own).for_each(adopt)
+        })
+        .map(drop)
+    }
+
+    /// Refuses to let a copy of the folder continue the backup of its original at `address`. Its erasures would reach that backup, and
+    /// the original could not continue it any more.
+    pub(crate) fn check_backup(&self, address: &str, is_new: bool) -> Result<()> {
+        let Claims { claims, backups, has_claimed, .. } = self.claims()?;
+        if claims.is_empty()
+            && (has_claimed || self.settings.place.is_empty() || self.identity().is_replica)
+        {
+            return Ok(());
+        }
+        let (own, born_us) = self.fingerprint()?;
+        // Earlier versions wrote no claims, so only its age tells a copy of such a folder.
+        let is_copy = match claims.is_empty() {
+            true => self.identity().is_before(born_us),
+            false => claims.iter().any(|it| it.fingerprint != own),
+        };
+        if !is_copy || backups.get(address) == Some(&own) {
+            return Ok(());
+        }
+        if is_new {
+            return self
+                .change_claims(|it| drop(it.backups.insert(address.to_owned(), own)))
+                .map(drop);
+        }
+        let detail = format!(
+            "this folder is a copy, or was moved, so it does not continue the backup in {address}. Back up to a new place. If it has \
+             replaced its original for good, run `blockdb archive --take-over`, and follow its notes"
+        );
+        Err(Error::new(Code::PreconditionFailed, detail))
+    }
+}
