@@ -143,7 +143,9 @@ impl Opening {
             return Ok(());
         }
         check_watermark(core, &manifest)?;
-        let removed_seq = self.removed_seq(core.id);
+        // A restore or a repair can meet files from before an erasure, so it repeats all removals.
+        let is_repaired = shard.env.repair.as_ref().is_some_and(|scope| scope.covers(descriptor));
+        let removed_seq = if is_repaired { 0 } else { self.removed_seq(core.id) };
         core.load_erasures(manifest.erasures.clone(), removed_seq)?;
         load_indexes(&shard.env, core, descriptor, &manifest)?;
         let memtable = Arc::new(MemTable::new());

@@ -158,13 +158,13 @@ pub(super) fn check_own(
 }
 
 /// Whether `error` names a damaged file or object of the collection `id`, other than one of the backup in `backup`. An archive that is
-/// away counts too, because it may be gone for good.
+/// away counts too, because it may be gone for good. So does the damage that another node reports, which comes without its file.
 fn is_damage_of(id: CollectionId, error: &Error, backup: &Path) -> bool {
     let names = [id.to_string(), id.folder()];
     let is_own =
         |path: &Path| path.iter().any(|part| names.iter().any(|name| part == name.as_str()));
     error.code() == Code::Corrupt
-        && error.place().is_some_and(|(path, _)| is_own(path) && !path.starts_with(backup))
+        && error.place().is_none_or(|(path, _)| is_own(path) && !path.starts_with(backup))
         || error.reason() == Some(Reason::ArchiveUnavailable)
 }
 

@@ -160,6 +160,9 @@ fn list(view: &View) -> Result<ListedCollection> {
     if is_purged {
         runs.push((0, view.end_seq));
     } else {
+        // The leaves that the opening could not read may be erasures.
+        core.check_keys()?;
+        core.ledger.check_end()?;
         for leaf in &core.erasures.load_full().leaves {
             let erasure = core.erasure_at(leaf.seq)?;
             if !is_reason_of_expiry(&erasure.reason) || core.read_leaf(leaf.seq)?.actor.is_some() {

@@ -67,12 +67,7 @@ impl Database {
             self.unconfirmed_nodes(&[id])?.map_or(is_removed_here, |nodes| nodes.is_empty())
         };
         if is_removed && logged.records == 0 {
-            // The removal was earlier, and an operator may have put old objects back since.
-            let mut seqs = Vec::new();
-            for key in keys {
-                seqs.extend(view.revisions(key.as_bytes())?.iter().map(|it| (it.seq, it.seq)));
-            }
-            view.core.ledger.check_not_returned(&Positions::from_runs(seqs))?;
+            check_not_returned(&view, keys)?;
         }
         Ok(ErasedRecords { records: logged.records, seq: logged.seq, is_removed })
     }
@@ -143,3 +138,20 @@ pub(in crate::database) fn check_reason(reason: &str) -> Result<()> {
 #[cfg(test)]
 #[cfg(not(explored))]
 mod tests;
+
+/// Returns `corrupt` if an operator has put back a file or an object from before the erasure of these keys.
+fn check_not_returned(view: &View, keys: &[&str]) -> Result<()> {
+    let (core, mut seqs) = (&view.core, Vec::new());
+    for key in keys {
+        let revisions = view.revisions(key.as_bytes())?.into_iter();
+        seqs.extend(revisions.filter(|it| core.is_erased(it.seq)).map(|it| (it.seq, it.seq)));
+    }
+    let erased = Positions::from_runs(seqs);
+    for seq in erased.within(core.ledger.archived_end()?, view.end_seq).iter() {
+        if !core.read(seq)?.is_erased() {
+            let what = "a file is from before the erasure, and has the document; `blockdb repair` removes it";
+            return Err(Error::corrupt(&core.dir, 0, what));
+        }
+    }
+    core.ledger.check_not_returned(&erased)
+}

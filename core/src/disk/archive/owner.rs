@@ -420,7 +420,12 @@ impl Archive {
 
     /// What tells the folder of the database from its copies, and when it was created, in microseconds since the epoch.
     pub(super) fn fingerprint(&self) -> Result<(String, Option<i64>)> {
-        let path = self.vfs.resolve(&self.dir).during("resolve", &self.dir)?;
+        self.fingerprint_of(&self.dir)
+    }
+
+    /// The same for the folder `dir`.
+    pub(super) fn fingerprint_of(&self, dir: &std::path::Path) -> Result<(String, Option<i64>)> {
+        let path = self.vfs.resolve(dir).during("resolve", dir)?;
         let birth = self.vfs.birth(&path).during("inspect", &path)?;
         let digest = Sha256::digest(format!("{} {}", birth.id, path.display()));
         // The files may have been copied into a folder that is older than the database.

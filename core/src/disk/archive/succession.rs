@@ -3,6 +3,7 @@
 //! A folder that takes over a place succeeds the folder that has claimed this place, and no other one. It gets the former places and the
 //! backups of that predecessor. All other inherited claims stay as they are until an operator names them.
 
+use std::path::Path;
 use std::sync::Arc;
 
 use super::claims::{Claim, Claims};
@@ -80,13 +81,16 @@ impl Archive {
             true => self.identity().is_before(born_us),
             false => claims.iter().any(|it| it.fingerprint != own),
         };
-        if !is_copy || backups.get(address) == Some(&own) {
+        // A folder has many spellings, and a mount can put another one under the same path.
+        let name = match address.contains("://") || !is_copy {
+            true => address.to_owned(),
+            false => self.fingerprint_of(Path::new(address))?.0,
+        };
+        if !is_copy || backups.get(&name) == Some(&own) {
             return Ok(());
         }
         if is_new {
-            return self
-                .change_claims(|it| drop(it.backups.insert(address.to_owned(), own)))
-                .map(drop);
+            return self.change_claims(|it| drop(it.backups.insert(name, own))).map(drop);
         }
         let detail = format!(
             "this folder is a copy, or was moved, so it does not continue the backup in {address}. Back up to a new place. If it has \

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::document::Document;
-use crate::error::{Error, Result};
+use crate::error::{Code, Error, Result};
 use crate::ledger::{Slot, StoredLeaf};
 use crate::proof::{Erasure, Erasures, LeafKind, Positions};
 use crate::shard::core::Core;
@@ -73,8 +73,14 @@ impl Core {
     ) -> Result<()> {
         self.removals.lock().clear();
         for leaf in stored.leaves.iter().filter(|leaf| leaf.seq >= removed_seq) {
-            let erasure = self.erasure_at(leaf.seq)?;
-            self.hide(leaf.seq, erasure.positions);
+            let positions = match self.erasure_at(leaf.seq) {
+                // These include the records that the lost leaf names, and all of them are erased.
+                Err(error) if error.code() == Code::Corrupt => {
+                    stored.positions.within(leaf.first, leaf.last + 1)
+                }
+                erasure => erasure?.positions,
+            };
+            self.hide(leaf.seq, positions);
         }
         self.erasures.store(stored);
         Ok(())

@@ -5,7 +5,7 @@
 //! memory for any number of records. Its manifest is stored at the end, and the old tables are kept until then. If a
 //! rebuild is interrupted, the next opening removes what it has written.
 //!
-//! Leaves that cannot be read are left out and reported. Their entries are taken from the old tables.
+//! Leaves that cannot be read are left out and reported. Their entries are taken from the old tables, and their erasures from the old manifest.
 
 use std::sync::Arc;
 
@@ -112,6 +112,8 @@ struct Rebuild<'a> {
     take_number: TakeNumber<'a>,
     /// The erasures in the leaves that were read.
     erasures: Erasures,
+    /// Those of the old manifest and of the leaves after it, and the end of that manifest.
+    kept: (Erasures, u64),
 }
 
 impl Rebuild<'_> {
@@ -131,11 +133,14 @@ impl Rebuild<'_> {
 
     /// Notes an erasure, or a revision that follows an erased one.
     fn note_erasures(&mut self, leaf: &StoredLeaf) -> Result<()> {
+        let kept = (leaf.seq >= self.kept.1).then_some(&mut self.kept.0);
+        let both = kept.into_iter().chain([&mut self.erasures]);
         match (leaf.kind, leaf.prev_seq) {
             (LeafKind::Erasure, _) => {
-                self.erasures.add(leaf.seq, &self.core.erasure_at(leaf.seq)?);
+                let erasure = self.core.erasure_at(leaf.seq)?;
+                both.for_each(|all| all.add(leaf.seq, &erasure));
             }
-            (LeafKind::Record, Some(prev_seq)) => self.erasures.note_revision(prev_seq),
+            (LeafKind::Record, Some(prev_seq)) => both.for_each(|all| all.note_revision(prev_seq)),
             _ => {}
         }
         Ok(())
@@ -268,6 +273,7 @@ impl Opening {
             indexes.iter().map(|index| if building(index) { index.since_seq } else { 0 }).collect();
         let mut rebuild =
             self.begin_rebuild(env, core, descriptor, indexes, &first_seqs, take_number);
+        rebuild.kept = (Erasures::clone(&old.erasures), old.watermark_seq);
         let mut unreadable = Unreadable::default();
         let records = self.read_all(env, core, &mut rebuild, end_seq, &mut unreadable, cancel)?;
         match add_unreadable(env, core, &mut rebuild, old, &mut unreadable) {
@@ -275,7 +281,14 @@ impl Opening {
             Err(error) if error.code() == Code::Corrupt && accepts_losses(env) => {}
             added => added?,
         }
-        let erasures = Arc::new(std::mem::take(&mut rebuild.erasures));
+        // An erasure must outlive its leaf. Otherwise backups would keep its documents.
+        let has_lost = old.watermark_seq <= end_seq
+            && old.erasures.leaves.iter().any(|it| unreadable.lacks_entry(it.seq, true));
+        let erasures = Arc::new(std::mem::take(if has_lost {
+            &mut rebuild.kept.0
+        } else {
+            &mut rebuild.erasures
+        }));
         let mut written = rebuild.finish()?.into_iter();
         let mut manifest = Manifest {
             watermark_seq: end_seq,
@@ -330,6 +343,7 @@ impl Opening {
             sorters: files.map(sorter).collect(),
             take_number,
             erasures: Erasures::default(),
+            kept: Default::default(),
         }
     }
 

@@ -7,6 +7,7 @@ mod encrypting;
 mod erasing;
 mod faults;
 mod owning;
+mod returning;
 mod succeeding;
 
 use std::ops::Range;
