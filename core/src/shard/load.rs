@@ -22,7 +22,9 @@ use crate::shard::environment::Environment;
 use crate::shard::index::{Index, enter_recovered};
 use crate::shard::opening::Opening;
 use crate::shard::pending;
-use crate::shard::repair::rebuild::{RepairScope, RepairedCollection, has_lost_tables};
+use crate::shard::repair::rebuild::{
+    RepairScope, RepairedCollection, accepts_losses, has_lost_tables,
+};
 
 use crate::table::{Manifest, MemTable, TableFiles, TableSet};
 
@@ -143,8 +145,9 @@ impl Opening {
             return Ok(());
         }
         check_watermark(core, &manifest)?;
-        // A restore or a repair can meet files from before an erasure, so it repeats all removals.
-        let is_repaired = shard.env.repair.as_ref().is_some_and(|scope| scope.covers(descriptor));
+        // A repair can meet files from before an erasure, so it repeats all removals.
+        let is_repaired = accepts_losses(&shard.env)
+            && shard.env.repair.as_ref().is_some_and(|scope| scope.covers(descriptor));
         let removed_seq = if is_repaired { 0 } else { self.removed_seq(core.id) };
         core.load_erasures(manifest.erasures.clone(), removed_seq)?;
         load_indexes(&shard.env, core, descriptor, &manifest)?;

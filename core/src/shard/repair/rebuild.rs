@@ -423,7 +423,7 @@ pub(in crate::shard) fn has_lost_tables(
 }
 
 /// Whether the user has asked for a repair, which keeps what is readable.
-fn accepts_losses(env: &Environment) -> bool {
+pub(in crate::shard) fn accepts_losses(env: &Environment) -> bool {
     matches!(env.repair, Some(RepairScope::All | RepairScope::Named(_)))
 }
 

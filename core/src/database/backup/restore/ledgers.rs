@@ -188,8 +188,9 @@ impl Options {
             if is_purged_since {
                 next.removed.insert(*id, 0);
                 next.lost_erasures.insert(*id, Positions::all());
-            } else if let Some(removed_seq) = whole.removed.get(id) {
-                next.removed.insert(*id, *removed_seq);
+            } else if whole.removed.contains_key(id) {
+                // A file of the backup may have been put back from before an erasure, so all removals are repeated.
+                next.removed.insert(*id, 0);
                 let lost = if cut.is_some() {
                     Positions::default()
                 } else {
