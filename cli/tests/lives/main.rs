@@ -36,7 +36,7 @@
 //! | tokens | by the engine's checks | the same; the server demands no tokens | the same |
 //! | cheats | copy, restore, drop | copy, restore, drop | restore |
 //! | witness, published checkpoints, state file, kept checkpoints | by their libraries | the same; the server's own tasks for them do not run | the same |
-//! | monitor | no | the command, as a process | no |
+//! | monitor | no | its library, with the true time | no |
 //!
 //! Time stamps and backups in buckets have no steps. A failure prints the steps of its life, and the command that repeats it.
 //! `BLOCKDB_IMAGES=10000 cargo xtask soak lives --seconds 1` plays 10,000 lives of each way.

@@ -3,6 +3,7 @@
 #![allow(clippy::disallowed_methods, clippy::unwrap_used, reason = "a test with real files")]
 
 mod copies;
+mod removals;
 mod withheld;
 
 use std::path::{Path, PathBuf};

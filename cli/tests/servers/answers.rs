@@ -97,7 +97,7 @@ impl Served {
 }
 
 #[test]
-fn a_token_that_may_only_prove_gets_answers_about_one_key_but_none_to_a_filter() {
+fn a_token_that_may_only_prove_gets_answers_about_one_key_but_lists_no_records() {
     let shell = database();
     shell.ok("blockdb role set prover 'prove@*' && blockdb role set viewer 'read@*'");
     for (token, roles) in
@@ -122,6 +122,14 @@ fn a_token_that_may_only_prove_gets_answers_about_one_key_but_none_to_a_filter()
         assert!(allowed.status == 0 && is_denied(&denied), "{allowed:?} {denied:?}");
         assert_eq!(shell.json(CHECK, 0)[0]["count"], 2);
     }
+    let text = |name: &str| String::from_utf8(shell.read(name)).unwrap();
+    let scan = |token: &str| {
+        let options = blockdb::ConnectOptions::new().verifier_key(&text("log.key"));
+        let db = options.token(text(token).trim()).connect(&server.url).unwrap();
+        db.collection("payments").scan_verified(None, None).map(Iterator::count)
+    };
+    assert_eq!(scan("prove.token").unwrap_err().code(), blockdb::Code::PermissionDenied);
+    assert_eq!(scan("both.token").unwrap(), 3);
 }
 
 #[test]
@@ -187,7 +195,7 @@ fn a_statement_whose_record_is_erased_before_the_round_is_reported_and_not_signe
     served.ok("erase payments secret --reason 'request 17' --yes");
     let (hook, messages) = receive(&["204 No Content"]);
     let options = format!("{SIGNING} --webhook {hook}");
-    let log = served.round(&options, 0);
+    let log = served.round(&options, 1);
     assert!(log.contains(&format!("the statement in leaf {seq} was not checked")), "{log}");
     assert_eq!(messages.join().unwrap()[0]["kind"], "unchecked");
     served.require_unsigned();

@@ -17,6 +17,7 @@ mod init;
 mod monitor;
 mod network;
 mod older_copy;
+mod operator;
 mod restore;
 mod serve;
 mod server_kill;

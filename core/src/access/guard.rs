@@ -190,6 +190,15 @@ impl Guard {
         may(Permission::Read) || may(Permission::Follow)
     }
 
+    /// Fails unless [`Guard::may_see_documents`]. An operation needs this if its proofs list documents, because `prove` alone only
+    /// opens records whose keys the caller knows.
+    pub fn check_listing(&self, operation: &str, name: &str) -> Result<()> {
+        match self.may_see_documents(name) {
+            true => Ok(()),
+            false => self.check(operation, Needs::One(Permission::Read), Some(name)),
+        }
+    }
+
     /// Removes keys and values of stored records from the error of a write, unless the caller may read them.
     pub fn without_data(&self, name: &str, error: Error) -> Error {
         let detail = match error.code() {

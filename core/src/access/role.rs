@@ -31,8 +31,8 @@ pub const BUILT_IN: [(&str, &str, &[Permission]); 6] = [
     ),
     (
         "auditor",
-        "Verifies data, and reads proofs, changes and the audit log.",
-        &[Follow, Prove, Verify, Audit],
+        "Verifies data, and reads records, proofs, changes and the audit log.",
+        &[Read, Follow, Prove, Verify, Audit],
     ),
     (
         "operator",

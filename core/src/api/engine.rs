@@ -198,6 +198,16 @@ pub trait Engine: Debug + Send + Sync {
     ) -> Option<Result<VerifyReport>> {
         None
     }
+    /// [`Collection::visit_leaves`](crate::Collection::visit_leaves)
+    fn visit_leaves(
+        &self,
+        _log: (&str, &str),
+        _seqs: std::ops::Range<u64>,
+        _trust: &Arc<Trust>,
+        _visit: &mut dyn FnMut(Vec<crate::proof::Leaf>) -> Result<()>,
+    ) -> Result<()> {
+        Err(Error::new(Code::Unsupported, "verified leaves are for clients of a server"))
+    }
     /// The embedded database, for operations that need its files; `None` for a server.
     fn embedded(&self) -> Option<&Arc<Database>> {
         None

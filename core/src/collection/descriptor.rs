@@ -148,7 +148,8 @@ impl Hold {
         self.keys.is_empty() && self.seqs.is_empty() && self.filter.is_none()
     }
 
-    fn from_object(object: &Object) -> Result<Self> {
+    /// Reads the form of [`Hold::to_object`].
+    pub fn from_object(object: &Object) -> Result<Self> {
         let keys = match object.get("keys") {
             None => Vec::new(),
             Some(Value::Array(keys)) => {
@@ -188,7 +189,7 @@ pub struct SchemaVersion {
 
 const KEY_PREFIX: &str = "collection/";
 /// The field of the settings that contains the legal holds.
-const HOLDS: &str = "legal_holds";
+pub const HOLDS: &str = "legal_holds";
 
 impl Descriptor {
     /// The key of the system record.

@@ -124,6 +124,28 @@ fn only_addresses_match_in_any_letter_case() {
 }
 
 #[test]
+fn records_that_only_mention_the_person_stay_and_are_counted() {
+    let db = open();
+    let schema = doc! { "properties": { "mail": { "x-subject": true } } };
+    let options = CollectionOptions::new().schema(schema.to_object()).personal_keys(true);
+    let users = db.create_collection("users", options).unwrap();
+    for (key, document) in [
+        ("exact", doc! { "mail": ADA }),
+        ("named", doc! { "mail": "Ada <ada@example.org>" }),
+        ("list", doc! { "mail": "bob@example.org, ada@example.org" }),
+        ("object", doc! { "mail": { "work": [ADA] } }),
+        (ADA, doc! {}),
+        ("other", doc! { "mail": "nada@example.org" }),
+    ] {
+        users.insert((key, document)).unwrap();
+    }
+    let report = db.erase_subject(ADA, "request 1").unwrap();
+    assert_eq!((report.records(), report.collections[0].mentions), (1, 4));
+    assert!(report.to_string().contains("within a marked field, which stay: 4"), "{report}");
+    assert_eq!(users.count().unwrap(), 5);
+}
+
+#[test]
 fn keys_that_stay_are_reported_and_a_reason_must_not_name_the_person() {
     let db = open();
     let plain = db.create_collection("plain", marked().key_field("mail")).unwrap();

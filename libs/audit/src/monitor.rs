@@ -1,7 +1,7 @@
 //! A monitor verifies the logs of a server from another machine, remembers them, and raises alarms.
 //!
 //! ```text
-//!   server ──▶ round: checkpoints and new leaves, verified ──▶ state: failures and alarms ──▶ log, webhook, result
+//!   server ──▶ round: new leaves, verified and judged ───────▶ state: failures and alarms ──▶ log, webhook, result
 //!              (a thread that can be given up)                    │
 //!                                                                 └──▶ FOLDER/monitor.json, checkpoints, evidence
 //! ```
@@ -21,11 +21,14 @@
 //! ```
 
 mod audits;
+mod judge;
 mod memory;
 mod options;
 mod pace;
 mod round;
+mod rules;
 mod state;
+mod verdict;
 mod webhook;
 
 use std::fmt;
@@ -34,6 +37,8 @@ use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::thread;
 use std::time::Duration;
 
+use blockdb::disk::found::read_found;
+use blockdb::proof::{Assessment, Standing};
 use blockdb::{Code, Error, Result, Trust};
 use serde_json::json;
 
@@ -45,6 +50,8 @@ use self::round::{Found, Task};
 use self::state::{Alarm, Kind, Round};
 use self::webhook::Webhook;
 
+/// The state file of its client, in the folder of the monitor.
+const CHECKPOINTS: &str = "checkpoints";
 /// Rounds that were given up and still wait for the server. No other one begins while there are more.
 const ABANDONED_MAX: usize = 20;
 /// How often the request to stop is checked.
@@ -59,7 +66,7 @@ pub enum Level {
     Info,
     /// Something has failed, and is tried again in the next round.
     Warning,
-    /// A log contradicts itself, or something is missing for too long. Each alarm is logged once.
+    /// A log contradicts itself, a removal breaks a rule, or something is missing for too long. Each alarm is logged once.
     Alarm,
 }
 
@@ -88,6 +95,9 @@ pub struct Monitor {
     abandoned: Vec<thread::JoinHandle<()>>,
     /// Whether the webhook has not accepted a message in this round.
     has_webhook_failed: bool,
+    /// The findings of the round that is running, and the verdict of the last one. Both lack the alarms and failures of the state.
+    found: Assessment,
+    concluded: Assessment,
 }
 
 impl Monitor {
@@ -104,32 +114,48 @@ impl Monitor {
         let webhook = options.webhook.as_deref().map(|url| Webhook::new(url, WEBHOOK_ANSWER));
         let webhook = webhook.transpose()?;
         options.accept_successors()?;
-        let mut memory = Memory::open(&options.folder)?;
+        let mut memory = Memory::open(&options.folder, options.clock.clone())?;
         // Otherwise the failures of a collection's next log would be ignored too.
         options.ignored_logs().for_each(|origin| drop(memory.state.logs.remove(origin)));
 
         // Wrong files are errors of the user, and are reported before the first round.
-        let (keys, checkpoints) = (options.keys.to_string(), options.folder.join("checkpoints"));
+        let (keys, checkpoints) = (options.keys.to_string(), options.folder.join(CHECKPOINTS));
         options.connect = options.connect.impatient().verifier_key(&keys).state(&checkpoints);
         options.connect.security()?;
         Trust::from_config(&memory.host.vfs, Some(&keys), Some(&checkpoints))?;
         let (log, abandoned) = (Box::new(log), Vec::new());
         let audits = Audits::open(&memory.host, &options)?;
-        Ok(Monitor { options, webhook, memory, audits, log, abandoned, has_webhook_failed: false })
+        let (found, concluded, has_webhook_failed) = Default::default();
+        Ok(Monitor {
+            options,
+            webhook,
+            memory,
+            audits,
+            log,
+            abandoned,
+            has_webhook_failed,
+            found,
+            concluded,
+        })
     }
 
-    /// Closes the alarms about contradictions, which the user has examined. Returns their number.
+    /// Closes the alarms about contradictions and broken rules, which the user has examined. Returns their number.
     pub fn acknowledge(&mut self) -> Result<usize> {
         let closed = self.memory.state.acknowledge();
         self.memory.store()?;
-        self.log(Level::Info, &format!("{closed} alarms about contradictions are closed"));
+        self.log(
+            Level::Info,
+            &format!("{closed} alarms about contradictions and broken rules are closed"),
+        );
         Ok(closed)
     }
 
     /// Runs one round. It ends early when another thread sets `stop`.
     ///
-    /// An error means that the monitor cannot store its state. [`Monitor::complaint`] returns what the round has found.
+    /// An error means that the monitor cannot store its state. [`Monitor::assessment`] returns what the round has found.
     pub fn run_once(&mut self, stop: &AtomicBool) -> Result<()> {
+        self.concluded = Assessment::default();
+        self.concluded.require("history", Standing::Open, "the round was stopped before its end");
         self.round(true, stop)
     }
 
@@ -143,28 +169,20 @@ impl Monitor {
         }
     }
 
-    /// Returns the worst open problem, or `None` if everything is verified and all alarms are delivered.
-    ///
-    /// - `integrity_violation`: a log contradicts itself or its signatures;
-    /// - `not_found`: the server or a log is missing for longer than the patience;
-    /// - `unavailable`: something could not be verified yet, or the webhook has not received all alarms.
-    pub fn complaint(&self) -> Option<Error> {
-        self.memory.state.complaint()
-    }
-
     /// Runs one round, and stores, logs and sends its result. Of several rounds, only those with new leaves are logged.
     fn round(&mut self, is_only: bool, stop: &AtomicBool) -> Result<()> {
         let (mut round, mut leaves) = (Round::default(), 0);
-        self.has_webhook_failed = false;
+        (self.has_webhook_failed, self.found) = Default::default();
         let Some(answered) = self.verify(&mut round, &mut leaves, stop)? else { return Ok(()) };
         if let Err(error) = &answered {
             self.log(Level::Warning, &format!("{}: {}", self.options.url, error.detail()));
         }
         let (logs, now_us) = (round.logs(), self.memory.now_us());
-        let patience_us = i64::try_from(self.options.patience.as_micros()).unwrap_or(i64::MAX);
+        let patience_us = micros(self.options.patience);
         let state = &mut self.memory.state;
         let raised = state.conclude(round, answered, &self.options.ignore, patience_us, now_us);
         self.announce(&raised)?;
+        self.conclude_verdict(logs, leaves);
         if is_only || leaves > 0 {
             self.log(Level::Info, &format!("{logs} logs are verified, with {leaves} new leaves"));
         }
@@ -198,14 +216,28 @@ impl Monitor {
             let detail = "the server keeps too many requests open without an answer";
             return Ok(Some(Err(Error::new(Code::Unavailable, detail))));
         }
+        let (delay_us, now_us) = (micros(self.options.erasure_delay), self.memory.now_us());
+        let watches = self.memory.state.watches.values_mut();
+        let released: usize = watches.map(|watch| watch.release(delay_us, now_us)).sum();
+        if released > 0 && self.options.copy.is_some() {
+            self.log(
+                Level::Info,
+                &format!("the copy now follows {released} erasures or drops that have waited"),
+            );
+        }
+        let stored = read_found(&*self.memory.host.vfs, &self.options.folder.join(CHECKPOINTS), 1)?;
         let sizes = self.memory.state.logs.iter().map(|(origin, log)| (origin.clone(), log.size));
         let task = Task {
             url: self.options.url.clone(),
             options: self.options.connect.clone(),
             keys: self.options.keys.clone(),
             sizes: sizes.collect(),
+            has_checkpoints: stored.is_some(),
             ignored: self.options.ignore.clone(),
             copy: self.options.copy.clone(),
+            watches: self.memory.state.watches.clone(),
+            delay_us,
+            clock: self.options.clock.clone(),
         };
         let (send, found) = channel();
         let thread = thread::spawn(move || task.run(&send));
@@ -250,6 +282,14 @@ impl Monitor {
                     &format!(
                         "the server also signs with the key {id:08x}, which is not in your verifier keys: it has begun a \
                          key rotation; confirm the new key with its operator, and add it before the old one stops signing"
+                    ),
+                ),
+                Ok(Found::Judged(judged)) => self.note_judged(judged)?,
+                Ok(Found::Kept { copy, state }) => self.log(
+                    Level::Warning,
+                    &format!(
+                        "the copy keeps removed documents; `blockdb --db NEW restore {} --at {state}` brings them back",
+                        copy.display()
                     ),
                 ),
                 Ok(Found::Auditing) => pace = Pace::new(now_us),
@@ -299,6 +339,10 @@ impl Monitor {
     }
 }
 
+fn micros(time: Duration) -> i64 {
+    i64::try_from(time.as_micros()).unwrap_or(i64::MAX)
+}
+
 /// Waits for the next round. Returns false if `stop` is set.
 #[allow(clippy::disallowed_methods, reason = "this delay is never replayed")]
 fn wait(time: Duration, stop: &AtomicBool) -> bool {
@@ -316,6 +360,7 @@ fn message(server: &str, alarm: &Alarm) -> String {
     let Alarm { id, kind, subject, detail, since, raised_at, .. } = alarm;
     let word = match kind {
         Kind::Contradiction => "CONTRADICTION",
+        Kind::Retention => "BROKEN RULE",
         Kind::Absence => "MISSING",
         Kind::Unchecked => "NOT CHECKED",
     };

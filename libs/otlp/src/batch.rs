@@ -1,13 +1,15 @@
 //! Converts a request to keys and documents.
 //!
 //! A key has three parts: the newest time in the request, a hash of the request, and the position of the record in it. So
-//! keys grow with time, a repeated request has the same keys, and equal records in one request have different ones.
+//! keys grow with time, a repeated request has the same keys, and equal records in one request have different ones. A key stays after
+//! an erasure, so its hash has a secret: otherwise it would confirm a guess of the record.
 
 use blockdb::host::supervision::LargeMemory;
 use blockdb::limits::DOCUMENT_BYTES_MAX;
 use blockdb::text::hex;
 use blockdb::{Code, Document, Error, Result};
 use ring::digest::{Context, SHA256};
+use ring::hmac;
 
 use crate::fields::{Fields, Origin};
 use crate::limits::{DOCUMENTS_BYTES_MAX, RECORDS_MAX};
@@ -23,8 +25,8 @@ const COPY_BYTES: u64 = 16;
 /// The records of one request.
 #[derive(Debug, Default)]
 pub struct Batch {
-    /// The beginning of all keys.
-    prefix: String,
+    /// The hash of the request, without a secret.
+    hash: Vec<u8>,
     /// Each document with its position in the request.
     pub(crate) documents: Vec<(u64, Document)>,
     /// The number of records that are too large for a document.
@@ -35,6 +37,16 @@ pub struct Batch {
     pub(crate) warning: Option<String>,
     newest_ns: u64,
     bytes: u64,
+}
+
+/// The beginning of all keys of a request.
+pub(crate) struct Keys(String);
+
+impl Keys {
+    /// The key of the record at `position`, which is below [`RECORDS_MAX`].
+    pub fn at(&self, position: u64) -> String {
+        format!("{}{position:05}", self.0)
+    }
 }
 
 /// The fields that all records of a resource or of a scope get.
@@ -82,8 +94,7 @@ impl Batch {
         let mut hash = Context::new(&SHA256);
         hash.update(signal.collection().as_bytes());
         hash.update(request);
-        let hash = hash.finish();
-        batch.prefix = format!("{:016x}-{}-", batch.newest_ns, hex(&hash.as_ref()[..HASH_BYTES]));
+        batch.hash = hash.finish().as_ref().to_vec();
         Ok(batch)
     }
 
@@ -92,9 +103,18 @@ impl Batch {
         self.documents.is_empty()
     }
 
-    /// The key of the record at `position`, which is below [`RECORDS_MAX`].
-    pub(crate) fn key(&self, position: u64) -> String {
-        format!("{}{position:05}", self.prefix)
+    /// The keys of its records.
+    pub(crate) fn keys(&self, secret: &[u8]) -> Keys {
+        self.keys_with(hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, secret), &self.hash).as_ref())
+    }
+
+    /// The keys that earlier versions gave them.
+    pub(crate) fn plain_keys(&self) -> Keys {
+        self.keys_with(&self.hash)
+    }
+
+    fn keys_with(&self, hash: &[u8]) -> Keys {
+        Keys(format!("{:016x}-{}-", self.newest_ns, hex(&hash[..HASH_BYTES])))
     }
 
     fn add(

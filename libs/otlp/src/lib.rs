@@ -8,7 +8,7 @@
 //! ```
 //!
 //! A request is converted as a whole before any record is written, so a malformed one stores nothing. Its keys depend only
-//! on its content, so a repeated one stores nothing new. [`trace`] reads the records of one trace back.
+//! on its content and a secret of the database, so a repeated one stores nothing new. [`trace`] reads the records of one trace back.
 //!
 //! Protobuf is read field by field (`wire.rs`). A generated decoder would build all messages before their number can be
 //! checked, and would refuse the whole request for one deep value or one invalid character.

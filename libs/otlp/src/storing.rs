@@ -1,11 +1,13 @@
 //! Creates the collection for a batch, and stores each of its records once.
 
+use std::sync::OnceLock;
+
 use blockdb::database::Database;
 use blockdb::{
     BulkCause, Code, Collection, CollectionOptions, Db, IndexOptions, InsertMany, OnError, Result,
 };
 
-use crate::Batch;
+use crate::batch::{Batch, Keys};
 use crate::trace::{TRACE_ID, TRACE_INDEX};
 
 /// Records per commit. The batches of SDKs and of the Collector are smaller, so each needs one sync.
@@ -52,12 +54,13 @@ pub fn prepare(db: &Db, engine: &Database, name: &str) -> Result<()> {
 pub fn store(collection: &Collection, engine: &Database, batch: Batch) -> Result<Stored> {
     let (mut rejected, mut reason) = (batch.rejected, batch.rejection.clone());
     if !batch.is_empty() {
-        let items = batch.documents.iter().map(|(at, document)| (batch.key(*at), document.clone()));
+        let keys = keys_of(engine, collection.name(), &batch)?;
+        let items = batch.documents.iter().map(|(at, document)| (keys.at(*at), document.clone()));
         let options = InsertMany { batch: COMMIT_RECORDS, on_error: OnError::Skip };
         let result = collection.insert_many_with(items, options, &mut |_, _| {})?;
         let missing = match result.causes.iter().all(|it| it.cause == BulkCause::IDENTICAL) {
             true => Vec::new(),
-            false => missing(engine, collection.name(), &batch)?,
+            false => missing(engine, collection.name(), &batch, &keys)?,
         };
         if let Some(first) = missing.first() {
             rejected += missing.len() as u64;
@@ -74,14 +77,33 @@ pub fn store(collection: &Collection, engine: &Database, batch: Batch) -> Result
     Ok(Stored { rejected, message: rejection.or(batch.warning) })
 }
 
+/// The keys for `batch`, which is not empty.
+fn keys_of(engine: &Database, name: &str, batch: &Batch) -> Result<Keys> {
+    // A request can be repeated after an upgrade. If the collection is missing, the insert reports it.
+    let (state, plain) = (engine.shard.snapshot(), batch.plain_keys());
+    if let (Ok(view), Some((first, _))) = (state.by_name(name), batch.documents.first())
+        && view.get(plain.at(*first).as_bytes(), None)?.is_some()
+    {
+        return Ok(plain);
+    }
+    // A database without its signing key recognises repeated requests until the process ends.
+    static OF_PROCESS: OnceLock<[u8; 32]> = OnceLock::new();
+    let draw = || {
+        let mut secret = [0; 32];
+        engine.shard.env.host.random.fill_unique(&mut secret);
+        secret
+    };
+    Ok(batch.keys(&engine.secret()?.unwrap_or_else(|| OF_PROCESS.get_or_init(draw).to_vec())))
+}
+
 /// The indexes of the documents of `batch` whose keys the collection does not have. The errors of an insert do not show this:
 /// `duplicate_key` can mean a repeated record, an erased one, or a value of a unique index.
-fn missing(engine: &Database, name: &str, batch: &Batch) -> Result<Vec<u64>> {
+fn missing(engine: &Database, name: &str, batch: &Batch, keys: &Keys) -> Result<Vec<u64>> {
     let state = engine.shard.snapshot();
     let view = state.by_name(name)?;
     let mut missing = Vec::new();
     for (index, (position, _)) in (0..).zip(&batch.documents) {
-        if view.get(batch.key(*position).as_bytes(), None)?.is_none() {
+        if view.get(keys.at(*position).as_bytes(), None)?.is_none() {
             missing.push(index);
         }
     }

@@ -54,18 +54,18 @@ fn a_caller_learns_the_own_permissions_and_each_route_demands_its_own() {
     let orders = json!({ "name": "acme.orders", "may": ["read", "follow", "prove"] });
     assert_eq!(ada["collections"], json!([orders]));
     let eve = get(&served, &auditor, "/v1/access/self");
-    assert_eq!(eve["may"], json!(["follow", "prove", "verify", "audit"]));
+    assert_eq!(eve["may"], json!(["read", "follow", "prove", "verify", "audit"]));
     let audit = json!({ "name": "_audit", "may": ["read", "follow", "prove", "verify"] });
     assert_eq!(eve["collections"][2], audit);
 
     for (path, body, statuses) in [
         ("/v1/collections/events/trust", "", [403, 200, 200]),
         ("/v1/collections/events/inclusion?seq=1", "", [403, 200, 403]),
-        ("/v1/collections/events/export", "{}", [403, 403, 403]),
-        ("/v1/collections/events/export", r#"{"all_revisions": true}"#, [403, 403, 403]),
-        ("/v1/collections/acme.orders/export?format=csv", "{}", [200, 403, 403]),
-        ("/v1/collections/events/unusual", "{}", [403, 403, 403]),
-        ("/v1/collections/acme.orders/unusual", "{}", [200, 403, 403]),
+        ("/v1/collections/events/export", "{}", [403, 200, 403]),
+        ("/v1/collections/events/export", r#"{"all_revisions": true}"#, [403, 200, 403]),
+        ("/v1/collections/acme.orders/export?format=csv", "{}", [200, 200, 403]),
+        ("/v1/collections/events/unusual", "{}", [403, 200, 403]),
+        ("/v1/collections/acme.orders/unusual", "{}", [200, 200, 403]),
         ("/health/groups", "", [403, 403, 404]),
     ] {
         let found = [&reader, &auditor, &operator].map(|token| call(&served, token, path, body).0);

@@ -22,7 +22,7 @@ database.create_collection    - + - - - -
 database.collections          + + + + + +
 database.drop_collection      - - - - - +
 database.erase_subject        - - - - - +
-database.export_subject       + + - - - -
+database.export_subject       + + + - - -
 database.expire               - - - - - +
 database.archive              - - - - - +
 database.erasures             - - - - - +
@@ -40,15 +40,15 @@ database.verifier_key         + + + + + +
 collection.insert             - + - - - -
 collection.put                - + - - - -
 collection.insert_many        - + - - - -
-collection.get                + + - - - -
-collection.get_many           + + - - - -
-collection.history            + + - - - -
-collection.scan               + + - - - -
-collection.find               + + - - - -
-collection.page               + + - - - -
-collection.explain            + + - - - -
-collection.count              + + - - - -
-collection.aggregate          + + - - - -
+collection.get                + + + - - -
+collection.get_many           + + + - - -
+collection.history            + + + - - -
+collection.scan               + + + - - -
+collection.find               + + + - - -
+collection.page               + + + - - -
+collection.explain            + + + - - -
+collection.count              + + + - - -
+collection.aggregate          + + + - - -
 collection.changes            + + + - - -
 collection.watch              + + + - - -
 collection.seal               - + - - - -
@@ -59,9 +59,9 @@ collection.consistency        + + + - - -
 collection.ask_witnesses      - - - + - -
 collection.get_verified       + + + - - -
 collection.scan_verified      + + + - - -
-collection.prove_find         + + - - - -
+collection.prove_find         + + + - - -
 collection.find_verified      + + + - - -
-collection.count_verified     + + - - - -
+collection.count_verified     + + + - - -
 collection.make_provable      - - - + - -
 collection.verify_against     + + + - - -
 collection.describe           + + + + + +
@@ -79,11 +79,11 @@ collection.due                + + + + + +
 collection.export_tlog        + + + - - -
 transaction.insert            - + - - - -
 transaction.put               - + - - - -
-transaction.get               + + - - - -
-transaction.scan              + + - - - -
-transaction.find              + + - - - -
-transaction.count             + + - - - -
-transaction.aggregate         + + - - - -
+transaction.get               + + + - - -
+transaction.scan              + + + - - -
+transaction.find              + + + - - -
+transaction.count             + + + - - -
+transaction.aggregate         + + + - - -
 transaction.commit            + + + + + +
 transaction.rollback          + + + + + +
 ";
@@ -190,7 +190,6 @@ fn call(served: &Served, db: &Db, operation: &Operation) -> Result<()> {
         "collection.scan_verified" => {
             events.scan_verified(None, None)?.try_for_each(|one| one.map(drop))
         }
-        // An auditor may not read, and can only ask for one key.
         "collection.prove_find" => events.prove_find(all(), &Default::default()).map(drop),
         "collection.find_verified" => {
             events.find_verified(doc! { "$key": "e-1" }, Default::default()).map(drop)

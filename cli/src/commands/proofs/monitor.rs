@@ -15,6 +15,7 @@ use clap::Args;
 use serde_json::json;
 
 use crate::args::Cli;
+use crate::commands::proofs::verdict;
 use crate::commands::proofs::verifier_key::trust;
 use crate::exit::{Failure, Outcome};
 use crate::interrupt;
@@ -40,10 +41,13 @@ so blockdb restore makes a database of it, which can be read and verified. It is
 BLOCKDB_MASTER_KEY or BLOCKDB_MASTER_KEY_COMMAND names a master key. With a copy, the monitor also
 audits the statements of provable collections, which shows that their answers leave nothing out.
 
-Alarms are printed on stderr and sent to the webhook until it accepts them. The token needs the
-permission prove, and audit for --copy. Exit status: 0 everything is verified, 1 something could not be
-verified yet, a webhook did not answer, or the monitor failed, 2 wrong usage, 3 alarm: a log
-contradicts itself or its signatures, 4 alarm: a server or a log is missing for too long.")]
+Each erasure is logged. If it breaks a minimum age or a legal hold, by the clock of this machine, it
+is an alarm, and the copy keeps the documents. --erasure-delay keeps those of all erasures and drops.
+
+Alarms are printed on stderr and sent to the webhook until it accepts them. The token needs the role
+auditor. Exit status: 0 everything is verified, 1 something could not be verified, a webhook did not
+answer, or the monitor failed, 2 wrong usage, 3 alarm: a log contradicts itself or its signatures,
+or a rule was broken, 4 alarm: a server or a log is missing for too long.")]
 pub struct Monitor {
     /// URL of the server
     url: String,
@@ -62,6 +66,9 @@ pub struct Monitor {
     /// Sign each audited statement with a key of this name, for check --auditor
     #[arg(long, value_name = "NAME", requires = "copy")]
     sign_as: Option<String>,
+    /// Time for which the copy keeps the documents of each erasure and drop, in seconds
+    #[arg(long, value_name = "SECONDS", default_value_t = 0, requires = "copy")]
+    erasure_delay: u32,
     /// Verify once and exit, for cron jobs
     #[arg(long)]
     once: bool,
@@ -78,7 +85,7 @@ pub struct Monitor {
     /// Collection, or origin of a log, that was dropped on purpose; repeat it for several
     #[arg(long, value_name = "NAME")]
     ignore: Vec<String>,
-    /// Close the alarms about contradictions that you have examined, before the first round
+    /// Close the alarms about contradictions and broken rules that you have examined, before the first round
     #[arg(long)]
     acknowledge: bool,
 }
@@ -92,6 +99,7 @@ impl Monitor {
         options.copy = self.copy.clone();
         options.sign_as = self.sign_as.clone();
         options.patience = Duration::from_secs(self.patience.into());
+        options.erasure_delay = Duration::from_secs(self.erasure_delay.into());
         options.webhook = self.webhook.clone();
         options.ignore = self.ignore.clone();
         let is_json = output.is_json();
@@ -104,6 +112,13 @@ impl Monitor {
         match self.once {
             true => monitor.run_once(&stop)?,
             false => monitor.run(Duration::from_secs(self.interval.into()), &stop)?,
+        }
+        if self.once {
+            let assessment = monitor.assessment();
+            if is_json {
+                output.object(&json!({ "assessment": assessment }))?;
+            }
+            verdict::show(output, &assessment, Vec::new())?;
         }
         monitor.complaint().map_or(Ok(()), |error| Err(Failure::Alarm(error)))
     }

@@ -161,6 +161,13 @@ pub fn export(cli: &Cli, subject: &str, options: SubjectOptions, output: &mut Ou
             &format!("{count} records with the identifier in another letter case were left out"),
         );
     }
+    if page.mentions > 0 {
+        let place = "in their key or within a marked field";
+        note(
+            format,
+            &format!("{} records with the identifier {place} were left out", page.mentions),
+        );
+    }
     if !options.on.is_empty() || options.tenant.is_some() {
         let all = db.collections("")?;
         let names: Vec<&str> = all.iter().map(|info| info.name.as_str()).collect();

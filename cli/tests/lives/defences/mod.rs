@@ -43,6 +43,8 @@ pub struct Shown<'a> {
     pub model: Option<&'a Model>,
     /// Whether a restore can have lost something since the last look.
     pub follows_loss: bool,
+    /// The true time.
+    pub now_us: i64,
 }
 
 /// A defence, and what the model knows about it.
@@ -144,6 +146,7 @@ fn show(life: &mut Life, at: usize) -> Outcome<Refusals> {
         keys: &format!("{}\n{}", life.keys, watch.accepted),
         model: Some(&life.model),
         follows_loss: std::mem::replace(&mut watch.losses, life.losses) != life.losses,
+        now_us: life.now_us,
     })
 }
 
@@ -161,7 +164,8 @@ fn advised_lines(message: &str) -> Outcome<String> {
 pub fn notice(life: &mut Life, site: &dyn Site, name: &str) -> Outcome {
     for watch in &mut life.watches {
         let (names, keys) = (&[name.to_owned()], &format!("{}\n{}", life.keys, watch.accepted));
-        let shown = Shown { site, names, keys, model: None, follows_loss: false };
+        let shown =
+            Shown { site, names, keys, model: None, follows_loss: false, now_us: life.now_us };
         let (refusals, who) = (watch.defence.look(&shown)?, watch.defence.name());
         require!(refusals.contains_key(name), "{who} does not notice the second history of {name}");
     }

@@ -1,16 +1,20 @@
-//! The command `blockdb monitor --once`, as a process with real folders. Half of the monitors keep a copy of the data.
+//! Single rounds of a monitor, with real folders and the true time of the life. Half of the monitors keep a copy of the data.
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
-use std::process::Command;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::mpsc::channel;
+use std::time::Duration;
 
-use blockdb::Options;
 use blockdb::disk::real::RealVfs;
 use blockdb::disk::simulated::SimDisk;
 use blockdb::host::Host;
-use blockdb::proof::LogName;
+use blockdb::host::simulated::SimClock;
+use blockdb::proof::{LogName, VerifierKeys};
+use blockdb::{Code, Options};
+use blockdb_audit::monitor::MonitorOptions;
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -25,11 +29,17 @@ pub struct Monitor {
     has_copy: bool,
     /// Whether the last round has raised alarms, which the owner has examined since.
     has_alarms: bool,
+    keeps_documents: bool,
 }
 
 impl Monitor {
     pub fn new(has_copy: bool) -> Outcome<Self> {
-        Ok(Monitor { folder: tempfile::tempdir()?, has_copy, has_alarms: false })
+        Ok(Monitor {
+            folder: tempfile::tempdir()?,
+            has_copy,
+            has_alarms: false,
+            keeps_documents: false,
+        })
     }
 
     /// A monitor with the same memory and no copy. It sees all logs of a cheater's server, and can accept the other ones.
@@ -45,19 +55,41 @@ impl Monitor {
 
     fn round(&mut self, shown: &Shown<'_>) -> Outcome<Refusals> {
         let (folder, url) = (self.folder.path(), shown.site.url().expect("it is a server"));
-        fs::write(folder.join("auditor.key"), shown.keys)?;
-        let mut command = Command::new(env!("CARGO_BIN_EXE_blockdb"));
-        command.current_dir(folder).args(["monitor", &url, "--once", "--patience", "0"]);
-        command.args(["--verifier-key", "auditor.key", "--folder", "memory"]);
-        command.args(self.has_copy.then_some(["--copy", "copy"]).into_iter().flatten());
-        command.args(self.has_alarms.then_some("--acknowledge"));
+        let mut options =
+            MonitorOptions::new(url, VerifierKeys::parse(shown.keys)?, folder.join("memory"));
+        options.patience = Duration::ZERO;
+        options.clock = Arc::new(SimClock::new(shown.now_us));
+        options.copy = self.has_copy.then(|| folder.join("copy"));
         // The operator has announced which collections are gone.
-        for name in NAMES.iter().filter(|name| !shown.names.iter().any(|live| live == *name)) {
-            command.args(["--ignore", name]);
+        let gone = NAMES.iter().filter(|name| !shown.names.iter().any(|live| live == *name));
+        options.ignore = gone.map(|name| name.to_string()).collect();
+        let (send, lines) = channel();
+        let mut monitor = blockdb_audit::monitor::Monitor::open(options, move |level, text| {
+            send.send(format!("{level}: {text}\n")).expect("the receiver lives longer");
+        })?;
+        if self.has_alarms {
+            monitor.acknowledge()?;
         }
-        let output = command.output()?;
-        let log = String::from_utf8_lossy(&output.stderr);
-        require!(matches!(output.status.code(), Some(0 | 3 | 4)), "the monitor fails: {log}");
+        monitor.run_once(&AtomicBool::new(false))?;
+        let (code, log) =
+            (monitor.complaint().map(|it| it.code()), lines.try_iter().collect::<String>());
+        // An erasure between two rounds can prevent the audit of a statement, or the comparison with a hold.
+        let is_quiet = matches!(code, None | Some(Code::Unverified));
+        require!(
+            is_quiet || matches!(code, Some(Code::IntegrityViolation | Code::NotFound)),
+            "the monitor fails: {log}"
+        );
+        require!(code.is_none() == monitor.assessment().is_proven(), "two verdicts: {log}");
+        require!(
+            !log.contains("breaks a rule") && !log.contains("is older than the one"),
+            "a false alarm of the monitor: {log}"
+        );
+        // The copy waits for records that a wrong clock has let expire early.
+        self.keeps_documents = monitor
+            .assessment()
+            .requirements
+            .iter()
+            .any(|it| it.text.contains("have not reached the copy"));
 
         let state: Value = serde_json::from_slice(&fs::read(folder.join("memory/monitor.json"))?)?;
         let mut refusals = Refusals::new();
@@ -81,10 +113,7 @@ impl Monitor {
             *refusals.entry(name.to_owned()).or_default() += &format!("{} ", alarm["detail"]);
         }
         self.has_alarms = !refusals.is_empty();
-        require!(
-            self.has_alarms != output.status.success(),
-            "a wrong status of the monitor: {log}"
-        );
+        require!(self.has_alarms != is_quiet, "a wrong status of the monitor: {log}");
         Ok(refusals)
     }
 
@@ -101,7 +130,10 @@ impl Monitor {
             model.purged.contains(number) || model.erased.contains(number) && is_live(*number)
         };
         let left: BTreeSet<_> = found.iter().filter(|(number, _)| is_gone(number)).collect();
-        require!(left.is_empty(), "the monitor's copy contains erased documents: {left:?}");
+        require!(
+            left.is_empty() || self.keeps_documents,
+            "the monitor's copy contains erased documents: {left:?}"
+        );
 
         let options =
             Options::new().host(Host::simulated(Arc::new(disk), machine.clock.clone(), 1));

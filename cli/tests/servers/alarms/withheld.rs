@@ -1,6 +1,5 @@
 //! A database that removes a document without an erasure leaf.
 
-use blockdb::proof::Positions;
 use blockdb::{Code, Collection, ConnectOptions, Db, EraseOptions, Options, Record, Result, doc};
 
 use super::copies::{monitor, serve};
@@ -29,12 +28,7 @@ fn database(withheld: Option<u64>) -> Shell {
             .unwrap();
     }
     if let Some(number) = withheld {
-        let seq = events.get(&key(number)).unwrap().unwrap().seq;
-        let positions = Positions::from_runs([(seq, seq)]);
-        let state = db.database().shard.snapshot();
-        let ledger = &state.by_name("events").unwrap().core.ledger;
-        ledger.hide(&positions);
-        ledger.erase(&positions, &|| {}).unwrap();
+        crate::operator::withhold(&db, "events", &key(number));
     }
     shell.write("auditor.key", db.verifier_key().unwrap());
     db.close().unwrap();

@@ -124,4 +124,17 @@ impl Collection {
         self.trust.require_key()?;
         self.engine.leaves_verified(&self.name, first_seq, end_seq, &self.trust)
     }
+
+    /// Like [`Collection::leaves_verified`] for the log `origin`, without bodies. So a missing document causes no search for
+    /// its erasure. `visit` gets the leaves in batches.
+    #[doc(hidden)]
+    pub fn visit_leaves(
+        &self,
+        origin: &str,
+        seqs: std::ops::Range<u64>,
+        visit: &mut dyn FnMut(Vec<proof::Leaf>) -> Result<()>,
+    ) -> Result<()> {
+        self.trust.require_key()?;
+        self.engine.visit_leaves((&self.name, origin), seqs, &self.trust, visit)
+    }
 }

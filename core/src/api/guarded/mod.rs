@@ -369,6 +369,7 @@ impl Engine for Guarded {
         trust: &Arc<Trust>,
     ) -> Result<Records> {
         check!(self, "scan_verified", name);
+        self.guard.check_listing("scan_verified", name)?;
         self.engine.scan_verified(name, after, until, trust)
     }
 }

@@ -319,6 +319,16 @@ impl Engine for Remote {
         verified::scan(self, name, after, until, trust)
     }
 
+    fn visit_leaves(
+        &self,
+        log: (&str, &str),
+        seqs: std::ops::Range<u64>,
+        trust: &Arc<Trust>,
+        visit: &mut dyn FnMut(Vec<crate::proof::Leaf>) -> Result<()>,
+    ) -> Result<()> {
+        verified::visit(self, log, seqs, trust, &mut |leaves| visit(leaves.iter().map(|(leaf, _)| leaf.to_owned()).collect()))
+    }
+
     fn leaves_verified(
         &self,
         name: &str,

@@ -97,6 +97,9 @@ impl<'s> SubjectMarks<'s> {
         let parts = || applied.iter().map(|at| &self.parts[*at]);
         match value {
             Value::Object(fields) => {
+                if parts().any(|part| part.is_subject) {
+                    visit(value);
+                }
                 for (name, field) in fields.iter() {
                     let children = parts().flat_map(|part| part.children(name));
                     let (mut next, inner) = self.across_dots(&applied, begun, name);

@@ -30,7 +30,7 @@ const CACHE_BYTES: u64 = 4 << 20;
 #[derive(Debug)]
 pub(crate) struct Copy {
     dir: PathBuf,
-    vfs: Arc<dyn Vfs>,
+    pub(super) vfs: Arc<dyn Vfs>,
     pool: Arc<FilePool>,
     cache: Arc<BlockCache>,
     segment_bytes: u64,
@@ -82,7 +82,7 @@ impl Copy {
     }
 
     /// The folder of a collection.
-    fn folder(&self, id: CollectionId) -> PathBuf {
+    pub(super) fn folder(&self, id: CollectionId) -> PathBuf {
         self.dir.join("collections").join(id.folder())
     }
 

@@ -1,12 +1,14 @@
 //! A backup that is made from the verified leaves of a server, on a machine that has no access to the server's files.
 //!
 //! ```text
-//!   server ──verified leaves──▶ Mirror::put ──whole blocks──▶ ledgers ──▶ Mirror::finish: restart point
+//!   server ──verified leaves──▶ Mirror::put ──whole blocks──▶ ledgers ──▶ finish_keeping: restart point
 //! ```
 //!
 //! The folder is an ordinary backup ([`crate::database::backup`]), which later calls extend. The restart point is replaced
 //! last, so an interrupted call leaves the previous state valid. With a master key the folder is encrypted, with keys of its
 //! own.
+
+mod kept;
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,6 +37,8 @@ use crate::proof::answer::Statement;
 use crate::proof::{Erasure, Leaf, LeafKind, Positions, hash_leaf};
 use crate::shard::background::restart::{Copied, Partial, RestartPoint};
 
+pub use kept::{CopiedLog, Kept};
+
 /// A backup folder that grows by verified leaves.
 #[derive(Debug)]
 pub struct Mirror {
@@ -48,6 +52,8 @@ pub struct Mirror {
     growing: BTreeMap<CollectionId, Growing>,
     /// The system collections of further groups that were copied.
     of_groups: BTreeSet<CollectionId>,
+    /// The removals that the folder does not follow yet.
+    kept: BTreeMap<CollectionId, Kept>,
     _lock: Box<dyn VfsLock>,
 }
 
@@ -124,6 +130,7 @@ impl Mirror {
             restart,
             growing,
             of_groups: BTreeSet::new(),
+            kept: BTreeMap::new(),
             _lock: lock,
         })
     }
@@ -236,7 +243,7 @@ impl Mirror {
     }
 
     /// Audits the new statements of the log `id`, and passes the findings to `report`. Its runs stay in the folder for the next call, and
-    /// erasures reach them. Call this before [`Mirror::finish`], which removes documents that the statements can need.
+    /// erasures reach them. Call this before [`Mirror::finish_keeping`], which removes documents that the statements can need.
     pub fn audit(
         &self,
         id: CollectionId,
@@ -256,14 +263,13 @@ impl Mirror {
         audit.store()
     }
 
-    /// Notes that `id` is the system collection of another group than 0. It must be copied before [`Mirror::finish`].
+    /// Notes that `id` is the system collection of another group than 0. It must be copied before [`Mirror::finish_keeping`].
     pub fn note_group(&mut self, id: CollectionId) {
         self.of_groups.insert(id);
     }
 
-    /// Makes all whole blocks durable and a part of the backup. Removes the documents whose erasure or purge is in the logs.
-    /// A log that lacks the erasure leaf of a missing document keeps its earlier end.
-    pub fn finish(mut self) -> Result<BackupReport> {
+    /// The end of [`Mirror::finish_keeping`].
+    fn finish(mut self) -> Result<BackupReport> {
         self.growing.retain(|_, growing| growing.unexplained.is_empty());
         let report = self.sync()?;
         self.describe_groups()?;
@@ -306,7 +312,7 @@ impl Mirror {
         Ok(descriptors)
     }
 
-    /// Like [`Mirror::finish`], for a backup of `state`. Keeps the earlier states that `keep` includes. `sources` are the logs of `state`.
+    /// Like [`Mirror::finish_keeping`], for a backup of `state`. Keeps the earlier states that `keep` includes. `sources` are the logs of `state`.
     /// Also returns whether blocks were fetched for references.
     pub fn finish_backup(
         mut self,
@@ -342,7 +348,7 @@ impl Mirror {
         outcome.map(|()| (BackupReport { referred, ..report }, has_fetched))
     }
 
-    /// Like [`Mirror::finish`], for a folder that must end with `originals`. `described` are the newest descriptors.
+    /// Like [`Mirror::finish_keeping`], for a folder that must end with `originals`. `described` are the newest descriptors.
     pub(super) fn finish_copy<'o>(
         mut self,
         originals: impl Iterator<Item = &'o Original>,
@@ -434,7 +440,9 @@ impl Mirror {
     fn purge(&self) -> Result<()> {
         let ends = &self.restart.collections;
         for (id, descriptor) in self.descriptors()? {
-            if let Some(end) = ends.get(&id).filter(|_| descriptor.status == Status::Purged) {
+            if let Some(end) = ends.get(&id).filter(|_| descriptor.status == Status::Purged)
+                && !self.kept.contains_key(&id)
+            {
                 self.copy.purge(id, *end)?;
             }
         }
@@ -451,11 +459,14 @@ impl Mirror {
             }
             // Erasure leaves in archived segments name only records in such segments.
             let ledger = self.copy.ledger(*id, *end);
-            let due = erasures_from(&ledger, ledger.archived_end()?.max(*removed_seq))?;
+            let mut due = erasures_from(&ledger, ledger.archived_end()?.max(*removed_seq))?;
+            let kept = self.kept.get(id);
+            kept.iter().for_each(|kept| due.remove(&kept.erased));
             if !due.is_empty() {
                 *end = self.copy.erase(*id, *end, &due)?;
             }
-            (*removed_seq, is_changed) = (end.end_seq, true);
+            let first_kept = kept.and_then(|kept| kept.first_erasure).unwrap_or(u64::MAX);
+            (*removed_seq, is_changed) = (first_kept.clamp(*removed_seq, end.end_seq), true);
         }
         if is_changed { self.copy.store(&self.restart, self.database_id) } else { Ok(()) }
     }

@@ -93,6 +93,16 @@ pub(in crate::database) fn add(
     Ok(())
 }
 
+/// Removes the complete states before `since_us`, except for the last of them. Without a time, it removes all.
+pub(super) fn keep_since(vfs: &dyn Vfs, dir: &Path, since_us: Option<i64>) -> Result<()> {
+    let all = stored(vfs, dir, COMPLETE)?;
+    let earlier = all.range(..since_us.unwrap_or(i64::MAX)).rev();
+    for time_us in earlier.skip(usize::from(since_us.is_some())) {
+        remove_found(vfs, &path(dir, COMPLETE, *time_us))?;
+    }
+    Ok(())
+}
+
 /// The error for a backup whose oldest state, that of `first_us`, is after `at`.
 pub(super) fn none_until(dir: &Path, at: Timestamp, first_us: i64) -> Error {
     let detail = format!(

@@ -119,6 +119,7 @@ impl Database {
                 erasable: planned.count(),
                 retained_until: self.end_of_minimum(view, kept.last())?,
                 other_case: found.other_case,
+                mentions: found.mentions,
                 lasting_keys: found.lasting_keys,
                 ..ErasedFrom::default()
             };

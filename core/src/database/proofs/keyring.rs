@@ -16,9 +16,10 @@ mod revocation;
 mod source;
 
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use crate::database::Database;
 use crate::disk::Vfs;
 use crate::document::Document;
 use crate::error::{Code, Error, Result, check_limit};
@@ -59,9 +60,29 @@ pub struct Keyring {
     /// The available secrets, by the number of their pair.
     secrets: Vec<(u32, Secrets)>,
     clock: Arc<dyn Clock>,
+    /// The result of [`Keyring::secret`]. A signer can be slow.
+    secret: OnceLock<DerivedSecret>,
+}
+
+/// Bytes that must not appear in a log.
+struct DerivedSecret(Vec<u8>);
+
+impl std::fmt::Debug for DerivedSecret {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("..")
+    }
 }
 
 impl Keyring {
+    fn of(
+        name: String,
+        pairs: Vec<KeyPair>,
+        secrets: Vec<(u32, Secrets)>,
+        clock: &Arc<dyn Clock>,
+    ) -> Self {
+        Keyring { name, pairs, secrets, clock: clock.clone(), secret: OnceLock::new() }
+    }
+
     /// The keys recorded in the system collection; empty if the database has none yet.
     pub fn recorded(shard: &Shard) -> Result<Vec<KeyPair>> {
         let state = shard.snapshot();
@@ -99,7 +120,7 @@ impl Keyring {
             record(&Act::begin(shard)?, &pair)?;
             pairs.push(pair);
         }
-        let mut keyring = Keyring { name, pairs, secrets: Vec::new(), clock: host.clock.clone() };
+        let mut keyring = Keyring::of(name, pairs, Vec::new(), &host.clock);
         keyring.find_secrets(&*host.vfs, &shard.env.dir, source)?;
         Ok(keyring)
     }
@@ -147,6 +168,18 @@ impl Keyring {
         self.secrets.iter().any(|(number, _)| *number == self.newest().number)
     }
 
+    /// See [`Database::secret`]. It is a signature that is never published. Ed25519 is deterministic (RFC 8032 section 8.2).
+    fn secret(&self) -> Result<Option<Vec<u8>>> {
+        if let Some(known) = self.secret.get() {
+            return Ok(Some(known.0.clone()));
+        }
+        let newest = self.secrets.iter().find(|(number, _)| *number == self.newest().number);
+        let Some((_, secrets)) = newest else { return Ok(None) };
+        let note = sign_statement("blockdb/secret/v1\n", &[&*secrets.log])?;
+        let bytes = note.signatures().iter().flat_map(|it| it.signature.clone()).collect();
+        Ok(Some(self.secret.get_or_init(|| DerivedSecret(bytes)).0.clone()))
+    }
+
     /// The signer of COSE receipts.
     pub fn cose_signer(&self) -> Option<Arc<dyn Signer>> {
         let newest = self.newest().number;
@@ -185,7 +218,7 @@ impl Keyring {
         pairs.push(pair);
         let mut all = self.secrets.clone();
         all.push((number, secrets));
-        Ok(Keyring { name: self.name.clone(), pairs, secrets: all, clock: self.clock.clone() })
+        Ok(Keyring::of(self.name.clone(), pairs, all, &self.clock))
     }
 
     /// Revokes an older pair. `sizes` lists, by origin, the last size of each log for which its
@@ -221,7 +254,16 @@ impl Keyring {
         }
         let secrets = self.secrets.iter().filter(|(number, _)| *number != pairs[at].number);
         let secrets = secrets.cloned().collect();
-        Ok(Keyring { name: self.name.clone(), pairs, secrets, clock: self.clock.clone() })
+        Ok(Keyring::of(self.name.clone(), pairs, secrets, &self.clock))
+    }
+}
+
+impl Database {
+    /// A secret for keyed hashes, which follows from the newest signing key. So all nodes have the same one, also after a restart, and
+    /// no backup contains it. `None` without this key. Fails with `unavailable` if the key cannot be used at the moment.
+    pub fn secret(&self) -> Result<Option<Vec<u8>>> {
+        let keyring = self.keyring.lock().clone();
+        keyring.map_or(Ok(None), |keyring| keyring.secret())
     }
 }
 

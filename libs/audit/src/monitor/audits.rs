@@ -183,7 +183,7 @@ impl Monitor {
         // A log that has an open alarm gets no second one.
         let unannounced = error.filter(|_| raised.is_none()).map(|error| error.detail().to_owned());
         for detail in unannounced.into_iter().chain(unchecked_one) {
-            self.log(Level::Warning, &format!("{collection}: {detail}"));
+            self.note_open("completeness", format!("{collection}: {detail}"), true);
         }
         self.audits.sign(&self.memory.host, collection, &right)?;
         right.retain(|it| it.map.is_none());
@@ -205,7 +205,7 @@ impl Monitor {
             "{collection}: its statements are not audited, so its answers can be incomplete; an audit needs --copy"
         );
         if self.audits.unaudited.insert(collection) {
-            self.log(Level::Warning, &text);
+            self.note_open("completeness", text, false);
         }
     }
 }

@@ -2,11 +2,12 @@
 #![allow(clippy::disallowed_methods, reason = "the folder of an auditor, not of a database")]
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use blockdb::disk::VfsLock;
 use blockdb::disk::found::found;
 use blockdb::disk::replace::replace_file;
-use blockdb::host::Host;
+use blockdb::host::{Clock, Host};
 use blockdb::{Code, Error, Result};
 
 use super::state::{State, VERSION};
@@ -14,6 +15,8 @@ use super::state::{State, VERSION};
 /// The folder of the monitor.
 pub struct Memory {
     pub host: Host,
+    /// The clock of the options. That of `host` measures the pace of the server.
+    clock: Arc<dyn Clock>,
     path: PathBuf,
     pub state: State,
     _lock: Box<dyn VfsLock>,
@@ -21,7 +24,7 @@ pub struct Memory {
 
 impl Memory {
     /// Locks the folder, which is created if it is missing, and reads the state.
-    pub fn open(folder: &Path) -> Result<Self> {
+    pub fn open(folder: &Path, clock: Arc<dyn Clock>) -> Result<Self> {
         std::fs::create_dir_all(folder).map_err(|error| {
             Error::invalid(format!("the folder {} cannot be created: {error}", folder.display()))
         })?;
@@ -38,7 +41,7 @@ impl Memory {
                 _ => Error::storage("lock", &lock, error),
             })?;
         let state = read(&path)?;
-        Ok(Memory { host, path, state, _lock: lock })
+        Ok(Memory { host, clock, path, state, _lock: lock })
     }
 
     /// Stores the state durably.
@@ -51,7 +54,7 @@ impl Memory {
     }
 
     pub fn now_us(&self) -> i64 {
-        self.host.clock.wall_us()
+        self.clock.wall_us()
     }
 }
 

@@ -1,8 +1,10 @@
 //! What a monitor verifies, and where it reports.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
+use blockdb::host::{Clock, Host};
 use blockdb::proof::{Acceptance, LogName, VerifierKeys};
 use blockdb::{ConnectOptions, Error, Result};
 
@@ -12,7 +14,7 @@ use blockdb::{ConnectOptions, Error, Result};
 pub struct MonitorOptions {
     /// The URL of the server.
     pub url: String,
-    /// The trusted keys, with their rules about witnesses and accepted logs.
+    /// The trusted keys, with their rules about witnesses and accepted logs, and the checkpoints that the logs must contain.
     pub keys: VerifierKeys,
     /// The folder with the memory of the monitor. It is created if it is missing.
     pub folder: PathBuf,
@@ -30,6 +32,10 @@ pub struct MonitorOptions {
     pub webhook: Option<String>,
     /// Collections, or origins of logs, that were dropped on purpose.
     pub ignore: Vec<String>,
+    /// The time for which the copy keeps the documents of each erasure and each drop, from the round that has seen it.
+    pub erasure_delay: Duration,
+    /// The clock by which the monitor judges rules and times. The default is that of the machine.
+    pub clock: Arc<dyn Clock>,
 }
 
 impl MonitorOptions {
@@ -48,6 +54,8 @@ impl MonitorOptions {
             patience: Duration::from_secs(Self::PATIENCE_S.into()),
             webhook: None,
             ignore: Vec::new(),
+            erasure_delay: Duration::ZERO,
+            clock: Host::real().clock,
         }
     }
 

@@ -1,20 +1,27 @@
 //! One round of a monitor: asks the server for a checkpoint of each collection, and verifies the new leaves. It runs on a
 //! thread of its own and reports by messages, because a server can delay its answers for ever.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::mpsc::Sender;
 
 use blockdb::api::leaves::{SEARCHED_AT_ONCE, VerifiedLeaf};
 use blockdb::api::witnessed::WitnessWait;
 use blockdb::collection::{CollectionId, SYSTEM_NAME};
-use blockdb::database::backup::mirror::Mirror;
+use blockdb::database::backup::mirror::{CopiedLog, Mirror};
+use blockdb::host::Clock;
 use blockdb::maps::audit::Finding;
 use blockdb::proof::answer::Statement;
-use blockdb::proof::{Progress, VerifierKeys};
+use blockdb::proof::{LogName, Progress, VerifierKeys};
 use blockdb::{
-    BackupReport, Code, CollectionInfo, ConnectOptions, Db, Error, Observed, Options, Result,
+    BackupReport, Code, Collection, CollectionInfo, ConnectOptions, Db, Error, Observed, Options,
+    Result, Timestamp,
 };
+
+use super::judge::{Judge, Judged, Reading, Sources, is_future};
+use super::rules::{Watches, kept};
 
 /// Leaves that are verified before the progress is stored.
 const SLICE_LEAVES: u64 = 1 << 20;
@@ -38,6 +45,10 @@ pub enum Found {
     Verified { collection: String, origin: String, size: u64, is_newest: bool },
     /// The newest state of a collection could not be verified.
     Failed { collection: String, error: Error },
+    /// New leaves were compared with the rules.
+    Judged(Judged),
+    /// The copy has begun to keep removed documents, which its state of this time has.
+    Kept { copy: PathBuf, state: Timestamp },
     /// The audit of the statements of a collection has made progress.
     Auditing,
     /// The new statements of a collection were audited.
@@ -60,10 +71,18 @@ pub struct Task {
     pub keys: VerifierKeys,
     /// The number of verified leaves of each log, by origin.
     pub sizes: BTreeMap<String, u64>,
+    /// Whether the state file exists. The checkpoints in `keys` can be older than `sizes`.
+    pub has_checkpoints: bool,
     /// Names of collections that are not verified.
     pub ignored: Vec<String>,
     /// The folder of the copy.
     pub copy: Option<PathBuf>,
+    /// The rules and the waiting removals of each collection.
+    pub watches: Watches,
+    /// The time for which the copy keeps all removed documents.
+    pub delay_us: i64,
+    /// The clock of the monitor.
+    pub clock: Arc<dyn Clock>,
 }
 
 /// A round in progress.
@@ -73,6 +92,7 @@ struct Running<'a> {
     copy: Option<Mirror>,
     /// Why the copy was closed without a change.
     outdated_copy: Option<Error>,
+    judge: Judge,
     found: &'a Sender<Found>,
 }
 
@@ -81,7 +101,9 @@ impl Task {
     pub fn run(&self, found: &Sender<Found>) {
         let listed = self.options.connect(&self.url).and_then(|db| Ok((db.collections("")?, db)));
         let ended = listed.and_then(|(listed, db)| {
-            let mut running = Running { task: self, db, copy: None, outdated_copy: None, found };
+            let judge = Judge { watches: self.watches.clone(), delay_us: self.delay_us };
+            let mut running =
+                Running { task: self, db, copy: None, outdated_copy: None, judge, found };
             running.verify_all(&listed)
         });
         // The monitor may have given up this round.
@@ -91,8 +113,7 @@ impl Task {
 
 impl Running<'_> {
     fn report(&self, message: Found) -> Result<()> {
-        let abandoned = |_| Error::new(Code::Unavailable, "the monitor has given up this round");
-        self.found.send(message).map_err(abandoned)
+        report(self.found, message)
     }
 
     fn verify_all(&mut self, listed: &[CollectionInfo]) -> Result<()> {
@@ -111,12 +132,14 @@ impl Running<'_> {
         for (info, observed) in signed {
             let verified = observed.and_then(|observed| {
                 let collection = self.db.collection(&info.name);
+                self.compare_with_file(&info.name, &observed)?;
                 wait.require(&collection, &self.task.keys, observed.checkpoint.checkpoint())?;
                 self.verify_leaves(info, &observed)
             });
             let collection = info.name.clone();
             self.report(verified.unwrap_or_else(|error| Found::Failed { collection, error }))?;
         }
+        self.compare_unlisted(listed)?;
         if copied.is_ok() {
             let ignored = self.copy_ignored(listed);
             copied = self.finish_copy().and_then(|report| ignored.map(|()| report));
@@ -127,6 +150,37 @@ impl Running<'_> {
             Ok(None) => Ok(()),
             Err(error) => self.report(Found::Failed { collection: COPY.to_owned(), error }),
         }
+    }
+
+    /// Checks that the log of the collection `name` contains the checkpoints that the auditor's file has of it. `shown` is its newest
+    /// checkpoint.
+    fn compare_with_file(&self, name: &str, shown: &Observed) -> Result<()> {
+        let (keys, shown) = (&self.task.keys, shown.checkpoint.checkpoint());
+        for kept in keys.checkpoints().iter().filter(|kept| kept.checkpoint != *shown) {
+            let log = LogName::of(&kept.checkpoint.origin);
+            if log.collection() == name && !keys.separates(log, LogName::of(&shown.origin)) {
+                let compared = self.db.collection(name).verify_against(&kept.note);
+                compared
+                    .map_err(|error| error.within("compared with the checkpoint in your file"))?;
+                self.report(Found::Signed)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Compares the checkpoints in the auditor's file whose collections the server has not listed: reserved ones, and missing ones.
+    fn compare_unlisted(&self, listed: &[CollectionInfo]) -> Result<()> {
+        let (kept, ignored) = (self.task.keys.checkpoints().iter(), &self.task.ignored);
+        let origins = kept.map(|it| &it.checkpoint.origin).filter(|it| !ignored.contains(it));
+        for name in origins.map(|it| LogName::of(it).collection()).collect::<BTreeSet<_>>() {
+            if listed.iter().map(|info| &info.name).chain(ignored).all(|other| other != name) {
+                let shown = self.db.collection(name).checkpoint_verified();
+                if let Err(error) = shown.and_then(|shown| self.compare_with_file(name, &shown)) {
+                    self.report(Found::Failed { collection: name.to_owned(), error })?;
+                }
+            }
+        }
+        Ok(())
     }
 
     /// [`Running::verify_leaves`] up to a new checkpoint.
@@ -151,14 +205,13 @@ impl Running<'_> {
         let collection = self.db.collection(&info.name);
         let checkpoint = observed.checkpoint.checkpoint();
         let (origin, newest) = (&checkpoint.origin, checkpoint.size);
-        let copied = match &self.copy {
-            Some(copy) => Some(copy.size(id_of(info)?)),
-            None => None,
-        };
+        let id = id_of(info)?;
+        let copied = self.copy.as_ref().map(|copy| copy.size(id));
         let is_only_copied = info.name.starts_with('_') || self.task.ignored.contains(&info.name);
         let stored = self.task.sizes.get(origin).copied().filter(|_| !is_only_copied);
+        let is_continued = self.task.has_checkpoints && observed.progress.is_some();
         let known = match stored {
-            Some(size) if observed.progress.is_some() => size,
+            Some(size) if is_continued => size,
             // The file with the checkpoints was lost, so the verified leaves could belong to another history.
             Some(_) => 0,
             None if is_only_copied => copied.unwrap_or(0).min(newest),
@@ -174,38 +227,16 @@ impl Running<'_> {
             self.close_outdated_copy(origin);
         }
         // The last leaf of the copy is read again. It shows whether the copy has the same history.
-        let mut size = copied.map_or(known, |copied| copied.saturating_sub(1).min(known));
+        let size = copied.map_or(known, |copied| copied.saturating_sub(1).min(known));
+        let mut size =
+            size.min(self.judge.resume(id, &collection, origin, newest, is_continued)?);
         loop {
             let end_seq = newest.min(size + SLICE_LEAVES);
-            for leaves in collection.leaves_verified(size, end_seq)? {
-                let leaves = leaves?;
-                let body = |leaf: &VerifiedLeaf| {
-                    leaf.opening.as_ref().map_or(0, |(_, body)| body.len() as u64)
-                };
-                let bytes: u64 = match leaves.is_empty() {
-                    true => SEARCHED_AT_ONCE * LEAF_BYTES,
-                    false => leaves.iter().map(|leaf| LEAF_BYTES + body(leaf)).sum(),
-                };
-                for verified in leaves {
-                    if self
-                        .copy
-                        .as_ref()
-                        .is_some_and(|copy| copy.is_contradicted_by(&verified.leaf))
-                    {
-                        self.close_outdated_copy(origin);
-                    }
-                    match (&mut self.copy, verified.opening) {
-                        (Some(copy), opening) => copy.put(&verified.leaf, opening)?,
-                        (None, Some((_, body)))
-                            if Statement::is_claimed(verified.leaf.kind, &body) =>
-                        {
-                            self.report(Found::Unaudited { collection: info.name.clone() })?;
-                        }
-                        (None, _) => {}
-                    }
-                }
-                self.report(Found::Progress { bytes })?;
-            }
+            let mut reading = self.judge.begin(id, &info.name);
+            let read = self.read(&collection, origin, size..end_seq, &mut reading);
+            // The copy also has the leaves before a failure.
+            let judged = self.judge(&collection, origin, reading);
+            read.and(judged)?;
             size = end_seq;
             let verified = Found::Verified {
                 collection: info.name.clone(),
@@ -220,6 +251,60 @@ impl Running<'_> {
                 self.report(verified)?;
             }
         }
+    }
+
+    /// Verifies some leaves, and passes them to `reading` and to the copy.
+    fn read(
+        &mut self,
+        collection: &Collection,
+        origin: &str,
+        seqs: Range<u64>,
+        reading: &mut Reading,
+    ) -> Result<()> {
+        for leaves in collection.leaves_verified(seqs.start, seqs.end)? {
+            let leaves = leaves?;
+            let body = |leaf: &VerifiedLeaf| {
+                leaf.opening.as_ref().map_or(0, |(_, body)| body.len() as u64)
+            };
+            let bytes: u64 = match leaves.is_empty() {
+                true => SEARCHED_AT_ONCE * LEAF_BYTES,
+                false => leaves.iter().map(|leaf| LEAF_BYTES + body(leaf)).sum(),
+            };
+            for verified in leaves {
+                reading.note(&verified)?;
+                if self.copy.as_ref().is_some_and(|copy| copy.is_contradicted_by(&verified.leaf)) {
+                    self.close_outdated_copy(origin);
+                }
+                match (&mut self.copy, verified.opening) {
+                    (Some(copy), opening) => copy.put(&verified.leaf, opening)?,
+                    (None, Some((_, body))) if Statement::is_claimed(verified.leaf.kind, &body) => {
+                        self.report(Found::Unaudited { collection: collection.name().to_owned() })?;
+                    }
+                    (None, _) => {}
+                }
+            }
+            self.report(Found::Progress { bytes })?;
+        }
+        Ok(())
+    }
+
+    /// Judges the removals among the leaves that were read. If that fails, the copy must not follow them.
+    fn judge(&mut self, collection: &Collection, origin: &str, reading: Reading) -> Result<()> {
+        let found = self.found;
+        let progress = |leaves| report(found, Found::Progress { bytes: leaves * LEAF_BYTES });
+        let (copy, now_us) = (self.copy.as_ref(), self.task.clock.wall_us());
+        let judged = self
+            .judge
+            .conclude(reading, &Sources { collection, origin, copy, now_us, progress: &progress });
+        let reported = judged.and_then(|judged| self.report(Found::Judged(judged)));
+        if reported.is_err() && self.copy.take().is_some() {
+            let detail = format!(
+                "the removals from {:?} could not be judged, so the copy is unchanged",
+                collection.name()
+            );
+            self.outdated_copy = Some(Error::new(Code::Unavailable, detail));
+        }
+        reported
     }
 
     /// Continues the copies of ignored collections, because their erasures have to reach the copy too. Returns the first
@@ -268,9 +353,14 @@ impl Running<'_> {
     /// Audits the statements that the copy has received in this round.
     fn audit(&self, info: &CollectionInfo) -> Result<()> {
         let Some(copy) = &self.copy else { return Ok(()) };
-        let mut report =
-            |findings| self.report(Found::Audited { collection: info.name.clone(), findings });
-        let audited = copy.audit(id_of(info)?, &|| self.report(Found::Auditing), &mut report);
+        let id = id_of(info)?;
+        let mut report = |findings: Vec<Finding>| {
+            let (log, now_us) = (copy.log(id), self.task.clock.wall_us());
+            let findings = findings.into_iter().map(|it| judge_time(it, &log, now_us));
+            let findings = findings.collect::<Result<_>>()?;
+            self.report(Found::Audited { collection: info.name.clone(), findings })
+        };
+        let audited = copy.audit(id, &|| self.report(Found::Auditing), &mut report);
         audited.map_err(|error| {
             error.note(format!("in the audit of the statements of {:?}", info.name))
         })
@@ -302,12 +392,34 @@ impl Running<'_> {
             }
             if is_complete {
                 listed.iter().try_for_each(|info| self.audit(info))?;
-                return self.copy.take().map(Mirror::finish).transpose();
+                let Some(copy) = self.copy.take() else { return Ok(None) };
+                let (report, state) = copy.finish_keeping(kept(&self.judge.watches))?;
+                if let Some((copy, state)) = self.task.copy.clone().zip(state) {
+                    self.report(Found::Kept { copy, state })?;
+                }
+                return Ok(Some(report));
             }
         }
         let detail = "the server creates collections faster than they can be copied";
         Err(Error::new(Code::Unavailable, detail))
     }
+}
+
+fn report(found: &Sender<Found>, message: Found) -> Result<()> {
+    let abandoned = |_| Error::new(Code::Unavailable, "the monitor has given up this round");
+    found.send(message).map_err(abandoned)
+}
+
+/// Refuses a right statement whose time is after `now_us`. Its answers would claim to be complete up to that time.
+fn judge_time(finding: Finding, log: &CopiedLog, now_us: i64) -> Result<Finding> {
+    let Finding::Right(audited) = &finding else { return Ok(finding) };
+    let leaves = [log.leaf(audited.seq)?, log.leaf(audited.end - 1)?];
+    let time_us = leaves.iter().flatten().map(|leaf| leaf.time_us).max().unwrap_or(i64::MAX);
+    if !is_future(time_us, now_us) {
+        return Ok(finding);
+    }
+    let time = Timestamp::from_micros(time_us);
+    Ok(Finding::Unchecked(audited.seq, format!("its time {time} is in the future by this clock")))
 }
 
 fn id_of(info: &CollectionInfo) -> Result<CollectionId> {

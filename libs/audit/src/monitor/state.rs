@@ -3,9 +3,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use blockdb::proof::LogName;
+use blockdb::proof::{Assessment, LogName, Standing};
 use blockdb::{Code, Error, Timestamp};
 use serde::{Deserialize, Serialize};
+
+use super::rules::Watches;
 
 /// The subject of failures that concern no single log. Names of collections have no spaces.
 pub const SERVER: &str = "the server";
@@ -27,6 +29,9 @@ pub struct State {
     failures: BTreeMap<String, Failure>,
     /// Alarms that are open or not delivered.
     pub alarms: Vec<Alarm>,
+    /// The rules and the waiting removals. If a collection is missing here, its log is read again.
+    #[serde(default)]
+    pub watches: Watches,
 }
 
 /// A verified log.
@@ -52,6 +57,8 @@ struct Failure {
 pub enum Kind {
     /// The log contradicts itself or its signatures. Open until the user acknowledges it.
     Contradiction,
+    /// An erasure or a drop has broken a rule, by the clock of the monitor. Open until the user acknowledges it.
+    Retention,
     /// Something could not be verified for too long. Open until it is verified again.
     Absence,
     /// Statements could not be audited. It is only reported: an erasure soon after a statement causes it.
@@ -83,8 +90,8 @@ pub struct Round {
 
 impl Default for State {
     fn default() -> Self {
-        let (logs, failures, alarms) = Default::default();
-        State { version: VERSION, next_alarm: 1, logs, failures, alarms }
+        let (logs, failures, alarms, watches) = Default::default();
+        State { version: VERSION, next_alarm: 1, logs, failures, alarms, watches }
     }
 }
 
@@ -110,6 +117,16 @@ impl State {
         }
         self.raise(Kind::Unchecked, subject, why, now_us);
         self.alarms.iter_mut().for_each(|alarm| alarm.is_open &= alarm.kind != Kind::Unchecked);
+    }
+
+    /// Raises the alarm about a removal from `collection`, also if the user ignores it. Each removal has its own.
+    pub fn note_broken_rule(
+        &mut self,
+        collection: String,
+        detail: String,
+        now_us: i64,
+    ) -> Option<Alarm> {
+        self.raise(Kind::Retention, collection, detail, now_us)
     }
 
     /// The subject of a failure of a collection: its log with the highest number, if one is known.
@@ -223,7 +240,10 @@ impl State {
         let is_known = |alarm: &Alarm| {
             alarm.is_open
                 && alarm.subject == subject
-                && (alarm.kind == kind || alarm.kind == Kind::Contradiction)
+                && match kind {
+                    Kind::Retention => alarm.detail == detail,
+                    _ => alarm.kind == kind || alarm.kind == Kind::Contradiction,
+                }
         };
         if self.alarms.iter().any(is_known) {
             return None;
@@ -239,9 +259,11 @@ impl State {
         Some(alarm)
     }
 
-    /// Closes the alarms about contradictions, which the user has examined. Returns their number.
+    /// Closes the alarms about contradictions and broken rules, which the user has examined. Returns their number.
     pub fn acknowledge(&mut self) -> usize {
-        let is_open = |alarm: &&mut Alarm| alarm.is_open && alarm.kind == Kind::Contradiction;
+        let is_open = |alarm: &&mut Alarm| alarm.is_open && alarm.kind != Kind::Absence;
+        let waiting = self.watches.values_mut().flat_map(|watch| &mut watch.waiting);
+        waiting.for_each(|removal| removal.has_alarm = false);
         let mut closed = 0;
         for alarm in self.alarms.iter_mut().filter(is_open) {
             alarm.is_open = false;
@@ -255,12 +277,39 @@ impl State {
         self.alarms.retain(|alarm| alarm.is_open || alarm.is_due);
     }
 
+    /// Adds all that [`State::complaint`] chooses from.
+    pub fn assess(&self, assessment: &mut Assessment) {
+        let open = || self.alarms.iter().filter(|alarm| alarm.is_open);
+        for Alarm { kind, subject, detail, since, .. } in open() {
+            let (topic, standing) = match kind {
+                Kind::Contradiction => ("history", Standing::Failed),
+                Kind::Retention => ("erasures", Standing::Failed),
+                Kind::Absence | Kind::Unchecked => ("history", Standing::Open),
+            };
+            assessment.require(topic, standing, format!("{subject}, since {since}: {detail}"));
+        }
+        for (subject, failure) in &self.failures {
+            if open().all(|alarm| alarm.subject != *subject) {
+                assessment.require(
+                    "history",
+                    Standing::Open,
+                    format!("{subject}: {}", failure.why),
+                );
+            }
+        }
+        if self.alarms.iter().any(|alarm| alarm.is_due) {
+            assessment.require("alarms", Standing::Open, "the webhook has not received all alarms");
+        }
+    }
+
     /// The error with which the monitor ends: the worst open alarm, or else something that could not be done yet. `None` if
     /// everything is verified and delivered.
     pub fn complaint(&self) -> Option<Error> {
-        for (kind, code) in
-            [(Kind::Contradiction, Code::IntegrityViolation), (Kind::Absence, Code::NotFound)]
-        {
+        for (kind, code) in [
+            (Kind::Contradiction, Code::IntegrityViolation),
+            (Kind::Retention, Code::IntegrityViolation),
+            (Kind::Absence, Code::NotFound),
+        ] {
             let mut open = self.alarms.iter().filter(|alarm| alarm.is_open && alarm.kind == kind);
             if let Some(first) = open.next() {
                 let more = match open.count() {

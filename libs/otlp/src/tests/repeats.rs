@@ -53,6 +53,24 @@ fn a_repeat_does_not_bring_back_an_erased_record() {
 }
 
 #[test]
+fn a_key_confirms_no_guess_without_the_secret_and_a_request_from_before_an_upgrade_is_recognised() {
+    let request = logs(Vec::new(), vec![line("failed login of ada@example.org")]);
+    let plain = Batch::read(Signal::Logs, Encoding::Protobuf, &request).unwrap().plain_keys().at(0);
+    let key_in_new_database = || {
+        let (db, _dir) = open();
+        send_logs(&db, &request);
+        db.collection("logs").scan(..).first().unwrap().unwrap().key
+    };
+    let (one, other) = (key_in_new_database(), key_in_new_database());
+    assert!(one != other && one != plain, "{one}");
+
+    let (db, _dir) = open();
+    let collection = db.create_collection("logs", CollectionOptions::new()).unwrap();
+    collection.insert((plain, doc! {})).unwrap();
+    assert_eq!((send_logs(&db, &request), count(&db)), (Stored::default(), 1));
+}
+
+#[test]
 fn keys_are_in_the_order_of_requests_and_of_their_records() {
     let (db, _dir) = open();
     for second in [16, 2] {

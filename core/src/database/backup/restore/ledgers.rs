@@ -127,8 +127,10 @@ impl Options {
             let is_purged_by_file =
                 is_dropped && file.as_ref().is_some_and(|file| file.has_purge_of(*id, &from));
             let lacking = followed.get(id).map(|(_, it)| it.clone()).unwrap_or_default();
-            let is_purged_since =
-                (is_purged(&newest, id) || is_purged_by_file) && !is_purged(&descriptors, id);
+            // The copy of a monitor can keep documents that the newest state has removed.
+            let kept = source.kept(*id)?;
+            let is_purged_since = (is_purged(&newest, id) && kept.is_none() || is_purged_by_file)
+                && !is_purged(&descriptors, id);
             let end_seq = match is_purged_since {
                 true => from.position().end_seq,
                 false => ends.get(id).copied().unwrap_or(promised.end_seq),
@@ -191,11 +193,12 @@ impl Options {
             } else if whole.removed.contains_key(id) {
                 // A file of the backup may have been put back from before an erasure, so all removals are repeated.
                 next.removed.insert(*id, 0);
-                let lost = if cut.is_some() {
+                let mut lost = if cut.is_some() {
                     Positions::default()
                 } else {
                     erasures_after(&from, end_seq)?
                 };
+                kept.iter().for_each(|kept| lost.remove(kept));
                 if !lost.is_empty() {
                     next.lost_erasures.insert(*id, lost);
                 }

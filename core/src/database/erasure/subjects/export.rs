@@ -31,6 +31,10 @@ pub struct SubjectExport {
     pub other_revisions: u64,
     /// The number of records that contain the subject in another letter case, and were left out. Only on the first page.
     pub other_case: u64,
+    /// The number of records that have the subject only in their key or as a part of a marked field, and were left out. Only on the
+    /// first page.
+    #[serde(default)]
+    pub mentions: u64,
     /// The collections with damaged leaves, whose records may be missing. Only on the first page.
     #[serde(default)]
     pub damaged_collections: Vec<String>,
@@ -76,6 +80,7 @@ impl SubjectExport {
             whole.damaged_collections.extend(part.damaged_collections);
             whole.other_revisions += part.other_revisions;
             whole.other_case += part.other_case;
+            whole.mentions += part.mentions;
             whole.on = part.on;
         }
         whole.not_searched.cold_sort();
@@ -114,6 +119,7 @@ impl Database {
                 found.note_damage(view, &mut page.damaged_collections, &mut page.not_searched);
                 page.other_revisions += found.other_revisions.values().flatten().count() as u64;
                 page.other_case += found.other_case;
+                page.mentions += found.mentions;
             }
             for seq in found.positions.iter().filter(|seq| *name > first_name || *seq >= first_seq)
             {

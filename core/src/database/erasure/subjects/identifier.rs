@@ -27,6 +27,8 @@ pub struct Subject<'a> {
 pub(super) enum Likeness {
     /// It is another value.
     None,
+    /// It contains the subject next to other text or values, so it can also be about other people.
+    Within,
     /// It differs only in letter case, which can make it the identifier of another person.
     OtherCase,
     /// It identifies the person.
@@ -51,16 +53,28 @@ impl<'a> Subject<'a> {
         match value {
             Value::String(text) => match plain(text) {
                 text if text == self.text => Likeness::Same,
-                text if !self.differs_in_case(&text) => Likeness::None,
+                text if !self.differs_in_case(&text) => self.search(&text),
                 _ if self.text.contains('@') => Likeness::Same,
                 _ => Likeness::OtherCase,
             },
+            Value::Object(fields) => self.search_all(fields.iter().map(|(_, field)| field)),
+            Value::Array(items) => self.search_all(items.iter()),
             Value::Int(number) if self.number == Some(*number) => Likeness::Same,
             Value::Float(float) if self.number.is_some_and(|it| is_exactly(*float, it)) => {
                 Likeness::Same
             }
             _ => Likeness::None,
         }
+    }
+
+    /// Looks for the subject in a text that does not identify the person by itself.
+    pub(super) fn search(&self, text: &str) -> Likeness {
+        if self.is_in(text) { Likeness::Within } else { Likeness::None }
+    }
+
+    fn search_all<'v>(&self, values: impl Iterator<Item = &'v Value>) -> Likeness {
+        let best = values.map(|value| self.compare(value)).max();
+        best.unwrap_or(Likeness::None).min(Likeness::Within)
     }
 
     fn differs_in_case(&self, text: &str) -> bool {

@@ -100,6 +100,9 @@ pub struct ErasedFrom {
     /// The number of records that stay because they contain the subject in another letter case.
     #[serde(default)]
     pub other_case: u64,
+    /// The number of records that stay because they have the subject only in their key, or as a part of a marked field.
+    #[serde(default)]
+    pub mentions: u64,
     /// The number of keys that name the person and stay in the log, because the collection does not have personal keys.
     #[serde(default)]
     pub lasting_keys: u64,
@@ -261,6 +264,13 @@ impl ErasedFrom {
             writeln!(
                 f,
                 "  records with the identifier in another letter case, which stay: {count}"
+            )?;
+        }
+        if self.mentions > 0 {
+            let count = self.mentions;
+            writeln!(
+                f,
+                "  records with the identifier in their key or within a marked field, which stay: {count}"
             )?;
         }
         if self.lasting_keys > 0 {

@@ -54,6 +54,8 @@ pub(super) struct Found {
     pub other_revisions: BTreeMap<String, Vec<u64>>,
     /// The number of records with the subject in another letter case.
     pub other_case: u64,
+    /// The number of records that have the subject only in their key, or as a part of a marked field.
+    pub mentions: u64,
     /// The number of keys that name the person, and that an erasure does not remove.
     pub lasting_keys: u64,
     /// The number of leaves that cannot be read.
@@ -202,12 +204,16 @@ impl MarkedCollection<'_> {
             let mut likeness = Likeness::None;
             let mut compare = |value: &Value| likeness = likeness.max(query.subject.compare(value));
             marks.iter().for_each(|marks| marks.for_each_value(&document, &mut compare));
+            if likeness == Likeness::None {
+                likeness = key().map_or(likeness, |key| query.subject.search(&key));
+            }
             match likeness {
                 Likeness::Same => {
                     found.positions.push_last(seq);
                     found.keys.extend(key());
                 }
                 Likeness::OtherCase => found.other_case += 1,
+                Likeness::Within => found.mentions += 1,
                 Likeness::None => {}
             }
         }

@@ -1,0 +1,59 @@
+//! What an operator can do with the files and the signing key, although no command does it.
+#![allow(clippy::unwrap_used, reason = "a part of tests")]
+
+use std::path::Path;
+use std::sync::Arc;
+
+use blockdb::collection::Descriptor;
+use blockdb::host::{Clock, Host};
+use blockdb::proof::Positions;
+use blockdb::shard::commit::acts::Act;
+use blockdb::{Db, EraseOptions, Options};
+
+/// The clock of the machine, set ahead by some microseconds.
+#[derive(Debug)]
+struct Ahead(Arc<dyn Clock>, i64);
+
+impl Clock for Ahead {
+    fn wall_us(&self) -> i64 {
+        self.0.wall_us() + self.1
+    }
+
+    fn monotonic_us(&self) -> u64 {
+        self.0.monotonic_us()
+    }
+}
+
+/// Opens a database with a clock that is `days` ahead, and confirms this clock.
+pub fn open_ahead(dir: &Path, days: i64) -> Db {
+    let mut host = Host::real();
+    host.clock = Arc::new(Ahead(host.clock.clone(), days * 86_400_000_000));
+    let db = Options::new().host(host).open(dir).unwrap();
+    db.database().expire(true, &None).unwrap();
+    db
+}
+
+/// Removes the minimum age and the holds of a collection, without a leaf in its log.
+pub fn forget_rules(db: &Db, name: &str) {
+    let shard = &db.database().shard;
+    let mut descriptor = Descriptor::clone(&shard.snapshot().by_name(name).unwrap().descriptor);
+    descriptor.settings.retain_min_days = 0;
+    descriptor.holds.clear();
+    Act::begin(shard).unwrap().record(&descriptor, None).unwrap();
+}
+
+pub fn erase(db: &Db, name: &str, key: &str) {
+    let options = EraseOptions { reason: "cleanup".to_owned(), ..Default::default() };
+    db.collection(name).erase(&[key], &options).unwrap();
+}
+
+/// Removes a document from the ledger, without an erasure leaf.
+pub fn withhold(db: &Db, name: &str, key: &str) {
+    let collection = db.collection(name);
+    collection.checkpoint().unwrap();
+    let positions = Positions::from_iter([collection.get(key).unwrap().unwrap().seq]);
+    let state = db.database().shard.snapshot();
+    let ledger = &state.by_name(name).unwrap().core.ledger;
+    ledger.hide(&positions);
+    ledger.erase(&positions, &|| {}).unwrap();
+}

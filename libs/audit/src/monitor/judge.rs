@@ -1,0 +1,444 @@
+//! Judges the new leaves of a log by the clock of the monitor: it reports each removal, and compares it with the rules that the log
+//! had at this leaf.
+//!
+//! The leaves of erased records need another request. So [`Reading::note`] only collects the removals while leaves arrive, and
+//! [`Judge::conclude`] judges them afterwards.
+
+use std::collections::BTreeSet;
+
+use blockdb::api::leaves::VerifiedLeaf;
+use blockdb::collection::descriptor::Hold;
+use blockdb::collection::query::Filter;
+use blockdb::collection::{CollectionId, Descriptor, SYSTEM_NAME, Status};
+use blockdb::database::backup::mirror::{CopiedLog, Mirror};
+use blockdb::proof::assessment::FUTURE_US_MAX;
+use blockdb::proof::assessment::removals::expiry_days;
+use blockdb::proof::{Erasure, Leaf, LeafKind, Positions, Removals, hash_leaf};
+use blockdb::{Code, Collection, Document, Error, Result, Timestamp};
+
+use super::rules::{Rules, Waiting, Watch, Watches};
+
+const DAY_US: i64 = 86_400_000_000;
+/// The errors of its clock that a database accepts at once: for a minimum age, and for expiry (docs/guides/retention.md). A removal
+/// that is early by less is no alarm, and only waits.
+const MINIMUM_ERROR_US: i64 = 2 * DAY_US;
+const EXPIRY_ERROR_US: i64 = 30 * DAY_US;
+/// One request includes gaps of up to so many leaves between erased records.
+const GAP_MAX: u64 = 256;
+
+/// Something that the owner of the monitor must learn.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Event {
+    /// A removal, or the release of a hold.
+    Happened(String),
+    /// A removal that a rule forbids.
+    Broken(String),
+    /// Something that the monitor should check and cannot, with its topic.
+    Unchecked(&'static str, String),
+    /// Something suspicious that is no failure, with its topic.
+    Doubtful(&'static str, String),
+}
+
+/// The result for some leaves of one log. The monitor stores both parts at once.
+#[derive(Debug, Default)]
+pub struct Judged {
+    pub watches: Watches,
+    /// Each with the name of its collection.
+    pub events: Vec<(String, Event)>,
+}
+
+/// The new leaves of one log.
+pub struct Reading {
+    id: CollectionId,
+    name: String,
+    watch: Watch,
+    /// The erasure leaves, each with the rules before it.
+    erasures: Vec<(Leaf, Erasure, Rules)>,
+    /// The records of a system collection that describe a dropped collection.
+    drops: Vec<(Leaf, Descriptor)>,
+    events: Vec<Event>,
+    latest_us: i64,
+    /// The first record that is older than the one before it.
+    backdated_seq: Option<u64>,
+}
+
+impl Reading {
+    /// Follows the next leaf. Leaves that were judged before are ignored.
+    pub fn note(&mut self, VerifiedLeaf { leaf, opening }: &VerifiedLeaf) -> Result<()> {
+        let violation =
+            |what: &str| Error::new(Code::IntegrityViolation, format!("leaf {} {what}", leaf.seq));
+        if leaf.collection != self.id.0 {
+            return Err(violation("belongs to another collection than the server has listed"));
+        }
+        if leaf.seq < self.watch.next_seq {
+            return Ok(());
+        }
+        let body =
+            || opening.as_ref().map(|(_, body)| Document::from_canonical(body.clone())).transpose();
+        match leaf.kind {
+            LeafKind::BlockHeader => self.watch.head = hash_leaf(&leaf.encode()),
+            LeafKind::Record => {
+                if self.name.starts_with(SYSTEM_NAME)
+                    && leaf.key.as_deref().is_some_and(Descriptor::is_key)
+                    && let Some(body) = body()?
+                {
+                    let descriptor = Descriptor::from_document(&body)?;
+                    self.drops
+                        .extend(descriptor.tombstone.is_some().then(|| (leaf.clone(), descriptor)));
+                }
+                if leaf.time_us < self.watch.newest_us {
+                    self.backdated_seq.get_or_insert(leaf.seq);
+                }
+                self.watch.newest_us = leaf.time_us;
+            }
+            kind => {
+                let body =
+                    body()?.ok_or_else(|| violation("is not a record, but its body is erased"))?;
+                if kind == LeafKind::Erasure {
+                    let erasure = Erasure::from_document(&body, leaf.seq)?;
+                    self.erasures.push((leaf.clone(), erasure, self.watch.rules.clone()));
+                }
+                for hold in self.watch.rules.follow(kind, &body)? {
+                    let text = format!("the legal hold {hold:?} has ended {}", when(leaf));
+                    self.events.push(Event::Happened(text));
+                }
+            }
+        }
+        self.latest_us = self.latest_us.max(leaf.time_us);
+        self.watch.next_seq = leaf.seq + 1;
+        Ok(())
+    }
+}
+
+/// The memory of a round about all collections.
+pub struct Judge {
+    pub watches: Watches,
+    /// The time for which the copy keeps all removed documents.
+    pub delay_us: i64,
+}
+
+/// What [`Judge::conclude`] reads.
+pub struct Sources<'a> {
+    pub collection: &'a Collection,
+    pub origin: &'a str,
+    pub copy: Option<&'a Mirror>,
+    pub now_us: i64,
+    /// Gets the number of leaves that the server has sent.
+    pub progress: &'a dyn Fn(u64) -> Result<()>,
+}
+
+impl Judge {
+    /// Returns the first leaf of the log `origin` that is not judged yet. That is 0 if the log does not continue the judged leaves.
+    pub fn resume(
+        &mut self,
+        id: CollectionId,
+        collection: &Collection,
+        origin: &str,
+        size: u64,
+        is_continued: bool,
+    ) -> Result<u64> {
+        let watch = self.watches.entry(id.to_string()).or_default();
+        let mut is_same = is_continued && watch.origin == origin;
+        if !is_same && (1..=size).contains(&watch.next_seq) {
+            collection.visit_leaves(origin, watch.next_seq - 1..watch.next_seq, &mut |leaves| {
+                is_same = leaves.iter().all(|leaf| hash_leaf(&leaf.encode()) == watch.head);
+                Ok(())
+            })?;
+        }
+        if !is_same {
+            // The earlier copy can still have the documents.
+            *watch = Watch { waiting: std::mem::take(&mut watch.waiting), ..Watch::default() };
+        }
+        origin.clone_into(&mut watch.origin);
+        Ok(watch.next_seq)
+    }
+
+    pub fn begin(&self, id: CollectionId, name: &str) -> Reading {
+        let watch = self.watches.get(&id.to_string()).cloned().unwrap_or_default();
+        let (name, erasures, drops, events) = (name.to_owned(), Vec::new(), Vec::new(), Vec::new());
+        Reading {
+            id,
+            name,
+            watch,
+            erasures,
+            drops,
+            events,
+            latest_us: i64::MIN,
+            backdated_seq: None,
+        }
+    }
+
+    /// Judges the removals of `reading`. After an error, nothing is remembered.
+    pub fn conclude(&mut self, reading: Reading, from: &Sources<'_>) -> Result<Judged> {
+        let Reading { id, name, mut watch, erasures, drops, mut events, .. } = reading;
+        let (mut judged, mut removals) = (Judged::default(), Removals::default());
+        let (log, mut undecided) = (from.copy.map(|copy| copy.log(id)), 0);
+        for (leaf, erasure, rules) in &erasures {
+            removals.add_erasure(erasure, leaf.time_us, leaf.actor.as_deref());
+            let erased = Erased::read(leaf, erasure, rules, log.as_ref(), from)?;
+            undecided += erased.undecided;
+            let (waiting, broken) = erased.judge(leaf, erasure, rules, from.now_us);
+            events.extend(broken.map(Event::Broken));
+            watch.waiting.push(waiting);
+        }
+        events.splice(0..0, removals.0.iter().map(|it| Event::Happened(it.to_string())));
+        if undecided > 0 {
+            let text =
+                format!("{undecided} erased records were not compared with a legal hold, because");
+            events.push(match from.copy {
+                Some(_) => {
+                    Event::Unchecked("erasures", format!("{text} the copy has never had them"))
+                }
+                None => Event::Doubtful("erasures", format!("{text} that needs --copy")),
+            });
+        }
+        if is_future(reading.latest_us, from.now_us) {
+            let text = format!(
+                "its log has the time {}, which is in the future by this clock",
+                time(reading.latest_us)
+            );
+            events.push(Event::Doubtful("time", text));
+        }
+        if let Some(seq) = reading.backdated_seq {
+            let text = format!(
+                "the record in leaf {seq} is older than the one before it, so a proof of a period can lack records"
+            );
+            events.push(Event::Unchecked("time", text));
+        }
+        judged.events.extend(events.into_iter().map(|event| (name.clone(), event)));
+        judged.watches.insert(id.to_string(), watch);
+
+        for (leaf, descriptor) in &drops {
+            let id = descriptor.id.to_string();
+            let known = self.watches.get(&id).cloned().unwrap_or_else(|| {
+                let rules =
+                    Rules { min_days: descriptor.settings.retain_min_days, ..Rules::default() };
+                Watch { rules, ..Watch::default() }
+            });
+            let events =
+                judge_drop(judged.watches.entry(id).or_insert(known), leaf, descriptor, from)?;
+            judged.events.extend(events.into_iter().map(|event| (descriptor.name.clone(), event)));
+        }
+        for watch in judged.watches.values_mut() {
+            watch.release(self.delay_us, from.now_us);
+        }
+        self.watches.extend(judged.watches.clone());
+        Ok(judged)
+    }
+}
+
+/// What the rules need to know about the records of one erasure.
+#[derive(Default)]
+struct Erased {
+    /// The commit time of the youngest one.
+    youngest_us: Option<i64>,
+    /// The holds that cover one of them.
+    holds: BTreeSet<String>,
+    /// The number of records that a hold may cover.
+    undecided: u64,
+}
+
+impl Erased {
+    fn read(
+        leaf: &Leaf,
+        erasure: &Erasure,
+        rules: &Rules,
+        log: Option<&CopiedLog>,
+        from: &Sources<'_>,
+    ) -> Result<Erased> {
+        let mut erased = Erased::default();
+        if *rules == Rules::default() && stated_days(leaf, erasure).is_none() {
+            return Ok(erased);
+        }
+        let holds = rules.holds()?.into_iter().map(|hold| Scope::of(hold, log));
+        let holds = holds.collect::<Result<Vec<_>>>()?;
+        let widened = erasure.positions.runs().iter().map(|(first, last)| (*first, last + GAP_MAX));
+        for (first, last) in Positions::from_runs(widened).runs() {
+            from.collection.visit_leaves(from.origin, *first..last - GAP_MAX + 1, &mut |leaves| {
+                let is_erased =
+                    |it: &&Leaf| it.kind == LeafKind::Record && erasure.positions.contains(it.seq);
+                for record in leaves.iter().filter(is_erased) {
+                    erased.youngest_us = erased.youngest_us.max(Some(record.time_us));
+                    let mut is_undecided = false;
+                    for scope in &holds {
+                        let covers = scope.covers(record, log)?;
+                        erased
+                            .holds
+                            .extend((covers == Some(true)).then(|| scope.hold.name.clone()));
+                        is_undecided |= covers.is_none();
+                    }
+                    erased.undecided += u64::from(is_undecided);
+                }
+                (from.progress)(leaves.len() as u64)
+            })?;
+        }
+        Ok(erased)
+    }
+
+    /// Returns how long the copy keeps the records, and a sentence if a rule is broken.
+    fn judge(
+        self,
+        leaf: &Leaf,
+        erasure: &Erasure,
+        rules: &Rules,
+        now_us: i64,
+    ) -> (Waiting, Option<String>) {
+        let end = |days: u64| self.youngest_us.filter(|_| days > 0).map_or(0, |it| after(it, days));
+        let (min_days, stated_days) = (rules.min_days, stated_days(leaf, erasure).unwrap_or(0));
+        let (minimum_us, expiry_us) = (end(min_days), end(stated_days));
+        let rule = match self.holds.first() {
+            Some(hold) => Some(format!("the legal hold {hold:?} protects records in it")),
+            None if minimum_us > now_us + MINIMUM_ERROR_US => Some(too_young(min_days, minimum_us)),
+            None if expiry_us > now_us + EXPIRY_ERROR_US => Some(format!(
+                "by this clock, its records are not {stated_days} days old before {}",
+                time(expiry_us)
+            )),
+            None => None,
+        };
+        let waiting = Waiting {
+            seq: Some(leaf.seq),
+            positions: erasure.positions.runs().to_vec(),
+            time_us: leaf.time_us,
+            seen_us: now_us,
+            until_us: minimum_us.max(expiry_us),
+            holds: self.holds.into_iter().collect(),
+            has_alarm: rule.is_some(),
+        };
+        let what = format!(
+            "the erasure of {} records in leaf {}, {}",
+            erasure.records,
+            leaf.seq,
+            when(leaf)
+        );
+        (waiting, rule.map(|rule| format!("{what}, breaks a rule: {rule}")))
+    }
+}
+
+/// A legal hold, ready to be compared with records.
+struct Scope {
+    hold: Hold,
+    keys: BTreeSet<Vec<u8>>,
+    /// Whether a personal key of the hold is unknown.
+    lacks_key: bool,
+    filter: Option<Filter>,
+}
+
+impl Scope {
+    fn of(hold: Hold, log: Option<&CopiedLog>) -> Result<Scope> {
+        let mut keys: BTreeSet<_> = hold.keys.iter().map(|key| key.as_bytes().to_vec()).collect();
+        let mut lacks_key = false;
+        for seq in &hold.seqs {
+            let key = personal_key(log, *seq)?;
+            lacks_key |= key.is_none();
+            keys.extend(key);
+        }
+        let filter = hold.filter.as_ref().map(Filter::parse).transpose()?;
+        Ok(Scope { hold, keys, lacks_key, filter })
+    }
+
+    /// `None` if the answer needs a document that the monitor does not have.
+    fn covers(&self, record: &Leaf, log: Option<&CopiedLog>) -> Result<Option<bool>> {
+        let key = record
+            .key
+            .clone()
+            .map_or_else(|| personal_key(log, record.seq), |key| Ok(Some(key)))?;
+        let has_key = key.as_ref().is_some_and(|key| self.keys.contains(key));
+        if has_key || self.hold.covers_all() || self.hold.seqs.contains(&record.seq) {
+            return Ok(Some(true));
+        }
+        let is_match = match (&self.filter, log) {
+            (Some(filter), Some(log)) => log.is_match(record.seq, filter)?,
+            (Some(_), None) => None,
+            (None, _) => Some(false),
+        };
+        let is_key_unknown = !self.hold.seqs.is_empty() && (self.lacks_key || key.is_none());
+        Ok(is_match.filter(|is_match| *is_match || !is_key_unknown))
+    }
+}
+
+fn personal_key(log: Option<&CopiedLog>, seq: u64) -> Result<Option<Vec<u8>>> {
+    let record = log.map(|log| log.record(seq)).transpose()?.flatten();
+    Ok(record.and_then(|record| record.key).map(|key| key.to_vec()))
+}
+
+/// Judges the record `leaf` of a system collection, which describes a dropped collection. A restore can repeat such a record.
+fn judge_drop(
+    watch: &mut Watch,
+    leaf: &Leaf,
+    descriptor: &Descriptor,
+    from: &Sources<'_>,
+) -> Result<Vec<Event>> {
+    let (mut events, log) = (Vec::new(), from.copy.map(|copy| copy.log(descriptor.id)));
+    let (leaves, copied) = (
+        descriptor.tombstone.as_ref().map_or(0, |it| it.size),
+        log.as_ref().map_or(0, CopiedLog::records),
+    );
+    let what = |verb: &str| {
+        format!(
+            "the collection was {verb} {}, with {leaves} leaves; the monitor has copied {copied} records",
+            when(leaf)
+        )
+    };
+    if !std::mem::replace(&mut watch.is_dropped, true) {
+        // The monitor cannot read the end of the log. It can have raised the minimum after an erasure, and released holds.
+        let days = watch.rules.min_days;
+        let newest = log.as_ref().filter(|_| days > 0).map(CopiedLog::newest_record_us);
+        let until_us = newest.transpose()?.flatten().map_or(0, |it| after(it, days));
+        let holds: Vec<_> = descriptor.holds.iter().map(|hold| hold.name.clone()).collect();
+        let rule = match holds.first() {
+            Some(hold) => Some(format!("it has the legal hold {hold:?}")),
+            None => (until_us > from.now_us + MINIMUM_ERROR_US).then(|| too_young(days, until_us)),
+        };
+        let (time_us, seen_us, has_alarm) = (leaf.time_us, from.now_us, rule.is_some());
+        watch.waiting.push(Waiting {
+            time_us,
+            seen_us,
+            until_us,
+            holds,
+            has_alarm,
+            ..Waiting::default()
+        });
+        events.push(Event::Happened(what("dropped")));
+        events.extend(
+            rule.map(|rule| {
+                Event::Broken(format!("the drop {} breaks a rule: {rule}", when(leaf)))
+            }),
+        );
+    }
+    if descriptor.status == Status::Purged && !std::mem::replace(&mut watch.is_purged, true) {
+        events.push(Event::Happened(what("purged")));
+    }
+    Ok(events)
+}
+
+/// Whether a time of the server is ahead by more than clocks usually differ.
+pub fn is_future(time_us: i64, now_us: i64) -> bool {
+    time_us > now_us.saturating_add(FUTURE_US_MAX)
+}
+
+/// The age of its records that an expiry states.
+fn stated_days(leaf: &Leaf, erasure: &Erasure) -> Option<u64> {
+    expiry_days(&erasure.reason).filter(|_| leaf.actor.is_none())
+}
+
+fn after(time_us: i64, days: u64) -> i64 {
+    time_us.saturating_add(i64::try_from(days).unwrap_or(i64::MAX).saturating_mul(DAY_US))
+}
+
+fn too_young(days: u64, until_us: i64) -> String {
+    format!(
+        "records must be kept for {days} days, and so until {}, which this clock has not reached",
+        time(until_us)
+    )
+}
+
+fn when(leaf: &Leaf) -> String {
+    match &leaf.actor {
+        Some(actor) => format!("at {} by {actor:?}", time(leaf.time_us)),
+        None => format!("at {} without an authenticated user", time(leaf.time_us)),
+    }
+}
+
+fn time(time_us: i64) -> Timestamp {
+    Timestamp::from_micros(time_us)
+}

@@ -1,0 +1,126 @@
+//! What a monitor remembers of the rules of each collection, and of the removals that its copy does not follow yet. The times of a
+//! server can be wrong on purpose, so all decisions here take the time of the monitor.
+
+use std::collections::BTreeMap;
+
+use blockdb::collection::CollectionId;
+use blockdb::collection::descriptor::{HOLDS, Hold};
+use blockdb::database::backup::mirror::Kept;
+use blockdb::proof::{Hash, LeafKind, Positions};
+use blockdb::{Code, Document, Error, Result, Value};
+use serde::{Deserialize, Serialize};
+
+/// The memory about all collections, by their ids.
+pub type Watches = BTreeMap<String, Watch>;
+
+/// The memory about one collection.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Watch {
+    /// The log that was read last.
+    pub origin: String,
+    /// All leaves before this one were judged.
+    pub next_seq: u64,
+    /// The hash of the last block header among them.
+    pub head: Hash,
+    /// The commit time of the newest record.
+    pub newest_us: i64,
+    pub rules: Rules,
+    pub is_dropped: bool,
+    pub is_purged: bool,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub waiting: Vec<Waiting>,
+}
+
+/// The rules that protect records at one position of a log.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Rules {
+    /// The highest `retain_min_days` so far, because it can only be raised.
+    pub min_days: u64,
+    /// The legal holds by name, each as JSON.
+    pub holds: BTreeMap<String, String>,
+}
+
+/// An erasure or a drop that the copy does not follow yet.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Waiting {
+    /// The position of the erasure leaf. `None` for a drop.
+    pub seq: Option<u64>,
+    /// The erased records, as runs.
+    pub positions: Vec<(u64, u64)>,
+    /// Its commit time.
+    pub time_us: i64,
+    /// When the monitor has seen it.
+    pub seen_us: i64,
+    /// When the youngest record reaches the age at which it may be removed.
+    pub until_us: i64,
+    /// The legal holds that it has broken.
+    pub holds: Vec<String>,
+    /// Whether it has caused an alarm that the owner has not acknowledged.
+    pub has_alarm: bool,
+}
+
+impl Rules {
+    /// Follows a leaf that is not a record. Returns the names of the holds that it releases.
+    pub fn follow(&mut self, kind: LeafKind, body: &Document) -> Result<Vec<String>> {
+        let body = body.try_to_object()?;
+        let settings = match kind {
+            LeafKind::Genesis => body.get("settings").and_then(Value::as_object),
+            // Schemas, indexes and statements have the same kind, but not this field.
+            LeafKind::Settings => Some(&body).filter(|it| it.get("block_records").is_some()),
+            // A restore up to an earlier block can lose the release of a hold, and repeats the erasures after it.
+            LeafKind::Incarnation => {
+                return Ok(std::mem::take(&mut self.holds).into_keys().collect());
+            }
+            _ => None,
+        };
+        let Some(settings) = settings else { return Ok(Vec::new()) };
+        let mut holds = BTreeMap::new();
+        for hold in settings.get(HOLDS).and_then(Value::as_array).into_iter().flatten() {
+            let hold = hold.as_object().ok_or_else(invalid_hold)?;
+            let name = Hold::from_object(hold).map_err(|_| invalid_hold())?.name;
+            holds.insert(name, Document::from_value(hold)?.to_json());
+        }
+        let min_days = settings.get("retain_min_days").and_then(Value::as_i64).unwrap_or(0);
+        self.min_days = self.min_days.max(min_days.max(0).unsigned_abs());
+        let before = std::mem::replace(&mut self.holds, holds);
+        Ok(before.into_keys().filter(|name| !self.holds.contains_key(name)).collect())
+    }
+
+    pub fn holds(&self) -> Result<Vec<Hold>> {
+        let read = |json: &String| Hold::from_object(&Document::from_json(json)?.try_to_object()?);
+        self.holds.values().map(read).collect()
+    }
+}
+
+fn invalid_hold() -> Error {
+    Error::new(Code::IntegrityViolation, "a change of settings has an invalid legal hold")
+}
+
+impl Watch {
+    /// Forgets the removals that the copy may follow at `now_us`. Returns their number.
+    pub fn release(&mut self, delay_us: i64, now_us: i64) -> usize {
+        let (before, holds) = (self.waiting.len(), &self.rules.holds);
+        self.waiting.retain(|it| {
+            it.has_alarm
+                || now_us < it.until_us.max(it.seen_us.saturating_add(delay_us))
+                || it.holds.iter().any(|name| holds.contains_key(name))
+        });
+        before - self.waiting.len()
+    }
+}
+
+/// The documents that the copy has to keep.
+pub fn kept(watches: &Watches) -> BTreeMap<CollectionId, Kept> {
+    let of = |(id, watch): (&String, &Watch)| {
+        let all = || watch.waiting.iter();
+        let kept = Kept {
+            since_us: all().map(|it| it.time_us).min()?,
+            erased: Positions::from_runs(all().flat_map(|it| it.positions.iter().copied())),
+            first_erasure: all().filter_map(|it| it.seq).min(),
+            is_dropped: all().any(|it| it.seq.is_none()),
+        };
+        Some((CollectionId::parse(id)?, kept))
+    };
+    watches.iter().filter_map(of).collect()
+}
