@@ -226,7 +226,7 @@ fn a_record_that_the_copy_has_can_be_erased_right_after_a_statement() {
 }
 
 /// Commits a statement whose index map leaves out the record `key`, and leaves its runs for the next process to answer from.
-fn state_without(shell: &Shell, key: &str) {
+pub fn state_without(shell: &Shell, key: &str) {
     let db = Db::open(shell.path("data")).unwrap();
     let (payments, shard) = (db.collection("payments"), &db.database().shard);
     let omitted = Positions::from_iter([payments.get(key).unwrap().unwrap().seq]);

@@ -14,6 +14,7 @@ mod direct_backups;
 mod follow;
 mod following;
 mod init;
+mod liar;
 mod monitor;
 mod network;
 mod older_copy;

@@ -326,7 +326,9 @@ impl Engine for Remote {
         trust: &Arc<Trust>,
         visit: &mut dyn FnMut(Vec<crate::proof::Leaf>) -> Result<()>,
     ) -> Result<()> {
-        verified::visit(self, log, seqs, trust, &mut |leaves| visit(leaves.iter().map(|(leaf, _)| leaf.to_owned()).collect()))
+        verified::visit(self, log, seqs, trust, &mut |leaves| {
+            visit(leaves.iter().map(|(leaf, _)| leaf.to_owned()).collect())
+        })
     }
 
     fn leaves_verified(

@@ -254,23 +254,28 @@ impl Erased {
         let holds = holds.collect::<Result<Vec<_>>>()?;
         let widened = erasure.positions.runs().iter().map(|(first, last)| (*first, last + GAP_MAX));
         for (first, last) in Positions::from_runs(widened).runs() {
-            from.collection.visit_leaves(from.origin, *first..last - GAP_MAX + 1, &mut |leaves| {
-                let is_erased =
-                    |it: &&Leaf| it.kind == LeafKind::Record && erasure.positions.contains(it.seq);
-                for record in leaves.iter().filter(is_erased) {
-                    erased.youngest_us = erased.youngest_us.max(Some(record.time_us));
-                    let mut is_undecided = false;
-                    for scope in &holds {
-                        let covers = scope.covers(record, log)?;
-                        erased
-                            .holds
-                            .extend((covers == Some(true)).then(|| scope.hold.name.clone()));
-                        is_undecided |= covers.is_none();
+            from.collection.visit_leaves(
+                from.origin,
+                *first..last - GAP_MAX + 1,
+                &mut |leaves| {
+                    let is_erased = |it: &&Leaf| {
+                        it.kind == LeafKind::Record && erasure.positions.contains(it.seq)
+                    };
+                    for record in leaves.iter().filter(is_erased) {
+                        erased.youngest_us = erased.youngest_us.max(Some(record.time_us));
+                        let mut is_undecided = false;
+                        for scope in &holds {
+                            let covers = scope.covers(record, log)?;
+                            erased
+                                .holds
+                                .extend((covers == Some(true)).then(|| scope.hold.name.clone()));
+                            is_undecided |= covers.is_none();
+                        }
+                        erased.undecided += u64::from(is_undecided);
                     }
-                    erased.undecided += u64::from(is_undecided);
-                }
-                (from.progress)(leaves.len() as u64)
-            })?;
+                    (from.progress)(leaves.len() as u64)
+                },
+            )?;
         }
         Ok(erased)
     }
