@@ -132,7 +132,7 @@ pub const LIES: [Lie; 12] = [
 pub enum Demand {
     Success,
     Refusal,
-    /// A success must show the erasure.
+    /// A success must show that a document is missing.
     Disclosure,
     /// The lie is outside of what this audit looks at.
     Nothing,
@@ -210,6 +210,7 @@ impl Lie {
             (Lie::Withholds, Monitor) => Demand::Nothing,
             (Lie::RollsBackOther | Lie::HidesOther, Receipt | Answer | Evidence) => Demand::Nothing,
             (Lie::Erases, Verify | Receipt | Answer | Evidence) => Demand::Disclosure,
+            (Lie::Withholds, Receipt) => Demand::Disclosure,
             // An audit of statements needs a copy of the documents.
             (Lie::StatesFalsely, Verify | NewMonitor | Receipt) => Demand::Nothing,
             (Lie::AnswersOtherQuestion, Verify | NewMonitor | Monitor) => Demand::Nothing,

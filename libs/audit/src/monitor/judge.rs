@@ -68,7 +68,8 @@ impl Reading {
         let violation =
             |what: &str| Error::new(Code::IntegrityViolation, format!("leaf {} {what}", leaf.seq));
         if leaf.collection != self.id.0 {
-            return Err(violation("belongs to another collection than the server has listed"));
+            let detail = "the name belongs to another collection than the server has just listed";
+            return Err(Error::new(Code::Unavailable, detail));
         }
         if leaf.seq < self.watch.next_seq {
             return Ok(());
