@@ -193,7 +193,8 @@ fn the_ten_steps_to_production_run_as_printed() {
     let steps = steps(&page);
     assert!(steps.iter().all(|step| !step.command.contains("example.com:")));
     let mut bash = Command::new("bash");
-    bash.arg("steps.sh");
+    // The server signs new blocks before it publishes them, so this shortens the wait for the witness.
+    bash.arg("steps.sh").env("BLOCKDB_PUBLISH_INTERVAL_MS", "500");
     run(&steps, bash, &server);
 }
 

@@ -181,9 +181,9 @@ fn write_access(folder: &NewFolder<'_>, choices: &Choices, db: &Db) -> Result<()
         };
         folder.write(file, &format!("{}\n", issued.token), Readers::Owner)?;
     }
-    let keys = format!("{}\n", db.verifier_key()?.trim_end());
-    folder.write("logs.txt", &keys, Readers::All)?;
-    folder.write("auditor/auditor.key", &auditors_file(&keys, choices), Readers::All)
+    folder.write("logs.txt", &format!("{}\n", db.verifier_key()?.trim_end()), Readers::All)?;
+    let file = auditors_file(&db.auditor_file(&[])?.to_string(), choices);
+    folder.write("auditor/auditor.key", &file, Readers::All)
 }
 
 /// The file requires the witnesses, but lacks their keys: an operator could hand out the key of a witness of their own. So
@@ -200,7 +200,7 @@ fn auditors_file(keys: &str, choices: &Choices) -> String {
 fn local_risks(dir: &Path, config: &Config) -> Vec<String> {
     let recovery = dir.join("recovery");
     let mut risks = vec![format!(
-        "recovery: {} has the only copies of the keys. Move it to another machine, because no backup can be restored without it",
+        "recovery: {} has the only spare copies of the keys. Move it to another machine, because no backup can be restored without it",
         recovery.display()
     )];
     if is_next_to(&config.backup.place, dir) {

@@ -66,6 +66,8 @@ fn a_caller_learns_the_own_permissions_and_each_route_demands_its_own() {
         ("/v1/collections/acme.orders/export?format=csv", "{}", [200, 200, 403]),
         ("/v1/collections/events/unusual", "{}", [403, 200, 403]),
         ("/v1/collections/acme.orders/unusual", "{}", [200, 200, 403]),
+        ("/v1/collections/acme.orders/removals", "", [200, 200, 403]),
+        ("/v1/auditor-file", "", [200, 200, 403]),
         ("/health/groups", "", [403, 403, 404]),
     ] {
         let found = [&reader, &auditor, &operator].map(|token| call(&served, token, path, body).0);
@@ -88,4 +90,8 @@ fn the_jobs_of_a_server_become_facts() {
             .iter()
             .all(|&at| facts[at]["state"] == "complete" && facts[at]["at"].is_string())
     });
+    // Both destinations are on the file system of the database.
+    let trust = get(&served, &auditor, "/v1/collections/events/trust");
+    let standings = [0, 2, 3, 4].map(|at| &trust["assessment"]["requirements"][at]["standing"]);
+    assert_eq!(standings, ["claimed", "open", "claimed", "open"]);
 }

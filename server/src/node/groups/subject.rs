@@ -145,6 +145,8 @@ fn of_path(method: &Method, path: &str) -> Subject {
         }
         // All routes below this path belong to one operation, whose facts name no route.
         ("access", _) => Subject::Names,
+        // This route combines operations on all collections.
+        ("auditor-file", _) => Subject::Whole,
         ("transactions", Some(id)) if id != "begin" => Subject::Transaction(id.into_owned()),
         _ => Endpoint::of_http(method, path).map_or(Subject::Root, |it| Subject::of(it.scope)),
     }

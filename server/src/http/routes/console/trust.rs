@@ -12,6 +12,7 @@ use tokio::time::Instant;
 
 use crate::app::App;
 use crate::config::places::is_next_to;
+use crate::http::answer::typed;
 use crate::http::call::Call;
 use crate::http::route::{Answer, Route, on};
 use crate::http::schema::{
@@ -64,6 +65,14 @@ pub fn routes() -> Vec<Route> {
         )
         .gives(200, "Five facts, each with advice if something is missing.", facts),
         inclusion,
+        Route::new(
+            Method::GET,
+            "/v1/auditor-file",
+            "getAuditorFile",
+            "Returns the verifier keys, and a checkpoint of each collection that the caller sees.",
+            make_auditor_file,
+        )
+        .gives_as(200, "The file for `--verifier-key`.", "text/plain", text()),
         on!(
             Method::GET,
             "/removals",
@@ -78,6 +87,11 @@ pub fn routes() -> Vec<Route> {
             object(json!({ "removals": plain(schema_for!(Removals).to_value()) })),
         ),
     ]
+}
+
+async fn make_auditor_file(call: Call) -> Answer {
+    let file = call.run(|app: &App| app.db.auditor_file(&[])).await?;
+    Ok(typed("text/plain; charset=utf-8", file.to_string()))
 }
 
 async fn list_removals(call: Call) -> Answer {
