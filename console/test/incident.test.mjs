@@ -57,7 +57,7 @@ test('the first screen saves evidence, which the printed key proves', async () =
   const file = await download(page, button(page, 'Save evidence'))
   await page.getByText(/^It has only the first 5,000 of/).waitFor()
   const key = /verifier key: (\S+)/.exec(demo.output)[1]
-  assert.match(blockdb('check', file, '--verifier-key', key), /proven/)
+  assert.match(blockdb('check', file, '--verifier-key', key), /^verdict\tproven/m)
 })
 
 test('the incident is found by clicking, and its evidence checks itself offline', async () => {

@@ -142,7 +142,7 @@ test('saved evidence says what it proves, also that no record matches', async ()
     await ask(page, { collection: 'orders', ...question })
     const file = await download(page, button(page, label))
     await page.getByText(meaning).waitFor()
-    assert.match(blockdb('check', file, '--verifier-key', keys), /proven/)
+    assert.match(blockdb('check', file, '--verifier-key', keys), /^verdict\t(?!not proven)/m)
   }
 })
 

@@ -65,7 +65,8 @@ export function Meaning({ proof }: { proof: Proof }): JSX.Element {
         <p>
           {proof.records > 0
             ? `It has the proofs of ${records}, and the proof that no other record matches.`
-            : 'It has the proof that no record matches.'}
+            : 'It has the proof that no record matches.'}{' '}
+          The file counts erased records, and says whether this proof needs an audit.
         </p>
       )}
       <p>

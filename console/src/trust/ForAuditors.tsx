@@ -45,8 +45,8 @@ export function ForAuditors(): JSX.Element | null {
         {saved.error && <Failure error={saved.error} />}
         <p>
           Evidence and receipts need the verifier key. The auditor’s file also has today’s
-          checkpoints, so <code>blockdb verify --verifier-key auditor.key</code> detects every later
-          change of this history. Compare the key with one that you got another way, and get the
+          checkpoints, so <code>blockdb verify --verifier-key auditor.key</code> detects a later
+          rewrite of this history. Compare the key with one that you got another way, and get the
           keys of witnesses from their owners.
         </p>
         <p class="muted">
