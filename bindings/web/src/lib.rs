@@ -23,6 +23,8 @@ mod completeness;
 #[path = "../../../libs/evidence/src/reader/mod.rs"]
 mod reader;
 #[cfg(target_family = "wasm")]
+mod record;
+#[cfg(target_family = "wasm")]
 mod report;
 
 // The engine's other modules use the items that are unused here.

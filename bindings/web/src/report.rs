@@ -3,30 +3,23 @@
 //!
 //! Numbers from the data are texts, because JavaScript rounds large integers.
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use serde::Serialize;
 
-use crate::call::{refuse_secret, take_document, transaction_id};
+use crate::call::refuse_secret;
 use crate::completeness::Complete;
-use crate::document::{Document, Object, Timestamp, Value};
 use crate::error::{Code, Error, Result};
 use crate::limits::VERIFIER_KEYS_BYTES_MAX;
 use crate::proof::answer::{AnswerOptions, Pieces, is_answer};
-use crate::proof::timestamp::{EarlierStamp, is_timestamp};
 use crate::proof::{
-    self, Assessment, CheckOptions, Cosigner, KeyKind, Leaf, Note, Reader, Receipt, Standing,
+    self, Assessment, CheckOptions, KeyKind, Reader, Receipt, Standing,
     TlogProof, VerifiedCheckpoint, VerifierKeys,
 };
 use crate::reader::assessing::{assess, assess_page};
 use crate::reader::completeness::Completeness;
 use crate::reader::file::{EvidenceFile, RECORDS_MAX, Remarks, is_html};
 use crate::reader::proofs::{Findings, fingerprint, fingerprints_of_signers};
+use crate::record::{Record, record};
 use crate::text::{decode, hex};
-
-/// A document with more values or bytes is shown as JSON text, because a browser is slow with many elements.
-const TABLE_ROWS_MAX: usize = 200;
-const TABLE_BYTES_MAX: usize = 64 << 10;
 
 #[derive(Clone, Copy, Default, Serialize)]
 #[serde(rename_all = "kebab-case")]
@@ -88,48 +81,18 @@ struct Log {
     replaces: Option<String>,
 }
 
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-struct Record {
-    key: String,
-    seq: String,
-    revision: String,
-    time: String,
-    actor: Option<String>,
-    transaction: Option<String>,
-    /// The name of each of the user's witnesses that has signed, and its time if it states one.
-    witnesses: Vec<(String, Option<String>)>,
-    /// Whether the receipt has a line that claims to be a time stamp. It is not verified.
-    has_stamp: bool,
-    content: Option<Content>,
-    #[serde(skip)]
-    replaces: Option<String>,
-}
-
-#[derive(Serialize)]
-#[serde(untagged)]
-enum Content {
-    Table(Vec<Row>),
-    Json(String),
-}
-
-/// A value that contains no others: the names that lead to it, its type, and its text.
-#[derive(Serialize)]
-struct Row(Vec<Step>, &'static str, String);
-
-#[derive(Clone, Serialize)]
-#[serde(untagged)]
-enum Step {
-    Field(String),
-    Item(usize),
-}
-
 /// What the user has given as their key.
 enum Given {
     Nothing,
     Keys(VerifierKeys),
     /// It selects among the keys in an evidence file.
     Fingerprint(String),
+}
+
+impl Given {
+    fn keys(&self) -> Option<&VerifierKeys> {
+        if let Given::Keys(keys) = self { Some(keys) } else { None }
+    }
 }
 
 /// Checks `file` with the user's `keys`, which are the bytes of a text file. Either can be empty. `pages` has the hashes of the known
@@ -144,24 +107,21 @@ pub fn of(keys: &[u8], pages: &[u8], file: &[u8], now_us: i64) -> String {
         let why = "a fingerprint is enough only for an evidence file; give the key itself";
         (report.key_error, given) = (Some(why.to_owned()), Given::Nothing);
     }
-    let keys = if let Given::Keys(keys) = &given { Some(keys) } else { None };
     report.given_keys = match &given {
         Given::Fingerprint(text) => vec![text.clone()],
-        _ => keys.into_iter().flat_map(log_keys).map(fingerprint).collect(),
+        _ => given.keys().into_iter().flat_map(log_keys).map(fingerprint).collect(),
     };
-    let checked = match is_html(file) {
-        true => report.check_evidence(file, &given, pages, now_us),
-        false if is_answer(file) => report.check_answer(file, keys, now_us),
-        false => report.check_receipt(file, keys),
-    };
-    if let Err(error) = checked {
+    if let Err(error) = report.check(file, &given, pages, now_us) {
         report.detail = Some(error.detail().to_owned());
-        let is_own_signer = report.signers.iter().any(|it| report.given_keys.contains(it));
-        let has_checkpoints = keys.is_some_and(|keys| !keys.checkpoints().is_empty());
+        let is_valid_alone = |keys: &VerifierKeys| {
+            let alone = Given::Keys(keys.without_requirements().into_owned());
+            Report::default().check(file, &alone, pages, now_us).is_ok()
+        };
+        let with_checkpoints = given.keys().filter(|keys| !keys.checkpoints().is_empty());
         report.verdict = match error.code() {
             Code::Unverified => Verdict::Open,
+            Code::IntegrityViolation if with_checkpoints.is_some_and(is_valid_alone) => Verdict::OtherHistory,
             Code::IntegrityViolation if report.signers.is_empty() => Verdict::Invalid,
-            Code::IntegrityViolation if is_own_signer && has_checkpoints => Verdict::OtherHistory,
             Code::IntegrityViolation => Verdict::OtherKey,
             _ => Verdict::Unreadable,
         };
@@ -187,6 +147,9 @@ fn read_keys(bytes: &[u8]) -> Result<Given> {
     if log_keys(&keys).next().is_none() {
         return Err(Error::invalid("it lacks the line with the key of the log; give all lines"));
     }
+    for kept in keys.checkpoints() {
+        VerifiedCheckpoint::verify(&kept.note, &keys).map_err(|error| error.within("one of its checkpoints"))?;
+    }
     Ok(Given::Keys(keys))
 }
 
@@ -195,6 +158,14 @@ fn log_keys(keys: &VerifierKeys) -> impl Iterator<Item = &proof::VerifierKey> {
 }
 
 impl Report {
+    fn check(&mut self, file: &[u8], given: &Given, pages: &[u8], now_us: i64) -> Result<()> {
+        match is_html(file) {
+            true => self.check_evidence(file, given, pages, now_us),
+            false if is_answer(file) => self.check_answer(file, given.keys(), now_us),
+            false => self.check_receipt(file, given.keys()),
+        }
+    }
+
     fn check_evidence(
         &mut self,
         html: &[u8],
@@ -347,91 +318,3 @@ fn enclosed_keys(text: &str, only: Option<&str>) -> Result<VerifierKeys> {
     }
 }
 
-fn record(mut verdict: proof::Verdict, receipt: &[u8]) -> Result<Record> {
-    let document = take_document(&mut verdict)?;
-    let note = Note::parse(&TlogProof::parse(&Receipt::read(receipt)?.proof)?.checkpoint)?;
-    let is_stamp = |line| is_timestamp(line) || matches!(EarlierStamp::of_line(line), Ok(Some(_)));
-    Ok(Record {
-        has_stamp: note.signatures().iter().any(is_stamp),
-        replaces: verdict.replaces.as_ref().map(ToString::to_string),
-        ..Record::of(&verdict.key, &verdict.leaf, document.as_ref(), &verdict.witnesses)?
-    })
-}
-
-impl Record {
-    fn of(
-        key: &str,
-        leaf: &Leaf,
-        document: Option<&Document>,
-        witnesses: &[Cosigner],
-    ) -> Result<Record> {
-        let time_of = |seconds: u64| {
-            let micros = i64::try_from(seconds).ok()?.checked_mul(1_000_000)?;
-            (micros > 0).then(|| Timestamp::from_micros(micros).to_string())
-        };
-        Ok(Record {
-            key: key.to_owned(),
-            seq: leaf.seq.to_string(),
-            revision: leaf.revision.unwrap_or(1).to_string(),
-            time: Timestamp::from_micros(leaf.time_us).to_string(),
-            actor: leaf.actor.clone(),
-            transaction: leaf.txn.as_deref().map(transaction_id),
-            witnesses: witnesses.iter().map(|it| (it.name.clone(), time_of(it.time_s))).collect(),
-            has_stamp: false,
-            content: document.map(content).transpose()?,
-            replaces: None,
-        })
-    }
-}
-
-fn content(document: &Document) -> Result<Content> {
-    if document.len_bytes() <= TABLE_BYTES_MAX {
-        let mut rows = Vec::new();
-        for (name, value) in by_name(&document.try_to_object()?) {
-            add_rows(&mut vec![Step::Field(name.to_owned())], value, &mut rows);
-        }
-        if rows.len() <= TABLE_ROWS_MAX {
-            return Ok(Content::Table(rows));
-        }
-    }
-    Ok(Content::Json(document.to_json()))
-}
-
-/// The fields in alphabetical order. Documents store short names first, which would look random to a reader.
-fn by_name(object: &Object) -> Vec<(&str, &Value)> {
-    let mut fields: Vec<_> = object.iter().collect();
-    fields.sort_unstable_by_key(|(name, _)| *name);
-    fields
-}
-
-/// Adds the rows of `value`. It stops after one more than [`TABLE_ROWS_MAX`].
-fn add_rows(path: &mut Vec<Step>, value: &Value, rows: &mut Vec<Row>) {
-    if rows.len() > TABLE_ROWS_MAX {
-        return;
-    }
-    let mut descend = |step: Step, inner: &Value| {
-        path.push(step);
-        add_rows(path, inner, rows);
-        path.pop();
-    };
-    let (kind, text) = match value {
-        Value::Object(fields) if !fields.is_empty() => {
-            return by_name(fields)
-                .into_iter()
-                .for_each(|(name, it)| descend(Step::Field(name.to_owned()), it));
-        }
-        Value::Array(items) if !items.is_empty() => {
-            return items.iter().zip(1..).for_each(|(it, number)| descend(Step::Item(number), it));
-        }
-        Value::Object(_) => ("literal", "{}".to_owned()),
-        Value::Array(_) => ("literal", "[]".to_owned()),
-        Value::Null => ("literal", "null".to_owned()),
-        Value::Bool(value) => ("literal", value.to_string()),
-        Value::Int(value) => ("literal", value.to_string()),
-        Value::Float(value) => ("literal", serde_json::Value::from(*value).to_string()),
-        Value::String(text) => ("text", text.clone()),
-        Value::Binary(bytes) => ("bytes", STANDARD.encode(bytes)),
-        Value::Timestamp(time) => ("time", time.to_string()),
-    };
-    rows.push(Row(path.clone(), kind, text));
-}

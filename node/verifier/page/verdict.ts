@@ -31,7 +31,7 @@ export function showVerdict(report: Report, isChecker: boolean): void {
       return announce(
         'open',
         visible(sentence(detail ?? '')),
-        say('Your key file requires nothing that is missing, but read what is not proven.'),
+        say('All that your key file requires is proven.'),
         ...findings(),
       )
     case 'open':
@@ -103,10 +103,15 @@ export function showVerdict(report: Report, isChecker: boolean): void {
 /** The question of a file that claims to be complete, and its result. */
 function question({ complete, log, records }: Report): Child {
   if (complete === null || log === null) return null
-  const filter = element('code', element('bdi', escapedJson(complete.filter)))
+  // A long filter would push the rest of the verdict from the screen.
+  const filter =
+    complete.filter.length > 200
+      ? 'the filter below'
+      : element('code', element('bdi', escapedJson(complete.filter)))
   const result = resultOf(complete, records.length)
+  const sum = complete.sum !== null && ` Their sum is ${complete.sum[1]}.`
   const parts = ['The sender has asked ', element('code', visible(log.collection)), ' for ', filter]
-  return element('p', ...parts, `. According to the file: ${result}`)
+  return element('p', ...parts, `. According to the file: ${result}`, sum)
 }
 
 /** What is proven, and what is not. */
@@ -140,7 +145,7 @@ function claims({ points, records, detail, verdict }: Report, isChecker: boolean
 
 /** A text of the verifier as a sentence, with readable times. */
 function sentence(text: string): string {
-  const readable = text.replace(/\d{4}-\d\d-\d\dT[\d:.]+Z/g, readableTime)
+  const readable = text.replace(/\d{4}-\d\d-\d\dT[\d:.]+Z/g, readableTime).replace(/`(.*?)`/g, '“$1”')
   return `${readable.charAt(0).toUpperCase()}${readable.slice(1)}.`
 }
 

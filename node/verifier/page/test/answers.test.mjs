@@ -56,7 +56,7 @@ test('the page and the command say up to when a file is complete, and on what th
     )
     assert.ok((await textOf(page, '.answer')).includes(`{"customer":"${SHOWN}\\u202e"}`))
     const claims = await textOf(page, '.claims')
-    assert.match(claims, /monitor --copy` audits .* witnesses do not/)
+    assert.match(claims, /monitor --copy” audits .* witnesses do not/)
     assert.match(claims, /Erasures\. .*1 /)
     assert.equal(await page.locator('article').count(), 2)
     assert.equal(await page.locator('img').count(), 0)

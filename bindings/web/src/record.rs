@@ -1,0 +1,141 @@
+//! The records in the report of a page, with their documents as rows.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use serde::Serialize;
+
+use crate::call::{take_document, transaction_id};
+use crate::document::{Document, Object, Timestamp, Value};
+use crate::error::Result;
+use crate::proof::timestamp::{EarlierStamp, is_timestamp};
+use crate::proof::{self, Cosigner, Leaf, Note, Receipt, TlogProof};
+
+/// A document with more values or bytes is shown as JSON text, because a browser is slow with many elements.
+const TABLE_ROWS_MAX: usize = 200;
+const TABLE_BYTES_MAX: usize = 64 << 10;
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Record {
+    key: String,
+    seq: String,
+    revision: String,
+    time: String,
+    actor: Option<String>,
+    transaction: Option<String>,
+    /// The name of each of the user's witnesses that has signed, and its time if it states one.
+    witnesses: Vec<(String, Option<String>)>,
+    /// Whether the receipt has a line that claims to be a time stamp. It is not verified.
+    has_stamp: bool,
+    content: Option<Content>,
+    #[serde(skip)]
+    pub replaces: Option<String>,
+}
+
+#[derive(Serialize)]
+#[serde(untagged)]
+enum Content {
+    Table(Vec<Row>),
+    Json(String),
+}
+
+/// A value that contains no others: the names that lead to it, its type, and its text.
+#[derive(Serialize)]
+struct Row(Vec<Step>, &'static str, String);
+
+#[derive(Clone, Serialize)]
+#[serde(untagged)]
+enum Step {
+    Field(String),
+    Item(usize),
+}
+
+/// The record of a valid `receipt`.
+pub fn record(mut verdict: proof::Verdict, receipt: &[u8]) -> Result<Record> {
+    let document = take_document(&mut verdict)?;
+    let note = Note::parse(&TlogProof::parse(&Receipt::read(receipt)?.proof)?.checkpoint)?;
+    let is_stamp = |line| is_timestamp(line) || matches!(EarlierStamp::of_line(line), Ok(Some(_)));
+    Ok(Record {
+        has_stamp: note.signatures().iter().any(is_stamp),
+        replaces: verdict.replaces.as_ref().map(ToString::to_string),
+        ..Record::of(&verdict.key, &verdict.leaf, document.as_ref(), &verdict.witnesses)?
+    })
+}
+
+impl Record {
+    pub fn of(
+        key: &str,
+        leaf: &Leaf,
+        document: Option<&Document>,
+        witnesses: &[Cosigner],
+    ) -> Result<Record> {
+        let time_of = |seconds: u64| {
+            let micros = i64::try_from(seconds).ok()?.checked_mul(1_000_000)?;
+            (micros > 0).then(|| Timestamp::from_micros(micros).to_string())
+        };
+        Ok(Record {
+            key: key.to_owned(),
+            seq: leaf.seq.to_string(),
+            revision: leaf.revision.unwrap_or(1).to_string(),
+            time: Timestamp::from_micros(leaf.time_us).to_string(),
+            actor: leaf.actor.clone(),
+            transaction: leaf.txn.as_deref().map(transaction_id),
+            witnesses: witnesses.iter().map(|it| (it.name.clone(), time_of(it.time_s))).collect(),
+            has_stamp: false,
+            content: document.map(content).transpose()?,
+            replaces: None,
+        })
+    }
+}
+
+fn content(document: &Document) -> Result<Content> {
+    if document.len_bytes() <= TABLE_BYTES_MAX {
+        let mut rows = Vec::new();
+        for (name, value) in by_name(&document.try_to_object()?) {
+            add_rows(&mut vec![Step::Field(name.to_owned())], value, &mut rows);
+        }
+        if rows.len() <= TABLE_ROWS_MAX {
+            return Ok(Content::Table(rows));
+        }
+    }
+    Ok(Content::Json(document.to_json()))
+}
+
+/// The fields in alphabetical order. Documents store short names first, which would look random to a reader.
+fn by_name(object: &Object) -> Vec<(&str, &Value)> {
+    let mut fields: Vec<_> = object.iter().collect();
+    fields.sort_unstable_by_key(|(name, _)| *name);
+    fields
+}
+
+/// Adds the rows of `value`. It stops after one more than [`TABLE_ROWS_MAX`].
+fn add_rows(path: &mut Vec<Step>, value: &Value, rows: &mut Vec<Row>) {
+    if rows.len() > TABLE_ROWS_MAX {
+        return;
+    }
+    let mut descend = |step: Step, inner: &Value| {
+        path.push(step);
+        add_rows(path, inner, rows);
+        path.pop();
+    };
+    let (kind, text) = match value {
+        Value::Object(fields) if !fields.is_empty() => {
+            return by_name(fields)
+                .into_iter()
+                .for_each(|(name, it)| descend(Step::Field(name.to_owned()), it));
+        }
+        Value::Array(items) if !items.is_empty() => {
+            return items.iter().zip(1..).for_each(|(it, number)| descend(Step::Item(number), it));
+        }
+        Value::Object(_) => ("literal", "{}".to_owned()),
+        Value::Array(_) => ("literal", "[]".to_owned()),
+        Value::Null => ("literal", "null".to_owned()),
+        Value::Bool(value) => ("literal", value.to_string()),
+        Value::Int(value) => ("literal", value.to_string()),
+        Value::Float(value) => ("literal", serde_json::Value::from(*value).to_string()),
+        Value::String(text) => ("text", text.clone()),
+        Value::Binary(bytes) => ("bytes", STANDARD.encode(bytes)),
+        Value::Timestamp(time) => ("time", time.to_string()),
+    };
+    rows.push(Row(path.clone(), kind, text));
+}
