@@ -1,8 +1,9 @@
 // The types and arguments of answers. `tests/conformance/answers.scenario` has their behaviour.
 
 import assert from 'node:assert/strict'
+import { once } from 'node:events'
 import test from 'node:test'
-import { checkAnswer, open, Timestamp } from 'blockdb'
+import { check, checkAnswer, open, Timestamp } from 'blockdb'
 import { after } from './support/after.mjs'
 
 /** It has more digits than a `number`. */
@@ -78,4 +79,20 @@ test('a collection names a wrong argument', async t => {
   await refused(payments.proveFind('p-1'), /object/)
   await refused(payments.findVerified({}, { asOfSeq: -1 }).all(), /asOfSeq must be a whole/)
   await refused(payments.countVerified({}, { sum: true }), /sum must be a string/)
+})
+
+test('a check warns of a witness that has not signed, and fails if it is required', async t => {
+  const { payments, verifierKey: own } = await begin(t)
+  const verifierKey = `${own}\nwitness.example/w1+20324abe+BCmsuuFBvMrwsi4alNNNC8c2HlJtC/4SyJeUvJMilm3X`
+  for (const [judge, file] of [
+    [check, await payments.prove('p-1')],
+    [checkAnswer, await payments.proveFind({ $key: 'p-1' })],
+  ]) {
+    assert.equal(judge(file, { verifierKey: own }).assessment.summary, 'proven')
+    const warned = once(process, 'warning')
+    assert.match(judge(file, { verifierKey }).assessment.summary, /^the witness .* has not signed/)
+    assert.equal((await warned)[0].name, 'ProofWarning')
+    const required = { verifierKey: `${verifierKey}\nwitnesses 1` }
+    assert.throws(() => judge(file, required), { code: 'unverified' })
+  }
 })

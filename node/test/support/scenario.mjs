@@ -146,7 +146,7 @@ export class Play {
     switch (operation) {
       case 'check': {
         const options = { verifierKey: this.verifierKey, ...renamed(args, camel) }
-        const { origin: _, ...checked } = this.module.check(receipt, options)
+        const { origin: _, assessment: __, ...checked } = this.module.check(receipt, options)
         return {
           block: null,
           since: null,
