@@ -11,8 +11,8 @@ use crate::error::{Code, Error, Result};
 use crate::limits::VERIFIER_KEYS_BYTES_MAX;
 use crate::proof::answer::{AnswerOptions, Pieces, is_answer};
 use crate::proof::{
-    self, Assessment, CheckOptions, KeyKind, Reader, Receipt, Standing,
-    TlogProof, VerifiedCheckpoint, VerifierKeys,
+    self, Assessment, CheckOptions, KeyKind, Reader, Receipt, Standing, TlogProof,
+    VerifiedCheckpoint, VerifierKeys,
 };
 use crate::reader::assessing::{assess, assess_page};
 use crate::reader::completeness::Completeness;
@@ -120,7 +120,9 @@ pub fn of(keys: &[u8], pages: &[u8], file: &[u8], now_us: i64) -> String {
         let with_checkpoints = given.keys().filter(|keys| !keys.checkpoints().is_empty());
         report.verdict = match error.code() {
             Code::Unverified => Verdict::Open,
-            Code::IntegrityViolation if with_checkpoints.is_some_and(is_valid_alone) => Verdict::OtherHistory,
+            Code::IntegrityViolation if with_checkpoints.is_some_and(is_valid_alone) => {
+                Verdict::OtherHistory
+            }
             Code::IntegrityViolation if report.signers.is_empty() => Verdict::Invalid,
             Code::IntegrityViolation => Verdict::OtherKey,
             _ => Verdict::Unreadable,
@@ -148,7 +150,8 @@ fn read_keys(bytes: &[u8]) -> Result<Given> {
         return Err(Error::invalid("it lacks the line with the key of the log; give all lines"));
     }
     for kept in keys.checkpoints() {
-        VerifiedCheckpoint::verify(&kept.note, &keys).map_err(|error| error.within("one of its checkpoints"))?;
+        VerifiedCheckpoint::verify(&kept.note, &keys)
+            .map_err(|error| error.within("one of its checkpoints"))?;
     }
     Ok(Given::Keys(keys))
 }
@@ -317,4 +320,3 @@ fn enclosed_keys(text: &str, only: Option<&str>) -> Result<VerifierKeys> {
         }
     }
 }
-

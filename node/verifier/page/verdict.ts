@@ -145,7 +145,9 @@ function claims({ points, records, detail, verdict }: Report, isChecker: boolean
 
 /** A text of the verifier as a sentence, with readable times. */
 function sentence(text: string): string {
-  const readable = text.replace(/\d{4}-\d\d-\d\dT[\d:.]+Z/g, readableTime).replace(/`(.*?)`/g, '“$1”')
+  const readable = text
+    .replace(/\d{4}-\d\d-\d\dT[\d:.]+Z/g, readableTime)
+    .replace(/`(.*?)`/g, '“$1”')
   return `${readable.charAt(0).toUpperCase()}${readable.slice(1)}.`
 }
 

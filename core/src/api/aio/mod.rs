@@ -131,6 +131,8 @@ impl Db {
         rotate_master_key() -> EncryptionStatus;
         /// [`crate::Db::verifier_key`]
         verifier_key() -> String;
+        /// [`crate::Db::auditor_file`]
+        auditor_file(witnesses: by_ref [crate::proof::VerifierKey]) -> crate::proof::VerifierKeys;
         /// [`crate::Db::key_pairs`]
         key_pairs() -> Vec<KeyPair>;
         /// [`crate::Db::rotate_key`]
