@@ -93,7 +93,7 @@ def told(value: Any) -> Any:
     if dataclasses.is_dataclass(value):
         shown = {each.name: getattr(value, each.name) for each in dataclasses.fields(value)}
         if isinstance(value, results.Checked):
-            del shown["origin"], shown["existed_before"]
+            del shown["origin"], shown["existed_before"], shown["assessment"]
             shown["replaces"] = value.replaces is not None
         return {name: told(each) for name, each in shown.items()}
     if isinstance(value, dict):

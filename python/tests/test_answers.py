@@ -109,3 +109,20 @@ def test_a_collection_names_a_wrong_argument(events: Any) -> None:
         events.find_verified({}, history="yes")
     with pytest.raises(blockdb.InvalidArgument, match="sum must be a str"):
         events.count_verified({}, sum=True)
+
+
+def test_a_check_warns_of_a_witness_that_has_not_signed(
+    db: blockdb.Database, payments: blockdb.Collection
+) -> None:
+    witness = "witness.example/w1+20324abe+BCmsuuFBvMrwsi4alNNNC8c2HlJtC/4SyJeUvJMilm3X"
+    keys = f"{db.verifier_key()}\n{witness}"
+    receipt, answer = payments.prove("p-1"), payments.prove_find({"$key": "p-1"})
+    with pytest.warns(blockdb.ProofWarning, match="has not signed") as caught:
+        assessments = [
+            blockdb.check(receipt, verifier_key=keys).assessment,
+            blockdb.check_answer(answer, verifier_key=keys).assessment,
+        ]
+    assert [warning.filename for warning in caught] == [__file__] * 2
+    assert all(it and it.summary.startswith("the witness") for it in assessments)
+    with pytest.raises(blockdb.Unverified):
+        blockdb.check(receipt, verifier_key=f"{keys}\nwitnesses 1")

@@ -111,11 +111,14 @@ pub struct NativeCheckedAnswer {
     pub since: Option<String>,
     /// Which earlier log of this name the log replaces, and whether it continues it, in words.
     pub replaces: Option<String>,
+    /// What is proven and what is not, as the JSON of a report.
+    pub assessment: String,
 }
 
 impl NativeCheckedAnswer {
     fn of(checked: CheckedAnswer) -> Result<Self> {
         Ok(NativeCheckedAnswer {
+            assessment: json(&checked.assessment)?,
             origin: checked.origin,
             collection: checked.collection,
             filter: checked.filter.to_json(),

@@ -6,6 +6,7 @@ use blockdb::host::Host;
 use blockdb::proof::{CheckOptions, VerifierKeys};
 use blockdb::{Trust, check_with};
 
+use crate::database::json;
 use crate::error::Result;
 use crate::page::natural;
 use crate::record::NativeRecord;
@@ -69,6 +70,8 @@ pub struct NativeChecked {
     pub since: Option<String>,
     /// Which earlier log of this name the log replaces, and whether it continues it, in words.
     pub replaces: Option<String>,
+    /// What is proven and what is not, as the JSON of a report.
+    pub assessment: String,
 }
 
 /// Checks a receipt.
@@ -76,6 +79,7 @@ pub struct NativeChecked {
 pub fn check_receipt(receipt: Vec<u8>, options: ReceiptOptions) -> Result<NativeChecked> {
     let checked = check_with(&receipt, &options.keys()?, options.requirements()?)?;
     Ok(NativeChecked {
+        assessment: json(&checked.assessment)?,
         origin: checked.origin,
         collection: checked.collection,
         record: checked.record.into(),

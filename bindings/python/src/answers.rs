@@ -60,9 +60,10 @@ pub fn check_answer<'py>(
     fields(py, checked)
 }
 
-/// `sum` is decimal text, and `erased_revisions` is JSON.
+/// `sum` is decimal text, and `erased_revisions` and `assessment` are JSON.
 fn fields(py: Python<'_>, checked: CheckedAnswer) -> PyResult<Bound<'_, PyDict>> {
     let fields = PyDict::new(py);
+    fields.set_item("assessment", told(&checked.assessment).or_raise(py)?)?;
     fields.set_item("origin", checked.origin)?;
     fields.set_item("collection", checked.collection)?;
     fields.set_item("filter", value::Dict(checked.filter))?;

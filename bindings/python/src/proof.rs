@@ -10,7 +10,7 @@ use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyDict};
 
 use crate::argument::Arg;
-use crate::error::OrRaise;
+use crate::error::{OrRaise, told};
 use crate::record::Record;
 use crate::value;
 use crate::wait::quick;
@@ -21,7 +21,7 @@ pub fn keys(verifier_key: &str) -> blockdb::Result<VerifierKeys> {
     Ok(trust.keys().clone())
 }
 
-/// Implements `blockdb.check`. Returns the fields of `Checked`.
+/// Implements `blockdb.check`. Returns the fields of `Checked`. `assessment` is JSON.
 #[pyfunction]
 #[allow(clippy::too_many_arguments, reason = "the arguments of the function in Python")]
 pub fn check<'py>(
@@ -50,6 +50,7 @@ pub fn check<'py>(
         Ok((stamped.checked, Some(stamped.existed_before)))
     })?;
     let fields = PyDict::new(py);
+    fields.set_item("assessment", told(&checked.assessment).or_raise(py)?)?;
     fields.set_item("collection", checked.collection)?;
     fields.set_item("record", Record::new(checked.record))?;
     fields.set_item("size", checked.size)?;

@@ -57,7 +57,7 @@ from blockdb.errors import (
 from blockdb.excel import read_excel
 from blockdb.opening import RecoveryWarning, connect, open, repair, restore
 from blockdb.parquet import read_parquet
-from blockdb.receipts import check, check_answer, unpack
+from blockdb.receipts import ProofWarning, check, check_answer, unpack
 from blockdb.records import Find, Records, Watch
 from blockdb.settings import Settings
 from blockdb.transaction import Transaction, TransactionCollection
@@ -90,6 +90,7 @@ __all__ = [
     "NotLeader",
     "PermissionDenied",
     "PreconditionFailed",
+    "ProofWarning",
     "RateLimited",
     "ReadOnly",
     "Record",

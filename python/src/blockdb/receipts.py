@@ -3,11 +3,18 @@
 from __future__ import annotations
 
 import os
+import warnings
 from collections.abc import Mapping
 from decimal import Decimal
 from typing import Any
 
 from blockdb import _native, results
+
+
+class ProofWarning(UserWarning):
+    """A check has succeeded, but something is not proven, such as the signature of a witness."""
+
+    __module__ = "blockdb"
 
 
 def check(
@@ -25,7 +32,8 @@ def check(
     `verifier_key` contains the keys of the operator, as a line or a file; the default is
     `BLOCKDB_VERIFIER_KEY`. `since` is a stored checkpoint: the receipt must prove that the log only
     grew since then. `origin` and `key` are the required log and key, and `witnesses` is the minimum
-    number of cosignatures.
+    number of cosignatures. The file of the keys can require witnesses and checkpoints too. If it
+    names a witness that has not signed, without requiring it, there is a `ProofWarning`.
 
     `timestamp_authority` is a PEM file with the certificate of a time-stamping authority. The
     receipt must then have a time stamp of this authority, and `existed_before` has its time.
@@ -43,7 +51,8 @@ def check(
     trusted = _trusted(verifier_key)
     data = receipt.encode() if isinstance(receipt, str) else receipt
     fields = _native.check(data, trusted, since, origin, key, witnesses, timestamp_authority)
-    return results.Checked(**fields)
+    assessment = _assessed(fields.pop("assessment"))
+    return results.Checked(**fields, assessment=assessment)
 
 
 def check_answer(
@@ -86,7 +95,17 @@ def check_answer(
     fields = _native.check_answer(answer, *of_log, *question, auditor, audits)
     fields["sum"] = None if fields["sum"] is None else Decimal(fields["sum"])
     erased = results.read(list[results.ErasedRevision], fields.pop("erased_revisions"))
-    return results.CheckedAnswer(**fields, erased_revisions=erased)
+    assessment = _assessed(fields.pop("assessment"))
+    return results.CheckedAnswer(**fields, erased_revisions=erased, assessment=assessment)
+
+
+def _assessed(text: str) -> results.Assessment:
+    """Reads an assessment, and gives its warnings to the caller of the check."""
+    assessment = results.read(results.Assessment, text)
+    for requirement in assessment.requirements:
+        if requirement.is_warning:
+            warnings.warn(requirement.text, ProofWarning, stacklevel=3)
+    return assessment
 
 
 def _trusted(verifier_key: str | os.PathLike[str] | None) -> str | None:

@@ -8,6 +8,7 @@ from decimal import Decimal
 from typing import Any, Literal
 
 from blockdb._native import Record
+from blockdb.results.generated import Assessment
 
 __all__ = ["CheckedAnswer", "ErasedRevision", "VerifiedCount"]
 
@@ -77,3 +78,5 @@ class CheckedAnswer:
     """Position of the answer's checkpoint relative to the caller's checkpoint."""
     replaces: str | None
     """Which earlier log of this name the log replaces, and whether it continues it, in words."""
+    assessment: Assessment | None = None
+    """What is proven and what is not. A check always sets it."""

@@ -9,6 +9,7 @@ from typing import Literal
 from blockdb._native import Record
 from blockdb.results.generated import (
     ArchiveReport,
+    Assessment,
     BackupReport,
     ErasedBy,
     Fault,
@@ -68,6 +69,8 @@ class Checked:
     """Which earlier log of this name the log replaces, and whether it continues it, in words."""
     existed_before: datetime | None = None
     """The time that the time-stamping authority confirms. `None` if `check` got no authority."""
+    assessment: Assessment | None = None
+    """What is proven and what is not. A check always sets it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

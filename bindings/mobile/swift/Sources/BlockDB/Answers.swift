@@ -143,6 +143,8 @@ public struct CheckedAnswer: Hashable, Sendable {
     public let since: String?
     /// Which earlier log of this name the log replaces, and whether it continues it, in words.
     public let replaces: String?
+    /// What is proven and what is not. Its warnings are also written to standard error.
+    public let assessment: Assessment
 
     init(_ native: NativeCheckedAnswer) throws {
         origin = native.origin
@@ -164,5 +166,6 @@ public struct CheckedAnswer: Hashable, Sendable {
         auditor = native.auditor
         since = native.since
         replaces = native.replaces
+        assessment = try assessed(native.assessment)
     }
 }

@@ -348,7 +348,7 @@ public final class Database: Sendable {
     ) throws -> Checked {
         let expected = ReceiptOptions(
             verifierKey: verifierKey, since: since, origin: origin, key: key, witnesses: witnesses)
-        return Checked(try crossing { try checkReceipt(receipt: receipt, options: expected) })
+        return try Checked(crossing { try checkReceipt(receipt: receipt, options: expected) })
     }
 
     /// Splits a receipt into files for third-party tools. Returns their contents by file name.

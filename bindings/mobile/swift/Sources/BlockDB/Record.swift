@@ -1,4 +1,5 @@
 import BlockDBNative
+import Foundation
 
 /// One revision of a document, with its key and its position in the collection's log.
 public struct Record: Hashable, Sendable {
@@ -101,8 +102,10 @@ public struct Checked: Hashable, Sendable {
     public let since: String?
     /// Which earlier log of this name the log replaces, and whether it continues it, in words.
     public let replaces: String?
+    /// What is proven and what is not. Its warnings are also written to standard error.
+    public let assessment: Assessment
 
-    init(_ native: NativeChecked) {
+    init(_ native: NativeChecked) throws {
         origin = native.origin
         collection = native.collection
         record = Record(native.record)
@@ -113,5 +116,15 @@ public struct Checked: Hashable, Sendable {
         block = native.block
         since = native.since
         replaces = native.replaces
+        assessment = try assessed(native.assessment)
     }
+}
+
+/// Reads an assessment, and writes its warnings to standard error.
+func assessed(_ json: String) throws -> Assessment {
+    let assessment: Assessment = try report(json)
+    for requirement in assessment.requirements where requirement.isWarning {
+        FileHandle.standardError.write(Data("blockdb: warning: \(requirement.text)\n".utf8))
+    }
+    return assessment
 }

@@ -41,6 +41,7 @@ data class ErasedRevision(val key: String, val seq: Long, val revision: Long, va
  * @property auditor the auditor who has built the maps again and has signed the statement, if the check has required one
  * @property since position of the answer's checkpoint relative to yours: `same`, `ahead` or `behind`
  * @property replaces which earlier log of this name the log replaces, and whether it continues it, in words
+ * @property assessment what is proven and what is not. Its warnings also go to the logger `blockdb`
  */
 @ConsistentCopyVisibility
 data class CheckedAnswer internal constructor(
@@ -63,6 +64,7 @@ data class CheckedAnswer internal constructor(
     val auditor: String?,
     val since: String?,
     val replaces: String?,
+    val assessment: Assessment,
 ) {
     internal constructor(native: NativeCheckedAnswer) : this(
         native.origin,
@@ -84,5 +86,6 @@ data class CheckedAnswer internal constructor(
         native.auditor,
         native.since,
         native.replaces,
+        assessed(native.assessment),
     )
 }

@@ -1,6 +1,7 @@
 package blockdb
 
 import blockdb.ffi.NativeChecked
+import java.util.logging.Logger
 
 /**
  * The verified content of a receipt: the record is in the log. A receipt never proves that a record is the newest of
@@ -16,6 +17,7 @@ import blockdb.ffi.NativeChecked
  * @property block id of the block, if the receipt proves it
  * @property since position of the receipt's checkpoint relative to yours: `same`, `ahead` or `behind`
  * @property replaces which earlier log of this name the log replaces, and whether it continues it, in words
+ * @property assessment what is proven and what is not. Its warnings also go to the logger `blockdb`
  */
 @ConsistentCopyVisibility
 data class Checked internal constructor(
@@ -29,6 +31,7 @@ data class Checked internal constructor(
     val block: Long?,
     val since: String?,
     val replaces: String?,
+    val assessment: Assessment,
 ) {
     internal constructor(native: NativeChecked) : this(
         native.origin,
@@ -41,5 +44,13 @@ data class Checked internal constructor(
         native.block,
         native.since,
         native.replaces,
+        assessed(native.assessment),
     )
+}
+
+/** Reads an assessment, and logs its warnings. */
+internal fun assessed(json: String): Assessment {
+    val assessment = report<Assessment>(json)
+    assessment.requirements.filter { it.isWarning }.forEach { Logger.getLogger("blockdb").warning(it.text) }
+    return assessment
 }
