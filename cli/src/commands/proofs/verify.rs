@@ -119,6 +119,13 @@ impl Verify {
                 || options.expect.is_some();
             if has_evidence && report.faults.is_empty() {
                 verdict::show(output, &report.assessment, Vec::new())?;
+            } else {
+                // The last line names the server's claim.
+                for warning in
+                    report.assessment.warnings().filter(|it| it.standing == Standing::Open)
+                {
+                    output.line(&format!("warning: {}", printable(&warning.text)))?;
+                }
             }
             output.line(&summary(&report, cli.url().is_some() && !has_evidence))?;
             published.map_or(Ok(()), |found| published::print(output, found))?;

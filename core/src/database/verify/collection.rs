@@ -9,6 +9,7 @@ use crate::database::verify::indexes;
 use crate::database::verify::maps::{AuditedLog, MapCheck};
 use crate::database::verify::pending::{HashedPending, PendingCheck};
 use crate::database::verify::tables::KeyCheck;
+use crate::database::verify::times::TimeCheck;
 use crate::document::{Document, Timestamp};
 use crate::error::Result;
 use crate::ledger::{self, FaultKind, Slot, StoredLeaf, VerifyScope, VerifySummary};
@@ -49,7 +50,7 @@ impl Verification<'_> {
             // The stubs may still name the objects from before the purge.
             core.ledger.note_purge();
         }
-        let mut maps = MapCheck::default();
+        let (mut maps, mut times) = (MapCheck::default(), TimeCheck::default());
         let pending = PendingCheck::begin(view);
         let position = core.ledger.position();
         let beside_writer = self.shard.env.beside_writer;
@@ -60,6 +61,7 @@ impl Verification<'_> {
             derived.iter_mut().for_each(|check| check.add_leaf(leaf));
             erasures.add_leaf(leaf);
             maps.add_leaf(leaf);
+            times.add(leaf.kind, leaf.seq, leaf.time_us);
             signatures.add_leaf(leaf);
         };
         let mut live_tail = false;
@@ -141,6 +143,7 @@ impl Verification<'_> {
                 index_entries += check.finish(view, from_seq, &mut faults)?;
             }
         }
+        times.finish(name, report);
         note_limits(view, &scope, &summary, report);
         let hashed = match summary.next_block {
             None => pending.finish(self, view, summary.leaves, &mut faults)?,

@@ -77,6 +77,7 @@ impl LogCheck<'_> {
             }
         };
 
+        tally.times.finish(name, report);
         let mut removals = Removals::default();
         let receipt_seq = continued.iter().find_map(|it| Some(it.leaf.as_ref()?.0));
         for (act, erasure) in &tally.erasures {

@@ -10,6 +10,7 @@ use crate::api::remote::client::Remote;
 use crate::api::remote::verified::{self, Opened};
 use crate::api::trust::Trust;
 use crate::collection::{CollectionId, Descriptor, Status};
+use crate::database::verify::times::TimeCheck;
 use crate::document::Document;
 use crate::error::{Error, Result};
 use crate::host::Host;
@@ -47,6 +48,7 @@ pub struct Tally {
     pub head: Option<Hash>,
     /// The leaves without a body.
     pub missing: Positions,
+    pub times: TimeCheck,
     pub erasures: Vec<(Act, Erasure)>,
     /// For a system collection: the name and the state of each collection, and the leaf that has set this state.
     pub described: BTreeMap<CollectionId, (String, Status, Act)>,
@@ -56,6 +58,7 @@ impl Tally {
     /// Adds the next leaves.
     pub fn add(&mut self, leaves: &[Opened<'_>], is_system: bool) -> Result<()> {
         for (leaf, opening) in leaves {
+            self.times.add(leaf.kind, leaf.seq, leaf.time_us);
             match (leaf.kind, opening) {
                 (LeafKind::BlockHeader, _) => self.blocks += 1,
                 (_, None) => self.missing.push_last(leaf.seq),
@@ -94,6 +97,7 @@ impl Tally {
         self.records += next.records;
         self.bytes += next.bytes;
         self.head = next.head.or(self.head);
+        self.times.append(next.times);
         self.missing.add(&next.missing);
         self.erasures.extend(next.erasures);
     }
