@@ -138,7 +138,9 @@ impl Schemas<'_> {
             let index = self.reports.iter().position(|report| report["properties"] == *fields);
             return index.map(Kind::Report).context("the nested type has no row in the table");
         }
-        let choices = list(&schema["enum"]).iter().filter_map(Value::as_str);
+        // An enumeration whose values have descriptions is a `oneOf`.
+        let described = list(&schema["oneOf"]).iter().map(|choice| &choice["const"]);
+        let choices = list(&schema["enum"]).iter().chain(described).filter_map(Value::as_str);
         let choices: Vec<String> = choices.map(str::to_owned).collect();
         let types: Vec<&str> = list(&schema["type"])
             .iter()
