@@ -15,6 +15,7 @@ from blockdb._types import D
 from blockdb.errors import DuplicateKey, Erased, NotFound
 from blockdb.groups import Groups, described
 from blockdb.models import before_update, reader
+from blockdb.receipts import _verified
 from blockdb.records import Find, Records, Watch, moment, names
 from blockdb.settings import Settings
 from blockdb.transaction import Transaction, transact
@@ -501,7 +502,7 @@ class Collection(Generic[D]):
     ) -> results.VerifyReport:
         """Like `Database.verify`, for this collection."""
         told = self._database.verify(self.name, verifier_key, against, expect, from_block)
-        return results.read(results.VerifyReport, told)
+        return then(told, _verified)
 
     def describe(self) -> results.CollectionInfo:
         """Returns identity, settings and size.

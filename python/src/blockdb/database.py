@@ -14,6 +14,7 @@ from blockdb._calls import then
 from blockdb._native import Record, flag, mapping, text, texts
 from blockdb._types import D
 from blockdb.collection import Collection
+from blockdb.receipts import _verified
 from blockdb.records import Records, Watch, names
 from blockdb.settings import Settings
 from blockdb.transaction import Transaction, transact
@@ -307,13 +308,13 @@ class Database(Transfers):
 
         `against` has checkpoints that the logs must continue. `expect` is a receipt or an answer
         that must still be valid. With one of these or a key, this process reads the logs of a
-        server itself. Otherwise the report of a server is its own claim.
+        server itself. Otherwise a `ProofWarning` says that the report is the server's claim.
 
         >>> db.verify().is_clean
         True
         """
         told = self._native.verify(collection, verifier_key, against, expect, from_block)
-        return results.read(results.VerifyReport, told)
+        return then(told, _verified)
 
     def verify_published(
         self,

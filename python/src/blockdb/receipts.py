@@ -122,3 +122,12 @@ def unpack(receipt: bytes) -> dict[str, bytes]:
     ['body.bin', 'leaf.bin', 'proof.tlog-proof', 'salt.bin']
     """
     return _native.unpack(receipt)
+
+
+def _verified(text: str) -> results.VerifyReport:
+    """Reads the report of a verification, and gives its warnings to the caller of `verify`."""
+    report = results.read(results.VerifyReport, text)
+    for requirement in report.assessment.requirements if report.assessment else ():
+        if requirement.is_warning:
+            warnings.warn(requirement.text, ProofWarning, stacklevel=4)
+    return report
