@@ -3,7 +3,17 @@
 from dataclasses import dataclass, field
 
 from checkpoint import Checkpoint, Key, read_checkpoint
-from encoding import Refused, array, decode, document, optional_unsigned, require, sequence, typed, unsigned
+from encoding import (
+    Refused,
+    array,
+    decode,
+    document,
+    optional_unsigned,
+    require,
+    sequence,
+    typed,
+    unsigned,
+)
 from facts import read_facts
 from log import Kind, Leaf, read_erasure, read_leaf
 from maps import Map, Statement, is_statement, map_root, read_statement
