@@ -4,14 +4,16 @@ use serde::Serialize;
 
 use crate::document::Timestamp;
 use crate::proof::answer::AnswerVerdict;
+use crate::proof::period::PeriodVerdict;
 
 /// A page lists this many erased revisions, and counts the others.
 const ERASED_LISTED_MAX: usize = 100;
 
 /// `Complete` in `node/verifier/page/report.ts`, which describes the fields.
-#[derive(Serialize)]
+#[derive(Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Complete {
+    is_period: bool,
     filter: String,
     form: &'static str,
     time: String,
@@ -25,6 +27,20 @@ pub struct Complete {
 }
 
 impl Complete {
+    pub fn of_period(verdict: &PeriodVerdict) -> Complete {
+        let period = &verdict.period;
+        Complete {
+            is_period: true,
+            filter: period.question.filter.to_json(),
+            form: period.question.form.as_str(),
+            time: Timestamp::from_micros(period.time_us).to_string(),
+            earlier_position: period.question.as_of_seq.map(|seq| seq.to_string()),
+            erased: period.erased.records().to_string(),
+            witnesses: verdict.witnesses.iter().map(|it| it.name.clone()).collect(),
+            ..Complete::default()
+        }
+    }
+
     pub fn of(verdict: &AnswerVerdict) -> Complete {
         let claim = &verdict.claim;
         let mut erased = verdict.records.iter().filter_map(|found| {
@@ -33,6 +49,7 @@ impl Complete {
         });
         let sum = claim.definition.sum().zip(verdict.totals);
         Complete {
+            is_period: false,
             filter: claim.question.filter.to_json(),
             form: claim.question.form.as_str(),
             time: Timestamp::from_micros(claim.time_us).to_string(),

@@ -268,9 +268,16 @@ impl Report {
     fn show(&mut self, findings: Findings<Record>) {
         let Findings { records, anchor, fingerprints, completeness } = findings;
         let mut replaces = records.first().and_then(|record| record.replaces.clone());
-        if let Completeness::Stated(answer) = completeness {
-            replaces = answer.replaces.as_ref().map(ToString::to_string);
-            self.complete = Some(Complete::of(&answer));
+        match completeness {
+            Completeness::Stated(answer) => {
+                replaces = answer.replaces.as_ref().map(ToString::to_string);
+                self.complete = Some(Complete::of(&answer));
+            }
+            Completeness::Period(verdict) => {
+                replaces = verdict.replaces.as_ref().map(ToString::to_string);
+                self.complete = Some(Complete::of_period(&verdict));
+            }
+            Completeness::NotClaimed | Completeness::Unverified(_) => {}
         }
         self.log = Some(Log {
             collection: proof::LogName::of(&anchor.origin).collection().to_owned(),

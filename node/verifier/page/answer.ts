@@ -34,6 +34,7 @@ export function answerSection(
   )
   const more =
     erasedUnlisted > 0 && element('div', `And ${erasedUnlisted.toLocaleString('en')} more`)
+  const scope = complete.isPeriod ? 'period' : 'whole collection'
   const shown = records.length > 0 ? `The ${counted(records.length, 'record')} below. ` : ''
   return element(
     'section.answer',
@@ -50,7 +51,7 @@ export function answerSection(
       'facts',
       ['Collection', element('code', visible(log.collection))],
       ['Filter', filter === '{}' ? 'None' : element('code', element('bdi', escapedJson(filter)))],
-      ['Revisions', ASKED[form]],
+      ['Revisions', ASKED[form] + (complete.isPeriod ? ' in the period' : '')],
       ['Result', shown + resultOf(complete, records.length)],
       [
         'Sum',
@@ -58,7 +59,7 @@ export function answerSection(
           element('span', element('b', sum[1]), ' in the field ', element('code', visible(sum[0]))),
       ],
       ['Complete up to', isSigned && until(complete)],
-      ['Erased', erased !== '0' && `${counted(Number(erased), 'record')} of the whole collection`],
+      ['Erased', erased !== '0' && `${counted(Number(erased), 'record')} of the ${scope}`],
       ['Erased matches', revisions.length > 0 && element('div', ...revisions, more)],
       [
         'Witnessed by',

@@ -41,6 +41,8 @@ export interface Report {
 
 /** The question of an answer, and up to where it is complete. */
 export interface Complete {
+  /** Whether the records are a range of the log. `erased` then counts only those of this period. */
+  isPeriod: boolean
   /** As JSON. */
   filter: string
   form: 'records' | 'history' | 'totals'

@@ -102,7 +102,8 @@ export function showVerdict(report: Report, isChecker: boolean): void {
 
 /** The question of a file that claims to be complete, and its result. */
 function question({ complete, log, records }: Report): Child {
-  if (complete === null || log === null) return null
+  // The sentence about the completeness of a period has its question.
+  if (complete === null || complete.isPeriod || log === null) return null
   // A long filter would push the rest of the verdict from the screen.
   const filter =
     complete.filter.length > 200

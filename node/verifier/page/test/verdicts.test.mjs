@@ -37,8 +37,10 @@ write('required.key', keys('--witness-keys', 'witness.keys'))
 insert('true', 'p-2', 5)
 evidence('true', 'plain.html')
 evidence('true', 'connected.html', '--verifier-key', 'auditor.key')
+evidence('true', 'period.html', '--since', '1h', '--verifier-key', 'auditor.key')
 
 const CASES = [
+  ['period.html', 'auditor.key', 'proven', 0, /No other record matches: .* needs no audit/],
   ['connected.html', 'auditor.key', 'proven', 0, /The log only grew since your checkpoint/],
   ['plain.html', 'auditor.key', 'open', 1, /It is not compared with your checkpoint/],
   ['fork.html', 'auditor.key', 'other-history', 3, /contradicts your checkpoint/],
