@@ -51,11 +51,16 @@ impl Database {
         let mut report = self.report_subject(query, reason.trim(), false, |view, found| {
             self.erase_found(view, found, reason.trim(), actor)?;
             searched.borrow_mut().push(view.core.id);
-            let is_removed = match finish_erasures(&self.shard, view.core.id) {
-                // The damaged file is reported by `verify`.
-                Err(error) if error.code() == Code::Corrupt => false,
-                removed => removed?,
-            };
+            // An earlier call may have erased the records, and an operator may have put old objects back since.
+            let not_returned =
+                || view.core.ledger.check_not_returned(&view.core.erasures.load_full().positions);
+            let removed = finish_erasures(&self.shard, view.core.id);
+            let is_removed =
+                match removed.and_then(|it| it.then(not_returned).transpose().map(|_| it)) {
+                    // The damaged file is reported by `verify`.
+                    Err(error) if error.code() == Code::Corrupt => false,
+                    removed => removed?,
+                };
             Ok((Positions::default(), is_removed))
         })?;
         let searched = searched.into_inner();

@@ -118,21 +118,25 @@ impl Store {
     }
 
     /// Follows the objects of segment `number` before it is verified, if it is archived. Returns the objects that completed erasures have
-    /// deleted, and that are there again. Each opening deletes those of a purge.
+    /// deleted, and that are there again.
     pub(in crate::ledger) fn follow_to_verify(&self, number: u32) -> Result<Vec<PathBuf>> {
         if !self.is_archived(&self.current(), number)? {
             return Ok(Vec::new());
         }
         // In this order, because records are shown again after their older objects were deleted.
         let Stub { outline, mut objects } = self.stub(number)?;
-        objects.retain(|it| !it.is_purged() && !self.hidden.meets(it.first_seq, it.end_seq));
         let archive = self.archive()?;
+        objects.retain(|it| match it.is_purged() {
+            // The leader may not have deleted the older ones yet.
+            true => !archive.identity().can_be_late,
+            false => !self.hidden.meets(it.first_seq, it.end_seq),
+        });
         let (shelf, listing, _) = archive.noting(self.follow_segment(number))?;
         if archive.identity().can_be_late {
             self.check_not_lost(outline.trailer.first_seq, outline.trailer.end_seq)?;
         }
         // An older generation with the same documents only has another key.
-        objects.retain(|it| !it.missing.is_empty());
+        objects.retain(|it| it.is_purged() || !it.missing.is_empty());
         Ok(objects.iter().flat_map(|object| shelf.older_paths(&listing, object)).collect())
     }
 

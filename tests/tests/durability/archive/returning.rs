@@ -78,3 +78,15 @@ fn the_file_of_erasures_is_refused_if_the_end_of_a_ledger_is_lost() {
     let db = site.options().open(FOLDER).unwrap();
     assert_eq!(db.erasures().unwrap_err().code(), Code::Corrupt);
 }
+
+#[test]
+fn an_object_that_comes_back_after_a_purge_is_named() {
+    let site = Site::new(53);
+    let db = site.archived(100);
+    let name = site.names().remove(0);
+    let bytes = site.stores.held().objects[&name].clone();
+    db.drop_collection("things", true).unwrap();
+    assert_clean(&db);
+    site.stores.held().objects.insert(name, bytes);
+    assert_eq!(super::verify(&db).unwrap().faults.len(), 1);
+}
