@@ -120,11 +120,14 @@ impl Archive {
     /// An empty list then proves nothing.
     pub(crate) fn check_mounted(&self, place: &Place, name: &str) -> Result<()> {
         let folder = name.split('/').next().unwrap_or(name);
+        if self.is_mounted(place, name)? { Ok(()) } else { Err(misplaced(&key(place, folder))) }
+    }
+
+    /// Whether [`Archive::check_mounted`] passes.
+    pub(crate) fn is_mounted(&self, place: &Place, name: &str) -> Result<bool> {
+        let folder = name.split('/').next().unwrap_or(name);
         let is_claimed = self.claims()?.find(place.address(), folder).is_some_and(|it| it.term > 0);
-        match is_claimed && place.list(&format!("{folder}/{OWNER_FOLDER}"))?.is_empty() {
-            true => Err(misplaced(&key(place, folder))),
-            false => Ok(()),
-        }
+        Ok(!is_claimed || !place.list(&format!("{folder}/{OWNER_FOLDER}"))?.is_empty())
     }
 
     /// Makes this database the owner of the objects in `folder`. Another copy of it then cannot change them.
@@ -420,12 +423,7 @@ impl Archive {
 
     /// What tells the folder of the database from its copies, and when it was created, in microseconds since the epoch.
     pub(super) fn fingerprint(&self) -> Result<(String, Option<i64>)> {
-        self.fingerprint_of(&self.dir)
-    }
-
-    /// The same for the folder `dir`.
-    pub(super) fn fingerprint_of(&self, dir: &std::path::Path) -> Result<(String, Option<i64>)> {
-        let path = self.vfs.resolve(dir).during("resolve", dir)?;
+        let path = self.vfs.resolve(&self.dir).during("resolve", &self.dir)?;
         let birth = self.vfs.birth(&path).during("inspect", &path)?;
         let digest = Sha256::digest(format!("{} {}", birth.id, path.display()));
         // The files may have been copied into a folder that is older than the database.

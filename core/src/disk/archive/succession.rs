@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use super::claims::{Claim, Claims};
 use super::{Archive, Place};
-use crate::error::{Code, Error, Result};
+use crate::error::{Code, Error, Result, Storage};
 
 /// A folder in a place that another copy of the database has claimed, or this folder before it was moved.
 #[derive(Debug)]
@@ -84,7 +84,12 @@ impl Archive {
         // A folder has many spellings, and a mount can put another one under the same path.
         let name = match address.contains("://") || !is_copy {
             true => address.to_owned(),
-            false => self.fingerprint_of(Path::new(address))?.0,
+            false => {
+                let path =
+                    self.vfs.resolve(Path::new(address)).during("resolve", Path::new(address))?;
+                let born_us = self.vfs.birth(&path).during("inspect", &path)?.time_us;
+                format!("{} {}", path.display(), born_us.unwrap_or_default())
+            }
         };
         if !is_copy || backups.get(&name) == Some(&own) {
             return Ok(());

@@ -8,8 +8,9 @@
 use std::collections::BTreeMap;
 
 use crate::collection::{CollectionId, Descriptor, Status};
+use crate::disk::archive::CLAIMS_FILE;
 use crate::disk::found::remove_found;
-use crate::error::{Code, Result, Storage};
+use crate::error::{Code, Error, Result, Storage};
 use crate::ledger::Followed;
 use crate::proof::Positions;
 use crate::shard::Shard;
@@ -87,6 +88,14 @@ fn follow_archive(shard: &Shard, view: &View) -> Result<Followed> {
     let mut followed = view.core.ledger.follow_archive(&|error| error.code() == Code::Corrupt)?;
     if view.core.id != shard.env.database_id {
         for to in destinations(&shard.env, view.core.id)? {
+            if !shard.env.archive.is_mounted(&to.place, &to.folder)? {
+                let detail = format!(
+                    "the archive {} is empty, so the erasures of the lost nodes cannot be repeated; mount it, and repeat the recovery. If \
+                     it is lost for good, first delete the file {CLAIMS_FILE} in the folder of the node",
+                    to.place.address()
+                );
+                return Err(Error::new(Code::PreconditionFailed, detail));
+            }
             view.core.ledger.follow_unused(&to, &mut followed)?;
         }
     }

@@ -251,3 +251,13 @@ fn expiry_on_request_fails_if_it_cannot_read_expired_records() {
     assert!(db.expire(true).unwrap().is_done);
     assert_eq!(site.traces_of(&text_of(5)), [""; 0]);
 }
+
+#[test]
+fn a_recovery_refuses_an_empty_mount_point() {
+    let site = Site::new(32);
+    site.archived(100).close().unwrap();
+    site.stores.held().objects.clear();
+    let (db, none) = (site.open(), &mut |_: &View| Ok(Positions::default()));
+    let error = renew_logs(&db.database().shard, 5, &Directory::default(), none).unwrap_err();
+    assert!(error.detail().contains("mount it"), "{error}");
+}
