@@ -16,7 +16,9 @@ fn put(shell: &Shell, key: &str, fields: &str) {
 fn evidence(shell: &Shell, options: &str) -> (Vec<String>, Value) {
     shell.ok(&format!("blockdb evidence pay {options} -o e.html"));
     let lines = shell.json(&format!("check e.html {KEY}"), 0);
-    let name = |it: &Value| Some(format!("{}/{}", it["key"].as_str()?, it["revision"]));
+    let name = |it: &Value| {
+        Some(format!("{}/{}", it["record"]["key"].as_str()?, it["record"]["revision"]))
+    };
     let mut records: Vec<String> = lines.iter().filter_map(name).collect();
     records.sort();
     (records, lines[0]["complete"].clone())
@@ -94,7 +96,10 @@ fn clearing_the_ended_field_does_not_get_a_sum_of_ended_records_accepted() {
     assert!(ran.stderr.contains(r#""cancelled" has marked ended records"#), "{ran:?}");
     shell.ok("blockdb verify --expect a.answer && blockdb configure pay ended_field=cancelled");
     let ran = shell.run("blockdb verify --expect a.answer");
-    assert!(ran.status == 1 && ran.stdout.contains("marks as ended"), "{ran:?}");
+    assert!(
+        ran.status == 1 && (ran.stdout.clone() + &ran.stderr).contains("marks as ended"),
+        "{ran:?}"
+    );
 }
 
 #[test]

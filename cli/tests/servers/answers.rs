@@ -319,7 +319,7 @@ fn evidence_waits_for_the_witnesses_while_the_collection_gets_writes() {
         served.insert(&format!("new-{n}"));
         served.ok(&format!("evidence payments {options} -o e.html"));
         let lines = served.shell.json("check e.html --verifier-key log.key --witnesses 1", 0);
-        assert!(lines.iter().any(|line| line["key"] == format!("new-{n}")), "{lines:?}");
+        assert!(lines.iter().any(|line| line["record"]["key"] == format!("new-{n}")), "{lines:?}");
         assert_eq!(lines[0]["complete"].is_object(), n < 2, "{lines:?}");
     }
 }

@@ -127,7 +127,7 @@ impl MapCheck {
                 "the answer counts the records in leaves {}, which {field:?} marks as ended",
                 listed(&seqs)
             );
-            report.assessment.require("completeness", Standing::Open, text);
+            report.note_not_compared(name, text, true);
         }
         if let Some(expected) = expected.filter(|_| later > 0) {
             let text = format!(
