@@ -93,6 +93,11 @@ pub(crate) fn ask(
     loop {
         let AnswerPiece { answer, next_cursor } = match piece(db, &request) {
             Ok(piece) => piece,
+            // The request is valid, so the server does not know its field.
+            Err(error) if request.period && error.code() == Code::InvalidArgument => {
+                let error = error.note("a server of an earlier version cannot prove a period");
+                return unanswered(error).map(Err);
+            }
             Err(error) => return unanswered(error).map(Err),
         };
         bytes.extend(answer.0);

@@ -279,7 +279,7 @@ impl AnswerRequest<'_> {
         }
         if filter.contains("$time") {
             let way = match period::times_of(&self.question.filter) {
-                Some(_) => "an evidence file proves it without one",
+                Some(_) => "`blockdb evidence` of this version proves a period without one",
                 None => "an evidence file proves a period that has no other condition",
             };
             let detail = format!("no map has the commit time, but {way}");
