@@ -66,7 +66,7 @@ test('Trust shows what is missing, and its command works in a shell', async () =
   assert.deepEqual(page.faults, [])
 })
 
-test('copies next to the database are no protection, and the auditor gets a file', async () => {
+test('copies next to the database do not count, and the auditor gets a file', async () => {
   const folder = database()
   const settings = join(folder, '..', 'blockdb.toml')
   writeFileSync(

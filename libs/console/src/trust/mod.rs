@@ -47,7 +47,7 @@ pub struct Fact {
     pub name: &'static str,
     /// The summary.
     pub state: Coverage,
-    /// Whether the copies are on the file system of the database. Then they are no full protection.
+    /// Whether the copies are on the file system of the database. Then they are lost or replaced with it.
     pub is_local: bool,
     /// The time, RFC 3339. Signatures have no time, so for them this is when the last signed block was closed.
     pub at: Option<String>,
