@@ -107,6 +107,8 @@ impl Reading {
         }
         self.latest_us = self.latest_us.max(leaf.time_us);
         self.watch.next_seq = leaf.seq + 1;
+        // A restore can bring a dropped collection back. Its next drop must be judged too.
+        (self.watch.is_dropped, self.watch.is_purged) = (false, false);
         Ok(())
     }
 }
