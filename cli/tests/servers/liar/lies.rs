@@ -62,7 +62,7 @@ impl Truth {
         };
         step("before-payment", &|db, dice| {
             pay(&create(db, "payments"), 0..before, dice);
-            // A lawful erasure is no reason for an alarm.
+            // A lawful erasure must not cause an alarm.
             let users = db.create_collection("users", Default::default()).unwrap();
             users.insert(("eve", doc! {})).unwrap();
             erase(db, "users", "eve");

@@ -20,7 +20,7 @@ use super::rules::{Rules, Waiting, Watch, Watches};
 
 const DAY_US: i64 = 86_400_000_000;
 /// The errors of its clock that a database accepts at once: for a minimum age, and for expiry (docs/guides/retention.md). A removal
-/// that is early by less is no alarm, and only waits.
+/// that is early by less causes no alarm, and only waits.
 const MINIMUM_ERROR_US: i64 = 2 * DAY_US;
 const EXPIRY_ERROR_US: i64 = 30 * DAY_US;
 /// One request includes gaps of up to so many leaves between erased records.
@@ -35,7 +35,7 @@ pub enum Event {
     Broken(String),
     /// Something that the monitor should check and cannot, with its topic.
     Unchecked(&'static str, String),
-    /// Something suspicious that is no failure, with its topic.
+    /// Something suspicious that does not prevent success, with its topic.
     Doubtful(&'static str, String),
 }
 
