@@ -48,7 +48,7 @@ after(finish)
 test('an empty database and an empty collection say so, and Live shows new records', async () => {
   await page.getByText('There are no collections yet').waitFor()
   await create('live', [])
-  await page.getByText('This collection has no records yet').waitFor()
+  await page.getByText('This collection has no records').waitFor()
   await button(page, 'Live').click()
   await store('live', [['a', { n: 1 }]])
   await counts(page, '1 record')
