@@ -181,9 +181,10 @@ fn write_access(folder: &NewFolder<'_>, choices: &Choices, db: &Db) -> Result<()
         };
         folder.write(file, &format!("{}\n", issued.token), Readers::Owner)?;
     }
-    folder.write("logs.txt", &format!("{}\n", db.verifier_key()?.trim_end()), Readers::All)?;
-    let file = auditors_file(&db.auditor_file(&[])?.to_string(), choices);
-    folder.write("auditor/auditor.key", &file, Readers::All)
+    // Checkpoints of the reserved collections would lock out earlier checkers, and auditors of a part of the database.
+    let keys = format!("{}\n", db.verifier_key()?.trim_end());
+    folder.write("logs.txt", &keys, Readers::All)?;
+    folder.write("auditor/auditor.key", &auditors_file(&keys, choices), Readers::All)
 }
 
 /// The file requires the witnesses, but lacks their keys: an operator could hand out the key of a witness of their own. So
