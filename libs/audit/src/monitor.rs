@@ -216,7 +216,9 @@ impl Monitor {
             let detail = "the server keeps too many requests open without an answer";
             return Ok(Some(Err(Error::new(Code::Unavailable, detail))));
         }
-        let (delay_us, now_us) = (micros(self.options.erasure_delay), self.memory.now_us());
+        let delay_us = self.options.erasure_delay.map_or(self.memory.state.delay_us, micros);
+        let now_us = self.memory.now_us();
+        self.memory.state.delay_us = delay_us;
         let watches = self.memory.state.watches.values_mut();
         let released: usize = watches.map(|watch| watch.release(delay_us, now_us)).sum();
         if released > 0 && self.options.copy.is_some() {
@@ -237,6 +239,7 @@ impl Monitor {
             copy: self.options.copy.clone(),
             watches: self.memory.state.watches.clone(),
             delay_us,
+            begun_us: now_us,
             clock: self.options.clock.clone(),
         };
         let (send, found) = channel();

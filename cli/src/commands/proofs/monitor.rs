@@ -66,9 +66,9 @@ pub struct Monitor {
     /// Sign each audited statement with a key of this name, for check --auditor
     #[arg(long, value_name = "NAME", requires = "copy")]
     sign_as: Option<String>,
-    /// Time for which the copy keeps the documents of each erasure and drop, in seconds
-    #[arg(long, value_name = "SECONDS", default_value_t = 0, requires = "copy")]
-    erasure_delay: u32,
+    /// Time for which the copy keeps the documents of each erasure and drop, in seconds; the folder remembers it
+    #[arg(long, value_name = "SECONDS", requires = "copy")]
+    erasure_delay: Option<u32>,
     /// Verify once and exit, for cron jobs
     #[arg(long)]
     once: bool,
@@ -99,7 +99,7 @@ impl Monitor {
         options.copy = self.copy.clone();
         options.sign_as = self.sign_as.clone();
         options.patience = Duration::from_secs(self.patience.into());
-        options.erasure_delay = Duration::from_secs(self.erasure_delay.into());
+        options.erasure_delay = self.erasure_delay.map(|it| Duration::from_secs(it.into()));
         options.webhook = self.webhook.clone();
         options.ignore = self.ignore.clone();
         let is_json = output.is_json();

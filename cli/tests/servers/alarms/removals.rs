@@ -118,12 +118,47 @@ fn a_delay_keeps_lawful_removals_from_the_copy_until_it_ends() {
     let delayed = "--copy copy --ignore users --erasure-delay 3600";
     let ran = round(&shell, delayed, 0);
     assert!(ran.stderr.contains("the legal hold \"case-7\" has ended at"), "{ran:?}");
-    assert!(!round(&shell, delayed, 0).stderr.contains("erased at"));
+    assert!(!round(&shell, "--copy copy --ignore users", 0).stderr.contains("erased at"));
     assert!(bring_back(&shell, &ran).contains("marked-p-1"));
     assert!(shell.ok("blockdb --db NEW export users").contains("marked-ada"));
 
-    round(&shell, "--copy copy --ignore users", 0);
+    round(&shell, "--copy copy --ignore users --erasure-delay 0", 0);
     assert_eq!(["p-1", "p-2", "ada"].map(|key| is_copied(&shell, key)), [false, true, false]);
+}
+
+#[test]
+fn a_hold_from_before_a_restore_still_keeps_its_record_in_the_copy() {
+    let shell = watched("", "blockdb hold set payments case-7 --key p-1", COPY);
+    shell.ok("blockdb backup backup && mv data original && blockdb restore backup");
+    shell.ok("cp -r original/global_metadata/keys data/global_metadata/keys");
+    assert!(!round(&shell, COPY, 0).stderr.contains("has ended"));
+    let db = Db::open(shell.path("data")).unwrap();
+    forget_rules(&db, "payments");
+    erase(&db, "payments", "p-1");
+    db.close().unwrap();
+    assert!(round(&shell, COPY, 1).stderr.contains("case-7"));
+    assert!(is_copied(&shell, "p-1"));
+}
+
+#[test]
+fn a_record_with_an_early_time_is_kept_from_the_round_before_it() {
+    let shell = watched("", "blockdb configure payments retain_min_days=30", COPY);
+    // The memory of a monitor whose last round was 40 days after the commit time of the next record, with a minimum of one day.
+    let mut state: serde_json::Value =
+        serde_json::from_slice(&shell.read("seen/monitor.json")).unwrap();
+    for watch in state["watches"].as_object_mut().unwrap().values_mut() {
+        watch["read_us"] = (watch["read_us"].as_i64().unwrap() + 40 * 86_400_000_000).into();
+        watch["rules"]["min_days"] = 1.into();
+    }
+    shell.write("seen/monitor.json", state.to_string());
+    shell.ok("blockdb insert payments --key p-3 '{\"text\":\"marked-p-3\"}'");
+    assert!(round(&shell, COPY, 0).stderr.contains("is new, but has the time"));
+    let db = Db::open(shell.path("data")).unwrap();
+    forget_rules(&db, "payments");
+    erase(&db, "payments", "p-3");
+    db.close().unwrap();
+    assert!(round(&shell, COPY, 1).stderr.contains("younger than their commit times"));
+    assert!(is_copied(&shell, "p-3"));
 }
 
 #[test]

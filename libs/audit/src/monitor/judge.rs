@@ -63,6 +63,11 @@ pub struct Reading {
 }
 
 impl Reading {
+    /// Notes that the log was read to its end, in a round that has begun at `begun_us`.
+    pub fn note_end(&mut self, begun_us: i64) {
+        self.watch.read_us = begun_us;
+    }
+
     /// Follows the next leaf. Leaves that were judged before are ignored.
     pub fn note(&mut self, VerifiedLeaf { leaf, opening }: &VerifiedLeaf) -> Result<()> {
         let violation =
@@ -91,6 +96,18 @@ impl Reading {
                     self.backdated_seq.get_or_insert(leaf.seq);
                 }
                 self.watch.newest_us = leaf.time_us;
+                let (read_us, known) = (self.watch.read_us, self.watch.written_after.last());
+                if leaf.time_us < read_us - MINIMUM_ERROR_US
+                    && known.is_none_or(|(_, it)| *it < read_us - DAY_US)
+                {
+                    self.watch.written_after.push((leaf.seq, read_us));
+                    let text = format!(
+                        "the record in leaf {} is new, but has the time {}",
+                        leaf.seq,
+                        time(leaf.time_us)
+                    );
+                    self.events.push(Event::Doubtful("time", text));
+                }
             }
             kind => {
                 let body =
@@ -178,10 +195,10 @@ impl Judge {
         let (log, mut undecided) = (from.copy.map(|copy| copy.log(id)), 0);
         for (leaf, erasure, rules) in &erasures {
             removals.add_erasure(erasure, leaf.time_us, leaf.actor.as_deref());
-            let erased = Erased::read(leaf, erasure, rules, log.as_ref(), from)?;
+            let erased = Erased::read(erasure, rules, log.as_ref(), from)?;
             undecided += erased.undecided;
-            let (waiting, broken) = erased.judge(leaf, erasure, rules, from.now_us);
-            events.extend(broken.map(Event::Broken));
+            let (waiting, event) = erased.judge(leaf, erasure, rules, &watch, from.now_us);
+            events.extend(event);
             watch.waiting.push(waiting);
         }
         events.splice(0..0, removals.0.iter().map(|it| Event::Happened(it.to_string())));
@@ -235,6 +252,8 @@ impl Judge {
 struct Erased {
     /// The commit time of the youngest one.
     youngest_us: Option<i64>,
+    /// The position of the last one.
+    last_seq: Option<u64>,
     /// The holds that cover one of them.
     holds: BTreeSet<String>,
     /// The number of records that a hold may cover.
@@ -243,14 +262,13 @@ struct Erased {
 
 impl Erased {
     fn read(
-        leaf: &Leaf,
         erasure: &Erasure,
         rules: &Rules,
         log: Option<&CopiedLog>,
         from: &Sources<'_>,
     ) -> Result<Erased> {
         let mut erased = Erased::default();
-        if *rules == Rules::default() && stated_days(leaf, erasure).is_none() {
+        if *rules == Rules::default() {
             return Ok(erased);
         }
         let holds = rules.holds()?.into_iter().map(|hold| Scope::of(hold, log));
@@ -266,6 +284,7 @@ impl Erased {
                     };
                     for record in leaves.iter().filter(is_erased) {
                         erased.youngest_us = erased.youngest_us.max(Some(record.time_us));
+                        erased.last_seq = Some(record.seq);
                         let mut is_undecided = false;
                         for scope in &holds {
                             let covers = scope.covers(record, log)?;
@@ -283,18 +302,35 @@ impl Erased {
         Ok(erased)
     }
 
-    /// Returns how long the copy keeps the records, and a sentence if a rule is broken.
+    /// Returns how long the copy keeps the records, and an event if a rule is broken.
     fn judge(
         self,
         leaf: &Leaf,
         erasure: &Erasure,
         rules: &Rules,
+        watch: &Watch,
         now_us: i64,
-    ) -> (Waiting, Option<String>) {
+    ) -> (Waiting, Option<Event>) {
         let end = |days: u64| self.youngest_us.filter(|_| days > 0).map_or(0, |it| after(it, days));
-        let (min_days, stated_days) = (rules.min_days, stated_days(leaf, erasure).unwrap_or(0));
+        let (min_days, stated_days) =
+            (rules.min_days, stated_days(leaf, erasure, rules).unwrap_or(0));
         let (minimum_us, expiry_us) = (end(min_days), end(stated_days));
-        let rule = match self.holds.first() {
+        let written = watch.written_after.iter().rfind(|(seq, _)| Some(*seq) <= self.last_seq);
+        let seen_end_us =
+            written.filter(|_| min_days > 0).map_or(0, |(_, it)| after(*it, min_days));
+        // An honest database can cause these two: by a clock that was behind, and by a restore.
+        let doubt = match self.holds.first() {
+            Some(hold) => {
+                Some(format!("the legal hold {hold:?} from before a restore covers records in it"))
+            }
+            None => (seen_end_us > now_us + MINIMUM_ERROR_US).then(|| {
+                format!(
+                    "its records are younger than their commit times; {}",
+                    too_young(min_days, seen_end_us)
+                )
+            }),
+        };
+        let rule = match self.holds.first().filter(|_| !rules.is_restored) {
             Some(hold) => Some(format!("the legal hold {hold:?} protects records in it")),
             None if minimum_us > now_us + MINIMUM_ERROR_US => Some(too_young(min_days, minimum_us)),
             None if expiry_us > now_us + EXPIRY_ERROR_US => Some(format!(
@@ -308,7 +344,7 @@ impl Erased {
             positions: erasure.positions.runs().to_vec(),
             time_us: leaf.time_us,
             seen_us: now_us,
-            until_us: minimum_us.max(expiry_us),
+            until_us: minimum_us.max(expiry_us).max(seen_end_us),
             holds: self.holds.into_iter().collect(),
             has_alarm: rule.is_some(),
         };
@@ -318,7 +354,10 @@ impl Erased {
             leaf.seq,
             when(leaf)
         );
-        (waiting, rule.map(|rule| format!("{what}, breaks a rule: {rule}")))
+        let broken = rule.map(|rule| Event::Broken(format!("{what}, breaks a rule: {rule}")));
+        let doubtful = doubt
+            .map(|doubt| Event::Unchecked("erasures", format!("{what}, is suspicious: {doubt}")));
+        (waiting, broken.or(doubtful))
     }
 }
 
@@ -391,12 +430,16 @@ fn judge_drop(
         // The monitor cannot read the end of the log. It can have raised the minimum after an erasure, and released holds.
         let days = watch.rules.min_days;
         let newest = log.as_ref().filter(|_| days > 0).map(CopiedLog::newest_record_us);
-        let until_us = newest.transpose()?.flatten().map_or(0, |it| after(it, days));
+        let newest_us = newest.transpose()?.flatten();
+        let until_us = newest_us.map_or(0, |it| after(it, days));
+        let written = watch.written_after.last().filter(|_| newest_us.is_some());
+        let seen_end_us = written.map_or(0, |(_, it)| after(*it, days));
         let holds: Vec<_> = descriptor.holds.iter().map(|hold| hold.name.clone()).collect();
         let rule = match holds.first() {
             Some(hold) => Some(format!("it has the legal hold {hold:?}")),
             None => (until_us > from.now_us + MINIMUM_ERROR_US).then(|| too_young(days, until_us)),
         };
+        let until_us = until_us.max(seen_end_us);
         let (time_us, seen_us, has_alarm) = (leaf.time_us, from.now_us, rule.is_some());
         watch.waiting.push(Waiting {
             time_us,
@@ -424,9 +467,9 @@ pub fn is_future(time_us: i64, now_us: i64) -> bool {
     time_us > now_us.saturating_add(FUTURE_US_MAX)
 }
 
-/// The age of its records that an expiry states.
-fn stated_days(leaf: &Leaf, erasure: &Erasure) -> Option<u64> {
-    expiry_days(&erasure.reason).filter(|_| leaf.actor.is_none())
+/// The age of its records that an expiry states. With another age than that of the rules, it is an ordinary erasure.
+fn stated_days(leaf: &Leaf, erasure: &Erasure, rules: &Rules) -> Option<u64> {
+    expiry_days(&erasure.reason).filter(|days| leaf.actor.is_none() && *days == rules.max_days)
 }
 
 fn after(time_us: i64, days: u64) -> i64 {

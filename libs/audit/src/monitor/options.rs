@@ -32,8 +32,9 @@ pub struct MonitorOptions {
     pub webhook: Option<String>,
     /// Collections, or origins of logs, that were dropped on purpose.
     pub ignore: Vec<String>,
-    /// The time for which the copy keeps the documents of each erasure and each drop, from the round that has seen it.
-    pub erasure_delay: Duration,
+    /// The time for which the copy keeps the documents of each erasure and each drop, from the round that has seen it. `None` continues with
+    /// the last value in the folder, which is zero at first.
+    pub erasure_delay: Option<Duration>,
     /// The clock by which the monitor judges rules and times. The default is that of the machine.
     pub clock: Arc<dyn Clock>,
 }
@@ -54,7 +55,7 @@ impl MonitorOptions {
             patience: Duration::from_secs(Self::PATIENCE_S.into()),
             webhook: None,
             ignore: Vec::new(),
-            erasure_delay: Duration::ZERO,
+            erasure_delay: None,
             clock: Host::real().clock,
         }
     }

@@ -81,6 +81,8 @@ pub struct Task {
     pub watches: Watches,
     /// The time for which the copy keeps all removed documents.
     pub delay_us: i64,
+    /// When the round has begun.
+    pub begun_us: i64,
     /// The clock of the monitor.
     pub clock: Arc<dyn Clock>,
 }
@@ -128,7 +130,24 @@ impl Running<'_> {
         if let Some(id) = newest.find_map(|observed| observed.checkpoint.newer_key_id()) {
             self.report(Found::NewerKey { id })?;
         }
+        // `_system` shows which collections exist, so a second history of it can hide one.
+        let needs_witnesses = self.copy.is_some() && self.task.keys.witnesses_min() > 0;
+        let reserved = if needs_witnesses { self.db.collections("_")? } else { Vec::new() };
+        let reserved: Vec<_> = reserved
+            .iter()
+            .map(|info| self.db.collection(&info.name))
+            .map(|it| (it.checkpoint_verified(), it))
+            .collect();
         let wait = WitnessWait::begin(true);
+        for (observed, collection) in reserved {
+            // The copy reports a checkpoint that it cannot verify.
+            let Ok(observed) = observed else { continue };
+            if let Err(error) =
+                wait.require(&collection, &self.task.keys, observed.checkpoint.checkpoint())
+            {
+                self.report(Found::Failed { collection: collection.name().to_owned(), error })?;
+            }
+        }
         for (info, observed) in signed {
             let verified = observed.and_then(|observed| {
                 let collection = self.db.collection(&info.name);
@@ -234,6 +253,9 @@ impl Running<'_> {
             let end_seq = newest.min(size + SLICE_LEAVES);
             let mut reading = self.judge.begin(id, &info.name);
             let read = self.read(&collection, origin, size..end_seq, &mut reading);
+            if read.is_ok() && end_seq == newest {
+                reading.note_end(self.task.begun_us);
+            }
             // The copy also has the leaves before a failure.
             let judged = self.judge(&collection, origin, reading);
             read.and(judged)?;

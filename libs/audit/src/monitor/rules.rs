@@ -25,6 +25,11 @@ pub struct Watch {
     pub head: Hash,
     /// The commit time of the newest record.
     pub newest_us: i64,
+    /// When the last round began that has read the log to its end. No later record is older, also if its commit time says so.
+    pub read_us: i64,
+    /// The records from each of these positions on were written after this time. There is one only where commit times are too early.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub written_after: Vec<(u64, i64)>,
     pub rules: Rules,
     pub is_dropped: bool,
     pub is_purged: bool,
@@ -34,9 +39,14 @@ pub struct Watch {
 
 /// The rules that protect records at one position of a log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct Rules {
     /// The highest `retain_min_days` so far, because it can only be raised.
     pub min_days: u64,
+    /// The setting `retain_max_days`.
+    pub max_days: u64,
+    /// Whether the holds are from before a restore. One up to an earlier block can have lost their release.
+    pub is_restored: bool,
     /// The legal holds by name, each as JSON.
     pub holds: BTreeMap<String, String>,
 }
@@ -63,15 +73,12 @@ pub struct Waiting {
 impl Rules {
     /// Follows a leaf that is not a record. Returns the names of the holds that it releases.
     pub fn follow(&mut self, kind: LeafKind, body: &Document) -> Result<Vec<String>> {
+        self.is_restored |= kind == LeafKind::Incarnation && !self.holds.is_empty();
         let body = body.try_to_object()?;
         let settings = match kind {
             LeafKind::Genesis => body.get("settings").and_then(Value::as_object),
             // Schemas, indexes and statements have the same kind, but not this field.
             LeafKind::Settings => Some(&body).filter(|it| it.get("block_records").is_some()),
-            // A restore up to an earlier block can lose the release of a hold, and repeats the erasures after it.
-            LeafKind::Incarnation => {
-                return Ok(std::mem::take(&mut self.holds).into_keys().collect());
-            }
             _ => None,
         };
         let Some(settings) = settings else { return Ok(Vec::new()) };
@@ -83,6 +90,8 @@ impl Rules {
         }
         let min_days = settings.get("retain_min_days").and_then(Value::as_i64).unwrap_or(0);
         self.min_days = self.min_days.max(min_days.max(0).unsigned_abs());
+        let max_days = settings.get("retain_max_days").and_then(Value::as_i64).unwrap_or(0);
+        (self.max_days, self.is_restored) = (max_days.unsigned_abs(), false);
         let before = std::mem::replace(&mut self.holds, holds);
         Ok(before.into_keys().filter(|name| !self.holds.contains_key(name)).collect())
     }

@@ -32,6 +32,9 @@ pub struct State {
     /// The rules and the waiting removals. If a collection is missing here, its log is read again.
     #[serde(default)]
     pub watches: Watches,
+    /// The last delay of erasures that the owner has set.
+    #[serde(default)]
+    pub delay_us: i64,
 }
 
 /// A verified log.
@@ -91,7 +94,7 @@ pub struct Round {
 impl Default for State {
     fn default() -> Self {
         let (logs, failures, alarms, watches) = Default::default();
-        State { version: VERSION, next_alarm: 1, logs, failures, alarms, watches }
+        State { version: VERSION, next_alarm: 1, logs, failures, alarms, watches, delay_us: 0 }
     }
 }
 

@@ -63,6 +63,8 @@ impl Monitor {
                 }
                 Event::Broken(text) => broken.entry(name).or_insert((text, 0)).1 += 1,
                 Event::Unchecked(topic, text) => {
+                    let now_us = self.memory.now_us();
+                    self.memory.state.note_unchecked(&name, &[], text.clone(), now_us);
                     self.note_open(topic, format!("{name}: {text}"), true)
                 }
                 Event::Doubtful(topic, text) => {
