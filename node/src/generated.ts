@@ -236,6 +236,10 @@ export interface SubjectReport {
     /** The number of records that stay because they contain the subject in another letter case. */
     otherCase: number
     /**
+     * The number of records that stay because they have the subject only in their key, or as a part of a marked field.
+     */
+    mentions: number
+    /**
      * The number of keys that name the person and stay in the log, because the collection does not have personal keys.
      */
     lastingKeys: number
@@ -304,6 +308,11 @@ export interface SubjectExport {
   otherCase: number
   /** The collections with damaged leaves, whose records may be missing. Only on the first page. */
   damagedCollections: string[]
+  /**
+   * The number of records that have the subject only in their key or as a part of a marked field, and were left out.
+   * Only on the first page.
+   */
+  mentions: number
 }
 
 /** A legal hold. */
@@ -355,7 +364,10 @@ export interface VerifyReport {
   collections: { name: string; [figure: string]: unknown }[]
   /** The faults. If ledgers have more than a million, the last entry of a collection counts the others. */
   faults: {
-    /** The file. */
+    /**
+     * The file. It is `against`, `expect` or `verifierKey` if the data contradicts that argument, and `server` for a
+     * log that a server has sent.
+     */
     file: string
     /** The offset of the fault, or of the smallest checksummed piece around it. */
     offset: number | null
@@ -404,6 +416,35 @@ export interface VerifyReport {
     /** Whether the statement of an answer cannot be audited. Then only a new answer helps, and no further run. */
     isUnaudited: boolean
   } | null
+  /** The verdict: what this process has proven, what only the server claims, what is open and what has failed. */
+  assessment: Assessment | null
+}
+
+/** The verdict of a check. */
+export interface Assessment {
+  /** The worst standing of what the reader has asked for. */
+  standing: 'proven' | 'claimed' | 'open' | 'failed'
+  /** The verdict in one sentence. */
+  summary: string
+  /** What the check has looked at. */
+  requirements: Requirement[]
+}
+
+/** One thing that a check has looked at. */
+export interface Requirement {
+  /**
+   * What it is about: `signature`, `records`, `files`, `history`, `receipt`, `witnesses`, `completeness`, `time` or
+   * `erasures`. Later versions can add more.
+   */
+  topic: string
+  /** What is known about it. */
+  standing: 'proven' | 'claimed' | 'open' | 'failed'
+  /** Whether the reader has asked for it. Then success needs its proof. */
+  isRequired: boolean
+  /** Whether the reader is warned of it. Then no page shows green. */
+  isWarning: boolean
+  /** A readable sentence. */
+  text: string
 }
 
 /** The recovery report of opening a database. */
@@ -452,7 +493,7 @@ export interface BackupReport {
    */
   referred: number
   /**
-   * Purged collections that are not in the backup, because their logs are damaged. They have no documents, but their
+   * Purged collections that are not in the backup, because their logs cannot be read. They have no documents, but their
    * proofs are lost.
    */
   leftOut: number
@@ -499,8 +540,10 @@ export const TIMES = new Set([
   'created_at',
   'dropped_at',
   'first_at',
+  'first_time',
   'last_at',
   'last_changed_at',
+  'last_time',
   'made_at',
   'next_at',
   'retained_until',

@@ -360,6 +360,9 @@ class ErasedFrom:
     caller may not read the collection."""
     other_case: int = 0
     """The number of records that stay because they contain the subject in another letter case."""
+    mentions: int = 0
+    """The number of records that stay because they have the subject only in their key, or as a part
+    of a marked field."""
     lasting_keys: int = 0
     """The number of keys that name the person and stay in the log, because the collection does not
     have personal keys."""
@@ -398,6 +401,9 @@ class SubjectExport:
     Only on the first page."""
     damaged_collections: list[str] = field(default_factory=list)
     """The collections with damaged leaves, whose records may be missing. Only on the first page."""
+    mentions: int = 0
+    """The number of records that have the subject only in their key or as a part of a marked field,
+    and were left out. Only on the first page."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -488,6 +494,9 @@ class VerifyReportFields:
     not_compared: NotCompared | None = None
     """Why the log was not compared with `against` or `expect`. The report is not clean then,
     although it may have no faults."""
+    assessment: Assessment | None = None
+    """The verdict: what this process has proven, what only the server claims, what is open and what
+    has failed."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -505,7 +514,8 @@ class VerifiedCollection:
     signed_size: int | None
     """Leaves under a checkpoint with a valid signature and root; `None` without one."""
     records: int
-    """Records hashed, including those that are in no block yet."""
+    """Records hashed, including those that are in no block yet. Records without a document are left
+    out."""
     bytes: int
     """Bytes of their documents."""
     table_entries: int
@@ -516,6 +526,58 @@ class VerifiedCollection:
     """Merkle root over these leaves, hexadecimal."""
     head: str | None
     """Hash of the newest block header, hexadecimal; `None` before the first block."""
+    removals: list[Removal] = field(default_factory=list)
+    """The records that were erased, have expired or were purged, with the times and the users."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Removal:
+    """The removals of one kind with the same actor and reason."""
+
+    kind: str
+    """How the documents were removed."""
+    records: int
+    """The number of records."""
+    first_time: datetime
+    """The commit time of the first removal, in RFC 3339."""
+    last_time: datetime
+    """The commit time of the last one."""
+    actor: str | None
+    """The authenticated user. `None` without authentication, for the database itself, and in a
+    remainder."""
+    reason: str | None
+    """The stated reason. `None` for a purge, and in a remainder."""
+    is_remainder: bool
+    """Whether this entry adds up further actors and reasons, because the list is full."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Assessment:
+    """The verdict of a check."""
+
+    standing: str
+    """The worst standing of what the reader has asked for."""
+    summary: str
+    """The verdict in one sentence."""
+    requirements: list[Requirement]
+    """What the check has looked at."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Requirement:
+    """One thing that a check has looked at."""
+
+    topic: str
+    """What it is about: `signature`, `records`, `files`, `history`, `receipt`, `witnesses`,
+    `completeness`, `time` or `erasures`. Later versions can add more."""
+    standing: str
+    """What is known about it."""
+    is_required: bool
+    """Whether the reader has asked for it. Then success needs its proof."""
+    is_warning: bool
+    """Whether the reader is warned of it. Then no page shows green."""
+    text: str
+    """A readable sentence."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -523,7 +585,8 @@ class Fault:
     """A fault and its place."""
 
     file: str
-    """The file."""
+    """The file. It is `against`, `expect` or `verifier_key` if the data contradicts that argument,
+    and `server` for a log that a server has sent."""
     offset: int | None
     """The offset of the fault, or of the smallest checksummed piece around it."""
     collection: str | None
@@ -619,8 +682,8 @@ class BackupReport:
     """Records that are not in the backup, because it only refers to them in the archive. A restore
     then needs the archive."""
     left_out: int = 0
-    """Purged collections that are not in the backup, because their logs are damaged. They have no
-    documents, but their proofs are lost."""
+    """Purged collections that are not in the backup, because their logs cannot be read. They have
+    no documents, but their proofs are lost."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -296,6 +296,8 @@ public struct ErasedFrom: Codable, Hashable, Sendable {
     public let otherRevisionKeys: [String]?
     /// The number of records that stay because they contain the subject in another letter case.
     public let otherCase: Int64?
+    /// The number of records that stay because they have the subject only in their key, or as a part of a marked field.
+    public let mentions: Int64?
     /// The number of keys that name the person and stay in the log, because the collection does not have personal keys.
     public let lastingKeys: Int64?
 }
@@ -327,6 +329,9 @@ public struct SubjectExport: Codable, Hashable, Sendable {
     public let otherCase: Int64
     /// The collections with damaged leaves, whose records may be missing. Only on the first page.
     public let damagedCollections: [String]?
+    /// The number of records that have the subject only in their key or as a part of a marked field, and were left out.
+    /// Only on the first page.
+    public let mentions: Int64?
 }
 
 /// A record about a person.
@@ -404,6 +409,8 @@ public struct VerifyReport: Codable, Hashable, Sendable {
     /// Why the log was not compared with `against` or `expect`. The report is not clean then, although it may have no
     /// faults.
     public let notCompared: NotCompared?
+    /// The verdict: what this process has proven, what only the server claims, what is open and what has failed.
+    public let assessment: Assessment?
 }
 
 /// The data that was read from one collection.
@@ -418,7 +425,7 @@ public struct VerifiedCollection: Codable, Hashable, Sendable {
     public let leaves: Int64
     /// Leaves under a checkpoint with a valid signature and root; `nil` without one.
     public let signedSize: Int64?
-    /// Records hashed, including those that are in no block yet.
+    /// Records hashed, including those that are in no block yet. Records without a document are left out.
     public let records: Int64
     /// Bytes of their documents.
     public let bytes: Int64
@@ -430,11 +437,57 @@ public struct VerifiedCollection: Codable, Hashable, Sendable {
     public let root: String
     /// Hash of the newest block header, hexadecimal; `nil` before the first block.
     public let head: String?
+    /// The records that were erased, have expired or were purged, with the times and the users.
+    public let removals: [Removal]?
+}
+
+/// The removals of one kind with the same actor and reason.
+public struct Removal: Codable, Hashable, Sendable {
+    /// How the documents were removed.
+    public let kind: String
+    /// The number of records.
+    public let records: Int64
+    /// The commit time of the first removal, in RFC 3339.
+    public let firstTime: String
+    /// The commit time of the last one.
+    public let lastTime: String
+    /// The authenticated user. `nil` without authentication, for the database itself, and in a remainder.
+    public let actor: String?
+    /// The stated reason. `nil` for a purge, and in a remainder.
+    public let reason: String?
+    /// Whether this entry adds up further actors and reasons, because the list is full.
+    public let isRemainder: Bool
+}
+
+/// The verdict of a check.
+public struct Assessment: Codable, Hashable, Sendable {
+    /// The worst standing of what the reader has asked for.
+    public let standing: String
+    /// The verdict in one sentence.
+    public let summary: String
+    /// What the check has looked at.
+    public let requirements: [Requirement]
+}
+
+/// One thing that a check has looked at.
+public struct Requirement: Codable, Hashable, Sendable {
+    /// What it is about: `signature`, `records`, `files`, `history`, `receipt`, `witnesses`, `completeness`, `time` or
+    /// `erasures`. Later versions can add more.
+    public let topic: String
+    /// What is known about it.
+    public let standing: String
+    /// Whether the reader has asked for it. Then success needs its proof.
+    public let isRequired: Bool
+    /// Whether the reader is warned of it. Then no page shows green.
+    public let isWarning: Bool
+    /// A readable sentence.
+    public let text: String
 }
 
 /// A fault and its place.
 public struct Fault: Codable, Hashable, Sendable {
-    /// The file.
+    /// The file. It is `against`, `expect` or `verifierKey` if the data contradicts that argument, and `server` for a
+    /// log that a server has sent.
     public let file: String
     /// The offset of the fault, or of the smallest checksummed piece around it.
     public let offset: Int64?
@@ -517,8 +570,8 @@ public struct BackupReport: Codable, Hashable, Sendable {
     /// Records that are not in the backup, because it only refers to them in the archive. A restore then needs the
     /// archive.
     public let referred: Int64
-    /// Purged collections that are not in the backup, because their logs are damaged. They have no documents, but their
-    /// proofs are lost.
+    /// Purged collections that are not in the backup, because their logs cannot be read. They have no documents, but
+    /// their proofs are lost.
     public let leftOut: Int64
 }
 

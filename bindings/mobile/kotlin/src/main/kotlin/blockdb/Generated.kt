@@ -352,6 +352,10 @@ data class ErasedFrom(
     /** The number of records that stay because they contain the subject in another letter case. */
     val otherCase: Long = 0,
     /**
+     * The number of records that stay because they have the subject only in their key, or as a part of a marked field.
+     */
+    val mentions: Long = 0,
+    /**
      * The number of keys that name the person and stay in the log, because the collection does not have personal keys.
      */
     val lastingKeys: Long = 0,
@@ -389,6 +393,11 @@ data class SubjectExport(
     val otherCase: Long,
     /** The collections with damaged leaves, whose records may be missing. Only on the first page. */
     val damagedCollections: List<String> = emptyList(),
+    /**
+     * The number of records that have the subject only in their key or as a part of a marked field, and were left out.
+     * Only on the first page.
+     */
+    val mentions: Long = 0,
 )
 
 /** A record about a person. */
@@ -477,6 +486,8 @@ data class VerifyReport(
      * faults.
      */
     override val notCompared: NotCompared? = null,
+    /** The verdict: what this process has proven, what only the server claims, what is open and what has failed. */
+    override val assessment: Assessment? = null,
 ) : VerifyReportMembers
 
 /** The data that was read from one collection. */
@@ -492,7 +503,7 @@ data class VerifiedCollection(
     val leaves: Long,
     /** Leaves under a checkpoint with a valid signature and root; `null` without one. */
     val signedSize: Long?,
-    /** Records hashed, including those that are in no block yet. */
+    /** Records hashed, including those that are in no block yet. Records without a document are left out. */
     val records: Long,
     /** Bytes of their documents. */
     val bytes: Long,
@@ -504,12 +515,65 @@ data class VerifiedCollection(
     val root: String,
     /** Hash of the newest block header, hexadecimal; `null` before the first block. */
     val head: String?,
+    /** The records that were erased, have expired or were purged, with the times and the users. */
+    val removals: List<Removal> = emptyList(),
+)
+
+/** The removals of one kind with the same actor and reason. */
+@Serializable
+data class Removal(
+    /** How the documents were removed. */
+    val kind: String,
+    /** The number of records. */
+    val records: Long,
+    /** The commit time of the first removal, in RFC 3339. */
+    val firstTime: String,
+    /** The commit time of the last one. */
+    val lastTime: String,
+    /** The authenticated user. `null` without authentication, for the database itself, and in a remainder. */
+    val actor: String?,
+    /** The stated reason. `null` for a purge, and in a remainder. */
+    val reason: String?,
+    /** Whether this entry adds up further actors and reasons, because the list is full. */
+    val isRemainder: Boolean,
+)
+
+/** The verdict of a check. */
+@Serializable
+data class Assessment(
+    /** The worst standing of what the reader has asked for. */
+    val standing: String,
+    /** The verdict in one sentence. */
+    val summary: String,
+    /** What the check has looked at. */
+    val requirements: List<Requirement>,
+)
+
+/** One thing that a check has looked at. */
+@Serializable
+data class Requirement(
+    /**
+     * What it is about: `signature`, `records`, `files`, `history`, `receipt`, `witnesses`, `completeness`, `time` or
+     * `erasures`. Later versions can add more.
+     */
+    val topic: String,
+    /** What is known about it. */
+    val standing: String,
+    /** Whether the reader has asked for it. Then success needs its proof. */
+    val isRequired: Boolean,
+    /** Whether the reader is warned of it. Then no page shows green. */
+    val isWarning: Boolean,
+    /** A readable sentence. */
+    val text: String,
 )
 
 /** A fault and its place. */
 @Serializable
 data class Fault(
-    /** The file. */
+    /**
+     * The file. It is `against`, `expect` or `verifierKey` if the data contradicts that argument, and `server` for a
+     * log that a server has sent.
+     */
     val file: String,
     /** The offset of the fault, or of the smallest checksummed piece around it. */
     val offset: Long?,
@@ -604,8 +668,8 @@ data class BackupReport(
      */
     val referred: Long = 0,
     /**
-     * Purged collections that are not in the backup, because their logs are damaged. They have no documents, but their
-     * proofs are lost.
+     * Purged collections that are not in the backup, because their logs cannot be read. They have no documents, but
+     * their proofs are lost.
      */
     val leftOut: Long = 0,
 )
