@@ -200,6 +200,7 @@ fn a_witness_that_has_not_signed_is_a_warning_or_prevents_success() {
 
     shell.ok("blockdb prove pay p-2 -o receipt");
     assert_eq!(check(&shell, "receipt --verifier-key named.key", 0, "verdict\tproven"), "");
+    check(&shell, "receipt --verifier-key auditor.key", 0, "signed by w1.example");
     assert_eq!(check(&shell, "receipt --verifier-key auditor.key", 0, "has signed both"), "");
     for make in ["prove pay p-2", "prove pay p-2 --newest", "evidence pay"] {
         shell.ok(&format!("blockdb --db older {make} -o forged"));
@@ -218,4 +219,16 @@ fn a_wrapped_key_is_read_and_the_command_writes_the_checker() {
     check(&shell, "receipt --verifier-key mailed.key", 0, "verdict\tproven");
     check(&shell, "--write-checker checker.html", 0, "open it in a browser");
     shell.ok("grep -q 'BlockDB checker' checker.html");
+}
+
+#[test]
+fn an_erasure_that_only_states_an_age_is_not_an_expiry() {
+    let shell = payments();
+    put(&shell, "data", "p-1", 17, 1000);
+    put(&shell, "data", "p-2", 17, 1000);
+    shell.ok("blockdb erase pay p-2 --reason 'older than 3650 days' --yes");
+    shell.ok("blockdb evidence pay --since 1h -o period.html");
+    check(&shell, "period.html --verifier-key log.key", 0, "1 record erased");
+    let told = shell.ok("blockdb verify --verifier-key log.key");
+    assert!(told.contains("1 record erased"), "{told}");
 }

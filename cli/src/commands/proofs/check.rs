@@ -32,9 +32,10 @@ use crate::output::{Output, note};
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Example:
-  blockdb check e-1.receipt --verifier-key auditor.key --collection events --key e-1
+  blockdb check e-1.receipt --verifier-key auditor.key --key e-1
   blockdb check case-17.html --verifier-key auditor.key
-  blockdb check a.answer --verifier-key auditor.key --collection payments --filter '{\"customer\": 17}'
+  blockdb check a.answer --verifier-key auditor.key --collection pay --totals
+  blockdb check a.answer --verifier-key auditor.key --filter '{\"customer\": 17}'
   blockdb check --write-checker checker.html
 
 No database and no network are used. Get the verifier key from the operator of the database over a

@@ -9,11 +9,13 @@ use crate::document::Document;
 use crate::error::Result;
 use crate::ledger::{Slot, StoredLeaf, VerifySummary};
 use crate::proof::{Erasure, Erasures, LeafKind, Positions, Removals};
+use crate::shard::core::Core;
 use crate::shard::state::View;
 use crate::table::manifest::MANIFEST_NAME;
 
 /// The erasures of one collection, as its leaves are read.
 pub(in crate::database) struct ErasureCheck {
+    core: Arc<Core>,
     /// The erasures that the engine knew when the verification began.
     known: Arc<Erasures>,
     /// Those in the manifest, and the end of the leaves that it covers.
@@ -39,6 +41,7 @@ impl ErasureCheck {
     /// Begins before the leaves are read. `stored` are the erasures in the manifest with this watermark.
     pub fn new(view: &View, stored: Arc<Erasures>, watermark_seq: u64) -> Self {
         ErasureCheck {
+            core: Arc::clone(&view.core),
             known: view.core.erasures.load_full(),
             stored,
             watermark_seq,
@@ -60,7 +63,7 @@ impl ErasureCheck {
                 match Erasure::from_document(&Document::from_trusted(body.clone()), leaf.seq) {
                     Ok(erasure) => {
                         self.named.add(&erasure.positions);
-                        self.removals.add_erasure(&erasure, leaf.time_us, leaf.actor.as_deref());
+                        self.summarize(&erasure, leaf);
                         if is_covered {
                             self.computed.add(leaf.seq, &erasure);
                         }
@@ -83,6 +86,12 @@ impl ErasureCheck {
         }
     }
 
+    fn summarize(&mut self, erasure: &Erasure, leaf: &StoredLeaf) {
+        // A leaf that cannot be read is a fault of the ledger.
+        let time_of = |seq| self.core.read_leaf(seq).ok().map(|record| record.time_us);
+        self.removals.add_dated(erasure, (leaf.time_us, leaf.actor.as_deref()), time_of);
+    }
+
     /// Compares everything after the last leaf.
     pub fn finish(
         &mut self,
@@ -99,7 +108,7 @@ impl ErasureCheck {
                 for leaf in now.leaves.iter().filter(|leaf| leaf.seq >= summary.leaves) {
                     let (erasure, stored) = (core.erasure_at(leaf.seq)?, core.read_leaf(leaf.seq)?);
                     self.named.add(&erasure.positions);
-                    self.removals.add_erasure(&erasure, stored.time_us, stored.actor.as_deref());
+                    self.summarize(&erasure, &stored);
                 }
             }
             // Leaves that were not read may name the records.

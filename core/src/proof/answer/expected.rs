@@ -107,7 +107,7 @@ impl Expected<'_> {
         earlier.name == log.name && earlier.number < log.number
     }
 
-    /// The error for a later log without the record. It is no alarm if the reader has accepted that log.
+    /// The error for a later log without the record. It is not an alarm if the reader has accepted that log.
     pub fn replaced(self) -> Error {
         let (earlier, log) = (&self.receipt.origin, &self.checkpoint.origin);
         let detail = format!(

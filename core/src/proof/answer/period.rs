@@ -165,14 +165,20 @@ impl Period {
             };
             let body = Document::from_canonical(opening.body.clone().into())?;
             let (erasure, before) = (Erasure::from_document(&body, leaf.seq)?, open.len());
+            let mut youngest_us = None;
             for (first, last) in erasure.positions.runs() {
-                while let Some((&seq, _)) = open.range(first..=last).next() {
+                while let Some((&seq, record)) = open.range(first..=last).next() {
+                    youngest_us = Some(record.time_us);
                     open.remove(&seq);
                 }
             }
             if open.len() < before {
                 let records = (before - open.len()) as u64;
-                erased.add_erasure(&Erasure { records, ..erasure }, leaf.time_us, leaf.actor);
+                erased.add_dated(
+                    &Erasure { records, ..erasure },
+                    (leaf.time_us, leaf.actor),
+                    |_| youngest_us,
+                );
             }
         }
         let before = open.len();

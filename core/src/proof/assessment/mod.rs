@@ -93,7 +93,7 @@ impl Assessment {
         self.add(topic, standing, text.into()).is_warning = standing != Standing::Proven;
     }
 
-    /// Adds a limit that every check of this kind has, such as that no receipt shows a later revision. It is no warning.
+    /// Adds a limit that every check of this kind has, such as that no receipt shows a later revision. It is not a warning.
     pub fn limit(&mut self, topic: &str, standing: Standing, text: impl Into<String>) {
         self.add(topic, standing, text.into());
     }

@@ -84,7 +84,12 @@ impl Reader<'_> {
             let held = Checkpoint::parse_text(Note::parse(note)?.text())?.size;
             match (claim.require_for(held, options.as_of_seq), asked) {
                 (Ok(()), _) => {}
-                (Err(old), None) => assessment.mention("time", Standing::Open, old.detail()),
+                (Err(_), None) => {
+                    let text = format!(
+                        "the result does not cover the {held} leaves of your checkpoint, so later records can be missing"
+                    );
+                    assessment.mention("time", Standing::Open, text);
+                }
                 (Err(old), Some(_)) => assessment.require("time", Standing::Open, old.detail()),
             }
         }

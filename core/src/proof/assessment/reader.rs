@@ -1,5 +1,7 @@
 //! The requirements that follow from what the reader brings: keys, witnesses, checkpoints and the name of a log.
 
+use std::collections::BTreeSet;
+
 use super::{Assessment, Standing};
 use crate::error::{Reason, Result};
 use crate::proof::check::{check_origin, check_since, in_part};
@@ -69,6 +71,7 @@ impl<'a> Reader<'a> {
         let text = format!("your key has signed {size} leaves of the log {origin}");
         assessment.require("signature", Standing::Proven, text);
         assessment.witnesses(self.keys, options.witnesses_min, signed);
+        self.name_witnesses(&mut assessment, shown.witnesses, signed);
         let required = options.witnesses_min.max(self.keys.witnesses_min());
         let is_guarded = self.has_state || (1..=signed).contains(&required);
         let compared = self.assess_history(&mut assessment, shown, options.since, is_guarded)?;
@@ -81,6 +84,22 @@ impl<'a> Reader<'a> {
             assessment.require("history", Standing::Open, text);
         }
         Ok((assessment, compared.map(|(_, progress)| progress)))
+    }
+
+    /// Appends to the sentence about the witnesses which of them have signed. A count alone would hide a witness that the operator has
+    /// added to the file.
+    fn name_witnesses(&self, assessment: &mut Assessment, cosigners: &[Cosigner], signed: usize) {
+        let Some(last) = assessment.requirements.last_mut() else { return };
+        if signed == 0 || signed != cosigners.len() {
+            return;
+        }
+        let names: BTreeSet<&str> = cosigners.iter().map(|it| &it.name[..]).collect();
+        let all: BTreeSet<&str> = self.keys.witnesses().map(|key| key.name()).collect();
+        let list = |names: &BTreeSet<&str>| names.iter().copied().collect::<Vec<_>>().join(", ");
+        last.text += &format!("; signed by {}", list(&names));
+        if !all.is_subset(&names) {
+            last.text += &format!(", but not by {}", list(&(&all - &names)));
+        }
     }
 
     /// Compares `shown` with `since`, or else with the newest checkpoint of its name in the reader's file. A file has room for one

@@ -11,6 +11,7 @@ use crate::proof::Erasure;
 
 /// The number of entries of one kind that keep their actor and reason. Each request for an erasure can have another reason.
 const ENTRIES_MAX: usize = 20;
+const DAY_US: i64 = 86_400_000_000;
 
 /// How documents were removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -52,9 +53,27 @@ pub struct Removal {
 pub struct Removals(pub Vec<Removal>);
 
 impl Removals {
-    /// Adds the next erasure leaf of the log. `time_us` and `actor` are those of the leaf.
+    /// Adds the next erasure leaf of the log. `time_us` and `actor` are those of the leaf. It counts as an expiry if it says so.
     pub fn add_erasure(&mut self, erasure: &Erasure, time_us: i64, actor: Option<&str>) {
         let is_expiry = actor.is_none() && expiry_days(&erasure.reason).is_some();
+        let kind = if is_expiry { RemovalKind::Expired } else { RemovalKind::Erased };
+        self.add(kind, erasure.records, time_us, actor, Some(&erasure.reason));
+    }
+
+    /// Like [`Removals::add_erasure`], for a verdict. An operator can write any reason, so it counts as an expiry only if its youngest
+    /// record had the stated age. `time_of` returns the time of the record at a position.
+    pub fn add_dated(
+        &mut self,
+        erasure: &Erasure,
+        (time_us, actor): (i64, Option<&str>),
+        time_of: impl FnOnce(u64) -> Option<i64>,
+    ) {
+        let days = expiry_days(&erasure.reason).filter(|days| actor.is_none() && *days > 0);
+        let is_expiry = days.is_some_and(|days| {
+            let youngest_us = erasure.positions.last().and_then(time_of);
+            let age_days = youngest_us.map(|it| time_us.saturating_sub(it) / DAY_US);
+            age_days.is_some_and(|age| u64::try_from(age).is_ok_and(|age| age >= days))
+        });
         let kind = if is_expiry { RemovalKind::Expired } else { RemovalKind::Erased };
         self.add(kind, erasure.records, time_us, actor, Some(&erasure.reason));
     }

@@ -81,7 +81,17 @@ impl LogCheck<'_> {
         let mut removals = Removals::default();
         let receipt_seq = continued.iter().find_map(|it| Some(it.leaf.as_ref()?.0));
         for (act, erasure) in &tally.erasures {
-            removals.add_erasure(erasure, act.time_us, act.actor.as_deref());
+            let mut read = Ok(());
+            removals.add_dated(erasure, (act.time_us, act.actor.as_deref()), |seq| {
+                let mut time_us = None;
+                let tally = log.read(seq..seq.saturating_add(1), &mut |leaves| {
+                    time_us = leaves.first().map(|(leaf, _)| leaf.time_us).or(time_us);
+                    Ok(())
+                });
+                read = tally.map(drop);
+                time_us
+            });
+            read?;
             if receipt_seq.is_some_and(|seq| erasure.positions.contains(seq)) {
                 let time = Timestamp::from_micros(act.time_us).to_string();
                 report.erased_by =
