@@ -68,6 +68,9 @@ fn all_records_of_a_period_are_proven_without_a_map() {
         let ran = shell.run(&format!("blockdb check e.html {KEY}"));
         assert!(ran.status == 3 && ran.stderr.contains("leaves out"), "{ran:?}");
 
+        evidence(&shell, &period);
+        let ran = shell.run(&format!("blockdb check e.html {KEY}"));
+        assert!(ran.stderr.contains("later revisions replace them"), "{ran:?}");
         let (records, _) = evidence(&shell, &format!("{period} --all-revisions"));
         assert_eq!(records, ["ended/1", "ended/2", "kept/1", "revised/1"]);
         assert_eq!(
@@ -79,6 +82,16 @@ fn all_records_of_a_period_are_proven_without_a_map() {
         let ran = shell.run(r#"blockdb evidence pay --since 1h --filter '{"n":null}' -o e.html"#);
         assert!(ran.status == 0 && ran.stderr.contains("no other condition"), "{ran:?}");
     }
+}
+
+#[test]
+fn a_log_that_began_after_a_period_does_not_prove_that_it_has_no_records() {
+    let shell = with_index("customer");
+    put(&shell, "p-1", "");
+    shell.ok("blockdb drop pay --yes && blockdb create pay");
+    shell.ok("blockdb evidence pay --since 1h -o e.html");
+    let ran = shell.run(&format!("blockdb check e.html {KEY}"));
+    assert!(ran.status == 1 && ran.stdout.contains("in an earlier log"), "{ran:?}");
 }
 
 #[test]

@@ -74,6 +74,8 @@ pub struct Period {
     pub erased: Removals,
     /// The number of its records that are left out because a later revision replaces them.
     pub replaced: u64,
+    /// The number of these whose next revision is not in the period, so that the file shows nothing of them.
+    pub replaced_later: u64,
 }
 
 /// The facts that the proof of a period proves.
@@ -181,7 +183,7 @@ impl Period {
                 );
             }
         }
-        let before = open.len();
+        let (before, mut replaced_later) = (open.len(), 0);
         for next in leaves.iter().filter(|it| it.kind == LeafKind::Record && it.seq <= last_seq) {
             let replaces =
                 |seq: &u64| *seq < next.seq && open.get(seq).is_some_and(|it| it.key == next.key);
@@ -189,6 +191,7 @@ impl Period {
                 next.prev_seq.filter(replaces).filter(|_| question.form == Form::Records)
             {
                 open.remove(&seq);
+                replaced_later += u64::from(next.seq > last.seq || !times.contains(&next.time_us));
             }
         }
         Ok(Period {
@@ -198,6 +201,7 @@ impl Period {
             time_us: if is_closed { *times.end() } else { last.time_us.saturating_sub(1) },
             is_closed,
             replaced: (before - open.len()) as u64,
+            replaced_later,
             records: open.into_keys().collect(),
             erased,
         })
@@ -251,7 +255,8 @@ impl Period {
                 "{} records of the period are left out, because later revisions replace them; a file of all revisions has them",
                 self.replaced
             );
-            assessment.limit("completeness", Standing::Open, text);
+            let add = if self.replaced_later > 0 { Assessment::mention } else { Assessment::limit };
+            add(assessment, "completeness", Standing::Open, text);
         }
         if self.question.form == Form::Records {
             let text = "a revision after the period can have replaced a record of it";

@@ -6,7 +6,7 @@ use crate::document::Timestamp;
 use crate::error::Result;
 use crate::proof::answer::{AnswerOptions, AnswerVerdict, Pieces, check_answer};
 use crate::proof::period::PeriodVerdict;
-use crate::proof::{CheckOptions, Checkpoint, Note, Receipt, Verdict, check};
+use crate::proof::{CheckOptions, Checkpoint, Note, Receipt, Replacement, Verdict, check};
 use crate::text::refuse_file_name;
 
 impl<'a> CheckOptions<'a> {
@@ -124,6 +124,27 @@ impl Reader<'_> {
         let period = &verdict.period;
         if self.assess_time(assessment, Some(period.time_us)) {
             period.assess(assessment);
+        }
+        if let Some(began) = &verdict.replaces {
+            // A restore can have lost nothing. A log that began empty says nothing about the time before it.
+            let (has_gap, is_new) = match began {
+                Replacement::Restored { size, .. } | Replacement::Recovered { size, .. } => {
+                    (period.seqs.start < *size && *size < period.seqs.end, false)
+                }
+                Replacement::Created { .. } | Replacement::Unknown => {
+                    (period.seqs.start == 0, true)
+                }
+            };
+            let is_wanted =
+                is_asked || self.complete_until_us.is_some() || period.records.is_empty();
+            let text = format!(
+                "records of the period can be in an earlier log, because this one replaces {began}"
+            );
+            match (has_gap, is_new && is_wanted) {
+                (true, true) => assessment.require("completeness", Standing::Open, text),
+                (true, false) => assessment.mention("completeness", Standing::Open, text),
+                (false, _) => {}
+            }
         }
         let held =
             self.keys.checkpoint_for(&verdict.checkpoint.origin).map(|it| it.checkpoint.size);
