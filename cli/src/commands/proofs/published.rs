@@ -41,6 +41,17 @@ impl Published {
     }
 }
 
+/// Sentences about what was not compared.
+#[cfg(feature = "server")]
+pub fn not_checked(found: &Compared) -> &[String] {
+    &found.not_checked
+}
+
+#[cfg(not(feature = "server"))]
+pub fn not_checked(found: &Compared) -> &[String] {
+    match *found {}
+}
+
 /// Prints the result below the report of `verify`.
 #[cfg(feature = "server")]
 pub fn print(output: &mut Output, found: &Compared) -> std::io::Result<()> {

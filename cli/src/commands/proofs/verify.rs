@@ -99,7 +99,16 @@ impl Verify {
             );
         }
         let published = compared.as_ref().ok().and_then(Option::as_ref);
-        if published.is_some() {
+        if let Some(found) = published {
+            for what in
+                published::not_checked(found).iter().filter(|_| options.verifier_keys.is_some())
+            {
+                report.assessment.mention(
+                    "history",
+                    Standing::Open,
+                    format!("not compared: {what}"),
+                );
+            }
             report
                 .assessment
                 .requirements
@@ -107,7 +116,7 @@ impl Verify {
             report.assessment.require(
                 "history",
                 Standing::Proven,
-                "the logs contain the published checkpoints",
+                "the logs contain the published checkpoints that were compared",
             );
         }
         if output.is_json() {

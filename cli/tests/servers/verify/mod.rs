@@ -211,3 +211,17 @@ fn a_long_log_is_read_in_parts_and_an_interrupted_run_is_not_clean() {
         );
     }
 }
+
+#[test]
+fn a_checkpoint_that_an_accepted_log_has_put_aside_is_not_called_proven() {
+    let shell = audited();
+    shell.ok("mv data newer && blockdb --db older backup backup && blockdb restore backup");
+    shell.ok("cp -R newer/global_metadata/keys data/global_metadata/ && blockdb put pay p-2 '{}'");
+    let note = shell.ok("blockdb checkpoint pay");
+    shell.ok(&format!("echo 'accept {}' >> key", note.lines().next().unwrap()));
+    let server = Server::start_with(&shell.path(""), &[]);
+    for db in ["data", &server.url] {
+        let ran = verify(&shell, db, "pay --verifier-key key --against pay.checkpoint");
+        assert!(!expect(ran, 0, "was not compared").stdout.contains("agree"));
+    }
+}

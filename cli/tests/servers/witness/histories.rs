@@ -337,7 +337,9 @@ fn required_witnesses_expose_a_refused_history_to_readers_that_remember_nothing(
         (orders.get_verified(key).map(drop).map_err(|error| error.code()), scanned.ok())
     };
     assert_eq!(read("o-2"), (Ok(()), Some(2)));
-    assert_eq!(watched.verify("--witnesses 1").status, 0);
+    let ran = watched.verify("--witnesses 1");
+    assert!(ran.status == 0 && ran.stdout.contains("the reserved log \"_system\""), "{ran:?}");
+    assert_eq!(watched.verify("_system --witnesses 1").status, 1);
     assert_eq!(watched.monitor("--witnesses 1").status, 0);
     watched.insert_forged(3..4);
     assert_eq!(read("o-3"), (Err(Code::Unverified), Some(2)));

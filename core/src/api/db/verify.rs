@@ -66,7 +66,7 @@ impl Db {
         )
     }
 
-    /// Adds whether the witnesses that `keys` require have signed the checkpoints of the users' collections among `logs`.
+    /// Adds whether the witnesses that `keys` require have signed the checkpoints of `logs`.
     pub(in crate::api) fn assess_witnesses<'a>(
         &self,
         keys: &VerifierKeys,
@@ -84,24 +84,55 @@ impl Db {
             verdict.mention("witnesses", Standing::Open, text);
             return Ok(());
         }
+        let is_named = report.collections.iter().all(|it| it.name == report.collections[0].name);
         let wait = WitnessWait::begin(source == Source::Logs);
-        let mut logs = logs.filter(|(name, _)| !name.starts_with('_'));
-        let (standing, text) = match logs
-            .try_for_each(|(name, signed)| wait.require(&self.collection(name), keys, &signed?))
-        {
-            Ok(()) => (
+        let (mut signed, mut is_complete) = (0, true);
+        for (name, checkpoint) in logs {
+            let error =
+                match checkpoint.and_then(|it| wait.require(&self.collection(name), keys, &it)) {
+                    Ok(()) => {
+                        signed += 1;
+                        continue;
+                    }
+                    Err(error) => error,
+                };
+            // A server sends all logs to its witnesses. Without one, they get only the collections that the operator names.
+            let is_optional = name.starts_with('_') && source == Source::Folder && !is_named;
+            match error.code() {
+                Code::Unverified if is_optional => {
+                    let text = format!(
+                        "the witnesses have not signed all of the reserved log {name:?}, so it can be a second history"
+                    );
+                    verdict.mention("witnesses", Standing::Open, text);
+                    continue;
+                }
+                Code::Unverified => {
+                    let text = format!(
+                        "{}. After a restore, their owners may have to accept the new log",
+                        error.detail()
+                    );
+                    verdict.require("witnesses", Standing::Open, text);
+                }
+                Code::IntegrityViolation => {
+                    verdict.require("witnesses", Standing::Failed, error.detail())
+                }
+                _ => return Err(error),
+            }
+            is_complete = false;
+        }
+        if is_complete && signed > 0 {
+            verdict.require(
+                "witnesses",
                 Standing::Proven,
-                format!("the required witnesses ({required}) have signed the logs"),
-            ),
-            Err(error) if error.code() == Code::Unverified => {
-                (Standing::Open, error.detail().to_owned())
-            }
-            Err(error) if error.code() == Code::IntegrityViolation => {
-                (Standing::Failed, error.detail().to_owned())
-            }
-            Err(error) => return Err(error),
-        };
-        verdict.require("witnesses", standing, text);
+                format!("the required witnesses ({required}) have signed {signed} of the logs"),
+            );
+        } else if is_complete {
+            verdict.require(
+                "witnesses",
+                Standing::Open,
+                "the witnesses have signed none of the logs",
+            );
+        }
         Ok(())
     }
 }

@@ -4,20 +4,23 @@
 use std::path::Path;
 
 use crate::database::verify::signatures::KnownKeys;
-use crate::database::verify::{Fault, VerifyOptions};
+use crate::database::verify::{Fault, VerifyOptions, VerifyReport};
 use crate::error::{Code, Error, Result};
 use crate::maps::Expected;
 use crate::proof::answer::{Answer, is_answer};
 use crate::proof::history::{replaced_log, second_history};
 use crate::proof::keys::KeptCheckpoint;
 use crate::proof::{
-    CheckOptions, Checkpoint, LogName, Note, Receipt, TlogProof, check_receipt, decode_leaf,
+    CheckOptions, Checkpoint, LogName, Note, Receipt, Standing, TlogProof, check_receipt,
+    decode_leaf,
 };
 
 /// The names of the arguments. A fault has one of them as its file if the data contradicts this argument, and no file is damaged.
 pub(crate) const AGAINST: &str = "against";
 pub(crate) const EXPECT: &str = "expect";
 pub(crate) const KEYS: &str = "verifier_key";
+/// The topic of the warning about a checkpoint that a line `accept` has put aside.
+pub(super) const ACCEPTANCE: &str = "acceptance";
 
 /// Something that the caller has brought, not yet verified.
 pub(crate) struct Claim {
@@ -193,6 +196,16 @@ impl Held {
         is_accepted.then(|| {
             format!("{what}, because the verifier keys accept {own} in the place of {given}")
         })
+    }
+
+    /// Reports that this checkpoint was not compared, for the reason that [`Held::waiver`] has given.
+    pub fn note_waiver(&self, why: &str, report: &mut VerifyReport) {
+        let (name, size) = (self.collection(), self.checkpoint.size);
+        report.not_checked.push(format!("{name}: {why}"));
+        let text = format!(
+            "your checkpoint of {size} leaves of {name:?} was not compared, because you accept another log; keep a new one"
+        );
+        report.assessment.mention(ACCEPTANCE, Standing::Open, text);
     }
 
     /// The text of the fault if `origin` is another log of its name, and lacks this checkpoint.

@@ -143,7 +143,9 @@ impl Verification<'_> {
                 index_entries += check.finish(view, from_seq, &mut faults)?;
             }
         }
-        times.finish(name, report);
+        // The operator's own run has `note_future` instead.
+        let now_us = self.options.has_evidence().then(|| self.shard.env.host.clock.wall_us());
+        times.finish(name, now_us, report);
         note_limits(view, &scope, &summary, report);
         let hashed = match summary.next_block {
             None => pending.finish(self, view, summary.leaves, &mut faults)?,
@@ -160,7 +162,7 @@ impl Verification<'_> {
             add_error(name, &core.dir, error, &mut faults)?;
         }
         let (mut removals, (gone, gone_bytes)) = (erasures.removals, erasures.gone);
-        let asked = (summary.records, held().next().is_some());
+        let asked = (summary.records, self.options.has_evidence());
         if let Err(error) = self.note_drop(now, asked, &mut removals, report) {
             add_error(name, &core.dir, error, &mut faults)?;
         }
@@ -191,11 +193,11 @@ impl Verification<'_> {
     }
 
     /// Reports the end of a dropped collection: its purge, and its last leaves if they were missing when the database was restored.
-    /// Warns if the caller has brought a file about it (`is_held`).
+    /// Warns of the drop if the caller has brought keys or files (`is_audit`).
     fn note_drop(
         &self,
         view: &View,
-        (records, is_held): (u64, bool),
+        (records, is_audit): (u64, bool),
         removals: &mut Removals,
         report: &mut VerifyReport,
     ) -> Result<()> {
@@ -219,10 +221,10 @@ impl Verification<'_> {
                 actor.as_deref(),
             );
         }
-        if is_held {
+        if is_audit {
             let (name, at) = (&view.descriptor.name, Timestamp::from_micros(tombstone.dropped_us));
             let purged = if purge.is_some() { ", and its documents were purged" } else { "" };
-            let text = format!("the collection {name:?} of your file was dropped at {at}{purged}");
+            let text = format!("the collection {name:?} was dropped at {at}{purged}");
             report.assessment.mention("history", Standing::Open, text);
         }
         if size > tombstone.size {

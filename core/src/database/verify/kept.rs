@@ -22,7 +22,7 @@ impl Held {
     ) -> Option<Promise> {
         let origin = keys.origin(view).unwrap_or_default();
         if let Some(why) = self.waiver(&origin, keys) {
-            report.not_checked.push(format!("{}: {why}", view.descriptor.name));
+            self.note_waiver(&why, report);
             return None;
         }
         let (size, root) = (self.checkpoint.size, self.checkpoint.root);

@@ -1,6 +1,8 @@
 //! Checks that the times of a log never decrease. A proof of a period relies on this.
 
 use crate::database::verify::VerifyReport;
+use crate::document::Timestamp;
+use crate::proof::assessment::FUTURE_US_MAX;
 use crate::proof::{LeafKind, Standing};
 
 /// The times of a range of leaves.
@@ -29,8 +31,17 @@ impl TimeCheck {
         self.latest_us = self.latest_us.max(next.latest_us);
     }
 
-    /// Warns of a backdated record in the collection `name`.
-    pub fn finish(&self, name: &str, report: &mut VerifyReport) {
+    /// Warns of a backdated record in the collection `name`, and of leaves that are dated after `now_us`.
+    pub fn finish(&self, name: &str, now_us: Option<i64>, report: &mut VerifyReport) {
+        if let Some((latest_us, now_us)) = self.latest_us.zip(now_us)
+            && latest_us.saturating_sub(now_us) > FUTURE_US_MAX
+        {
+            let latest = Timestamp::from_micros(latest_us);
+            let text = format!(
+                "{name:?} has leaves that are dated in the future, up to {latest}, so records can have been erased too early"
+            );
+            report.assessment.mention("time", Standing::Open, text);
+        }
         if let Some(seq) = self.backdated_seq {
             let text = format!(
                 "the record in leaf {seq} of {name:?} is dated before an earlier leaf, so a proof of a period can leave it out"

@@ -1,6 +1,6 @@
 //! Adds up the findings of a verification to its [`Assessment`].
 
-use crate::database::verify::claims::EXPECT;
+use crate::database::verify::claims::{ACCEPTANCE, EXPECT};
 use crate::database::verify::{Fault, VerifyOptions, VerifyReport};
 use crate::error::{Reason, Result};
 use crate::proof::Standing::{Claimed, Failed, Open, Proven};
@@ -121,6 +121,7 @@ impl VerifyReport {
                 "no checkpoint was given, so an older copy would pass too",
             ),
             0 => {}
+            _ if self.assessment.requirements.iter().any(|it| it.topic == ACCEPTANCE) => {}
             1 => verdict.require("history", Proven, "the log agrees with the kept checkpoint"),
             count => verdict.require(
                 "history",

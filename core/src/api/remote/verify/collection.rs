@@ -77,7 +77,7 @@ impl LogCheck<'_> {
             }
         };
 
-        tally.times.finish(name, report);
+        tally.times.finish(name, Some(self.host.clock.wall_us()), report);
         let mut removals = Removals::default();
         let receipt_seq = continued.iter().find_map(|it| Some(it.leaf.as_ref()?.0));
         for (act, erasure) in &tally.erasures {
@@ -132,7 +132,7 @@ impl LogCheck<'_> {
         if let Some(why) = held.waiver(&signed.origin, &self.keys) {
             match held.leaf.is_some() || held.answer.is_some() {
                 true => report.note_not_compared(name, why, false),
-                false => report.not_checked.push(format!("{name}: {why}")),
+                false => held.note_waiver(&why, report),
             }
             return Ok(false);
         }

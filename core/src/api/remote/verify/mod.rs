@@ -183,8 +183,11 @@ impl LogCheck<'_> {
         for name in &names {
             self.read(name, &mut found, report, progress)?;
         }
-        if found.signed.is_empty() && report.is_clean() {
-            report.note_not_compared(SERVER, "no log could be read".to_owned(), false);
+        let is_of_user = |name: &String| !name.starts_with('_');
+        let lacks_all =
+            names.iter().any(is_of_user) && !found.signed.iter().any(|(name, _)| is_of_user(name));
+        if (found.signed.is_empty() || lacks_all) && report.is_clean() {
+            report.note_not_compared(SERVER, "no collection could be read".to_owned(), false);
         }
         report.collections.cold_sort_by(|a, b| a.name.cmp(&b.name));
         let rest = "the tables, indexes and dropped collections of the server; `verify` without keys and files asks the server for them";
