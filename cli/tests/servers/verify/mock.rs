@@ -1,5 +1,7 @@
 //! A mock on loopback that answers "clean" to each request for a verification, and passes all other calls to a real server.
 
+#![allow(clippy::unwrap_used, reason = "a part of tests")]
+
 use std::net::TcpListener;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

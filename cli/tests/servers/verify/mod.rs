@@ -96,7 +96,7 @@ fn a_file_about_one_collection_does_not_hide_the_damage_of_another() {
     for (path, mut bytes) in shell.files("data/collections") {
         if let Some(at) = memchr::memmem::find(&bytes, b"marked") {
             bytes[at..at + 6].copy_from_slice(b"FORGED");
-            std::fs::write(path, bytes).unwrap();
+            shell.write(path.to_str().unwrap(), bytes);
         }
     }
     let ran =
