@@ -287,6 +287,11 @@ impl Monitor {
                          key rotation; confirm the new key with its operator, and add it before the old one stops signing"
                     ),
                 ),
+                Ok(Found::Limited) => self.found.mention(
+                    "history",
+                    Standing::Open,
+                    "the token cannot read _system, so the server can hide collections from it",
+                ),
                 Ok(Found::Judged(judged)) => self.note_judged(judged)?,
                 Ok(Found::Kept { copy, state }) => self.log(
                     Level::Warning,

@@ -45,6 +45,8 @@ pub enum Found {
     Verified { collection: String, origin: String, size: u64, is_newest: bool },
     /// The newest state of a collection could not be verified.
     Failed { collection: String, error: Error },
+    /// The token cannot read `_system`, so it can be one for only some collections.
+    Limited,
     /// New leaves were compared with the rules.
     Judged(Judged),
     /// The copy has begun to keep removed documents, which its state of this time has.
@@ -132,7 +134,11 @@ impl Running<'_> {
         }
         // `_system` shows which collections exist, so a second history of it can hide one.
         let needs_witnesses = self.copy.is_some() && self.task.keys.witnesses_min() > 0;
-        let reserved = if needs_witnesses { self.db.collections("_")? } else { Vec::new() };
+        let mut reserved = self.db.collections("_")?;
+        if reserved.is_empty() {
+            self.report(Found::Limited)?;
+        }
+        reserved.retain(|_| needs_witnesses);
         let reserved: Vec<_> = reserved
             .iter()
             .map(|info| self.db.collection(&info.name))
