@@ -46,8 +46,8 @@ export function ForAuditors(): JSX.Element | null {
         <p>
           Evidence and receipts need the verifier key. The auditor’s file also has today’s
           checkpoints, so <code>blockdb verify --verifier-key auditor.key</code> detects a later
-          rewrite of this history. Compare the key with one that you got another way, and get the
-          keys of witnesses from their owners.
+          rewrite of this history. Compare the key with one that you got another way. To require a
+          witness, append the key from its owner, and the line <code>witnesses 1</code>.
         </p>
         <p class="muted">
           <Checker />
