@@ -232,3 +232,27 @@ fn an_erasure_that_only_states_an_age_is_not_an_expiry() {
     let told = shell.ok("blockdb verify --verifier-key log.key");
     assert!(told.contains("1 record erased"), "{told}");
 }
+
+#[test]
+fn a_period_that_leaves_out_the_record_of_a_receipt_is_not_proven() {
+    let shell = payments();
+    put(&shell, "data", "p-1", 17, 1000);
+    put(&shell, "data", "p-2", 17, 5);
+    shell.ok("blockdb prove pay p-1 -o first && blockdb prove pay p-2 -o second");
+    shell.ok("blockdb erase pay p-1 --reason asked --yes");
+    shell.ok("blockdb evidence pay --since 1h -o period.html");
+    check(&shell, "period.html --verifier-key log.key --expect second", 0, "proven");
+    check(&shell, "period.html --verifier-key log.key --expect first", 1, "because it is erased");
+}
+
+#[test]
+fn verify_warns_of_records_that_were_added_without_the_signing_key() {
+    let shell = payments();
+    put(&shell, "data", "p-1", 17, 1000);
+    let verify = || shell.run("blockdb verify --verifier-key log.key");
+    assert!(!verify().stderr.contains("no signature covers"));
+    shell.ok("rm -r data/global_metadata/keys");
+    put(&shell, "data", "p-1", 17, 1);
+    let ran = verify();
+    assert!(ran.stderr.contains("no signature covers"), "{ran:?}");
+}

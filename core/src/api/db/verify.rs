@@ -120,7 +120,13 @@ impl Db {
             }
             is_complete = false;
         }
-        if is_complete && signed > 0 {
+        if source == Source::Folder && verdict.warnings().any(|it| it.topic == "signature") {
+            verdict.require(
+                "witnesses",
+                Standing::Open,
+                "witnesses cannot have seen leaves that are not signed",
+            );
+        } else if is_complete && signed > 0 {
             verdict.require(
                 "witnesses",
                 Standing::Proven,

@@ -25,6 +25,9 @@ use crate::shard::signing::signed::Signed;
 use crate::shard::signing::{SIGN_INTERVAL_US, note_path, stored_note};
 use crate::shard::state::View;
 
+/// A reader with keys is warned of leaves that are still unsigned at this age.
+const UNSIGNED_US_MAX: u64 = 60_000_000;
+
 /// The keys for verifying signatures.
 pub(crate) struct KnownKeys {
     /// The keys in the system collection, oldest first.
@@ -393,6 +396,16 @@ impl SignatureCheck {
         let live = view.descriptor.status == Status::Live;
         // The signatures of a running follower are only in its log.
         let is_hidden = self.is_behind && verification.is_member();
+        let age_us =
+            verification.shard.env.host.clock.wall_us() - view.core.ledger.position().last_time_us;
+        let is_late = closed || age_us.unsigned_abs() > UNSIGNED_US_MAX;
+        if count > 0 && size > 0 && live && is_late && verification.options.verifier_keys.is_some()
+        {
+            let text = format!(
+                "no signature covers the last {count} leaves of {name:?}, so anyone with access to the folder can have added them"
+            );
+            report.assessment.mention("signature", proof::Standing::Open, text);
+        }
         if overdue && live && !verification.writes_live() && !is_hidden {
             let seconds = length_us(self.unsigned.leaves) / 1_000_000;
             let what = format!(

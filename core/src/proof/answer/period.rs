@@ -219,7 +219,15 @@ impl Period {
             && self.question.as_of_seq.is_none_or(|seq| leaf.seq <= seq);
         let lacks = format!("the period lacks the record of the receipt, leaf {}", leaf.seq);
         match shown {
-            Some(shown) if shown.leaf == leaf.encode() => Ok(()),
+            Some(shown) if shown.leaf == leaf.encode() => {
+                match self.records.contains(&leaf.seq) || !is_asked {
+                    true => Ok(()),
+                    false => Err(Error::new(
+                        Code::Unverified,
+                        format!("{lacks}, because it is erased, or a later revision replaces it"),
+                    )),
+                }
+            }
             None if !is_asked => Ok(()),
             None if leaf.time_us > self.time_us => Err(Error::new(
                 Code::Unverified,
