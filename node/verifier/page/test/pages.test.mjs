@@ -164,6 +164,8 @@ test('the checker judges all receipts of the test vectors as the command does', 
     // A vector states the verdict for options that the checker lacks. So the command decides if the
     // two differ. It also runs for a sample of the others, or for all with BLOCKDB_ALL_VECTORS=1.
     const statuses = { proven: [0], warned: [0], open: [1], unreadable: [1, 2], invalid: [3] }
+    // The page asks again if no key is for a log.
+    statuses['needs-key'] = [3]
     const isSuccess = state => state === 'proven' || state === 'warned'
     for (const [place, vector] of cases.entries()) {
       const isAsStated = isSuccess(states[place]) === vector.valid
