@@ -268,8 +268,9 @@ fn an_erasure_removes_the_value_and_its_hash_from_all_runs_and_ends_cursors() {
     let last = ask(&db, &doc! {}, &ProveFindOptions { last: true, ..Default::default() });
     assert_eq!(last.unwrap_err().code(), Code::PreconditionFailed);
     let report = verify(&db, Some(before));
-    assert!(report.faults.is_empty() && !report.is_clean(), "{report:?}");
-    assert!(report.not_compared.is_some_and(|it| it.is_unaudited));
+    // The map of keys needs no document, so the answer is audited although the other map cannot be built.
+    assert!(report.is_clean(), "{report:?}");
+    assert!(report.not_checked.iter().any(|it| it.contains("erased before the audit")));
     assert!(report.not_checked.iter().any(|it| it.contains("which were erased since")));
     let erased = ask(&db, &doc! { "$key": "k7" }, &Default::default()).unwrap();
     assert_eq!((erased.count, erased.erased, &*erased.erased_revisions[0].reason), (0, 3, "asked"));
