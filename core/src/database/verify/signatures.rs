@@ -398,7 +398,8 @@ impl SignatureCheck {
         let is_hidden = self.is_behind && verification.is_member();
         let age_us =
             verification.shard.env.host.clock.wall_us() - view.core.ledger.position().last_time_us;
-        let is_late = closed || age_us.unsigned_abs() > UNSIGNED_US_MAX;
+        let is_late = !is_hidden
+            && (closed && !verification.writes_live() || age_us.unsigned_abs() > UNSIGNED_US_MAX);
         if count > 0 && size > 0 && live && is_late && verification.options.verifier_keys.is_some()
         {
             let text = format!(
