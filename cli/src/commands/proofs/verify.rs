@@ -147,7 +147,7 @@ impl Verify {
             return Err(advised(error, &report, options.verifier_keys.is_some()));
         }
         if let Some(at) = &report.interrupted {
-            return Err(Error::new(Code::Unavailable, again(cli, at)).into());
+            return Err(Error::new(Code::Unavailable, again(cli, self, at)).into());
         }
         match compared {
             Err(error) if error.code() == Code::IntegrityViolation => {
@@ -208,15 +208,26 @@ struct Shown<'a> {
     published: Option<&'a Compared>,
 }
 
-fn again(cli: &Cli, at: &Interrupted) -> String {
+/// The command that continues the run `asked`. Without the reader's files, it would check less.
+fn again(cli: &Cli, asked: &Verify, at: &Interrupted) -> String {
     let (name, block) = (&at.collection, at.from_block);
-    let verify = format!("{} verify {}", cli.program, quoted(name));
-    match block {
-        0 => format!("interrupted before collection {name:?}; to continue: {verify}"),
-        _ => format!(
-            "interrupted before block {block} of {name:?}; to continue: {verify} --from {block}"
-        ),
+    let mut verify = format!("{} verify {}", cli.program, quoted(name));
+    let options = [
+        ("from", (block > 0).then(|| block.to_string())),
+        ("verifier-key", asked.verifier_key.as_ref().map(|it| it.to_string_lossy().into_owned())),
+        ("against", asked.against.as_ref().map(|it| it.display().to_string())),
+        ("expect", asked.expect.as_ref().map(|it| it.display().to_string())),
+        ("witnesses", asked.witnesses.map(|it| it.to_string())),
+    ];
+    for (option, value) in options {
+        verify.extend(value.map(|value| format!(" --{option} {}", quoted(&value))));
     }
+    let place = match block {
+        0 => format!("collection {name:?}"),
+        _ => format!("block {block} of {name:?}"),
+    };
+    let others = if asked.name.is_none() { ", and later collections were not read" } else { "" };
+    format!("interrupted before {place}{others}; to continue: {verify}")
 }
 
 /// Prints the collections, the faults, the erasures, and what was not checked.
