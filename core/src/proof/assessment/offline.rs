@@ -17,7 +17,7 @@ impl<'a> CheckOptions<'a> {
 }
 
 impl Reader<'_> {
-    /// Checks a receipt. Errors are those of [`check`] for an invalid one. Only the assessment says whether it is proven.
+    /// Checks a receipt. Errors are those of [`check()`] for an invalid one. Only the assessment says whether it is proven.
     pub fn receipt(
         &self,
         bytes: &[u8],
