@@ -89,6 +89,7 @@ impl VerifyOptions {
     }
 
     /// The names of the logs that the claims are about, without the name of the database.
+    #[cfg(all(feature = "cluster", feature = "client"))]
     pub(crate) fn claimed_logs(&self) -> Result<Vec<String>> {
         Ok(self.claims()?.iter().map(|it| log_name(&it.checkpoint).to_owned()).collect())
     }
