@@ -214,7 +214,8 @@ fn the_commands_of_all_pages_have_valid_options() {
     assert!(script.lines().count() > 40, "{script}");
     let shell = Shell::new();
     shell.write("pages.sh", script);
-    shell.ok("bash -ex -o pipefail pages.sh");
+    // A command of the page on production appends to a file in this folder.
+    shell.ok("mkdir shop && bash -ex -o pipefail pages.sh");
 }
 
 #[test]

@@ -250,9 +250,9 @@ fn verify_warns_of_records_that_were_added_without_the_signing_key() {
     let shell = payments();
     put(&shell, "data", "p-1", 17, 1000);
     let verify = || shell.run("blockdb verify --verifier-key log.key");
-    assert!(!verify().stderr.contains("no signature covers"));
+    assert!(!verify().stdout.contains("no signature covers"));
     shell.ok("rm -r data/global_metadata/keys");
     put(&shell, "data", "p-1", 17, 1);
     let ran = verify();
-    assert!(ran.stderr.contains("no signature covers"), "{ran:?}");
+    assert!(ran.stdout.contains("no signature covers"), "{ran:?}");
 }
