@@ -100,6 +100,7 @@ impl Check {
         let Some(path) = &self.receipt else {
             return self.write_checker.iter().try_for_each(|path| write_checker(path, output));
         };
+        self.state.as_deref().map(check_output).transpose()?;
         let trust = trust(self.verifier_key.as_deref(), None)?;
         trust.require_key()?;
         let keys = trust.keys();
@@ -204,7 +205,6 @@ impl Check {
     /// Opens the file of `--state`. The assessment has compared the checkpoints in `keys` already.
     fn open_state(&self, keys: &VerifierKeys) -> Outcome<Option<State>> {
         let Some(path) = &self.state else { return Ok(None) };
-        check_output(path)?;
         let file = Some((Host::real().vfs, path.clone()));
         let trust = Trust::new(keys.without_requirements().into_owned(), file)?;
         Ok(Some(State { trust, path: path.clone() }))
