@@ -116,8 +116,8 @@ fn only_new_records_cause_a_statement_and_last_never_does() {
 fn check_refuses_the_answer_to_another_question_and_a_changed_one() {
     let shell = provable();
     prove(&shell, OF_17);
-    let told = shell.ok(&format!("blockdb {CHECK} {OF_17}"));
-    assert!(told.contains("operator's signed word") && told.contains("p-2"), "{told}");
+    let printed = shell.ok(&format!("blockdb {CHECK} {OF_17}"));
+    assert!(printed.contains("operator's signed word") && printed.contains("p-2"), "{printed}");
     for other in [r#"--filter '{"customer":18}'"#, "--key p-1", "--as-of-seq 2"] {
         fails(&shell, &format!("{CHECK} {other}"), 3, "another question");
     }
@@ -168,8 +168,8 @@ fn the_options_for_answers_apply_to_an_evidence_file() {
     let shell = provable();
     let check = "check case.html --verifier-key log.key";
     shell.ok(&format!("blockdb evidence payments {OF_17} -o case.html"));
-    let told = shell.ok(&format!("blockdb {check} {OF_17}"));
-    assert!(told.contains("the result is complete up to"), "{told}");
+    let printed = shell.ok(&format!("blockdb {check} {OF_17}"));
+    assert!(printed.contains("the result is complete up to"), "{printed}");
     fails(&shell, &format!(r#"{check} --filter '{{"customer":18}}'"#), 3, "another question");
     shell.ok("blockdb verify --expect case.html");
     shell.ok("head -n 1 log.key > monitor.key && touch audits");

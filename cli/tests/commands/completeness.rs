@@ -50,8 +50,8 @@ fn all_records_of_a_period_are_proven_without_a_map() {
         let (records, complete) = evidence(&shell, &period);
         assert_eq!(records, ["ended/2", "kept/1"]);
         assert!(complete["erased"] == 1 && complete["replaced"] == 2, "{complete}");
-        let told = shell.ok(&format!("blockdb check e.html {KEY}"));
-        assert!(told.contains("needs no audit") && told.contains("request 17"), "{told}");
+        let printed = shell.ok(&format!("blockdb check e.html {KEY}"));
+        assert!(printed.contains("needs no audit") && printed.contains("request 17"), "{printed}");
         let check =
             |filter: &str| shell.run(&format!("blockdb check e.html {KEY} --filter '{filter}'"));
         assert_eq!(check(&complete["filter"].to_string()).status, 0);
@@ -128,9 +128,9 @@ fn check_names_the_types_that_a_filter_cannot_match() {
     assert!(!warnings().contains("type"));
     put(&shell, "p-3", r#""customer":"17","day":"2026-01-06","amount":100"#);
     put(&shell, "p-4", r#""customer":17,"day":{"$timestamp":"2026-02-01T00:00:00Z"}"#);
-    let told = warnings();
-    assert!(told.contains(r#""customer" also has values of the type text"#), "{told}");
-    assert!(told.contains(r#""day" also has values of the type timestamp"#), "{told}");
+    let printed = warnings();
+    assert!(printed.contains(r#""customer" also has values of the type text"#), "{printed}");
+    assert!(printed.contains(r#""day" also has values of the type timestamp"#), "{printed}");
 }
 
 #[test]

@@ -229,8 +229,8 @@ fn an_erasure_that_only_states_an_age_is_not_an_expiry() {
     shell.ok("blockdb erase pay p-2 --reason 'older than 3650 days' --yes");
     shell.ok("blockdb evidence pay --since 1h -o period.html");
     check(&shell, "period.html --verifier-key log.key", 0, "1 record erased");
-    let told = shell.ok("blockdb verify --verifier-key log.key");
-    assert!(told.contains("1 record erased"), "{told}");
+    let printed = shell.ok("blockdb verify --verifier-key log.key");
+    assert!(printed.contains("1 record erased"), "{printed}");
 }
 
 #[test]
