@@ -12,11 +12,11 @@ use crate::error::{Code, Error, Result};
 use crate::ledger::{Ledger, Slot, StoredLeaf};
 use crate::proof::answer::hashes::{self, hash, secret_of};
 use crate::proof::answer::{
-    Bound, Content, Entry, Form, Page, Question, Running, ShownEntry, ShownLeaf, ShownRun, after,
-    results,
+    Bound, Content, Entry, Form, Page, Question, Running, ShownEntry, ShownLeaf, ShownRun,
+    StatedMap, after, results,
 };
 use crate::proof::multi::multi_path;
-use crate::proof::{Erasure, Erasures, Hash, Opening, Positions};
+use crate::proof::{Erasure, Erasures, Hash, NoteSignature, Opening, Positions};
 
 /// A page ends after the record with which it reaches this size.
 const PAGE_BYTES: usize = 2 << 20;
@@ -87,6 +87,20 @@ impl<'a> Merged<'a> {
             held
         }))
     }
+}
+
+/// The line that names the types in `runs` which the operands of `question` cannot match.
+pub fn types_line(
+    question: &Question,
+    map: &StatedMap,
+    runs: &[Arc<Run>],
+) -> Result<Option<NoteSignature>> {
+    let readers: Vec<Reader<'_>> = runs.iter().map(|run| Reader::new(run)).collect();
+    question.types_line(map, &|prefix| {
+        let end = after(&prefix);
+        let found = Merged::new(&readers, &(Bound::before(prefix)..end))?;
+        Ok(found.left.iter().any(|left| !left.is_empty()))
+    })
 }
 
 impl Prover<'_> {

@@ -12,7 +12,7 @@ use crate::database::Database;
 use crate::disk::fields::Field;
 use crate::error::{Code, Error, Result};
 use crate::limits::{FRESH_US, PAGE_RECORDS_MAX};
-use crate::maps::{Prover, show};
+use crate::maps::{Prover, show, types_line};
 use crate::proof::answer::{
     Bound, Checker, Definition, Form, Head, Kinds, LogFacts, Question, period,
 };
@@ -96,10 +96,16 @@ impl Database {
         let note = self.with_replacement(self.below_cosigned(proven)?)?.note;
         let mut head = head(&view, &stated, request, note.signed.size)?;
         head.checkpoint.clone_from(&note.text);
+        let (core, map) = (&view.core, head.map as usize);
+        let types = types_line(&request.question, &stated.statement.maps[map], &stated.runs[map])?;
+        let mut lines = Vec::from_iter(types);
         if let Some((seq, _)) = &stated.facts {
-            let (core, mut signed) = (&view.core, Note::parse(&note.text)?);
             let (leaves, path) = show(&core.ledger, [core.read(*seq)?].iter(), note.signed.size)?;
-            signed.put(LogFacts::line(&leaves, &path))?;
+            lines.push(LogFacts::line(&leaves, &path));
+        }
+        if !lines.is_empty() {
+            let mut signed = Note::parse(&note.text)?;
+            lines.into_iter().try_for_each(|line| signed.put(line))?;
             head.checkpoint = signed.to_string();
         }
         head.since = held.map(|held| self.since(&view, &note.signed, &held)).transpose()?;

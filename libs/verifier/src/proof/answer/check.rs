@@ -276,7 +276,7 @@ impl Checker {
         let map = usize::try_from(head.map).ok().and_then(|at| maps.into_iter().nth(at));
         let map = map.ok_or_else(|| violation("the statement does not have its map"))?;
         let rest = head.question.window(&map.definition, &map.kinds)?;
-        let claim = Claim {
+        let mut claim = Claim {
             question: head.question.clone(),
             definition: map.definition.clone(),
             statement: Audited {
@@ -294,6 +294,7 @@ impl Checker {
             other_types: BTreeSet::new(),
         };
         claim.check_facts()?;
+        claim.note_named_types(&head.checkpoint)?;
         claim.require(head.question.as_of_seq.map_or(0, |seq| seq.saturating_add(1)))?;
         let (collection, totals) = (leaf.collection, Totals::default());
         Ok(Checker {

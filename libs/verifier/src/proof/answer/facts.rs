@@ -19,8 +19,6 @@ use crate::proof::{Erasure, Hash, LeafKind, Note, NoteSignature, violation};
 
 /// The field that marks the leaf, and the name in its line.
 const MARK: &str = "blockdb/facts";
-/// The signature type of the line: 0xff, which C2SP signed-note reserves for types without a number, and a name.
-const TYPE: &[u8] = b"\xffblockdb/facts@1";
 
 /// The body of such a leaf. Without any fact, the leaf only proves that the log had no further record up to its time.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -94,7 +92,7 @@ impl LogFacts {
     /// The signature line with the leaf, which is the only one in `leaves`, and with its proof.
     pub fn line(leaves: &[ShownLeaf], path: &[Hash]) -> NoteSignature {
         let signature = written(Vec::new(), |out| write_leaves(leaves, path, out));
-        NoteSignature { name: MARK.to_owned(), key_id: key_id(), signature }
+        NoteSignature { name: MARK.to_owned(), key_id: key_id(MARK), signature }
     }
 
     /// Reads and proves the line in `note`. Its leaf must be before `end`. A note without the line states nothing.
@@ -103,7 +101,7 @@ impl LogFacts {
         if !note.contains(MARK) {
             return Ok(LogFacts::default());
         }
-        let (note, id) = (Note::parse(note)?, key_id());
+        let (note, id) = (Note::parse(note)?, key_id(MARK));
         let line = note.signatures().iter().find(|line| line.name == MARK && line.key_id == id);
         let Some(line) = line else { return Ok(LogFacts::default()) };
         let malformed = || violation(format!("the line {MARK} is malformed"));
@@ -130,8 +128,9 @@ impl Question {
     }
 }
 
-/// The key id of C2SP signed-note, with an empty public key.
-fn key_id() -> u32 {
-    let hash = Sha256::new().chain_update(MARK).chain_update(b"\n").chain_update(TYPE).finalize();
+/// The key id of C2SP signed-note, with an empty public key. The signature type is 0xff, which is reserved for types without a number,
+/// and a name.
+pub(super) fn key_id(name: &str) -> u32 {
+    let hash = Sha256::digest([name.as_bytes(), b"\n\xff", name.as_bytes(), b"@1"].concat());
     u32::from_be_bytes([hash[0], hash[1], hash[2], hash[3]])
 }

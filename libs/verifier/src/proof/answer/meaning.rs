@@ -1,7 +1,6 @@
 //! What a reader must know besides the result of an answer: ended records, values of other types, and erased records.
 
-use super::{Claim, Content, Form, Kinds, Page, StatedMap};
-use crate::document::fields::order::{self, tag};
+use super::{Claim, Form};
 use crate::error::{Code, Error, Result};
 use crate::proof::{Assessment, Standing, violation};
 
@@ -19,32 +18,6 @@ impl Claim {
                     "the answer counts ended records, which queries leave out; request one whose filter has {{{field:?}: null}}"
                 ),
             )),
-        }
-    }
-
-    /// Notes the types in the filter's fields that its operands cannot match. The statement knows text and some numbers. Other types
-    /// show only if a neighbour of the page has them.
-    pub(super) fn note_types(&mut self, map: &StatedMap, page: &Page) {
-        let (bound, named) = (&page.from.bytes, self.question.filter.to_object().len());
-        let ends = page.runs.iter().flat_map(|run| [run.entries.first(), run.entries.last()]);
-        let neighbours = ends.flatten().map(|entry| match &entry.content {
-            Content::Whole { value: bytes, .. } | Content::Cut { bytes, .. } => bytes,
-        });
-        let mut rest = &bound[..];
-        for (field, Kinds(kinds)) in map.definition.fields().zip(&map.kinds).take(named) {
-            let before = &bound[..bound.len() - rest.len()];
-            let stated = [(Kinds::TEXT, tag::STRING), (Kinds::TIME_NUMBER, tag::NUMBER)];
-            let stated = stated.into_iter().filter(|(bit, _)| kinds & bit != 0).map(|it| it.1);
-            let seen =
-                neighbours.clone().filter_map(|it| it.strip_prefix(before)?.first().copied());
-            // Null asks for a missing value, so every other type is meant to be left out.
-            if let Some(own) = rest.first().copied().and_then(type_name) {
-                let others = stated.chain(seen).filter_map(type_name).filter(|it| *it != own);
-                self.other_types.extend(others.map(|other| (field.to_owned(), other)));
-            }
-            if order::decode(&mut rest, false).is_none() {
-                break;
-            }
         }
     }
 
@@ -75,7 +48,7 @@ impl Claim {
             assessment.mention("completeness", Standing::Open, text);
         }
         if !self.definition.is_of_keys() {
-            let text = "a value of another type than in the filter does not match, and an answer cannot name all such types; a schema \
+            let text = "a value of another type than in the filter does not match, and the operator could hide that there are any; a schema \
                         excludes them";
             assessment.limit("types", Standing::Open, text);
         }
@@ -102,18 +75,5 @@ impl Claim {
             );
             assessment.limit("erasures", Standing::Open, text);
         }
-    }
-}
-
-/// The type of an encoded value with this first byte. Null and the sentinels have none.
-fn type_name(first: u8) -> Option<&'static str> {
-    match first {
-        tag::FALSE | tag::TRUE => Some("boolean"),
-        tag::NUMBER => Some("number"),
-        tag::STRING => Some("text"),
-        tag::BINARY => Some("binary"),
-        tag::TIMESTAMP => Some("timestamp"),
-        tag::OBJECT => Some("object"),
-        _ => None,
     }
 }

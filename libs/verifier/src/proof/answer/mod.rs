@@ -33,6 +33,7 @@ mod page;
 pub mod period;
 mod question;
 mod statement;
+mod types;
 
 pub use amount::{Amount, Sum, Totals};
 pub use audited::{Audited, Auditor};
