@@ -9,6 +9,7 @@ use crate::error::Result;
 use crate::page::{NativePage, filter, natural};
 use crate::receipt::ReceiptOptions;
 use crate::record::NativeRecord;
+use crate::warning::Verified;
 
 /// The question that an answer is requested for, or that a check expects.
 #[derive(Clone, Debug, uniffi::Record)]
@@ -54,13 +55,9 @@ impl NativeDatabase {
         as_of_seq: Option<i64>,
     ) -> Result<NativePage> {
         let options = FindVerifiedOptions { history, as_of_seq: position(as_of_seq)? };
-        let matching = filter(Some(matching))?;
-        NativePage::of_records(self.0.collection(collection).find_verified(matching, options)?)
-    }
-
-    /// Returns the new warnings of verified reads.
-    pub fn take_proof_warnings(&self, collection: &str) -> Vec<String> {
-        self.0.collection(collection).take_proof_warnings()
+        let (matching, read) = (filter(Some(matching))?, Verified(self.0.collection(collection)));
+        let records = read.0.find_verified(matching, options)?;
+        NativePage::of_records(read.during(records))
     }
 
     /// Returns the count and the sum of the records of a filter after checking their proof.
@@ -71,7 +68,7 @@ impl NativeDatabase {
         sum: Option<String>,
     ) -> Result<String> {
         let matching = filter(Some(matching))?;
-        json(&self.0.collection(collection).count_verified(matching, sum.as_deref())?)
+        json(&Verified(self.0.collection(collection)).0.count_verified(matching, sum.as_deref())?)
     }
 }
 

@@ -14,7 +14,7 @@ use crate::page::{
     NativePage, NativeQuery, NativeRange, NativeWatch, QueryPage, filter, natural, place,
 };
 use crate::record::{NativeItem, NativeRecord};
-use crate::warning::Warnings;
+use crate::warning::{Verified, Warnings};
 
 /// The revisions to erase, and why.
 #[derive(Clone, Debug, uniffi::Record)]
@@ -244,7 +244,7 @@ impl NativeDatabase {
 
     /// Returns the newest revision of a key after checking its proof.
     pub fn get_verified(&self, collection: &str, key: &str) -> Result<NativeRecord> {
-        Ok(self.0.collection(collection).get_verified(key)?.into())
+        Ok(Verified(self.0.collection(collection)).0.get_verified(key)?.into())
     }
 
     /// Returns the records in a range of the log after checking the proof of each.
@@ -256,7 +256,9 @@ impl NativeDatabase {
     ) -> Result<NativePage> {
         let after = after.map(|seq| natural("after", seq)).transpose()?;
         let until = until.map(|seq| natural("until", seq)).transpose()?;
-        NativePage::of_records(self.0.collection(collection).scan_verified(after, until)?)
+        let read = Verified(self.0.collection(collection));
+        let records = read.0.scan_verified(after, until)?;
+        NativePage::of_records(read.during(records))
     }
 
     /// Erases the documents of records for ever.

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::OnceLock;
 
-use blockdb::{Records, Tally};
+use blockdb::{Collection, Records, Tally};
 use parking_lot::Mutex;
 
 /// The fields that are remembered. When there are more, all are reported again.
@@ -28,6 +28,30 @@ pub fn set_warning_sink(sink: Box<dyn WarningSink>) {
 pub fn warn(message: String) {
     if let Some(sink) = SINK.get() {
         sink.warn(message);
+    }
+}
+
+/// A collection during a verified read. It reports what the read has not proven, at the latest when it is dropped.
+pub struct Verified(pub Collection);
+
+impl Verified {
+    fn report(&self) {
+        self.0.take_proof_warnings().into_iter().for_each(warn);
+    }
+
+    /// Each page of `records` can add warnings.
+    pub fn during(self, mut records: Records) -> Records {
+        Box::new(std::iter::from_fn(move || {
+            let next = records.next();
+            self.report();
+            next
+        }))
+    }
+}
+
+impl Drop for Verified {
+    fn drop(&mut self) {
+        self.report();
     }
 }
 

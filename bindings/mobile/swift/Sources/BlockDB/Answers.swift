@@ -38,24 +38,14 @@ extension Collection {
     /// sequence ends without an error. Erased revisions are left out. Fails with `unverified` without a verifier key.
     public func findVerified(_ filter: Document, history: Bool = false, asOfSeq: Int64? = nil) -> Records {
         Records {
-            try warned(
-                native.findVerified(
-                    collection: name, matching: Value.object(filter).json(), history: history, asOfSeq: asOfSeq))
+            try native.findVerified(collection: name, matching: Value.object(filter).json(), history: history, asOfSeq: asOfSeq)
         }
     }
 
     /// Returns the number of records of `filter`, and the sum of their field `sum`, verified like `findVerified`.
     public func countVerified(_ filter: Document, sum: String? = nil) async throws -> VerifiedCount {
         let text = try Value.object(filter).json()
-        return try await calls.away { try report(warned(native.countVerified(collection: name, matching: text, sum: sum))) }
-    }
-
-    /// Prints the new warnings of verified reads, and returns `result`.
-    func warned<T>(_ result: T) -> T {
-        for text in native.takeProofWarnings(collection: name) {
-            Warnings.shared.warn(message: text)
-        }
-        return result
+        return try await calls.away { try report(native.countVerified(collection: name, matching: text, sum: sum)) }
     }
 }
 

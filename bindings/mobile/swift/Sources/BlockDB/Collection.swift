@@ -290,12 +290,12 @@ public struct Collection: Sendable {
 
     /// Returns the newest revision of `key` after checking its proof. Fails with `unverified` without a verifier key.
     public func getVerified(_ key: String) async throws -> Record {
-        Record(try await calls.away { try warned(native.getVerified(collection: name, key: key)) })
+        Record(try await calls.away { try native.getVerified(collection: name, key: key) })
     }
 
     /// Returns the records after `after` up to `until`, after checking that all are proven and none is missing.
     public func scanVerified(after: Int64? = nil, until: Int64? = nil) -> Records {
-        Records { try warned(native.scanVerified(collection: name, after: after, until: until)) }
+        Records { try native.scanVerified(collection: name, after: after, until: until) }
     }
 
     /// Returns identity, settings and size.

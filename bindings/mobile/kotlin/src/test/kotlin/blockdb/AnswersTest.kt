@@ -51,6 +51,13 @@ class AnswersTest {
     }
 
     @Test
+    fun `a verified query warns of a type that its filter cannot match`() = withPayments { payments, _ ->
+        payments.insertMany(List(1100) { customer } + mapOf("customer" to true))
+        val warnings = warningsOf { assertEquals(1100, payments.findVerified(customer).toList().size) }
+        assertTrue("also has values of the type boolean" in warnings, warnings)
+    }
+
+    @Test
     fun `an answer of another form does not pass for records`() = withPayments { payments, key ->
         payments.insert(customer, key = "p-1")
         val totals = payments.proveFind(customer, totals = true)

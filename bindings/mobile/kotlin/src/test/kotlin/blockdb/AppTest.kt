@@ -13,9 +13,6 @@ import kotlinx.coroutines.runBlocking
 import kotlinx.coroutines.withTimeout
 import java.nio.file.Path
 import java.util.concurrent.locks.LockSupport
-import java.util.logging.Handler
-import java.util.logging.LogRecord
-import java.util.logging.Logger
 import kotlin.random.Random
 import kotlin.test.Test
 import kotlin.test.assertContains
@@ -190,20 +187,11 @@ class AppTest {
 
     @Test
     fun `the warning of a query goes to the logger`() = test { _ ->
-        val (logger, warnings) = Logger.getLogger("blockdb") to StringBuffer()
-        val handler = object : Handler() {
-            override fun publish(record: LogRecord) { warnings.append(record.message) }
-            override fun flush() = Unit
-            override fun close() = Unit
-        }
-        logger.addHandler(handler)
-        try {
+        val warnings = warningsOf {
             Database.open(":memory:").use { db ->
                 db.notes().insertMany(listOf("9", "10").map { mapOf("postage" to it) })
                 db.notes().find(sort = listOf("postage")).toList()
             }
-        } finally {
-            logger.removeHandler(handler)
         }
         assertContains(warnings, "\"postage\" is sorted by its characters")
     }

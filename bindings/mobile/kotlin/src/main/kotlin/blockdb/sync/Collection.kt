@@ -218,17 +218,11 @@ class Collection internal constructor(internal val native: NativeDatabase, val n
     fun verifyAgainst(note: String): AgainstReport = report(crossing { native.verifyAgainst(name, note) })
 
     /** See [blockdb.Collection.getVerified]. */
-    fun getVerified(key: String): Record = Record(crossing { warned(native.getVerified(name, key)) })
-
-    /** Logs the new warnings of verified reads, and returns [result]. */
-    private fun <T> warned(result: T): T {
-        native.takeProofWarnings(name).forEach { Warnings.warn(it) }
-        return result
-    }
+    fun getVerified(key: String): Record = Record(crossing { native.getVerified(name, key) })
 
     /** See [blockdb.Collection.scanVerified]. */
     fun scanVerified(after: Long? = null, until: Long? = null): Records =
-        Records { warned(native.scanVerified(name, after, until)) }
+        Records { native.scanVerified(name, after, until) }
 
     /** See [blockdb.Collection.makeProvable]. */
     fun makeProvable(index: String, sum: String? = null): IndexInfo =
@@ -251,13 +245,13 @@ class Collection internal constructor(internal val native: NativeDatabase, val n
     /** See [blockdb.Collection.findVerified]. */
     fun findVerified(filter: Map<String, Any?>, history: Boolean = false, asOfSeq: Long? = null): Records {
         val text = textOf(operands(filter))
-        return Records { warned(native.findVerified(name, text, history, asOfSeq)) }
+        return Records { native.findVerified(name, text, history, asOfSeq) }
     }
 
     /** See [blockdb.Collection.countVerified]. */
     fun countVerified(filter: Map<String, Any?>, sum: String? = null): VerifiedCount {
         val text = textOf(operands(filter))
-        return report(crossing { warned(native.countVerified(name, text, sum)) })
+        return report(crossing { native.countVerified(name, text, sum) })
     }
 
     /** See [blockdb.Collection.describe]. */
