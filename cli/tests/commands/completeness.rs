@@ -173,9 +173,26 @@ fn check_names_the_types_that_a_filter_cannot_match() {
     assert!(!warnings().contains("type"));
     put(&shell, "p-3", r#""customer":"17","day":"2026-01-06","amount":100"#);
     put(&shell, "p-4", r#""customer":17,"day":{"$timestamp":"2026-02-01T00:00:00Z"}"#);
+    // These values are not next to the range.
+    put(&shell, "p-5", r#""customer":17,"day":"2026-07-01","amount":1"#);
+    put(&shell, "p-6", r#""customer":17,"day":"2025-07-01","amount":1"#);
+    put(&shell, "p-7", r#""customer":17,"day":true,"amount":1"#);
     let printed = warnings();
     assert!(printed.contains(r#""customer" also has values of the type text"#), "{printed}");
+    assert!(printed.contains(r#""day" also has values of the type boolean"#), "{printed}");
     assert!(printed.contains(r#""day" also has values of the type timestamp"#), "{printed}");
+}
+
+#[test]
+#[cfg(unix)]
+fn verify_fails_if_it_cannot_build_large_maps() {
+    let shell = with_index("customer");
+    let line = format!("{{\"pixels\":\"{}\"}}\n", "x".repeat(12 << 20));
+    shell.write("large.jsonl", &line.repeat(3));
+    shell.ok("blockdb import pay large.jsonl && blockdb prove pay p-1 --newest -o a.answer");
+    let ran = shell.run("TMPDIR=$PWD/missing blockdb verify");
+    assert!(ran.status != 0 && ran.stderr.contains("TMPDIR can change"), "{ran:?}");
+    shell.ok("TMPDIR=$PWD blockdb verify");
 }
 
 #[test]

@@ -108,7 +108,15 @@ impl MapCheck {
             )
         };
         match check() {
-            // The ledger was read before, so this concerns the temporary folder, the archive, or a purge.
+            // The ledger was read before, so this concerns the temporary folder. Without it, no run may be called clean.
+            Err(error)
+                if matches!(error.code(), Code::StorageFailed | Code::StorageFull)
+                    && faults.is_empty()
+                    && report.faults.is_empty() =>
+            {
+                return Err(error);
+            }
+            // This concerns the archive, a purge, or a fault that the report has.
             Err(error) if error.code() != Code::Internal => {
                 let what = format!("its statements: {}", error.detail());
                 match expected {
