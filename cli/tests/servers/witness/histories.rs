@@ -342,7 +342,9 @@ fn required_witnesses_expose_a_refused_history_to_readers_that_remember_nothing(
     };
     assert_eq!(read("o-2"), (Ok(()), Some(2)));
     assert_eq!(watched.verify("--witnesses 1").status, 0);
-    assert_eq!(watched.monitor("--witnesses 1").status, 0);
+    let says_signed = |ran: &Ran| format!("{ran:?}").contains("have signed 1 of the logs");
+    let ran = watched.monitor("--witnesses 1");
+    assert!(ran.status == 0 && says_signed(&ran), "{ran:?}");
     watched.insert_forged(3..4);
     assert_eq!(read("o-3"), (Err(Code::Unverified), Some(2)));
 
@@ -354,6 +356,7 @@ fn required_witnesses_expose_a_refused_history_to_readers_that_remember_nothing(
     assert!(ran.status == 0 && ran.stdout.contains("add --witnesses 1"), "{ran:?}");
     for ran in [watched.verify("--witnesses 1"), watched.monitor("--witnesses 1")] {
         assert!(ran.status == 1 && ran.stderr.contains("refuse this history"), "{ran:?}");
+        assert!(!says_signed(&ran), "{ran:?}");
     }
     assert_eq!(watched.verify("--witnesses 2").status, 2);
 }
