@@ -46,7 +46,7 @@ QUEUES = {
     "rq": (
         "-m rq.cli worker --quiet --url {url}",
         "import redis, rq; queue = rq.Queue(connection=redis.from_url(url))\n"
-        "for key in keys: queue.enqueue('shop.order', key)",
+        "for key in keys: queue.enqueue('shop.order', key, retry=rq.Retry(5))",
     ),
 }
 CASES = [(name, place) for name in SERVERS for place in ("folder", "server")]
@@ -147,10 +147,13 @@ if IS_FULL:
 
         def has_line(address: str, count: int) -> bool:
             is_server = "://" in address
+            # A call can fail while the owner of the folder changes.
             with (
-                blockdb.connect(address) if is_server else blockdb.open(address, shared=True)
-            ) as db:
+                contextlib.suppress(blockdb.Error),
+                blockdb.connect(address) if is_server else blockdb.open(address, shared=True) as db,
+            ):
                 return bool(db.collections("logs")) and db["logs"].count() >= count
+            return False
 
         with shop(place, folder, python_path) as environment, running(redis, folder, environment):
             environment |= {"SHOP_CELERY": url} if name == "celery" else {}

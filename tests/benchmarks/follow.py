@@ -38,6 +38,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from datetime import datetime
 from pathlib import Path
+from typing import Any
 
 ROOT = Path(__file__).resolve().parents[2]
 COMMAND = os.environ.get("BLOCKDB_COMMAND", str(ROOT / "target/release/blockdb"))
@@ -150,6 +151,25 @@ class Source:
             "blockdb",
         )
 
+    def journal(self, query: dict[str, str]) -> list[dict[str, Any]]:
+        """The matching documents. There are none until `follow` has created the journal."""
+        words = ("--output", "json", "find", "postgres.blockdb", json.dumps(query))
+        found = subprocess.run(
+            (*self.blockdb, *words), capture_output=True, text=True, check=False
+        )
+        return [json.loads(it)["document"] for it in found.stdout.splitlines()]
+
+    def wait_for_copies(self, follower: subprocess.Popen[str]) -> None:
+        """The slot advances while tables are copied, so only the journal shows their end."""
+
+        def have_ended() -> bool:
+            time.sleep(1)
+            if follower.poll() is not None:
+                raise SystemExit("follow has ended")
+            return len(self.journal({"event": "snapshot"})) >= len(TABLES.split(","))
+
+        wait(have_ended)
+
     def end(self) -> str:
         """Writes a last row, and returns a position inside of its transaction."""
         return sql(
@@ -243,7 +263,7 @@ def table(head: list[str], rows: list[list[str]]) -> None:
 
 def measure(source: Source, subscriber: str, seconds: int, rows: int) -> None:
     with started(*source.follow) as follower:
-        wait(lambda: follower.poll() is not None or sql(source.url, ACTIVE) == "1")
+        source.wait_for_copies(follower)
         source.reach("blockdb", source.end(), follower)
     delay = ["`pgbench` at full speed", *live(source, seconds)]
 

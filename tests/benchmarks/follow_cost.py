@@ -19,15 +19,15 @@ from __future__ import annotations
 
 import argparse
 import itertools
-import json
 import signal
-import subprocess
+import sys
 import tempfile
 import time
 from pathlib import Path
 
 from follow import (
     ACTIVE,
+    PATIENCE_S,
     TABLES,
     Source,
     peak_mb,
@@ -57,16 +57,9 @@ AUDIT = """
 
 def copied(source: Source) -> tuple[int, bool]:
     """The accounts that the journal counts as copied, and whether their copy has ended."""
-
-    def find(query: dict[str, str]) -> list[int]:
-        words = ("--output", "json", "find", "postgres.blockdb", json.dumps(query))
-        found = subprocess.run(
-            (*source.blockdb, *words), capture_output=True, text=True, check=False
-        )
-        return [json.loads(it)["document"]["rows"] for it in found.stdout.splitlines()]
-
-    ended = find({"event": "snapshot", "collection": "pgbench_accounts"})
-    return max(ended or find({"$key": "copy.pgbench_accounts"}) or [0]), bool(ended)
+    ended = source.journal({"event": "snapshot", "collection": "pgbench_accounts"})
+    found = ended or source.journal({"$key": "copy.pgbench_accounts"})
+    return max((it["rows"] for it in found), default=0), bool(ended)
 
 
 def copy(source: Source, accounts: int, folder: Path) -> None:
@@ -79,7 +72,12 @@ def copy(source: Source, accounts: int, folder: Path) -> None:
         lock = "BEGIN; LOCK pgbench_accounts, pgbench_tellers; COMMIT"
         sql(source.url, change if number % 15 == 14 else lock)
         time.sleep(1)
-        return copied(source)
+        rows, has_ended = copied(source)
+        if number % 30 == 0:
+            print(f"{rows:,} rows are copied", file=sys.stderr)
+        if time.monotonic() - begun > PATIENCE_S:
+            raise SystemExit("the copy has not ended within an hour")
+        return rows, has_ended
 
     (folder / "waits.sql").write_text(WAITS)
     output = ("-o", str(folder / "waits"), "-f", str(folder / "waits.sql"))
@@ -95,16 +93,19 @@ def copy(source: Source, accounts: int, folder: Path) -> None:
                     raise SystemExit("follow has ended")
             memory.append(peak_mb(follower))
             follower.kill()
+        if before[1]:
+            raise SystemExit("the copy has ended before the kill; raise --scale")
         with started(*source.follow) as follower:
             while not (after := migrate())[1]:
-                if follower.poll() is not None or after[0] < before[0]:
+                # A read of the journal that has failed gives 0.
+                if follower.poll() is not None or 0 < after[0] < before[0]:
                     raise SystemExit("follow has ended, or has begun the copy again")
             seconds = time.monotonic() - begun
             if pgbench.poll() is not None or sampler.poll() is not None:
                 raise SystemExit("pgbench or the sampling has failed")
             pgbench.terminate()
             memory.append(peak_mb(follower))
-            print(run(*source.blockdb, "compare", source.url, "--name", "blockdb"))
+            source.reach("blockdb", source.end(), follower)
     longest = max(map(float, (folder / "waits").read_text().split()), default=0.0)
     peak = max(int(text.split()[0]) for text in memory)
     table(
@@ -120,6 +121,7 @@ def copy(source: Source, accounts: int, folder: Path) -> None:
             ]
         ],
     )
+    print(run(*source.blockdb, "compare", source.url, "--name", "blockdb"))
     if longest > WAIT_MS_MAX or peak > MEMORY_MB_MAX:
         raise SystemExit(f"the limits are {WAIT_MS_MAX} ms and {MEMORY_MB_MAX} MB")
 
@@ -131,7 +133,7 @@ def trigger(source: Source, seconds: int) -> None:
 
     rates = {"alone": measure()}
     with started(*source.follow) as follower:
-        wait(lambda: follower.poll() is not None or copied(source)[1])
+        source.wait_for_copies(follower)
         rates["`follow`, on the same machine"] = measure()
         source.reach("blockdb", source.end(), follower)
     wait(lambda: sql(source.url, ACTIVE) == "0")
