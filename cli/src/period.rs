@@ -3,6 +3,7 @@
 use std::ops::Deref;
 use std::sync::OnceLock;
 
+use blockdb::proof::answer::followed::GAPS;
 use blockdb::{Collection, LeftOut, Object, Result};
 use blockdb_transfer::period::COMMIT_TIME;
 use blockdb_transfer::{When, period};
@@ -76,7 +77,9 @@ impl EventPeriod {
             }
             _ => {}
         }
-        left_out.iter().for_each(|entry| note(format, &entry.message));
+        // `source::moment` has named the gaps, also with a server of an earlier version.
+        let others = left_out.iter().filter(|entry| entry.field != GAPS);
+        others.for_each(|entry| note(format, &entry.message));
     }
 }
 

@@ -89,7 +89,12 @@ impl Settings {
 
     /// Whether the collection follows a table of PostgreSQL.
     pub fn is_followed(&self) -> bool {
-        self.ended_field.as_deref() == Some(crate::proof::answer::followed::ENDED)
+        Self::marks_followed(self.ended_field.as_deref())
+    }
+
+    /// Whether this `ended_field` is the one that a follower sets.
+    pub(crate) fn marks_followed(ended_field: Option<&str>) -> bool {
+        ended_field == Some(crate::proof::answer::followed::ENDED)
     }
 
     /// Whether records would expire earlier with `retain_max_days` set to `days`.

@@ -20,6 +20,7 @@ use crate::api::info::SettingsInfo;
 use crate::api::operation::erased::{ErasureInfo, ListErased};
 use crate::api::place::{LogBound, Place};
 use crate::api::record::Record;
+use crate::collection::Settings;
 use crate::collection::query::FieldPath;
 use crate::document::{Object, Timestamp, Value};
 use crate::error::{Code, Error, Result};
@@ -166,7 +167,8 @@ impl Collection {
             Object::from_iter([("$gt", from as i64), ("$lt", last.revision as i64)]),
         );
         let settings = self.describe()?.settings;
-        let (ended, is_followed) = (ended_field(&settings)?, is_followed(&settings));
+        let ended = ended_field(&settings)?;
+        let is_followed = Settings::marks_followed(settings.ended_field.as_deref());
         for record in Revisions::new(self, between, LogBound::Open) {
             comparison.add(attribute(record?, is_followed)?)?;
         }
@@ -175,7 +177,8 @@ impl Collection {
 
     fn diff_of(&self, key: Option<&str>, after: LogBound, until: LogBound) -> Result<Diff> {
         let settings = self.describe()?.settings;
-        let (ended, is_followed) = (ended_field(&settings)?, is_followed(&settings));
+        let ended = ended_field(&settings)?;
+        let is_followed = Settings::marks_followed(settings.ended_field.as_deref());
         let asked =
             ListErased { by_key: true, key: key.map(str::to_owned), ..ListErased::default() };
         // The first page is read now, because this call refuses places of another log.
@@ -246,10 +249,6 @@ impl Collection {
             found => found,
         }
     }
-}
-
-fn is_followed(settings: &SettingsInfo) -> bool {
-    settings.ended_field.as_deref() == Some(followed::ENDED)
 }
 
 /// Gives a revision of a follower the time of PostgreSQL's commit, and the application's user.

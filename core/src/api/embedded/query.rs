@@ -5,7 +5,7 @@ use crate::api::embedded::ended::Ended;
 use crate::api::embedded::target::Target;
 use crate::api::engine::Records;
 use crate::api::find::{Explain, FindQuery, Page};
-use crate::api::place::LogBound;
+use crate::api::place::{LogBound, Place};
 use crate::api::record::Record;
 use crate::collection::query::{
     Aggregate, Aggregation, Cursor, LeftOut, Projection, Sort, Tally, query_hash,
@@ -24,6 +24,14 @@ fn view_of(target: Target<'_>, as_of: LogBound, all_revisions: bool) -> Result<V
     Ok(target.settled_as_of(Reach::Collection, as_of)?.with_all_revisions(all_revisions))
 }
 
+/// Warnings about the changes in PostgreSQL that a followed collection can lack at `as_of`.
+fn missing_at(target: Target<'_>, as_of: LogBound) -> Result<Vec<LeftOut>> {
+    match as_of {
+        LogBound::Place(Place::Time(time)) => target.view()?.missing_at(time),
+        _ => Ok(Vec::new()),
+    }
+}
+
 /// Finds the records that match.
 pub fn find(target: Target<'_>, query: &FindQuery) -> Result<Records> {
     let view = view_of(target, query.as_of, query.all_revisions)?;
@@ -36,6 +44,9 @@ pub fn count(target: Target<'_>, query: Option<&FindQuery>) -> Result<u64> {
     let as_of = query.map_or(LogBound::Open, |query| query.as_of);
     let all_revisions = query.is_some_and(|query| query.all_revisions);
     let view = view_of(target, as_of, all_revisions)?;
+    if let Some(tally) = query.and_then(|query| query.tally.as_ref()) {
+        tally.add(missing_at(target, as_of)?);
+    }
     let Some(asked) = query.filter(|query| !query.query.filter.is_all()) else {
         return Ended::of_query(&view, all_revisions)?.count(&view);
     };
@@ -60,7 +71,10 @@ pub fn aggregate(target: Target<'_>, given: &Aggregate) -> Result<(Vec<Document>
         limit: None,
         after_seq: None,
     };
-    view.aggregate(&aggregation, &Ended::query_in(&view, &query)?.filter)
+    let (groups, mut left_out) =
+        view.aggregate(&aggregation, &Ended::query_in(&view, &query)?.filter)?;
+    left_out.extend(missing_at(target, as_of)?);
+    Ok((groups, left_out))
 }
 
 /// Returns one page, from the snapshot of the first page.
@@ -182,6 +196,9 @@ impl Answer {
         let view = view.with_doubts(asked.tally.is_some());
         let query = Ended::query_in(&view, &asked.query)?;
         let found = view.find(&query)?;
+        if let Some(tally) = &asked.tally {
+            tally.add(missing_at(target, asked.as_of)?);
+        }
         let tally = asked.tally.clone().map(|tally| (tally, view, query.into_owned()));
         Ok(Answer {
             found,

@@ -1,15 +1,18 @@
 //! The times and gaps of a collection that follows PostgreSQL. A revision can be stored long after its commit there, but in the same
 //! order. So a binary search over the documents finds the state that the table had at a time.
 
+use crate::collection::query::LeftOut;
 use crate::document::{Document, Timestamp};
 use crate::error::Result;
 use crate::ledger::{Slot, StoredLeaf};
 use crate::proof::LeafKind;
-use crate::proof::answer::followed::{GAPS_KEY, Gap, committed};
+use crate::proof::answer::followed::{GAPS, GAPS_KEY, Gap, committed};
 use crate::shard::state::View;
 
 /// How far PostgreSQL's clock may be ahead. Older leaves are not searched, because they can be in the archive.
 const AHEAD_US_MAX: i64 = 24 * 3_600_000_000;
+/// The newest leaves in which [`View::followed_until`] looks for a revision. A whole log can be erased.
+const SEARCHED_LEAVES_MAX: usize = 10_000;
 
 impl View {
     /// Returns the end of the revisions that PostgreSQL had committed at `time`.
@@ -27,10 +30,34 @@ impl View {
         Ok(self.seq_at(time.micros().saturating_add(1))?.clamp(low, later))
     }
 
-    /// Returns when PostgreSQL committed the newest revision. `None` for any other collection.
+    /// Returns when PostgreSQL committed the newest revision. `None` for any other collection, and if the newest leaves have none.
     pub fn followed_until(&self) -> Result<Option<Timestamp>> {
         let end_seq = if self.descriptor.settings.is_followed() { self.end_seq } else { 0 };
-        Ok(self.first_committed((0..end_seq).rev())?.map(|(_, time)| time))
+        let newest = (0..end_seq).rev().take(SEARCHED_LEAVES_MAX);
+        Ok(self.first_committed(newest)?.map(|(_, time)| time))
+    }
+
+    /// Warnings about the changes that the state at `time` can lack. This view must be the newest one, because a gap is recorded
+    /// after it has begun.
+    pub(crate) fn missing_at(&self, time: Timestamp) -> Result<Vec<LeftOut>> {
+        if !self.descriptor.settings.is_followed() {
+            return Ok(Vec::new());
+        }
+        let name = &self.descriptor.name;
+        let created = Timestamp::from_micros(self.descriptor.created_us);
+        let gaps = self.gaps()?.into_iter().flat_map(|(_, gaps)| gaps);
+        let gaps = gaps.filter(|gap| gap.overlaps(time, time));
+        let mut messages: Vec<String> = gaps.map(|gap| format!("{name} has {gap}")).collect();
+        if time < created {
+            messages.push(format!("the history of {name} only begins at {created}"));
+        }
+        let entry = |message: String| LeftOut {
+            field: GAPS.to_owned(),
+            count: 0,
+            is_exact: false,
+            message,
+        };
+        Ok(messages.into_iter().map(entry).collect())
     }
 
     /// Returns the newest record that lists the gaps, and these gaps.

@@ -5,7 +5,7 @@ use blockdb::proof::answer::followed::{GAPS_KEY, Gap};
 use blockdb::proof::{Assessment, VerifierKeys};
 use blockdb::{
     Aggregate, AnswerOptions, Code, CollectionOptions, EraseOptions, ErasedRevisions,
-    ProveFindOptions, Timestamp, doc,
+    ProveFindOptions, Tally, Timestamp, doc,
 };
 use blockdb_postgres::{Origin, Progress, Settings, compare};
 use serde_json::json;
@@ -64,6 +64,19 @@ fn earlier_states_and_proofs_have_the_times_and_gaps_of_postgres() {
     drop(pair.resync("t"));
     assert_has(&warnings(within), &["t has a gap"]);
     assert_eq!(warnings(times[1]), "");
+    let early = Timestamp::from_micros(0);
+    for (time, expected) in [(within, "t has a gap"), (early, "only begins at"), (times[1], "")] {
+        let tallies: [Tally; 4] = Default::default();
+        let find = |at: usize| t.find(doc! {}).unwrap().as_of(time).tallying(&tallies[at]);
+        find(0).all().unwrap();
+        find(1).count().unwrap();
+        find(2).page(1, None).unwrap();
+        t.aggregate_tallying(&Aggregate::new().as_of(time), &tallies[3]).unwrap();
+        for entries in tallies.iter().map(Tally::take) {
+            assert_eq!(entries.len(), usize::from(!expected.is_empty()), "{entries:?}");
+            entries.iter().for_each(|entry| assert_has(&entry.message, &[expected]));
+        }
+    }
     let gaps = Gap::of_record(&t.get(GAPS_KEY).unwrap().unwrap().document).unwrap();
     assert!(matches!(gaps[..], [Gap { since: Some(_), until: Some(until) }] if until > within));
     assert_eq!(t.find(doc! {}).unwrap().count().unwrap(), 1);
