@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use blockdb::collection::query::{Encoded, Source};
 use blockdb::document::write_value_json;
 use blockdb::{Record, Timestamp};
 use datafusion::arrow::array::{
@@ -69,6 +70,9 @@ impl Batch {
                 }
                 (Origin::Time, Builder::Timestamp(times)) => {
                     times.append_value(record.timestamp.micros());
+                }
+                (Origin::EventTime, Builder::Timestamp(times)) => {
+                    times.append_option(event_micros(record, column)?);
                 }
                 (Origin::Document, builder) => drop(builder.push(record.document.as_bytes())?),
                 (_, _) if std::mem::take(found) => {}
@@ -181,6 +185,20 @@ fn micros(decoder: &mut Decoder<'_>) -> Option<i64> {
     decoder.map().ok()?;
     let mut part = || decoder.i64().and_then(|_| decoder.i64()).ok();
     part()?.checked_mul(1_000_000)?.checked_add(part()?)
+}
+
+/// The event time of a record, as queries read it. `None` if its field is missing or is not a time.
+fn event_micros(record: &Record, column: &Column) -> Outcome<Option<i64>> {
+    let Some(time) = &column.time else { return Ok(None) };
+    let source = Encoded {
+        key: &record.key,
+        seq: record.seq,
+        time_us: record.timestamp.micros(),
+        provenance: Default::default(),
+        document: &record.document,
+    };
+    let value = source.field(time.field())?.into_value();
+    Ok(time.read(&value).map(|read| read.micros()))
 }
 
 /// The error for a value that does not fit its column.

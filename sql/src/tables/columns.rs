@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use blockdb::collection::query::FieldPath;
+use blockdb::collection::query::{EventTime, FieldPath};
 use blockdb::{CollectionInfo, IntoFilter, Value, doc};
 use datafusion::arrow::datatypes::{DataType, Field, Schema, SchemaRef, TimeUnit};
 use tokio_util::sync::CancellationToken;
@@ -46,6 +46,7 @@ pub enum Origin {
     Revision,
     Actor,
     Transaction,
+    EventTime,
     Field,
     Document,
 }
@@ -57,6 +58,8 @@ pub struct Column {
     pub kind: Kind,
     /// Whether it is text, all sampled values are decimal numbers, and one has a point. Without one, they are often codes.
     pub is_decimal: bool,
+    /// How the collection reads the times of its events.
+    pub time: Option<Arc<EventTime>>,
 }
 
 const WHOLE: Kind = Kind::Integer { fits_float: true };
@@ -69,6 +72,8 @@ const ATTRIBUTES: [(&str, Origin, Kind); 6] = [
     ("_actor", Origin::Actor, Kind::Text),
     ("_transaction", Origin::Transaction, Kind::Text),
 ];
+/// The column after these, if the collection has a `time_field`.
+const EVENT_TIME: &str = "_event_time";
 /// The last column.
 const DOCUMENT: &str = "_document";
 
@@ -158,7 +163,10 @@ pub fn exact_float(integer: i64) -> Option<f64> {
 
 impl Column {
     pub fn is_nullable(&self) -> bool {
-        matches!(self.origin, Origin::Field | Origin::Actor | Origin::Transaction)
+        matches!(
+            self.origin,
+            Origin::Field | Origin::Actor | Origin::Transaction | Origin::EventTime
+        )
     }
 
     /// The name of the value in a query of BlockDB, if it has one.
@@ -174,14 +182,20 @@ impl Column {
             Origin::Field => {
                 return Some(FieldPath::from_names([&self.name]).to_string());
             }
-            Origin::Document => return None,
+            Origin::EventTime | Origin::Document => return None,
         };
         Some(own.to_owned())
     }
 
-    /// [`Column::path`] if BlockDB compares the values as SQL does. It does not compare their texts.
+    /// [`Column::path`] if BlockDB compares the values as SQL does. It does not compare their texts, and it compares
+    /// the values of the `time_field` as times.
     pub fn compared_path(&self) -> Option<String> {
-        self.path().filter(|_| !matches!(self.kind, Kind::Json | Kind::Mixed { .. }))
+        let path = self.path()?;
+        let is_time = self.time.as_ref().is_some_and(|time| time.field().as_str() == path.as_str());
+        match self.kind {
+            Kind::Json | Kind::Mixed { .. } => None,
+            kind => (kind == Kind::Timestamp || !is_time).then_some(path),
+        }
     }
 }
 
@@ -230,6 +244,7 @@ pub struct Sample {
     end_seq: u64,
     /// Whether records were left out.
     pub has_gaps: bool,
+    time: Option<Arc<EventTime>>,
 }
 
 impl Sample {
@@ -241,6 +256,7 @@ impl Sample {
         records_max: u64,
         stop: &CancellationToken,
     ) -> Outcome<()> {
+        self.time = info.settings.event_time()?;
         let schema = info.schema.as_ref().and_then(|it| it.source["properties"].as_object());
         for (name, schema) in schema.into_iter().flatten() {
             self.add(name, Kind::declared(schema), None);
@@ -297,13 +313,17 @@ impl Sample {
         let fields =
             self.fields.iter().map(|(name, values)| (name.as_str(), Origin::Field, *values));
         let own = ATTRIBUTES.map(|(name, origin, kind)| (name, origin, Values::new(kind)));
-        let all = own.into_iter().chain(fields);
+        let event = (EVENT_TIME, Origin::EventTime, Values::new(Kind::Timestamp));
+        let event = self.time.is_some().then_some(event);
+        let fields = fields.filter(|field| self.time.is_none() || field.0 != EVENT_TIME);
+        let all = own.into_iter().chain(event).chain(fields);
         all.chain([(DOCUMENT, Origin::Document, Values::new(Kind::Json))])
             .map(|(name, origin, values)| Column {
                 name: name.to_owned(),
                 origin,
                 kind: values.kind,
                 is_decimal: values.is_decimal(),
+                time: self.time.clone(),
             })
             .collect()
     }

@@ -7,7 +7,7 @@ use blockdb::{Object, Timestamp, Value};
 use datafusion::common::ScalarValue;
 use datafusion::logical_expr::{BinaryExpr, Expr, Like, Operator};
 
-use crate::tables::columns::{Column, Kind};
+use crate::tables::columns::{Column, Kind, Origin};
 
 /// The filter for `condition`, if BlockDB has one with the same meaning.
 pub fn translate(condition: &Expr, columns: &[Column]) -> Option<Object> {
@@ -74,6 +74,24 @@ pub fn translate(condition: &Expr, columns: &[Column]) -> Option<Object> {
         }
         _ => None,
     }
+}
+
+/// A filter that matches at least the rows of a limit on the event time. It also matches the elements of arrays, and
+/// compares nanoseconds, so DataFusion must check the condition again.
+pub fn of_event_time(condition: &Expr, columns: &[Column]) -> Option<Object> {
+    let Expr::BinaryExpr(BinaryExpr { left, op, right }) = condition else { return None };
+    let Expr::Column(named) = left.as_ref() else { return None };
+    let column =
+        columns.iter().find(|it| it.origin == Origin::EventTime && it.name == named.name)?;
+    let micros = value(right, column)?.as_timestamp()?.micros();
+    let (operator, micros) = match op {
+        Operator::Gt | Operator::GtEq => ("$gte", micros),
+        Operator::Lt | Operator::LtEq => ("$lt", micros + 1),
+        _ => return None,
+    };
+    let limit = Some(Timestamp::from_micros(micros)).filter(|it| it.has_text())?;
+    let range = object(operator, Value::Timestamp(limit));
+    Some(object(column.time.as_ref()?.field().as_str(), Value::Object(range)))
 }
 
 /// The filter that matches if all of `filters` do.

@@ -42,6 +42,17 @@ pub struct Table {
     pub time_zone: Arc<str>,
 }
 
+impl Table {
+    /// The filter for a condition, and whether it matches only the rows of the condition.
+    fn filter_of(&self, condition: &Expr) -> Option<(Object, TableProviderFilterPushDown)> {
+        if let Some(exact) = filter::translate(condition, &self.columns) {
+            return Some((exact, TableProviderFilterPushDown::Exact));
+        }
+        let wider = filter::of_event_time(condition, &self.columns)?;
+        Some((wider, TableProviderFilterPushDown::Inexact))
+    }
+}
+
 #[async_trait]
 impl TableProvider for Table {
     fn schema(&self) -> SchemaRef {
@@ -58,11 +69,11 @@ impl TableProvider for Table {
     ) -> Result<Vec<TableProviderFilterPushDown>> {
         let mut accepted = Vec::new();
         let answer = |condition: &&Expr| {
-            if let Some(filter) = filter::translate(condition, &self.columns) {
+            if let Some((filter, precision)) = self.filter_of(condition) {
                 accepted.push(filter);
                 // BlockDB limits the levels, conditions and lists of a filter.
                 if self.state.find(filter::all(accepted.clone())).is_ok() {
-                    return TableProviderFilterPushDown::Exact;
+                    return precision;
                 }
                 accepted.pop();
             }
@@ -95,7 +106,7 @@ impl TableProvider for Table {
             columns.extend(checked.cloned());
         }
         let filters = conditions.iter().map(|condition| {
-            filter::translate(condition, &self.columns).ok_or_else(|| {
+            self.filter_of(condition).map(|(filter, _)| filter).ok_or_else(|| {
                 Failure::new(state::INTERNAL, format!("the condition {condition} has no filter"))
             })
         });
@@ -162,7 +173,8 @@ impl Scan {
     /// The fields that a server must send, or nothing for whole documents. In a folder, selecting them is only more work.
     fn fields(&self) -> Vec<String> {
         let needed = self.columns.iter();
-        let needed = needed.filter(|it| matches!(it.origin, Origin::Field | Origin::Document));
+        let needed = needed
+            .filter(|it| matches!(it.origin, Origin::Field | Origin::EventTime | Origin::Document));
         match needed.map(Column::path).collect::<Option<Vec<_>>>() {
             Some(paths) if self.table.is_remote && paths.is_empty() => vec!["$key".to_owned()],
             Some(paths) if self.table.is_remote => paths,

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use blockdb::{CollectionOptions, Document, doc};
+use blockdb::{CollectionOptions, Document, Value, doc};
 
 use crate::site::{Site, refusal, rows};
 
@@ -350,4 +350,40 @@ fn a_stored_negative_zero_equals_zero() {
     assert_eq!(rows(&mut client, first), ["k0"]);
     let distinct = "select count(distinct f), array_agg(distinct f) from zeros";
     assert_eq!(rows(&mut client, distinct), ["1|{0}"]);
+}
+
+#[test]
+fn the_event_time_has_a_column_and_its_field_stays_text() {
+    let site = Site::new();
+    let bank = site.fill(
+        "bank",
+        &[
+            r#"{"booked": "14.03.2026"}"#,
+            r#"{"booked": "31.12.2025"}"#,
+            r#"{"booked": "2026-03-14T09:00:00.0000005Z"}"#,
+            r#"{"booked": "Total"}"#,
+        ],
+    );
+    let settings =
+        [("time_field", "booked"), ("time_format", "%d.%m.%Y"), ("time_zone", "Europe/Zurich")];
+    bank.configure(&settings.map(|(name, value)| (name.to_owned(), Value::from(value)))).unwrap();
+    let (_port, mut client) = site.client(&[]);
+    assert_eq!(
+        columns(&mut client, "bank"),
+        "_event_time timestamptz, booked text, _document text"
+    );
+    for (clauses, keys) in [
+        ("order by _event_time", "k1 k0 k2 k3"),
+        ("where _event_time = '2026-03-13 23:00'", "k0"),
+        ("where _event_time > '2026-03-13 23:00'", "k2"),
+        ("where _event_time between '2026-01-01' and '2026-03-14 09:00' order by 1", "k0 k2"),
+        ("where _event_time is null", "k3"),
+        ("where booked = '14.03.2026'", "k0"),
+        ("order by booked", "k0 k2 k1 k3"),
+    ] {
+        let found = rows(&mut client, &format!("select _key from bank {clauses}"));
+        assert_eq!(found.join(" "), keys, "{clauses}");
+    }
+    let plan = rows(&mut client, "explain select _key from bank where _event_time > '2026-01-01'");
+    assert!(plan.concat().contains("$gte"), "{plan:?}");
 }
