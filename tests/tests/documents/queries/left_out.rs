@@ -211,6 +211,22 @@ fn a_hold_protects_what_it_cannot_compare_until_a_change_of_the_event_time_is_co
 }
 
 #[test]
+fn a_day_for_timestamps_is_held_and_matches_after_the_advice_is_followed() {
+    let db = Db::open(":memory:").unwrap();
+    let records = of_values(&db, r#"[{"$timestamp":"2026-03-14T09:00:00Z"}]"#, &[]);
+    let filters = [r#"{"v":{"$lte":"2026-03-14"}}"#, r#"{"v":"2026-03-14"}"#];
+    for filter in filters {
+        let notes = records.find(json(filter)).unwrap().notes(false).unwrap();
+        assert!(notes[0].ends_with("time_field=v and a time_zone"), "{notes:?}");
+        let held = of_values(&db, r#"[{"$timestamp":"2026-03-14T09:00:00Z"}]"#, &[]);
+        held.hold("case", &[], Some(&json(filter))).unwrap();
+        assert!(is_held(&held, "0"), "{filter}");
+    }
+    records.configure(&[("time_field".to_owned(), "v".into())]).unwrap();
+    assert_eq!(filters.map(|filter| found(&records, filter, "$seq").0), ["0", "0"]);
+}
+
+#[test]
 fn functions_reach_into_arrays_and_a_field_inside_another_keeps_its_dots() {
     let db = Db::open(":memory:").unwrap();
     let records = of_values(&db, r#"[[{"n":5},{"n":7},{}], [{"n":5}]]"#, &[]);

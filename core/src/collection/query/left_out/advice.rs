@@ -93,7 +93,13 @@ fn of_test(field: &str, test: &Test, value: &Value) -> String {
     };
     let has_time = operands.iter().any(|it| Unfit::Times.has(it) || it.as_timestamp().is_some());
     let is_moment = !Reading::Time.read(value).is_null();
+    // No single timestamp can replace a whole day.
+    let mut spans = operands.iter().filter_map(Value::as_str).filter_map(time::local_span);
+    let has_day = spans.any(|(first, last)| first < last);
     match operands.iter().flat_map(other_forms).find(fits) {
+        _ if has_day && value.as_timestamp().is_some() => format!(
+            "a day has no time zone, so give times with an offset, or configure the collection with time_field={field} and a time_zone"
+        ),
         _ if Unfit::Times.has(value) && !is_moment => name_as_time(field, value),
         Some(other) => format!("write the operand as {}", json(&other)),
         None if has_time && is_moment => format!("name the field as \"$time({field})\""),
