@@ -1,8 +1,12 @@
 """Queries warn of the values that they cannot compare, sort or add."""
 
 from collections.abc import Callable
-from datetime import datetime, timezone
+from dataclasses import dataclass
+from datetime import date, datetime, timezone
+from decimal import Decimal
+from typing import Annotated
 
+import pydantic
 import pytest
 
 import blockdb
@@ -32,3 +36,38 @@ def test_times_without_an_offset_are_read_in_the_zone_of_the_collection(
     events = db.create_collection("events", time_field="at", time_zone="Europe/Zurich")
     events.insert_many({"at": f"2026-03-11T{hour}:30:00"} for hour in ("09", "10"))
     assert events.count({"at": {"$gte": datetime(2026, 3, 11, 9, tzinfo=timezone.utc)}}) == 1
+
+
+@dataclass
+class Fee:
+    amount: Decimal
+
+
+class Order(pydantic.BaseModel):
+    total: Annotated[Decimal, pydantic.Field(gt=0)] | None = pydantic.Field(alias="sum")
+    fee: Fee
+
+
+@pytest.mark.filterwarnings("error")
+def test_a_decimal_of_a_model_is_sorted_by_its_value(db: blockdb.Database) -> None:
+    orders = db.create_collection("orders", Order)
+    for text in ("9.50", "1200.00", "25.00"):
+        orders.insert({"sum": text, "fee": {"amount": text}}, key=text)
+    assert [it.key for it in orders.find(sort="-sum")] == ["1200.00", "25.00", "9.50"]
+    assert [it.key for it in orders.find(sort="fee.amount")] == ["9.50", "25.00", "1200.00"]
+    with db.begin() as tx:
+        assert next(iter(tx.collection("orders", Order).find(sort="-sum"))).key == "1200.00"
+
+
+def test_a_date_for_timestamps_warns_also_in_a_verified_count() -> None:
+    march = {"at": {"$gte": date(2026, 3, 1)}}
+    # A database in memory trusts its own key.
+    with blockdb.open(":memory:") as db:
+        events = db.create_collection("events", provable=True)
+        events.create_index("by_time", "at")
+        events.make_provable("by_time")
+        events.insert({"at": datetime(2026, 3, 14, 9, tzinfo=timezone.utc)})
+        with pytest.warns(blockdb.QueryWarning, match="cannot compare 1 record"):
+            events.count(march)
+        with pytest.warns(blockdb.ProofWarning, match="values of the type timestamp"):
+            events.count_verified(march)

@@ -18,7 +18,7 @@ from blockdb.errors import DuplicateKey, Erased, NotFound
 from blockdb.groups import Groups, described
 from blockdb.models import reader
 from blockdb.receipts import ProofWarning, _verified
-from blockdb.records import Find, Records, Watch, moment, names
+from blockdb.records import Find, Records, Watch, moment, names, order
 from blockdb.results.changes import change_of
 from blockdb.settings import Settings
 from blockdb.transaction import Transaction, transact
@@ -337,7 +337,7 @@ class Collection(Generic[D]):
         ['e-2', 'e-1']
         """
         past = moment(as_of, as_of_seq)
-        sort, fields = names("sort", sort), names("fields", fields)
+        sort, fields = order(self._kind, sort), names("fields", fields)
         return Find(self._native, self.name, filter, sort, fields, limit, past, all_revisions)
 
     def find_one(

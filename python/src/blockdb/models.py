@@ -16,7 +16,7 @@ from enum import Enum
 from ipaddress import IPv4Address, IPv6Address
 from pathlib import PurePath
 from types import UnionType
-from typing import Any, Union, get_args, get_origin, get_type_hints
+from typing import Annotated, Any, Union, get_args, get_origin, get_type_hints
 from uuid import UUID
 
 from blockdb import _native
@@ -134,6 +134,33 @@ def operand(value: Any) -> Any:
     if isinstance(value, (UUID, date, IPv4Address, IPv6Address, PurePath)):
         return str(value)
     return value.value if isinstance(value, Enum) else fields(value)
+
+
+def sort_key(model: type[Any] | None, key: str) -> str:
+    """Returns a key of a sort. A `Decimal` is stored as text, so its field is read as a number."""
+    if model is None or not isinstance(key, str):
+        return key
+    sign, path = ("-", key[1:]) if key.startswith("-") else ("", key)
+    kind: Any = model
+    for name in path.split("."):
+        kind = _bare(_stored_kinds(kind).get(name))
+    return f"{sign}$number({path})" if kind is Decimal else key
+
+
+def _stored_kinds(kind: Any) -> dict[str, Any]:
+    """The field types of a pydantic model or a dataclass, by their names in a document."""
+    if hasattr(kind, "model_fields"):
+        declared = kind.model_fields.items()
+        return {it.serialization_alias or name: it.annotation for name, it in declared}
+    return _kinds(kind)[0] if isinstance(kind, type) and dataclasses.is_dataclass(kind) else {}
+
+
+def _bare(kind: Any) -> Any:
+    """Returns a type without `Annotated` and without `| None`."""
+    origin, parts = get_origin(kind), get_args(kind)
+    if origin is Annotated:
+        return _bare(parts[0])
+    return _bare(_member(parts, None)) if origin is Union or origin is UnionType else kind
 
 
 def _storable(value: Any) -> Any:

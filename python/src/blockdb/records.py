@@ -18,6 +18,7 @@ from blockdb._calls import then
 from blockdb._native import Record
 from blockdb._types import D
 from blockdb.errors import Error, InvalidArgument
+from blockdb.models import sort_key
 from blockdb.parquet import CHUNK_ROWS, ParquetFile
 from blockdb.tables import ArrowStream
 
@@ -49,6 +50,12 @@ def names(name: str, given: str | Iterable[str]) -> list[str]:
             f"{name} must be a str or a list of str, got a mapping{forms.get(name, '')}"
         )
     return list(given) if isinstance(given, Iterable) else given
+
+
+def order(model: type[Any] | None, sort: str | Iterable[str]) -> list[str]:
+    """Like `names`, for the argument `sort` of a collection with this model."""
+    keys = names("sort", sort)
+    return [sort_key(model, key) for key in keys] if isinstance(keys, list) else keys
 
 
 class Records(Generic[D]):

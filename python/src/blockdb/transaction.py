@@ -13,7 +13,7 @@ from blockdb._update import Update, refuse_unfinished
 from blockdb.errors import Erased, Error, InvalidArgument, NotFound
 from blockdb.groups import Groups, described
 from blockdb.models import reader
-from blockdb.records import Records, names
+from blockdb.records import Records, names, order
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -176,7 +176,7 @@ class TransactionCollection(Generic[D]):
 
     def __init__(self, native: _native.Transaction, name: str, model: type[D] | None) -> None:
         self._native = native
-        self._model = reader(model)
+        self._kind, self._model = model, reader(model)
         self.name = name
 
     def insert(self, document: D | Mapping[str, Any], key: str | None = None) -> str:
@@ -266,7 +266,7 @@ class TransactionCollection(Generic[D]):
     ) -> Records[Any]:
         """Returns the records that match a filter, like `Collection.find`."""
         answer = self._native.find(
-            self.name, filter, names("sort", sort), names("fields", fields), limit, self._model
+            self.name, filter, order(self._kind, sort), names("fields", fields), limit, self._model
         )
         return Records(answer, f"find in {self.name}: {filter or {}}")
 
