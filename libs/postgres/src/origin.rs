@@ -57,7 +57,7 @@ impl Origin {
 
     /// The time of the last commit that the follower has passed, in any table.
     fn reached(&self) -> Result<Option<Timestamp>> {
-        let mut reached = permitted(periods::newest(&self.collection))?;
+        let mut reached = permitted(periods::newest(&self.collection, None))?;
         let names = permitted(self.db.collections(""))?.into_iter().map(|info| info.name);
         for name in names.filter(|name| name.contains("postgres.")) {
             let journal = match Journal::load(&self.db, name) {

@@ -119,7 +119,11 @@ pub(super) fn prepare<'a>(
             Some(reason) => {
                 log.notes
                     .push(format!("recorded a gap in {}, because {reason}", followed.collection));
-                log.events.push(Event::gap(&followed, &reason));
+                let event = Event::gap(&followed, &reason);
+                log.events.push(match replication.fork(&catalog.server, &journal) {
+                    Some(fork) => event.with("fork", fork.to_string()),
+                    None => event,
+                });
                 followed.read_again(Rows::AfterGap);
             }
             None if resync => followed.audit(),

@@ -35,10 +35,15 @@ impl Replication {
         Ok(Replication { name, slot, publication, wal_end: server::wal_end(sql)?, timelines })
     }
 
+    /// The position from which the server has other WAL than the one that the history has followed.
+    pub fn fork(&self, server: &Server, journal: &Journal<'_>) -> Option<Lsn> {
+        let fork = timeline::fork(&journal.source.timelines, &self.timelines);
+        fork.filter(|_| journal.source.identity == server.identity)
+    }
+
     /// Why the history cannot continue on a server that was promoted since. Such a gap needs no person.
     pub fn failover_gap(&self, server: &Server, journal: &Journal<'_>) -> Option<String> {
-        let fork = timeline::fork(&journal.source.timelines, &self.timelines);
-        let fork = fork.filter(|_| journal.source.identity == server.identity)?;
+        let fork = self.fork(server, journal)?;
         let stored = journal.position.lsn?;
         // A part of a transaction is stored before the position passes its commit.
         if fork < stored || journal.position.partial.is_some_and(|partial| fork <= partial.lsn) {

@@ -7,6 +7,7 @@ use blockdb::{Code, Collection, Db, Object, OperationList, Result, Timestamp, Va
 
 use super::revision::document;
 use super::target;
+use crate::lsn::Lsn;
 
 /// Each revision has the whole list. Beyond this length, the oldest gaps are joined.
 const GAPS_MAX: usize = 32;
@@ -19,15 +20,24 @@ pub(crate) fn read(collection: &Collection) -> Result<Vec<Gap>> {
     }
 }
 
-/// When PostgreSQL committed the newest revision.
-pub(crate) fn newest(collection: &Collection) -> Result<Option<Timestamp>> {
+/// When PostgreSQL committed the newest revision. Those from `fork` on do not count, because the promoted server lacks them.
+pub(crate) fn newest(collection: &Collection, fork: Option<Lsn>) -> Result<Option<Timestamp>> {
     let revisions = collection.find(doc! { "_change.time": { "$exists": true } })?;
-    let last = revisions.all_revisions(true).sort("-$seq")?.limit(1).all()?.pop();
-    last.map_or(Ok(None), |record| committed(&record.document))
+    for record in revisions.all_revisions(true).sort("-$seq")?.iter()? {
+        let revision = record?.document;
+        if fork.is_none() || position(revision.get("_change.lsn")?.as_ref()) < fork {
+            return committed(&revision);
+        }
+    }
+    Ok(None)
 }
 
-/// Adds the revisions for `events`. A `gap` begins at the newest revision, unless its field `since` is null. It ends at the `time` of the
-/// next `snapshot`.
+fn position(value: Option<&Value>) -> Option<Lsn> {
+    value?.as_str()?.parse().ok()
+}
+
+/// Adds the revisions for `events`. A `gap` begins at the newest revision before its `fork`, unless its field `since` is null. It ends at
+/// the `time` of the next `snapshot`.
 pub(super) fn revise(db: &Db, events: &[Object], writes: &mut OperationList) -> Result<()> {
     let name_of = |event| Object::get(event, "collection").and_then(Value::as_str);
     for name in events.iter().filter_map(name_of).collect::<BTreeSet<_>>() {
@@ -39,10 +49,14 @@ pub(super) fn revise(db: &Db, events: &[Object], writes: &mut OperationList) -> 
         let mut gaps = known.clone();
         for event in events.iter().filter(|event| name_of(*event) == Some(name)) {
             let open = gaps.last_mut().filter(|gap| gap.until.is_none());
+            let since = || match event.contains("since") {
+                true => Ok(None),
+                false => newest(&collection, position(event.get("fork"))),
+            };
             match (event.get("event").and_then(Value::as_str), open) {
-                (Some("gap"), None) => {
-                    let since = if event.contains("since") { None } else { newest(&collection)? };
-                    gaps.push(Gap { since, until: None });
+                (Some("gap"), None) => gaps.push(Gap { since: since()?, until: None }),
+                (Some("gap"), Some(gap)) if event.contains("fork") => {
+                    gap.since = gap.since.min(since()?)
                 }
                 (Some("snapshot"), Some(gap)) => {
                     gap.until = event.get("time").and_then(Value::as_timestamp)

@@ -1,22 +1,23 @@
 //! Random writes, migrations, outages, failovers and erasures. A trigger records each write, and the history must agree
 //! with it outside of recorded gaps. `BLOCKDB_FOLLOW_SECONDS=3600` continues for an hour, and `BLOCKDB_SEED` sets the seed.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use blockdb::host::simulated::Dice;
-use blockdb::{Code, EraseOptions, ErasedRevisions};
+use blockdb::proof::answer::followed::{GAPS_KEY, Gap, committed};
+use blockdb::{Code, EraseOptions, ErasedRevisions, Timestamp};
 use blockdb_postgres::client::Connection;
 
 use super::{LARGE, Pair, Running};
 use crate::server::Server;
 
 /// Each write gives `n` a new number. The application leaves the rows of `a` from 1000 on alone.
-const SCHEMA: &str = "CREATE SCHEMA audit; CREATE TABLE audit.writes (n bigint);
+const SCHEMA: &str = "CREATE SCHEMA audit; CREATE TABLE audit.writes (n bigint, name text, at timestamptz);
     CREATE FUNCTION audit.note() RETURNS trigger LANGUAGE plpgsql
-        AS 'BEGIN INSERT INTO audit.writes VALUES (NEW.n); RETURN NULL; END';
+        AS 'BEGIN INSERT INTO audit.writes VALUES (NEW.n, TG_TABLE_NAME, clock_timestamp()); RETURN NULL; END';
     CREATE TABLE a (id int PRIMARY KEY, n bigint, body text, v int DEFAULT 0); CREATE TABLE b (LIKE a INCLUDING ALL);
     INSERT INTO a SELECT generate_series(1000, 2500), 0;
     CREATE TRIGGER note AFTER INSERT OR UPDATE ON a FOR EACH ROW EXECUTE FUNCTION audit.note();
@@ -166,22 +167,33 @@ impl World {
         }
     }
 
-    /// The numbers that only the trigger or only the history has, among the revisions after `sizes`.
-    fn disagreements(&self, first: u64, sizes: [u64; 2]) -> Vec<u64> {
-        let written = self.pair.sql(&format!("SELECT n FROM audit.writes WHERE n >= {first}"));
-        let written: BTreeSet<u64> = written.lines().map(|n| n.parse().unwrap()).collect();
-        let mut stored = BTreeSet::new();
-        for (name, size) in ["a", "b"].into_iter().zip(sizes) {
-            for record in self.pair.db.collection(name).changes(size - 1, None).unwrap() {
-                let revision = super::json(&record.unwrap());
-                if let Some(n) =
-                    revision["n"].as_u64().filter(|_| revision["_change"]["op"] != "snapshot")
-                {
-                    assert!(stored.insert(n), "{n} is stored twice");
+    /// The numbers that only the trigger or only the history of a table has after `size` leaves, and that no gap explains.
+    fn disagreements(&self, name: &str, first: u64, size: u64) -> Vec<u64> {
+        let written = self.pair.sql(&format!(
+            "SELECT n || ' ' || (extract(epoch FROM at) * 1000000)::bigint FROM audit.writes \
+             WHERE n >= {first} AND name = '{name}'"
+        ));
+        let written = written.lines().map(|line| line.split_once(' ').unwrap());
+        let mut alone: BTreeMap<u64, Timestamp> = written
+            .map(|(n, at)| (n.parse().unwrap(), Timestamp::from_micros(at.parse().unwrap())))
+            .collect();
+        let (collection, mut stored) = (self.pair.db.collection(name), BTreeSet::new());
+        for record in collection.changes(size - 1, None).unwrap() {
+            let record = record.unwrap();
+            let revision = super::json(&record);
+            if let Some(n) =
+                revision["n"].as_u64().filter(|_| revision["_change"]["op"] != "snapshot")
+            {
+                assert!(stored.insert(n), "{n} is stored twice");
+                if alone.remove(&n).is_none() {
+                    alone.insert(n, committed(&record.document).unwrap().unwrap());
                 }
             }
         }
-        written.symmetric_difference(&stored).copied().collect()
+        let gaps = collection.get(GAPS_KEY).unwrap();
+        let gaps = gaps.map_or(Vec::new(), |it| Gap::of_record(&it.document).unwrap());
+        alone.retain(|_, time| !gaps.iter().any(|gap| gap.overlaps(*time, *time)));
+        alone.into_keys().collect()
     }
 }
 
@@ -226,9 +238,10 @@ fn the_history_agrees_with_a_trigger_outside_of_recorded_gaps() {
             "{}",
             running.notes()
         );
-        if gaps(&world.pair) == gaps_before {
-            assert_eq!(world.disagreements(first, sizes), [0; 0], "{}", running.notes());
-        } else {
+        for (name, size) in ["a", "b"].into_iter().zip(sizes) {
+            assert_eq!(world.disagreements(name, first, size), [0; 0], "{}", running.notes());
+        }
+        if gaps(&world.pair) != gaps_before {
             assert_eq!(trouble, Trouble::LossyFailover, "{}", running.notes());
         }
         for key in &world.erased {
