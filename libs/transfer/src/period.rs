@@ -224,7 +224,7 @@ impl Period {
 }
 
 /// The event time of a collection. `None` if it has none, or if the caller may not see its settings.
-fn event_time(collection: &Collection) -> Result<Option<Arc<EventTime>>> {
+pub(crate) fn event_time(collection: &Collection) -> Result<Option<Arc<EventTime>>> {
     match collection.describe() {
         Err(error) if error.code() == Code::PermissionDenied => Ok(None),
         info => info?.settings.event_time(),

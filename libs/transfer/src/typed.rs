@@ -16,7 +16,7 @@ use blockdb::collection::query::{Filter, Target};
 use blockdb::{Error, Object, Result, Value};
 
 pub use self::value::word_hint;
-use self::value::{is_day, starts_with_digit};
+use self::value::{hour_digits, is_day, starts_with_digit};
 
 /// The length of a typed query.
 const BYTES_MAX: usize = 4096;
@@ -25,9 +25,10 @@ const TERMS_MAX: usize = 64;
 /// Parentheses and negations in each other. The filter then stays within its own limit.
 const DEPTH_MAX: usize = 8;
 /// The operators after a field, and those of filters. Longer ones come first.
-const OPERATORS: [(&str, &str); 10] = [
+const OPERATORS: [(&str, &str); 11] = [
     ("==", "$in"),
     ("=~", "$regex"),
+    ("!~", "$not"),
     ("<>", "$nin"),
     (">=", "$gte"),
     ("<=", "$lte"),
@@ -42,6 +43,8 @@ const OPERATORS: [(&str, &str); 10] = [
 pub trait Names {
     /// Whether a record has this field.
     fn has_field(&self, path: &str) -> Result<bool>;
+    /// Whether this field is the event time of the collection.
+    fn is_event_time(&self, path: &str) -> Result<bool>;
     /// Whether a record has this key, and a search for `words` would miss the record.
     fn has_hidden_key(&self, key: &str, words: &Object) -> Result<bool>;
 }
@@ -134,6 +137,7 @@ impl<'t> Parser<'t> {
         // `--force` is a word.
         let is_word = |it: char| it == '-' || it.is_whitespace();
         let negated = self.rest.strip_prefix('-').filter(|rest| !rest.starts_with(is_word));
+        let negated = negated.or(self.condition_after_not()?);
         if negated.is_some() || self.take_keyword("NOT") {
             self.rest = negated.unwrap_or(self.rest);
             return Ok(one("$not", self.part(depth + 1)?));
@@ -144,6 +148,14 @@ impl<'t> Parser<'t> {
         let unclosed = || Error::invalid("the query has a ( without a )");
         (self.rest, self.open) = (self.rest.strip_prefix(')').ok_or_else(unclosed)?, self.open - 1);
         Ok(filter)
+    }
+
+    /// The text after a `not` in lower case, if it begins with a condition on a field.
+    fn condition_after_not(&self) -> Result<Option<&'t str>> {
+        let Some(rest) = self.rest.strip_prefix("not ") else { return Ok(None) };
+        let (name, _) = rest.split_once([':', '=', '!', '<', '>']).unwrap_or_default();
+        let field = name.trim_matches([' ', '(']);
+        Ok((is_name(field) && self.names.has_field(field)?).then_some(rest))
     }
 
     fn is_at_end(&mut self) -> bool {
@@ -223,8 +235,9 @@ impl<'t> Parser<'t> {
         if Phrase::all_in(&word).is_empty() {
             return Err(Error::invalid(format!("{word:?} has no letters or digits to search for")));
         }
+        let apart = || format!("{word} was searched in all fields, as a term of its own");
+        self.hints.extend(word_hint(&word).or_else(|| self.follows_field.then(apart)));
         self.follows_field = false;
-        self.hints.extend(word_hint(&word));
         anywhere(&word, self.names)
     }
 
@@ -238,9 +251,9 @@ impl<'t> Parser<'t> {
         }
         let mut word = self.take_word();
         let after = self.rest.trim_start();
-        if is_day(&word) && starts_with_digit(after) && after.get(2..3) == Some(":") {
+        if let Some(digits) = hour_digits(after).filter(|_| is_day(&word)) {
             self.rest = after;
-            word = format!("{word}T{}", self.take_word());
+            word = format!("{word}T{}{}", "0".repeat(2 - digits), self.take_word());
         }
         if word.is_empty() || word.starts_with('(') {
             return Err(Error::invalid(format!(
@@ -249,6 +262,16 @@ impl<'t> Parser<'t> {
         }
         if word.starts_with(['[', '{']) && after.starts_with("TO ") {
             return Err(Error::invalid(format!("write a range as {field}>=a {field}<=b")));
+        }
+        if operator != "$regex" && operator != "$not" && value::starts_with_operator(&word) {
+            return Err(Error::invalid(format!(
+                "{field}{sign}{word} has an unknown operator; use : = != > >= < <= =~ or !~, or put the value into quotes"
+            )));
+        }
+        if let Some(period) = value::period(field, operator, &word)
+            && self.names.is_event_time(field)?
+        {
+            return Ok(period);
         }
         self.hints.extend(value::hint(field, operator, &word));
         value::condition(field, operator, &word)

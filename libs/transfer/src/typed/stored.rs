@@ -17,6 +17,10 @@ impl Names for Collection {
         Ok(newest(joined("$and", conditions))?.is_some())
     }
 
+    fn is_event_time(&self, path: &str) -> Result<bool> {
+        Ok(crate::period::event_time(self)?.is_some_and(|time| time.field().as_str() == path))
+    }
+
     fn has_hidden_key(&self, key: &str, words: &Object) -> Result<bool> {
         Filter::parse(words)?;
         let filter = joined("$and", vec![one("$key", key), one("$not", words.clone())]);

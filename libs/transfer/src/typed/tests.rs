@@ -1,5 +1,5 @@
 use blockdb::host::simulated::Dice;
-use blockdb::{Code, Db, doc};
+use blockdb::{Code, CollectionOptions, Db, doc};
 
 use super::*;
 
@@ -58,6 +58,14 @@ fn a_typed_query_finds_the_records_that_it_means() {
         ("at > 2026-03-14 09:00", "d"),
         ("at > 2026-03-14 10:00", ""),
         (r"C:\\Temp\\a", "d"),
+        (r"f=C:\\Temp\\*", "d"),
+        (r"f:c:\\*\\a", "d"),
+        ("at > 2026-03-14 9:00", "d"),
+        ("user=null", "d"),
+        ("user!=\"\"", "S-107 b c"),
+        ("ok=False", "S-107"),
+        ("user!~^a user:*", "c"),
+        ("user:* and not user:ada", "c"),
     ] {
         let filter = parse(query, &events).unwrap().filter;
         let found = events.find(filter).unwrap().sort("$seq").unwrap().all().unwrap();
@@ -66,12 +74,43 @@ fn a_typed_query_finds_the_records_that_it_means() {
     assert!(parse("usr:ada", &events).unwrap().hints[0].contains("no record has a field \"usr\""));
 }
 
+#[test]
+fn a_period_of_the_event_time_is_the_same_in_every_notation() {
+    let db = Db::open(":memory:").unwrap();
+    let options =
+        CollectionOptions::new().set("time_field", "at").set("time_format", "%d.%m.%Y %H:%M:%S");
+    let events = db.create_collection("events", options.set("time_zone", "Europe/Zurich")).unwrap();
+    for (key, at) in
+        [("a", "14.03.2026 09:30:20"), ("b", "2026-03-14T23:30:00Z"), ("c", "31.12.2025 09:30:00")]
+    {
+        events.insert((key, doc! { "at": at })).unwrap();
+    }
+    for (query, expected) in [
+        ("at=2025", "c"),
+        ("at:2026-03", "ab"),
+        ("at:2026-03-14", "a"),
+        ("at=2026-03-15*", "b"),
+        ("at!=2026-03-14", "bc"),
+        ("at:2026-03-14T09*", "a"),
+        ("at:2026-03-14 9:30", "a"),
+        ("at:\"2026-03-15 00:30\"", "b"),
+    ] {
+        let filter = parse(query, &events).unwrap().filter;
+        let found = events.find(filter).unwrap().sort("$seq").unwrap().all().unwrap();
+        assert_eq!(String::from_iter(found.iter().map(|it| &*it.key)), expected, "{query}");
+    }
+}
+
 /// A collection with the field `a` and the key `k`.
 struct Small;
 
 impl Names for Small {
     fn has_field(&self, path: &str) -> Result<bool> {
         Ok(path == "a")
+    }
+
+    fn is_event_time(&self, _: &str) -> Result<bool> {
+        Ok(true)
     }
 
     fn has_hidden_key(&self, key: &str, _: &Object) -> Result<bool> {
@@ -92,6 +131,12 @@ fn a_malformed_or_large_query_is_refused_with_the_reason() {
         ("a:[1 TO 5]", "a>=a a<=b"),
         ("a > 100,000", "neither a number"),
         ("a > 5k", "neither a number"),
+        ("a > 100_000", "neither a number"),
+        ("a > 9:30", "neither a number"),
+        ("a >= 10.0.0.0", "name a network"),
+        ("a=>400", "unknown operator"),
+        ("a!==200", "unknown operator"),
+        ("a:!200", "unknown operator"),
         ("a > now-1h", "neither a number"),
         (&"x".repeat(BYTES_MAX + 1), "length"),
         (&"x ".repeat(TERMS_MAX + 1), "terms"),
@@ -108,6 +153,11 @@ fn a_query_that_may_mean_something_else_has_a_hint() {
         ("x or y", "OR, AND and NOT"),
         ("a IN (1, 2)", "searched as a word"),
         ("a:1,2", "use OR"),
+        ("a:400..499", "ranges need"),
+        ("a=~/x/", "no / around"),
+        ("a>1 MB", "term of its own"),
+        ("a:\"10.0.0.0/8\"", "as it is written"),
+        ("2026-03-14", "FIELD:2026-03-14"),
         ("a=exchange", "exact case"),
         ("72.50", "search for 72.5"),
         ("Get*Policy", "FIELD:Get*Policy"),

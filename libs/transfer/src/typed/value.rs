@@ -23,22 +23,23 @@ pub(super) fn condition(field: &str, operator: &str, word: &str) -> Result<Objec
     let (is_text, is_bare) =
         (target.field().is_some_and(|it| it.reading().is_none()), word == text);
     let has_words = |word: &str| spellings(word, |it| is(WORDS, it.into()));
+    let equal = || is("$eq", text.into());
+    let like = |start, end| spellings(word, |it| is("$regex", pattern(start, it, end)));
+    let is_missing = is_text && (text.is_empty() || word.eq_ignore_ascii_case("null"));
     Ok(match (operator, scalar) {
         ("$nin", _) => one("$not", condition(field, "$in", word)?),
+        ("$not", _) => one("$not", condition(field, "$regex", word)?),
+        ("$in", _) if is_missing => is("$in", Value::Array(vec![Value::Null, text.into()])),
         (WORDS | "$in", _) if word == "*" => is("$exists", true.into()),
-        ("$in", _) if is_bare && text.contains('*') => is("$regex", pattern("^", text, "$")),
-        ("$in", _) if is_bare && is_network(text) => is("$cidr", text.into()),
-        // The event time equals its day in every notation.
-        (WORDS | "$in", _) if is_text && is_day(text) => {
-            either(is("$eq", text.into()), has_words(text))
-        }
+        ("$in", _) if is_bare && text.contains('*') => like("^", "$"),
+        ("$in", _) if is_bare && is_network(text) => either(is("$cidr", text.into()), equal()),
+        // With `$eq`, the query counts the timestamps that it cannot compare with a day.
+        (WORDS | "$in", _) if is_text && is_day(text) => either(equal(), has_words(text)),
         ("$in", _) => is("$in", Value::Array(operands)),
         (WORDS, _) if !is_text || Phrase::all_in(word).is_empty() => {
             is("$in", Value::Array(operands))
         }
-        (WORDS, _) if is_bare && has_inner_star(text) => {
-            is("$regex", pattern(r"(?i)(^|[\W_])", text, r"($|[\W_])"))
-        }
+        (WORDS, _) if is_bare && has_inner_star(text) => like(r"(?i)(^|[\W_])", r"($|[\W_])"),
         (WORDS, None) => has_words(word),
         // `status:5` must not find the numbers 5.25 and -5.
         (WORDS, Some(scalar)) => either(
@@ -46,6 +47,9 @@ pub(super) fn condition(field: &str, operator: &str, word: &str) -> Result<Objec
             one(field, Object::from_iter([(WORDS, word), ("$prefix", "")])),
         ),
         ("$regex", _) => is("$regex", text.into()),
+        (_, None) if is_bare && text.parse::<IpAddr>().is_ok() => {
+            return Err(Error::invalid("addresses have no order; name a network: 10.0.0.0/8"));
+        }
         (_, None) if is_bare && is_loose_limit(text) => {
             return Err(Error::invalid(format!(
                 "{text} is neither a number nor a date; write it like 1200.50 or 2026-03-14T09:30, or put a text into quotes"
@@ -53,6 +57,24 @@ pub(super) fn condition(field: &str, operator: &str, word: &str) -> Result<Objec
         }
         _ => is(operator, operands.into_iter().next().unwrap_or_default()),
     })
+}
+
+/// The filter for the event time, if `word` is all of a year, month, day, hour or minute. It can end with a star.
+pub(super) fn period(field: &str, operator: &str, word: &str) -> Option<Object> {
+    let text = word.trim_matches(QUOTES).trim_end_matches(['*', '-', ':']).replace(' ', "T");
+    let (first, last) = match text.len() {
+        _ if ![WORDS, "$in", "$nin"].contains(&operator) => return None,
+        4 => ("-01", "-12"),
+        7 | 10 => ("", ""),
+        13 => (":00", ":59:59.999999999"),
+        16 => ("", ":59.999999999"),
+        _ => return None,
+    };
+    let whole = format!("{text}{}", &"YYYY-01-01T00:00"[text.len()..]);
+    whole.parse::<jiff::civil::DateTime>().ok().filter(|_| whole.get(4..5) == Some("-"))?;
+    let limits = [("$gte", format!("{text}{first}")), ("$lte", format!("{text}{last}"))];
+    let inside = one(field, Object::from_iter(limits));
+    Some(if operator == "$nin" { one("$not", inside) } else { inside })
 }
 
 /// Joins the filters that `search` makes for each meaning of an operand of `$words`.
@@ -71,13 +93,18 @@ pub(super) fn spellings(word: &str, search: impl Fn(&str) -> Object) -> Object {
 
 /// A sentence that may explain why a condition finds nothing.
 pub(super) fn hint(field: &str, operator: &str, word: &str) -> Option<String> {
+    let is_sign = |it: char| !it.is_alphabetic() && it != '*';
     match operator {
+        "$regex" if word.starts_with('/') => Some("a pattern needs no / around it".to_owned()),
         WORDS | "$in" if word.contains(',') && !word.contains(QUOTES) => {
             Some(format!("{word} was searched as one value; for several, use OR"))
         }
         "$in" if word.contains(char::is_alphabetic) && scalar(word).is_none() => {
             Some(format!("= needs the whole value in its exact case; {field}:{word} does not"))
         }
+        WORDS | "$in" if word.contains(is_sign) && scalar(word).is_none() => Some(format!(
+            "{word} was searched as it is written; * is the only wildcard, patterns need =~, and ranges need >= and <="
+        )),
         _ => None,
     }
 }
@@ -89,9 +116,12 @@ pub fn word_hint(word: &str) -> Option<String> {
         Some(Value::Float(_)) if word.ends_with('0') && !word.contains(['e', 'E']) => Some(
             format!("a number has no zeros after its decimals; to find one, search for {short}"),
         ),
-        _ if ["or", "and", "not", "in"].contains(&word.to_lowercase().as_str()) => {
+        _ if ["or", "and", "not", "in", "is", "like", "contains", "between"]
+            .contains(&word.to_lowercase().as_str()) =>
+        {
             Some(format!("{word} was searched as a word; a query has OR, AND and NOT in capitals"))
         }
+        _ if is_day(word) => Some(format!("for the events of a day, write FIELD:{word}")),
         _ if has_inner_star(word) => {
             Some(format!("a * inside of a word is only a wildcard in a query for FIELD:{word}"))
         }
@@ -101,7 +131,8 @@ pub fn word_hint(word: &str) -> Option<String> {
 
 /// A number or a boolean, unless it is in quotes.
 fn scalar(word: &str) -> Option<Value> {
-    let json = Document::from_json(&format!("{{\"v\":{word}}}")).and_then(|it| it.get("v"));
+    let json = Document::from_json(&format!("{{\"v\":{}}}", word.to_lowercase()))
+        .and_then(|it| it.get("v"));
     json.ok().flatten().filter(|it| matches!(it, Value::Int(_) | Value::Float(_) | Value::Bool(_)))
 }
 
@@ -126,15 +157,28 @@ fn is_network(text: &str) -> bool {
     })
 }
 
-/// Whether the limit of a range is like `100,000`, `5k`, `$20` or `now-1h`. Its characters would be compared.
+/// Whether the limit of a range is like `100,000`, `5k`, `$20`, `9:30` or `now-1h`. Its characters would be compared.
 fn is_loose_limit(text: &str) -> bool {
     let amount = text.trim_start_matches(['-', '$', '€', '£']);
     let digits = amount.trim_end_matches(|it: char| it.is_alphabetic() || it == '%');
     let is_amount = starts_with_digit(digits)
-        && digits.chars().all(|it| it.is_ascii_digit() || it == '.' || it == ',');
-    is_amount && (digits != text || text.contains(','))
+        && digits.chars().all(|it| it.is_ascii_digit() || ".,_".contains(it));
+    is_amount && (digits != text || text.contains([',', '_']))
+        || hour_digits(text) == Some(1)
         || ["now", "today", "yesterday"]
             .contains(&text.split(['-', '+', '/', '(']).next().unwrap_or(text))
+}
+
+/// Whether a value begins with the rest of an operator, as after the `=` of `=>400`. `<b>` is a value.
+pub(super) fn starts_with_operator(word: &str) -> bool {
+    let is_tag = |rest: &str| rest.starts_with(|it: char| it.is_alphabetic() || it == '/');
+    word.starts_with(['=', '!']) || word.strip_prefix(['<', '>']).is_some_and(|rest| !is_tag(rest))
+}
+
+/// The length of the hour, if a text begins like `9:30` or `09:30`.
+pub(super) fn hour_digits(text: &str) -> Option<usize> {
+    let digits = text.bytes().take_while(u8::is_ascii_digit).count();
+    (matches!(digits, 1 | 2) && text[digits..].starts_with(':')).then_some(digits)
 }
 
 /// Whether a text is like `2026-03-14`.
