@@ -99,6 +99,15 @@ impl LogPeriod {
         self.time.as_deref().filter(|field| *field != COMMIT_TIME)
     }
 
+    /// Names the clock if queries of this collection would use another one.
+    pub fn note(&self, collection: &Collection, format: Format) -> Result<()> {
+        if let (None, Some(field)) = (&self.time, self.period.by(collection, None)?.field()) {
+            let other = format!("--time {field:?} uses the event time");
+            note(format, &format!("the period is that of the commit time; {other}"));
+        }
+        Ok(())
+    }
+
     /// Adds the period to a filter.
     pub fn narrow(&self, collection: &Collection, filter: Object) -> Result<Object> {
         match self.field() {

@@ -20,6 +20,10 @@ const NAMES: [&str; 8] =
     ["eventtime", "timestamp", "timecreated", "creationtime", "time", "date", "datum", "created"];
 /// Whole names that are too short to be looked for as parts.
 const SHORT_NAMES: [&str; 4] = ["at", "ts", "t", "when"];
+/// Parts of the names of dates on which no event was recorded.
+const OTHER_DATES: [&str; 3] = ["birth", "due", "expir"];
+/// The years 1980 to 2099 as the numbers of days that spreadsheets store.
+const SPREADSHEET_DAYS: std::ops::Range<f64> = 29_221.0..73_051.0;
 const DAYS: [&str; 20] = [
     "%d.%m.%Y",
     "%d/%m/%Y",
@@ -112,6 +116,12 @@ pub fn offer(
     }
     // Other names are also those of durations, such as `response_time`.
     let is_time = |field: &str| NAMES.contains(&field.to_lowercase().trim_start_matches('@'));
+    let is_days = |value: &Value| value.as_f64().is_some_and(|it| SPREADSHEET_DAYS.contains(&it));
+    if let Some((field, _)) = fields.iter().find(|it| is_time(&it.0) && it.1.iter().all(is_days)) {
+        return Ok(Some(format!(
+            "{field:?} has numbers, so queries use the time of the import. If they are days of a spreadsheet, format them as dates there"
+        )));
+    }
     let is_long = |value: &Value| value.as_str().is_some_and(|it| it.len() >= DATE_CHARS_MIN);
     let unread = fields.iter().find(|(field, values)| is_time(field) && is_long(&values[0]));
     Ok(unread.map(|(field, _)| {
@@ -145,9 +155,11 @@ fn rank(field: &str) -> usize {
     let name = field.to_lowercase();
     let letters = name.replace(['_', '-', ' '], "");
     let is_short = SHORT_NAMES.contains(&name.as_str()) || name.ends_with("_at");
+    let is_other = OTHER_DATES.iter().any(|part| letters.contains(part));
     NAMES
         .iter()
         .position(|part| letters.contains(part))
+        .map(|position| if is_other { NAMES.len() } else { position })
         .unwrap_or(NAMES.len() + usize::from(!is_short))
 }
 
@@ -209,6 +221,11 @@ mod tests {
                 "time_field=<eventTime>",
             ),
             (r#"{"id":1700000000,"log":{"time":1700000000.5}}"#, "time_field=<log.time>"),
+            (
+                r#"{"due_date":"2027-01-01","created_at":"2026-03-04T10:00:00Z"}"#,
+                "time_field=<created_at>",
+            ),
+            (r#"{"date":46085}"#, "format them as dates there"),
             (r#"{"ts":"1700000000"}"#, "time_format=<%s>"),
             (r#"{"TimeCreated":"/Date(1773463664000)/"}"#, "time_format=</Date(%s)/>"),
             (r#"{"time":"Mar 14 04:47:44"}"#, "time_field=<time> time_format=FORMAT"),

@@ -131,6 +131,9 @@ impl Export {
         let as_of = options.as_of.unwrap_or_default();
         super::source::moment(&db, collection.name(), as_of, output.format())?;
         let mut export = steps::Export::new(&collection, &options)?;
+        if !self.skip_damaged {
+            self.selection.period.note(&collection, output.format())?;
+        }
         match path {
             Some(path) => print(&export.write_file(path)?, path, clock.seconds(), output)?,
             None => drop(export.write(output.writer())?),

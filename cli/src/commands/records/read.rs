@@ -154,6 +154,7 @@ impl Scan {
         let as_of = super::source::moment(&db, &self.name, self.moment.read()?, output.format())?;
         let mut scan = collection.scan_range(range).as_of(as_of);
         let period = self.period.narrow(&collection, Default::default())?;
+        self.period.note(&collection, output.format())?;
         let within = blockdb_transfer::period::filter_in(&collection, &period)?;
         if let Some(limit) = self.limit.filter(|_| self.period.is_open()) {
             scan = scan.limit(limit);

@@ -188,5 +188,7 @@ fn summary(judgement: &Judgement, shown: usize, time: Option<&str>) -> String {
     let (judged, groups) = (length(*judged_hours), counted(*groups, "group"));
     // Without `--time` the end is the present.
     let until = time.map(|_| format!(", until {end}")).unwrap_or_default();
-    format!("{found} in {judged} of {groups}{until}{hidden}")
+    let has_gap = *history_hours <= judged_hours + 24 * LEARNING_DAYS.unsigned_abs();
+    let learned = has_gap.then(|| format!("; the first {LEARNING_DAYS} days were not judged"));
+    format!("{found} in {judged} of {groups}{until}{}{hidden}", learned.unwrap_or_default())
 }

@@ -95,6 +95,11 @@ impl Subject {
         Subject::new(time.field(), Unfit::NoTime(time.clone()), among.0.clone())
     }
 
+    /// The event times that have no hour.
+    pub fn of_days(time: &Arc<EventTime>, among: &Filter) -> Self {
+        Subject::new(time.field(), Unfit::Days(time.clone()), among.0.clone())
+    }
+
     /// The texts that a minimum or a maximum cannot compare by their meaning.
     pub fn of_extreme(path: &FieldPath, among: &Filter) -> Self {
         Subject::new(path, Unfit::OtherTexts, among.0.clone())

@@ -113,6 +113,17 @@ impl EventTime {
         Some((self.in_zone(first_day)?, self.in_zone(last_day.tomorrow().ok()?)? - 1))
     }
 
+    /// Whether a value is a day without a time of day.
+    pub(super) fn is_day(&self, value: &Value) -> bool {
+        matches!(self.written(value), Some(Written::Day(_)))
+    }
+
+    /// Whether a day begins at this second since 1970.
+    pub(super) fn is_midnight(&self, seconds: i64) -> bool {
+        let time = jiff::Timestamp::from_second(seconds);
+        time.is_ok_and(|it| self.zone.to_datetime(it).time() == jiff::civil::Time::midnight())
+    }
+
     /// Whether it is unknown on which side of `moment` an event is: `value` is not a time, or a day with the moment inside.
     pub(super) fn cannot_compare(&self, value: &Value, moment: i128) -> bool {
         // As a timestamp, the end of a day is its last microsecond.
@@ -240,6 +251,12 @@ pub(super) fn local_span(text: &str) -> Option<(i128, i128)> {
 /// The nanoseconds since 1970 of a time in UTC.
 pub(super) fn in_utc(time: DateTime) -> i128 {
     time.duration_since(EPOCH).as_nanos()
+}
+
+/// Whether a text is the beginning of a time in ISO 8601 format, such as `2026-03`. It has its place among such times.
+pub(super) fn is_beginning(text: &str) -> bool {
+    let fits = |(own, usual): (u8, u8)| own == usual || own.is_ascii_digit() && usual == b'0';
+    text.bytes().zip("0000-00-00T00:00:00".bytes()).all(fits)
 }
 
 /// Whether a text begins with a date whose year comes last, such as `14.03.2026` or `10/Oct/2026`. The order of such texts

@@ -64,6 +64,9 @@ fn values_that_a_condition_cannot_compare_are_counted_with_and_without_an_index(
             "0",
             1,
         ),
+        (r#"["2026-03-14T09:00:00Z"]"#, r#"{"v":{"$gte":"2026/03/01"}}"#, "", 1),
+        (r#"["2026-03-14T09:00:00Z"]"#, r#"{"v":{"$gte":"2026-3-1"}}"#, "", 1),
+        (r#"["2026-03-14T09:00:00Z"]"#, r#"{"v":{"$gte":"2026-03"}}"#, "0", 0),
         (r#"["03/14/2026", "12/01/2025"]"#, r#"{"v":{"$gte":"2026-01-01"}}"#, "", 2),
         (r#"[{"$timestamp":"2026-03-14T00:00:00Z"}]"#, r#"{"v":{"$gte":"2026-03-01"}}"#, "", 1),
         (r#"["12.50", "1,200.00", "30.00", "NA", "", null]"#, r#"{"v":{"$gt":20}}"#, "2", 2),
@@ -174,6 +177,18 @@ fn a_day_stays_the_same_in_every_zone_and_a_short_year_is_not_misread() {
     let months: Vec<Value> = groups.iter().map(|it| it.get("time").unwrap().unwrap()).collect();
     assert_eq!(months, [Value::Null, "2017-09".into()]);
     assert_eq!(found(&records, r#"{"v":{"$gte":"2017-09-01 05:00"}}"#, "$seq"), ("".into(), 2));
+}
+
+#[test]
+fn hours_count_the_event_times_that_are_only_days() {
+    let db = Db::open(":memory:").unwrap();
+    let settings = [("time_field", "v"), ("time_zone", "Europe/Zurich")];
+    let records = of_values(&db, r#"["2026-03-14", "2026-07-01", "2026-07-01 00:10"]"#, &settings);
+    for (period, count) in [(Period::Hour, 2), (Period::Day, 0)] {
+        let tally = Tally::default();
+        records.aggregate_tallying(&Aggregate::new().per(period), &tally).unwrap();
+        assert_eq!(tally.take().iter().map(|it| it.count).sum::<u64>(), count, "{period:?}");
+    }
 }
 
 #[test]

@@ -28,7 +28,7 @@ pub struct Selection {
     )]
     after: Option<LogBound>,
     #[command(flatten)]
-    period: LogPeriod,
+    pub period: LogPeriod,
 }
 
 impl Selection {

@@ -258,8 +258,13 @@ impl<'a> Groups<'a> {
         let Aggregation { times, measures, limit, .. } = self.aggregation;
         let mut has_untimed = limit.is_some_and(|limit| rows.len() as u64 >= limit);
         let event_time = times.as_ref().and_then(|times| times.calendar.event_time.as_ref());
+        // Days are only looked for if each hour or minute begins at midnight.
+        let mut of_days =
+            event_time.filter(|_| times.as_ref().is_some_and(|it| it.calendar.divides_days()));
         for row in rows.iter().take_while(|_| event_time.is_some()) {
-            has_untimed |= self.decode(&row.key)?.1.is_none();
+            let start = self.decode(&row.key)?.1;
+            has_untimed |= start.is_none();
+            of_days = of_days.filter(|time| start.is_none_or(|it| time.is_midnight(it.seconds)));
         }
         let read = measures.iter().filter_map(|measure| measure.time.as_ref());
         let read = read.chain(event_time.filter(|_| has_untimed));
@@ -268,6 +273,7 @@ impl<'a> Groups<'a> {
         let mut subjects = Vec::new();
         for subject in (self.aggregation.targets().filter_map(|it| Subject::of_reading(it, filter)))
             .chain(read.map(|time| Subject::of_time(time, filter)))
+            .chain(of_days.filter(|_| !rows.is_empty()).map(|time| Subject::of_days(time, filter)))
             .chain(doubtful.map(|path| Subject::of_extreme(path, filter)))
         {
             if !subjects.contains(&subject) {

@@ -157,6 +157,11 @@ impl Calendar {
         Some(self.start(i64::try_from(nanos.div_euclid(NANOS_PER_SECOND)).ok()?))
     }
 
+    /// Whether the periods are shorter than a day.
+    pub fn divides_days(&self) -> bool {
+        matches!(self.period, Unit::Minute | Unit::Hour)
+    }
+
     /// Whether a value without a period belongs to the group of null. Otherwise it is an error.
     pub fn leaves_out(&self, value: &Value) -> bool {
         value.is_null() || self.event_time.is_some()

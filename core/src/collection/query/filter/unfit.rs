@@ -28,6 +28,8 @@ pub(in super::super) enum Unfit {
     Any,
     /// Values that are not an event time.
     NoTime(Arc<EventTime>),
+    /// Event times without a time of day.
+    Days(Arc<EventTime>),
     /// Decimal texts.
     Amounts,
     /// Times as text, in any notation.
@@ -47,6 +49,7 @@ impl Unfit {
             _ if is_blank(value) => false,
             Unfit::Any => true,
             Unfit::NoTime(time) => time.nanos(value).is_none(),
+            Unfit::Days(time) => time.is_day(value),
             Unfit::Amounts => is_text(|text| Decimal::parse(text).is_some()),
             Unfit::Times => {
                 is_text(|it| time::split_local(it).is_some() || time::has_year_last(it))
@@ -194,6 +197,9 @@ fn is_misordered(side: Side, text: &str, operand: &str) -> bool {
             Some(own) => own.compare(&amount),
             None => return time::has_year_last(text),
         },
+        (None, None) if time::split_local(text).is_some() => {
+            return time::split_local(operand).is_none() && !time::is_beginning(operand);
+        }
         (None, None) => return time::has_year_last(text) || time::has_year_last(operand),
     };
     side.accepts(meant) != side.accepts(text.cmp(operand))

@@ -11,6 +11,7 @@ use crate::document::{Timestamp, Value};
 const SHOWN_CHARS_MAX: usize = 60;
 const AMOUNTS: &str = "store amounts as numbers, or as texts with a decimal point and no comma";
 const FORMAT: &str = "check the setting time_format of the collection";
+const AS_TIME: &str = "write the operand like \"2026-03-14T09:30:00Z\"";
 const WHOLE_DAYS: &str =
     "they have no time of day, so ask for whole days in the time_zone of the collection";
 
@@ -46,6 +47,7 @@ pub(super) fn sentence(subject: &Subject, records: &str, value: &Value) -> Strin
         Unfit::NoTime(_) => {
             format!("{field:?} is not a time in {records}, with values such as {such}; {FORMAT}")
         }
+        Unfit::Days(_) => format!("{field:?} has no time of day in {records}, so midnight is used"),
         Unfit::Amounts => {
             format!("{sorted}; to sort them as numbers, sort by '{sign}$number({field})'")
         }
@@ -96,7 +98,10 @@ fn of_test(field: &str, test: &Test, value: &Value) -> String {
     // No single timestamp can replace a whole day.
     let mut spans = operands.iter().filter_map(Value::as_str).filter_map(time::local_span);
     let has_day = spans.any(|(first, last)| first < last);
+    let is_iso = |it: &Value| it.as_str().and_then(time::split_local).is_some();
+    let has_iso = operands.iter().any(|it| is_iso(it) || it.as_timestamp().is_some());
     match operands.iter().flat_map(other_forms).find(fits) {
+        None if is_iso(value) && !has_iso => AS_TIME.to_owned(),
         _ if has_day && value.as_timestamp().is_some() => format!(
             "a day has no time zone, so give times with an offset, or configure the collection with time_field={field} and a time_zone"
         ),
