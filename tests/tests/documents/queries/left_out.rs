@@ -180,6 +180,16 @@ fn a_day_stays_the_same_in_every_zone_and_a_short_year_is_not_misread() {
 }
 
 #[test]
+fn a_long_list_of_days_finds_the_events_of_these_days() {
+    let db = Db::open(":memory:").unwrap();
+    let values = r#"["2026-03-14T09:00:00Z", "2026-03-15T09:00:00Z"]"#;
+    let records = of_values(&db, values, &[("time_field", "v")]);
+    let days = Vec::from_iter((1920..2030).map(|year| format!("{year}-03-14")));
+    let filter = format!(r#"{{"v":{{"$in":{days:?}}}}}"#);
+    assert_eq!(found(&records, &filter, "$seq"), ("0".into(), 0));
+}
+
+#[test]
 fn hours_count_the_event_times_that_are_only_days() {
     let db = Db::open(":memory:").unwrap();
     let settings = [("time_field", "v"), ("time_zone", "Europe/Zurich")];

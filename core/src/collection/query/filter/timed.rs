@@ -6,7 +6,7 @@ use super::{Filter, Node, Side, Test};
 use crate::collection::query::{EventTime, Target};
 use crate::document::Value;
 
-/// The times of a list that become conditions of their own. A longer list keeps its usual meaning.
+/// The moments of a list that become conditions of their own. A longer list keeps its usual meaning, unless it has days.
 const LISTED_MAX: usize = 100;
 
 impl Filter {
@@ -44,8 +44,9 @@ fn condition(target: &Target, test: &Test, time: &Arc<EventTime>) -> Option<Node
     if let Test::Side(side, operand) = test {
         return Some(moment(*side, side.end_of(span(operand)?)));
     }
-    let spans: Vec<_> = test.listed().iter().filter_map(span).take(LISTED_MAX + 1).collect();
-    if !(1..=LISTED_MAX).contains(&spans.len()) {
+    let spans: Vec<_> = test.listed().iter().filter_map(span).collect();
+    let has_days = spans.iter().any(|(first, last)| first < last);
+    if !has_days && !(1..=LISTED_MAX).contains(&spans.len()) {
         return None;
     }
     let others = test.listed().iter().filter(|it| span(it).is_none()).cloned();
