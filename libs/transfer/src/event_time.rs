@@ -15,6 +15,8 @@ const RECORDS_PER_EXCEPTION: usize = 10;
 const PLAUSIBLE_US: std::ops::Range<i64> = 315_532_800_000_000..4_102_444_800_000_000;
 /// The length of `1.3.26`.
 const DATE_CHARS_MIN: usize = 6;
+/// The length of `14.03.2026 09:30`. Durations are shorter.
+const MOMENT_CHARS_MIN: usize = 16;
 /// Parts of names, the most telling first.
 const NAMES: [&str; 8] =
     ["eventtime", "timestamp", "timecreated", "creationtime", "time", "date", "datum", "created"];
@@ -55,7 +57,7 @@ const CLOCKS: [&str; 10] = [
     " %H:%M:%S %z",
     ":%H:%M:%S %z",
     " %H:%M:%S GMT",
-    ", %I:%M:%S %p",
+    ", %I:%M:%S%.f %p",
     " @ %H:%M:%S%.f",
 ];
 /// Notations that do not consist of a day and then a time of day.
@@ -123,7 +125,11 @@ pub fn offer(
         )));
     }
     let is_long = |value: &Value| value.as_str().is_some_and(|it| it.len() >= DATE_CHARS_MIN);
-    let unread = fields.iter().find(|(field, values)| is_time(field) && is_long(&values[0]));
+    let is_moment = |text: &str| text.len() >= MOMENT_CHARS_MIN && text.contains(':');
+    let unread = fields.iter().find(|(field, values)| {
+        is_time(field) && is_long(&values[0])
+            || rank(field) < NAMES.len() && values[0].as_str().is_some_and(is_moment)
+    });
     Ok(unread.map(|(field, _)| {
         format!(
             "the notation of {field:?} is unknown, so queries use the time of the import. If it has year, month and day, \
@@ -225,7 +231,9 @@ mod tests {
                 r#"{"due_date":"2027-01-01","created_at":"2026-03-04T10:00:00Z"}"#,
                 "time_field=<created_at>",
             ),
+            (r#"{"Event Time":"14 mars 2026 04:47"}"#, "time_format=FORMAT"),
             (r#"{"date":46085}"#, "format them as dates there"),
+            (r#"{"x":"3/14/2026, 4:47:44.123 PM"}"#, "its times are in UTC"),
             (r#"{"ts":"1700000000"}"#, "time_format=<%s>"),
             (r#"{"TimeCreated":"/Date(1773463664000)/"}"#, "time_format=</Date(%s)/>"),
             (r#"{"time":"Mar 14 04:47:44"}"#, "time_field=<time> time_format=FORMAT"),
