@@ -127,12 +127,10 @@ impl Aggregate {
         let is_empty = |group: &Document| matches!(group.get("count"), Ok(Some(Value::Int(0))));
         let has_matches = self.limit == Some(0) || !groups.iter().all(is_empty);
         self.period.note(&tally.take(), !has_matches, output.format());
-        if self.per.is_some()
-            && self.period.time.is_none()
-            && self.period.period.is_open()
-            && let Some(field) = collection.describe()?.settings.time_field
-        {
-            note(output.format(), &format!("the periods are those of the field {field:?}"));
+        if self.per.is_some() && self.period.time.is_none() && self.period.period.is_open() {
+            let field = collection.describe()?.settings.time_field;
+            let clock = field.map_or("the commit time".into(), |it| format!("the field {it:?}"));
+            note(output.format(), &format!("the periods are those of {clock}"));
         }
         let mut named = filter;
         let fields = [&query.by, &query.sum, &query.min, &query.max, &query.avg, &query.distinct];
