@@ -76,6 +76,8 @@ impl Evidence {
             let sentence = "the period is that of PostgreSQL's commits, and --all-revisions adds deleted rows; \
                             --time '$time' proves all that BlockDB has stored in it";
             note(cli.output, sentence);
+        } else if !self.period.is_open() {
+            self.period.note(&cli.open_to_read()?.collection(&self.name), cli.output)?;
         }
         let selection = Selection {
             filter: match self.period.field().or(is_of_source.then_some(followed::TIME)) {
