@@ -37,6 +37,19 @@ test('an aborted write never follows a later one of its caller', async t => {
   assert.ok(count > WRITES / 3)
 })
 
+test('an erasure that is abandoned while it waits for a lock erases nothing', async t => {
+  const db = await database(t, blockdb)
+  const notes = await db.createCollection('notes', { revisions: true })
+  const holder = await db.begin()
+  await holder.collection('notes').put('n', { text: 'kept' })
+  const erasure = notes.erase('n', { reason: 'request', allRevisions: true, timeoutMs: 100 })
+  await assert.rejects(erasure, { code: 'timeout' })
+  await holder.commit()
+  // This write gets the lock after the erasure.
+  await notes.put('n', { text: 'new' })
+  assert.equal(await notes.count({ text: 'kept' }, { allRevisions: true }), 1)
+})
+
 test('close awaits the writes that were started', async t => {
   const db = await database(t, blockdb)
   const calls = Array.from({ length: 200 }, (_, n) => db.collection().insert({ n }))

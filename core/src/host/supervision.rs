@@ -26,7 +26,7 @@ pub trait Supervisor {
     fn begin_long_work(&self) -> Result<()>;
     /// Called before each part of a long write. Fails if the caller has lost its rights since the beginning.
     fn check_rights(&self) -> Result<()>;
-    /// Called by a write that holds its locks. Fails if the caller has left. Does not block.
+    /// Called before a change that cannot be stopped. Fails if the caller has left. Does not block.
     fn check_caller(&self) -> Result<()> {
         Ok(())
     }
@@ -90,7 +90,7 @@ pub fn check_rights() -> Result<()> {
 }
 
 /// See [`Supervisor::check_caller`].
-pub(super) fn check_caller() -> Result<()> {
+pub(crate) fn check_caller() -> Result<()> {
     supervisor().map_or(Ok(()), |supervisor| supervisor.check_caller())
 }
 
@@ -150,6 +150,7 @@ mod tests {
         /// Number of parts that may be written.
         parts: Cell<u32>,
         permits: Cell<u32>,
+        has_left: bool,
     }
 
     impl Supervisor for Counting {
@@ -167,6 +168,10 @@ mod tests {
             let left = self.parts.get().checked_sub(1);
             self.parts.set(left.ok_or_else(|| Error::new(Code::Unauthenticated, "revoked"))?);
             Ok(())
+        }
+
+        fn check_caller(&self) -> Result<()> {
+            if self.has_left { Err(Error::new(Code::Unavailable, "gone")) } else { Ok(()) }
         }
 
         fn rest(&self) {}
@@ -230,6 +235,16 @@ mod tests {
         let verify = || db.verify(&Default::default(), &|_, _| {});
         let report = under(Rc::new(Counting::default()), verify).unwrap();
         assert!(report.interrupted.is_some(), "{report:?}");
+    }
+
+    #[test]
+    fn an_operation_whose_caller_has_left_changes_nothing() {
+        let (db, _dir) = open();
+        let events = db.create_collection("events", Default::default()).unwrap();
+        let supervisor = Rc::new(Counting { has_left: true, ..Counting::default() });
+        let held = under(supervisor, || events.hold("audit", &[], None));
+        assert_eq!(held.unwrap_err().code(), Code::Unavailable);
+        assert!(events.holds().unwrap().is_empty());
     }
 
     #[test]

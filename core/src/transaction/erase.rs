@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 
 use crate::document::Document;
 use crate::error::{Code, Error, Result, check_limit};
-use crate::host::offline;
 use crate::host::sync::RwLockReadGuard;
+use crate::host::{offline, suspension};
 use crate::ledger::Slot;
 use crate::limits::{BATCH_RECORDS_MAX, LOCK_WAIT_MS_MAX};
 use crate::proof::{Erasure, LeafKind, Positions};
@@ -115,6 +115,10 @@ pub fn erase(
             },
         }
     };
+    // A cancelled erasure must not erase what its caller has written since. Positions cannot name such records.
+    if matches!(chosen, Chosen::Revisions(_)) {
+        suspension::check_wanted()?;
+    }
     let (found, retained) = found?;
     if found.records == 0 {
         return Ok(LoggedErasure { retained, ..LoggedErasure::default() });

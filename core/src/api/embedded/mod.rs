@@ -45,6 +45,7 @@ use crate::database::Database;
 use crate::database::backup::BackupReport;
 use crate::document::{Document, Object};
 use crate::error::Result;
+use crate::host::supervision;
 use crate::host::suspension::{blocking, repeatable};
 use crate::shard::commit::entry::Actor;
 use crate::shard::commit::requests::Answer;
@@ -81,6 +82,10 @@ impl Embedded {
 
 impl Guardable for Embedded {
     fn execute(&self, execution: &dyn Execution, guard: Option<&Guard>) -> Result<()> {
+        // A server that was stalled finds the next request of the client together with the one that it has given up.
+        if execution.facts().writes {
+            supervision::check_caller()?;
+        }
         execution.run(&self.database, &self.actor, guard)
     }
 }

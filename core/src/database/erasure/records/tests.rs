@@ -36,6 +36,18 @@ fn marked(disk: &SimDisk) -> Vec<PathBuf> {
 }
 
 #[test]
+fn a_cancelled_erasure_erases_nothing() {
+    let db = open(&SimDisk::new(), &SimClock::new(0), 1);
+    let users = db.create_collection("users", plain()).unwrap();
+    users.insert(("a", doc! { "mail": "a@x" })).unwrap();
+    let call = crate::host::suspension::Resumable::new(|| {});
+    call.cancel();
+    let erased = call.run(|| erase(&db, "users", &["a"], ErasedRevisions::All)).unwrap();
+    assert_eq!(erased.unwrap_err().code(), Code::Timeout);
+    assert!(users.get("a").unwrap().is_some());
+}
+
+#[test]
 fn an_erased_record_is_gone_from_all_reads_and_files() {
     let (disk, clock) = (SimDisk::new(), SimClock::new(0));
     let db = open(&disk, &clock, 1);
