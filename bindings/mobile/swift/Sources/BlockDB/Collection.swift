@@ -25,20 +25,25 @@ public struct Collection: Sendable {
     /// Inserts a document under a new key. Without `key`, the key is taken from the collection's `keyField`, or
     /// generated. Fails with `duplicate_key` if it exists: records are never overwritten.
     @discardableResult
-    public func insert(_ document: some Encodable, key: String? = nil) async throws -> Record {
+    public func insert(
+        _ document: some Encodable, key: String? = nil, isolation: isolated (any Actor)? = #isolation
+    ) async throws -> Record {
         let item = NativeItem(key: key, document: try Value.documentJSON(document))
+        let place = calls.place(name, key.map { [$0] } ?? [])
+        defer { place.pass() }
+        try await place.reach()
         return Record(try await calls.waiting { try native.insert(collection: name, item: item) })
     }
 
     /// Appends the next revision of `key`, or the first revision of a new key. The collection needs the setting
     /// `revisions`. If `expect` is given, it must be the number of the newest revision (0: the key must not exist);
-    /// otherwise the call fails with `precondition_failed`. Calls of `put` and `update` for one key take effect in the order in
-    /// which an actor began them.
+    /// otherwise the call fails with `precondition_failed`. Calls of `insert`, `put`, `update` and `erase` that name
+    /// the same key take effect in the order in which an actor began them.
     @discardableResult
     public func put(
         _ key: String, _ document: some Encodable, expect: Int64? = nil, isolation: isolated (any Actor)? = #isolation
     ) async throws -> Record {
-        let (text, place) = (try Value.documentJSON(document), calls.place(name, key))
+        let (text, place) = (try Value.documentJSON(document), calls.place(name, [key]))
         defer { place.pass() }
         try await place.reach()
         return Record(try await calls.waiting { try native.put(collection: name, key: key, document: text, expect: expect) })
@@ -51,7 +56,7 @@ public struct Collection: Sendable {
     public func update<D: Encodable & Sendable>(
         _ key: String, isolation: isolated (any Actor)? = #isolation, _ change: @Sendable (Record?) async throws -> D
     ) async throws -> Record {
-        let (number, place) = (calls.begin(), calls.place(name, key))
+        let (number, place) = (calls.begin(), calls.place(name, [key]))
         defer {
             place.pass()
             calls.end(number)
@@ -84,9 +89,10 @@ public struct Collection: Sendable {
     ) async throws -> Record {
         try await update(key, isolation: isolation) { found in
             guard let found else { return try Value(await change(missing)) }
-            let document = try found.decode(default: missing)
+            let (stored, origins) = (Value.object(try found.document), Origins())
+            let document = try stored.decode(D.self, defaults: Value(missing), origins: origins)
             let before = try Value(document)
-            return try Value(await change(document)).withUnknown(of: .object(found.document), read: before)
+            return try Value(await change(document)).withUnknown(of: stored, read: before, origins)
         }
     }
 
@@ -364,8 +370,12 @@ public struct Collection: Sendable {
         reason: String,
         revision: Int64? = nil,
         allRevisions: Bool = false,
-        background: Bool = false
+        background: Bool = false,
+        isolation: isolated (any Actor)? = #isolation
     ) async throws -> EraseResult {
+        let place = calls.place(name, keys)
+        defer { place.pass() }
+        try await place.reach()
         let wanted = NativeErasure(
             reason: reason, revision: revision, allRevisions: allRevisions, background: background)
         return try await calls.waiting { try report(native.erase(collection: name, keys: keys, wanted: wanted)) }

@@ -135,8 +135,13 @@ public final class Database: Sendable {
 
     /// Drops a collection: hides it and releases its name. `purge` deletes its data immediately.
     @discardableResult
-    public func dropCollection(_ name: String, purge: Bool = false) async throws -> Tombstone {
-        try report(await perform("drop_collection", ["collection": .string(name), "purge": .bool(purge)]))
+    public func dropCollection(
+        _ name: String, purge: Bool = false, isolation: isolated (any Actor)? = #isolation
+    ) async throws -> Tombstone {
+        let place = calls.place(name, nil)
+        defer { place.pass() }
+        try await place.reach()
+        return try report(await perform("drop_collection", ["collection": .string(name), "purge": .bool(purge)]))
     }
 
     /// Erases the records of all collections that are about one person, and returns a report. The schemas of the
@@ -146,8 +151,11 @@ public final class Database: Sendable {
     /// those of `exportSubject`.
     public func eraseSubject(
         _ subject: String, reason: String, tenant: String? = nil, on: [String] = [], allRevisions: Bool = false,
-        dryRun: Bool = false
+        dryRun: Bool = false, isolation: isolated (any Actor)? = #isolation
     ) async throws -> SubjectReport {
+        let place = calls.place(nil, nil)
+        defer { place.pass() }
+        try await place.reach()
         var arguments: Document = [
             "subject": .string(subject), "reason": .string(reason), "on": .array(on.map(Value.string)),
             "all_revisions": .bool(allRevisions), "dry_run": .bool(dryRun),

@@ -24,15 +24,16 @@ extension Value {
 
     /// Adds the fields of `stored` that a type has not read. `before` is what the type has made of `stored`. An item of an array
     /// keeps such fields if it has not changed.
-    func withUnknown(of stored: Value?, read before: Value?) -> Value {
+    func withUnknown(of stored: Value?, read before: Value?, _ origins: Origins) -> Value {
         switch (stored, before, self) {
         case (.object(let stored)?, .object(let before)?, .object(let after)):
             var fields = stored.filter { before[$0.key] == nil }
-            for (name, value) in after { fields[name] = value.withUnknown(of: stored[name], read: before[name]) }
+            for (name, value) in after { fields[name] = value.withUnknown(of: stored[name], read: before[name], origins) }
             return .object(fields)
-        case (.array(let stored)?, .array(let before)?, .array(let after)) where stored.count == before.count:
-            var places = Dictionary(grouping: before.indices.reversed()) { before[$0] }
-            return .array(after.map { item in item.withUnknown(of: places[item]?.popLast().map { stored[$0] }, read: item) })
+        case (.array(let stored)?, _, .array(let after)):
+            var places = origins.of(stored).places.mapValues { $0.sorted(by: >) }
+            return .array(
+                after.map { item in item.withUnknown(of: places[item]?.popLast().map { stored[$0] }, read: item, origins) })
         default: return self
         }
     }

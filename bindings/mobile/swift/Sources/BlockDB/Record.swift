@@ -49,7 +49,8 @@ public struct Record: Hashable, Sendable {
     }
 
     /// Like `decode`, for a record from before a property was added. The property gets its value in `defaults`, because Swift's
-    /// decoding ignores the default values of a declaration. The first item of an array in `defaults` serves for all its items.
+    /// decoding ignores the default values of a declaration. The first item of an array in `defaults` serves for all its items,
+    /// and the value of the first key of a dictionary for all other keys.
     public func decode<T: Codable>(default defaults: T) throws -> T {
         try Value.object(document).decode(T.self, defaults: Value(defaults))
     }

@@ -93,39 +93,51 @@ final class Calls: @unchecked Sendable {
     /// The writes that have not passed on their turn, by collection and key.
     private var queues: [[String]: [Answer<Void>]] = [:]
 
-    /// The place of a write among the writes of its key.
+    /// The place of a write among the writes of its keys.
     struct Place: Sendable {
         /// Waits until the earlier writes have passed on their turn.
         let reach: @Sendable () async throws -> Void
-        /// Lets the next write begin. Further calls have no effect.
+        /// Lets the next writes begin. Further calls have no effect.
         let pass: @Sendable () -> Void
     }
 
-    /// Queues a write behind the earlier writes of `key`. Threads would run them in any order, so that an older text could
-    /// replace a newer one.
-    func place(_ collection: String, _ key: String) -> Place {
+    /// Queues a write behind the earlier writes of `keys`. Threads would run them in any order, so that an older text could
+    /// replace a newer one, or follow its erasure. Nil means all collections, or all keys that have writes.
+    func place(_ collection: String?, _ keys: [String]?) -> Place {
         // An earlier write may wait for the transaction whose function makes this call.
         guard Inside.transactions.isEmpty else { return Place(reach: {}, pass: {}) }
-        let (name, turn, number) = ([collection, key], Answer<Void>(), begin())
-        let isFirst: Bool = lock.withLock {
-            queues[name, default: []].append(turn)
-            return queues[name]?.count == 1
+        let number = begin()
+        // All queues are joined in one step, so that two writes cannot wait for each other.
+        let turns: [(name: [String], turn: Answer<Void>)] = lock.withLock {
+            let names: [[String]]
+            if let collection, let keys {
+                names = Set(keys).map { [collection, $0] }
+            } else {
+                names = queues.keys.filter { collection == nil || $0[0] == collection }
+            }
+            return names.map { name in
+                let turn = Answer<Void>()
+                if queues[name] == nil { turn.give(.success(())) }
+                queues[name, default: []].append(turn)
+                return (name, turn)
+            }
         }
-        if isFirst { turn.give(.success(())) }
         return Place {
             try await withTaskCancellationHandler {
-                try await turn.value()
+                for (_, turn) in turns { try await turn.value() }
             } onCancel: {
-                turn.give(.failure(CancellationError()))
+                for (_, turn) in turns { turn.give(.failure(CancellationError())) }
             }
         } pass: {
             self.end(number)
-            let next: Answer<Void>? = self.lock.withLock {
-                self.queues[name]?.removeAll { $0 === turn }
-                if self.queues[name]?.isEmpty == true { self.queues[name] = nil }
-                return self.queues[name]?.first
+            for (name, turn) in turns {
+                let next: Answer<Void>? = self.lock.withLock {
+                    self.queues[name]?.removeAll { $0 === turn }
+                    if self.queues[name]?.isEmpty == true { self.queues[name] = nil }
+                    return self.queues[name]?.first
+                }
+                next?.give(.success(()))
             }
-            next?.give(.success(()))
         }
     }
 

@@ -155,6 +155,30 @@ final class AppTests: XCTestCase {
         }
     }
 
+    private struct Tag: Codable, Hashable {
+        var name: String
+        var color: String?
+    }
+
+    func testUpdateDoesNotMoveFieldsBetweenTheItemsOfASet() async throws {
+        try await withDatabase { db, _ in
+            let notes = try await db.createCollection("notes", revisions: true)
+            let stored: [[String: String]] = (0..<20).map { n in
+                n % 2 == 0 ? ["name": "\(n)", "color": "c\(n)"] : ["name": "\(n)", "unknown": "u\(n)"]
+            }
+            try await notes.put("n", ["tags": stored])
+            let changed = try await notes.update("n", default: ["tags": Set<Tag>()]) { $0 }
+            XCTAssertEqual(try changed.decode([String: Set<[String: String]>].self), ["tags": Set(stored)])
+        }
+    }
+
+    func testValuesOfADictionaryGetTheDefaultsOfItsExample() async throws {
+        try await withDatabase { db, _ in
+            let old = try await db.collection().insert(["ada": ["color": "red"]])
+            XCTAssertEqual(try old.decode(default: ["": Tag(name: "new")]), ["ada": Tag(name: "new", color: "red")])
+        }
+    }
+
     func testAnInfiniteDateIsRefusedWithAMessageForUsers() async throws {
         try await withDatabase { db, _ in
             do {
@@ -193,6 +217,28 @@ final class AppTests: XCTestCase {
             let begun = await screen.begun
             XCTAssertEqual(stored, begun)
         }
+    }
+
+    func testInsertionsAndErasuresKeepTheirPlaceAmongTheWritesOfTheirKeys() async throws {
+        try await AppTests.typeAndErase()
+    }
+
+    @MainActor
+    private static func typeAndErase() async throws {
+        let db = try await Database.open(":memory:")
+        let notes = try await db.createCollection("notes", revisions: true)
+        var writes = [Task { _ = try await notes.insert(["text": String(repeating: "x", count: 100_000)], key: "a") }]
+        for n in 0..<16 { writes.append(Task { _ = try await notes.put(n < 8 ? "a" : "b", ["text": "old"]) }) }
+        writes.append(Task { _ = try await notes.erase(["b", "a", "b"], reason: "request", allRevisions: true) })
+        writes.append(Task { _ = try await notes.put("b", ["text": "new"]) })
+        for write in writes { try await write.value }
+        let left = try await notes.changes().all().map { try $0.document }
+        XCTAssertEqual(left, [["text": "new"]])
+
+        writes = (0..<8).map { n in Task { _ = try await notes.put("c", ["n": n]) } }
+        writes.append(Task { _ = try await db.dropCollection("notes") })
+        for write in writes { try await write.value }
+        try await db.close()
     }
 
     func testTheWarningOfAQueryGoesToTheApp() async throws {

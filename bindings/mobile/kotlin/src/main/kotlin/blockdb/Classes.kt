@@ -104,9 +104,21 @@ internal fun withUnknown(
     }
     stored is JsonArray && before is JsonArray && after is JsonArray && stored.size == before.size -> {
         val items = before.indices.groupByTo(HashMap()) { before[it] }.mapValues { it.value.iterator() }
+        val origins = reordered(stored, before) ?: stored
         JsonArray(after.map { item ->
-            items[item]?.takeIf { it.hasNext() }?.let { withUnknown(stored[it.next()], item, item, aliases) } ?: item
+            items[item]?.takeIf { it.hasNext() }?.let { withUnknown(origins[it.next()], item, item, aliases) } ?: item
         })
     }
     else -> after
 }
+
+/** Returns the items of [stored] in the order of [before], for classes that sort a list. `null` if an item has no counterpart. */
+private fun reordered(stored: JsonArray, before: JsonArray): List<JsonElement>? {
+    val left = ArrayDeque(stored)
+    return before.map { item -> left.removeAt(left.indexOfFirst { agree(it, item) }.takeIf { it >= 0 } ?: return null) }
+}
+
+/** Whether the fields that both have are equal. Lists are not compared. */
+private fun agree(stored: JsonElement, read: JsonElement): Boolean =
+    if (stored is JsonObject && read is JsonObject) read.all { (name, value) -> stored[name]?.let { agree(it, value) } ?: true }
+    else read is JsonArray || stored == read

@@ -23,16 +23,21 @@ class Collection internal constructor(val blocking: blockdb.sync.Collection, int
      * Inserts a document under a new key. Without [key], the key is taken from the collection's `keyField`, or
      * generated. Fails with `duplicate_key` if it exists: records are never overwritten.
      */
-    suspend fun insert(document: Any, key: String? = null): Record = calls.waiting { blocking.insert(document, key) }
+    suspend fun insert(document: Any, key: String? = null): Record {
+        val snapshot = snapshotOf(document)
+        return calls.inOrder(name, listOfNotNull(key)) { calls.waiting { blocking.insert(snapshot, key) } }
+    }
 
     /**
      * Appends the next revision of [key], or the first revision of a new key. The collection needs the setting
      * `revisions`. If [expect] is given, it must be the number of the newest revision (0: the key must not exist);
-     * otherwise the call fails with `precondition_failed`. Calls of [put] and [update] for one key take effect in the order in
-     * which they began.
+     * otherwise the call fails with `precondition_failed`. Calls of [insert], [put], [update] and [erase] that name
+     * the same key take effect in the order in which they began.
      */
-    suspend fun put(key: String, document: Any, expect: Long? = null): Record =
-        calls.inOrder(name, key) { calls.waiting { blocking.put(key, document, expect) } }
+    suspend fun put(key: String, document: Any, expect: Long? = null): Record {
+        val snapshot = snapshotOf(document)
+        return calls.inOrder(name, listOf(key)) { calls.waiting { blocking.put(key, snapshot, expect) } }
+    }
 
     /**
      * Changes a record: calls [change] with it (`null` if [key] does not exist), and appends the document that it returns.
@@ -43,7 +48,7 @@ class Collection internal constructor(val blocking: blockdb.sync.Collection, int
      * notes.update("n-1") { found -> mapOf("text" to "change ${found?.revision ?: 0}") }
      * ```
      */
-    suspend fun update(key: String, change: suspend (Record?) -> Any): Record = calls.inOrder(name, key) { pass ->
+    suspend fun update(key: String, change: suspend (Record?) -> Any): Record = calls.inOrder(name, listOf(key)) { pass ->
         transact({ calls.begin { blocking.begin() } }) { tx ->
             val own = tx.collection(name)
             val found = own.get(key, forUpdate = true)
@@ -56,7 +61,7 @@ class Collection internal constructor(val blocking: blockdb.sync.Collection, int
 
     /**
      * [update] for documents of a class marked `@Serializable`. If [key] does not exist, [change] gets [default].
-     * Stored fields that the class lacks are kept.
+     * Stored fields that the class lacks are kept. To change the member of a sealed type, write `update<Event>`.
      *
      * ```
      * counters.update("visits", Counter(0)) { Counter(it.n + 1) }
@@ -81,8 +86,10 @@ class Collection internal constructor(val blocking: blockdb.sync.Collection, int
      * Inserts documents, or pairs of key and document (`"n-1" to Note("hi")`), in batches. Each batch is committed
      * atomically.
      */
-    suspend fun insertMany(items: List<Any>, batch: Long = 1000, onError: OnError = OnError.STOP): BulkResult =
-        calls.waiting { blocking.insertMany(items, batch, onError) }
+    suspend fun insertMany(items: List<Any>, batch: Long = 1000, onError: OnError = OnError.STOP): BulkResult {
+        val copy = items.toList()
+        return calls.waiting { blocking.insertMany(copy, batch, onError) }
+    }
 
     /**
      * Returns the newest revision of [key], or the given one; `null` if it does not exist. With [asOf], returns the revision
@@ -342,7 +349,9 @@ class Collection internal constructor(val blocking: blockdb.sync.Collection, int
         revision: Long? = null,
         allRevisions: Boolean = false,
         background: Boolean = false,
-    ): EraseResult = calls.waiting { blocking.erase(keys, reason, revision, allRevisions, background) }
+    ): EraseResult = calls.inOrder(name, keys) {
+        calls.waiting { blocking.erase(keys, reason, revision, allRevisions, background) }
+    }
 
     /**
      * Sets a legal hold: nobody can erase the records until it is released. It protects the records with these [keys],

@@ -71,7 +71,7 @@ class Database internal constructor(val blocking: blockdb.sync.Database) {
 
     /** Drops a collection: hides it and releases its name. [purge] deletes its data immediately. */
     suspend fun dropCollection(name: String, purge: Boolean = false): Tombstone =
-        calls.waiting { blocking.dropCollection(name, purge) }
+        calls.inOrder(name, keys = null) { calls.waiting { blocking.dropCollection(name, purge) } }
 
     /**
      * Erases the records of all collections that are about one person, and returns a report. The schemas of the
@@ -87,7 +87,9 @@ class Database internal constructor(val blocking: blockdb.sync.Database) {
         on: List<String> = emptyList(),
         allRevisions: Boolean = false,
         dryRun: Boolean = false,
-    ): SubjectReport = calls.waiting { blocking.eraseSubject(subject, reason, tenant, on, allRevisions, dryRun) }
+    ): SubjectReport = calls.inOrder(collection = null, keys = null) {
+        calls.waiting { blocking.eraseSubject(subject, reason, tenant, on, allRevisions, dryRun) }
+    }
 
     /**
      * Returns the records of all collections that are about one person. [tenant] and [on] limit the search to a tenant,

@@ -8,6 +8,7 @@ import kotlinx.serialization.SerializationStrategy
 import kotlinx.serialization.descriptors.PrimitiveKind
 import kotlinx.serialization.descriptors.PrimitiveSerialDescriptor
 import kotlinx.serialization.descriptors.SerialDescriptor
+import kotlinx.serialization.descriptors.StructureKind
 import kotlinx.serialization.encoding.Decoder
 import kotlinx.serialization.encoding.Encoder
 import kotlinx.serialization.json.Json
@@ -104,9 +105,12 @@ private fun operand(value: Any?): Any? = when (value) {
 internal fun wordOf(time: Instant): String = time.truncatedTo(ChronoUnit.MICROS).toString()
 
 /** Converts a document, filter or schema to JSON. */
-internal fun textOf(document: Any): String = when (document) {
-    is Map<*, *> -> element(document, "").toString()
-    else -> serialized(document, "").toString()
+internal fun textOf(document: Any): String = snapshotOf(document).toString()
+
+/** Converts a document for a call that runs later. The caller may change a mutable one meanwhile. */
+internal fun snapshotOf(document: Any): JsonElement = when (document) {
+    is Map<*, *>, is JsonElement -> element(document, "")
+    else -> serialized(document, "")
 }
 
 internal fun element(value: Any?, path: String): JsonElement = when (value) {
@@ -139,7 +143,10 @@ internal fun <T : Any> serialized(value: T, path: String, declared: Serializatio
     if (value == Unit) throw refused(path, "found Unit instead of a document; let the function return the new document")
     // An entry of an enum that has a body is of a class of its own.
     val form = formOf(value.javaClass.let { type -> type.superclass?.takeIf { it.isEnum } ?: type })
-    val serializer = declared ?: form?.serializer ?: throw refused(path, advice(value))
+    // The serializer of an open class would drop the properties of a subclass.
+    val isSubclass = form != null && declared != null && declared.descriptor.kind == StructureKind.CLASS &&
+        declared.descriptor.serialName != form.serializer.descriptor.serialName
+    val serializer = declared?.takeUnless { isSubclass } ?: form?.serializer ?: throw refused(path, advice(value))
     val written = try {
         format.encodeToJsonElement(serializer, value)
     } catch (error: SerializationException) {

@@ -7,6 +7,8 @@ import kotlinx.serialization.SerializationException
 import kotlinx.serialization.SerializationStrategy
 import kotlinx.serialization.descriptors.SerialDescriptor
 import kotlinx.serialization.json.JsonElement
+import kotlinx.serialization.json.JsonObject
+import kotlinx.serialization.json.JsonPrimitive
 import kotlinx.serialization.serializer
 import java.time.Instant
 
@@ -68,7 +70,19 @@ data class Record internal constructor(
         val serializer = serializer<T>()
         val found = decode(serializer)
         val before = written(serializer, found)
+        checkKind(found, before)
         return replaced(before, written(serializer, change(found)), serializer.descriptor)
+    }
+
+    /** Refuses a member of a sealed type that was decoded from another member, because writing it would change the kind. */
+    @PublishedApi
+    internal fun checkKind(found: Any, before: JsonElement) {
+        val field = formOf(found.javaClass)?.kind?.keys?.single() ?: return
+        val stored = document[field] as? String ?: return
+        val read = ((before as? JsonObject)?.get(field) as? JsonPrimitive)?.content ?: return
+        if (stored != read) throw BlockDBException.invalid(
+            "the document of key \"$key\" has the $field \"$stored\", not \"$read\"; name the sealed type, as in update<Event>",
+        )
     }
 
     @PublishedApi

@@ -8,6 +8,7 @@ import blockdb.sync.Records
 import blockdb.sync.Watch
 import kotlinx.coroutines.CancellationException
 import kotlinx.coroutines.CompletableDeferred
+import kotlinx.coroutines.CompletableJob
 import kotlinx.coroutines.CoroutineDispatcher
 import kotlinx.coroutines.CoroutineScope
 import kotlinx.coroutines.Dispatchers
@@ -23,7 +24,6 @@ import kotlinx.coroutines.flow.catch
 import kotlinx.coroutines.flow.flow
 import kotlinx.coroutines.joinAll
 import kotlinx.coroutines.launch
-import kotlinx.coroutines.sync.Mutex
 import kotlinx.coroutines.withContext
 import kotlinx.coroutines.withTimeoutOrNull
 import java.util.concurrent.ConcurrentHashMap
@@ -59,10 +59,8 @@ internal class Calls {
     /** Number of calls that are on a thread. */
     private val running = AtomicInteger()
 
-    /** The writes of one key that have not had their turn. */
-    private class Queue(val mutex: Mutex = Mutex(), var writes: Int = 0)
-
-    private val queues = ConcurrentHashMap<Pair<String, String>, Queue>()
+    /** The writes that have not passed on their turn, by collection and key. A job completes when its write is the first. */
+    private val queues = HashMap<Pair<String, String>, LinkedHashSet<CompletableJob>>()
 
     /** Runs a call that a cancelled coroutine does not await. Its result is then passed to [release]. */
     suspend fun <T> away(on: CoroutineDispatcher = threads, release: ((T) -> Unit)? = null, call: () -> T): T {
@@ -84,23 +82,39 @@ internal class Calls {
     }
 
     /**
-     * Runs [write] after the earlier writes of [key]. Threads would run them in any order, so that an older text could replace
-     * a newer one. The next write begins when this one ends or calls its argument.
+     * Runs [write] after the earlier writes of [keys]. Threads would run them in any order, so that an older text could replace
+     * a newer one, or follow its erasure. `null` means all collections, or all keys that have writes. The next writes begin when
+     * this one ends or calls its argument.
      */
-    suspend fun <T> inOrder(collection: String, key: String, write: suspend (pass: () -> Unit) -> T): T = together {
+    suspend fun <T> inOrder(collection: String?, keys: List<String>?, write: suspend (pass: () -> Unit) -> T): T = together {
         // An earlier write may wait for the transaction whose function makes this call.
         if (Inside.current() != null) return@together write {}
-        val name = collection to key
-        val mutex = queues.compute(name) { _, queue -> (queue ?: Queue()).apply { writes++ } }!!.mutex
-        val owner = Any()
-        val pass = { if (mutex.holdsLock(owner)) mutex.unlock(owner) }
+        // All queues are joined in one step, so that two writes cannot wait for each other.
+        val turns = synchronized(queues) {
+            val names =
+                if (collection != null && keys != null) keys.distinct().map { collection to it }
+                else queues.keys.filter { collection == null || it.first == collection }
+            names.associateWith { name ->
+                val queue = queues.getOrPut(name) { LinkedHashSet() }
+                Job().also { turn ->
+                    if (queue.isEmpty()) turn.complete()
+                    queue.add(turn)
+                }
+            }
+        }
+        val pass = { turns.forEach { (name, turn) -> leave(name, turn)?.complete() } }
         try {
-            mutex.lock(owner)
+            turns.values.joinAll()
             write(pass)
         } finally {
             pass()
-            queues.compute(name) { _, queue -> queue?.takeIf { --it.writes > 0 } }
         }
+    }
+
+    /** Removes a write from a queue, if it is still there. Returns the first write that remains. */
+    private fun leave(name: Pair<String, String>, turn: CompletableJob): CompletableJob? = synchronized(queues) {
+        queues[name]?.remove(turn)
+        queues[name]?.firstOrNull().also { if (it == null) queues.remove(name) }
     }
 
     /**

@@ -161,6 +161,48 @@ class AppTest {
     }
 
     @Test
+    fun `insertions and erasures keep their place among the writes of their keys`() = test { _ ->
+        Database.open(":memory:").use { db ->
+            val notes = db.notes()
+            suspend fun launched(vararg writes: List<suspend () -> Any>) = coroutineScope {
+                writes.toList().flatten().forEach { write -> launch(start = CoroutineStart.UNDISPATCHED) { write() } }
+            }
+            fun typing(key: String) = List(8) { n -> suspend { notes.put(key, Note("$n")) } }
+
+            val insert = suspend { notes.insert(Note("x".repeat(100_000)), "a") }
+            val erase = suspend { notes.erase(listOf("b", "a", "b"), reason = "request", allRevisions = true) }
+            val renew = suspend { notes.put("b", Note("new")) }
+            launched(listOf(insert), typing("a"), typing("b"), listOf(erase, renew))
+            assertEquals(listOf(Note("new")), notes.changes().toList().map { it.decode<Note>() })
+
+            val schema = mapOf("properties" to mapOf("user" to mapOf("x-subject" to true)))
+            val posts = db.createCollection("posts", revisions = true).apply { setSchema(schema) }
+            val posting = List(8) { suspend { posts.put("p", mapOf("user" to "ada")) } }
+            launched(posting, listOf(suspend { db.eraseSubject("ada", reason = "request") }))
+            assertEquals(0, posts.count())
+
+            launched(typing("c"), listOf(suspend { db.dropCollection("notes") }))
+            assertEquals(0, db.notes().count())
+        }
+    }
+
+    @Test
+    fun `a write stores its document as it was at the call`() = test { _ ->
+        Database.open(":memory:").use { db ->
+            val notes = db.notes()
+            val form = mutableMapOf<String, Long>()
+            coroutineScope {
+                for (n in 0L until 5) {
+                    form["n"] = n
+                    launch(start = CoroutineStart.UNDISPATCHED) { notes.put("n", form) }
+                }
+                form.clear()
+            }
+            assertEquals((0L until 5).toList(), notes.history("n").map { it.document["n"] })
+        }
+    }
+
+    @Test
     fun `a transaction that is cancelled at its beginning does not stay open`() = test { folder ->
         Database.open("$folder/db").use { db ->
             val notes = db.notes()

@@ -63,6 +63,40 @@ class ClassesTest {
     }
 
     @Test
+    fun `update does not turn one member of a sealed type into another`() = test { all ->
+        all.put("p", Refunded(500))
+        val error = assertFailsWith<BlockDBException.InvalidArgument> { all.update("p", Paid(0)) { it } }
+        assertContains(error.detail, "update<Event>")
+        assertEquals(Refunded(500), all.get("p")?.decode<Event>())
+    }
+
+    @Serializable
+    open class Vehicle(val wheels: Long)
+
+    @Serializable
+    class Truck(val tons: Long) : Vehicle(6)
+
+    @Test
+    fun `update writes the properties of a subclass`() = test { all ->
+        all.put("v", Truck(7))
+        assertEquals(8L, all.update("v", Vehicle(0)) { Truck(8) }.document["tons"])
+    }
+
+    @Serializable
+    class Shelf(var items: List<Item>) {
+        init {
+            items = items.sortedBy { it.name }
+        }
+    }
+
+    @Test
+    fun `items keep their own unknown fields if the class sorts them`() = test { all ->
+        val (a, b) = listOf("a", "b").map { mapOf("name" to it, "label" to it) }
+        all.put("s", mapOf("items" to listOf(b, a)))
+        assertEquals(listOf(a, b), all.update("s", Shelf(emptyList())) { it }.document["items"])
+    }
+
+    @Test
     fun `generic classes are written by their values`() = test { all ->
         val box: Box<List<Box<Event?>>> = Box(listOf(Box(Refunded(5)), Box(null)))
         assertEquals(box, all.insert(box).decode())
