@@ -37,8 +37,8 @@ const calls = new Map<number, Call>()
 let lastId = 0
 /** The number of pending calls of each handle. */
 const pending = new WeakMap<Handle, number>()
-/** An aborted call of these ends only when the engine has ended it, so that it cannot follow the caller's next write. */
-const WRITES = ['insert', 'put', 'run']
+/** An aborted call of these ends only when the engine has ended it, so that it cannot follow or lock out the caller's next call. */
+const WRITES = ['insert', 'put', 'run', 'restore', 'repair']
 /** How long `close` waits for started writes if none of them ends, for example because of a lock. */
 const CLOSE_PATIENCE_MS = 1000
 

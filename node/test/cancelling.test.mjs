@@ -1,6 +1,8 @@
 // Contended writes with random aborts. `BLOCKDB_FULL=1` makes 100,000 of them.
 
 import assert from 'node:assert/strict'
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
 import test from 'node:test'
 import * as blockdb from 'blockdb'
 import { database } from './support/after.mjs'
@@ -48,6 +50,21 @@ test('an erasure that is abandoned while it waits for a lock erases nothing', as
   // This write gets the lock after the erasure.
   await notes.put('n', { text: 'new' })
   assert.equal(await notes.count({ text: 'kept' }, { allRevisions: true }), 1)
+})
+
+test('an aborted restore does not lock out the next call', async t => {
+  const db = await database(t, blockdb)
+  const folder = mkdtempSync(`${tmpdir()}/blockdb-`)
+  t.after(() => rmSync(folder, { recursive: true }))
+  await db.collection().insertMany(Array.from({ length: 500 }, (_, n) => ({ n })))
+  await db.backup(`${folder}/backup`)
+  await blockdb
+    .restore(`${folder}/backup`, `${folder}/new`, { signal: AbortSignal.timeout(5) })
+    .catch(error => assert.equal(error.name, 'AbortError'))
+  const restored = await blockdb.open(`${folder}/new`)
+  // A restore that had not begun has no effect.
+  assert.ok([0, 500].includes(await restored.collection().count()))
+  await restored.close()
 })
 
 test('close awaits the writes that were started', async t => {

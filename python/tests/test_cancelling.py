@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 from conftest import Server
 
+import blockdb
 from blockdb import Closed, aio
 
 WRITES = 100_000 if os.environ.get("BLOCKDB_FULL") == "1" else 600
@@ -77,5 +78,21 @@ def test_a_cancelled_close_still_unlocks_the_folder(folder: Path) -> None:
                 for _ in range(3000):
                     await db.collections()
                     await asyncio.sleep(0.01)
+
+    asyncio.run(main())
+
+
+def test_a_cancelled_restore_does_not_lock_out_the_next_call(tmp_path: Path) -> None:
+    with blockdb.open(tmp_path / "old") as db:
+        db.create_collection("notes").insert_many({"n": n} for n in range(500))
+        db.backup(tmp_path / "backup")
+
+    async def main() -> None:
+        restoring = asyncio.create_task(aio.restore(tmp_path / "backup", tmp_path / "new"))
+        await asyncio.sleep(0.002)
+        restoring.cancel()
+        await asyncio.wait([restoring])
+        async with aio.open(tmp_path / "new", create=False) as db:
+            assert await db["notes"].count() == 500
 
     asyncio.run(main())

@@ -97,6 +97,20 @@ async def finish_started() -> None:
             return
 
 
+async def whole(call: Awaitable[_T]) -> _T:
+    """Awaits a call that changes a folder.
+
+    A cancelled task waits for its end too, because its next call would find the folder locked.
+    """
+    running = asyncio.ensure_future(call)
+    try:
+        return await asyncio.shield(running)
+    except asyncio.CancelledError:
+        # The caller has gone, and gets no error either.
+        await asyncio.gather(running, return_exceptions=True)
+        raise
+
+
 def then(given: _T, read: Callable[[_T], _U]) -> _U:
     """Applies `read` to the result of a native call. If the call is awaited, so is the result."""
     if isinstance(given, Awaitable):

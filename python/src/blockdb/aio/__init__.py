@@ -18,7 +18,7 @@ from datetime import datetime
 
 import blockdb
 from blockdb import _folders, _native, results
-from blockdb._calls import start
+from blockdb._calls import start, whole
 from blockdb.aio.collection import Collection
 from blockdb.aio.database import Database, Opening
 from blockdb.aio.records import Find, Records, Watch
@@ -101,7 +101,7 @@ async def restore(
 ) -> results.RestoreReport:
     """`blockdb.restore`"""
     chosen = list((blocks or {}).items())
-    told = await start(_native.restore, backup, path, chosen, at, erasures, awaited=True)
+    told = await whole(start(_native.restore, backup, path, chosen, at, erasures, awaited=True))
     return results.read(results.RestoreReport, told)
 
 
@@ -109,5 +109,5 @@ async def repair(
     path: str | os.PathLike[str], collection: str | None = None
 ) -> results.RepairReport:
     """`blockdb.repair`"""
-    told = await start(_native.repair, path, collection, awaited=True)
+    told = await whole(start(_native.repair, path, collection, awaited=True))
     return results.read(results.RepairReport, told)
