@@ -3,7 +3,7 @@
 
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { inspect } from 'node:util'
+import { inspect, types } from 'node:util'
 import { AbortError, BlockDBError, invalid } from './errors.js'
 import { finished } from './functions.js'
 import { checkSource, overdue, Pieces } from './import.js'
@@ -212,6 +212,11 @@ export class Results<T> implements AsyncIterable<T> {
   [inspect.custom](): string {
     return 'Results { read by for await, first() or all() }'
   }
+
+  /** @internal `JSON.stringify` would write `{}`, which looks like an empty result. */
+  toJSON(): never {
+    throw invalid('a query has not read its records yet; await its all()')
+  }
 }
 
 /**
@@ -312,11 +317,14 @@ export class Feed<T> implements AsyncIterableIterator<T> {
 
 async function insertMany(
   asked: Request,
-  items: Iterable<unknown> | AsyncIterable<unknown>,
+  source: Iterable<unknown> | AsyncIterable<unknown>,
   model?: Model<object, unknown>,
 ): Promise<BulkResult> {
-  checkSource(items, Symbol.iterator, Symbol.asyncIterator)
+  checkSource(source, Symbol.iterator, Symbol.asyncIterator)
   const { signal } = asked.options ?? {}
+  // The caller may empty its batch as soon as the call has started.
+  const items =
+    Array.isArray(source) || types.isSet(source) || types.isMap(source) ? [...source] : source
   const pieces = new Pieces(asked.options, model)
   const handle = await hold(asked, itself)
   const give = async (request: Written) => {

@@ -128,6 +128,11 @@ export class Collection<D extends object = Document, M extends Mode = 'async', I
     return this.#model
   }
 
+  /** @internal The handle of the database. */
+  get database(): Handle {
+    return this.#handle
+  }
+
   #ask<T>(
     operation: string,
     read: (answer: Reader) => T,

@@ -307,7 +307,7 @@ export class Database<M extends Mode = 'async'> {
   /** Begins a transaction. End it with `commit` or `rollback`. */
   begin(options: TransactionOptions = {}): Answer<M, Transaction<M>> {
     const request = { handle: this.#handle, operation: 'begin', with: () => begun(options) }
-    return this.#line.hold(request, handle => new Transaction(this.#line, handle))
+    return this.#line.hold(request, handle => new Transaction(this.#line, handle, this.#handle))
   }
 
   /** Runs a list of operations as one transaction, with a single request. */

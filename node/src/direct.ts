@@ -88,6 +88,11 @@ export class DirectResults<T> implements Iterable<T> {
   [inspect.custom](): string {
     return 'Results { read by for of, first() or all() }'
   }
+
+  /** @internal `JSON.stringify` would write `{}`, which looks like an empty result. */
+  toJSON(): never {
+    throw invalid('a query has not read its records yet; call its all()')
+  }
 }
 
 /** Events as they are committed. Waiting for the next one blocks the thread. */

@@ -9,6 +9,13 @@ export function finished<T>(result: T): T {
   if (types.isGeneratorObject(result)) {
     throw invalid('the function returned a generator, whose code would run after the commit')
   }
+  if (Array.isArray(result) && result.some(types.isPromise)) {
+    // Their further calls fail because of the rollback. The caller gets the reason instead.
+    void Promise.allSettled(result)
+    throw invalid(
+      'the function returned an array of promises, so nothing was committed; await Promise.all of it',
+    )
+  }
   const { then } = (result ?? {}) as Partial<PromiseLike<unknown>>
   if (typeof then !== 'function') return result
   // Its further calls fail because of the rollback. The caller gets the reason instead.

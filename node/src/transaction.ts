@@ -3,7 +3,7 @@
 import type { Answer, Found, Line, Mode, Options, Waiting } from './line.js'
 import { checkOptions, keyOf, optionalWholeOf, textOf } from './arguments.js'
 import type { Collection } from './collection.js'
-import { BlockDBError } from './errors.js'
+import { BlockDBError, invalid } from './errors.js'
 import { type CommitInfo, readInfo } from './info.js'
 import { documentOf, type Model, modelled, modelOf } from './models.js'
 import type { Handle, Inside } from './native.js'
@@ -38,9 +38,11 @@ export interface TransactionOptions {
 export class Transaction<M extends Mode = 'async'> {
   readonly #line: Line<M>
   readonly #handle: Handle
+  readonly #database: Handle
 
   /** @internal */
-  constructor(line: Line<M>, handle: Handle) {
+  constructor(line: Line<M>, handle: Handle, database: Handle) {
+    this.#database = database
     this.#line = line
     this.#handle = handle
   }
@@ -56,6 +58,12 @@ export class Transaction<M extends Mode = 'async'> {
     given: string | Collection<any, M, any> = 'default',
     model?: Model<any, any>,
   ): TransactionCollection<any, M, any> {
+    if (typeof given === 'object' && given.database !== this.#database) {
+      throw invalid(
+        `the collection "${given.name}" comes from another open or connect than the transaction; ` +
+          'take both from the same database',
+      )
+    }
     const [name, own] = typeof given === 'object' ? [given.name, given.model] : [given, undefined]
     return new TransactionCollection(
       this.#line,
@@ -83,7 +91,7 @@ export class Transaction<M extends Mode = 'async'> {
   /** Restarts the transaction after `conflict` or `deadlock`. It keeps its age, so that it now has priority. */
   again(): Answer<M, Transaction<M>> {
     const request = { handle: this.#handle, operation: 'again' }
-    return this.#line.hold(request, handle => new Transaction(this.#line, handle))
+    return this.#line.hold(request, handle => new Transaction(this.#line, handle, this.#database))
   }
 
   /**
@@ -93,7 +101,10 @@ export class Transaction<M extends Mode = 'async'> {
   retry(error: unknown): Answer<M, Transaction<M> | null> {
     const code = error instanceof BlockDBError ? error.code : undefined
     const request = { handle: this.#handle, operation: 'retry', with: () => [code] }
-    return this.#line.holdAny(request, handle => handle && new Transaction(this.#line, handle))
+    return this.#line.holdAny(
+      request,
+      handle => handle && new Transaction(this.#line, handle, this.#database),
+    )
   }
 
   /** @internal Returns the list of transactions for the requests of this transaction's function. */

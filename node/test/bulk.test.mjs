@@ -114,3 +114,13 @@ test('an aborted insert has kept whole batches', async t => {
   const seen = await events.scan().all()
   assert.equal(seen.length % 1000, 0)
 })
+
+test('a batch can be emptied while it is inserted', async t => {
+  const events = await (await database(t, blockdb)).createCollection('events')
+  const [array, map] = [numbers(3), new Map([['a', {}]])]
+  const inserts = [events.insertMany(array), events.insertMany(map)]
+  array.length = 0
+  map.clear()
+  await Promise.all(inserts)
+  assert.equal(await events.count(), 4)
+})

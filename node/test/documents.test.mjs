@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import test from 'node:test'
 import { promisify } from 'node:util'
 import vm from 'node:vm'
-import { Timestamp } from 'blockdb'
+import { open, Timestamp } from 'blockdb'
 import * as blockdb from 'blockdb/sync'
 import { database, folder } from './support/after.mjs'
 
@@ -250,4 +250,10 @@ test('a timestamp is a date that knows its microseconds', () => {
   assert.equal(JSON.stringify({ time }), '{"time":"2026-11-24T05:00:00.250007Z"}')
   assert.equal(Timestamp.fromMicros(-1).toISOString(), '1969-12-31T23:59:59.999999Z')
   assert.ok(time instanceof Date)
+})
+
+test('a query that was not read is not written as an empty object', async t => {
+  for (const db of [await database(t, { open }), await database(t, blockdb)]) {
+    assert.throws(() => JSON.stringify(db.collection('things').find({})), /its all\(\)/)
+  }
 })

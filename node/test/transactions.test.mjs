@@ -134,3 +134,23 @@ test('contended transfers all commit', async t => {
   const written = await Promise.all(names.map(name => accounts.history(name)))
   assert.equal(written.flat().length, 4 + 8 * 25 * 2)
 })
+
+test('a function that returns an array of promises commits nothing', async t => {
+  const db = await database(t, blockdb)
+  const notes = await db.createCollection('notes')
+  const write = async tx => {
+    await tx.collection(notes).insert({})
+    return [1, 2].map(n => setTimeout(1).then(() => tx.collection(notes).insert({ n })))
+  }
+  await assert.rejects(db.transaction(write), /array of promises/)
+  assert.equal(await notes.count(), 0)
+})
+
+test('a collection of another database is refused', async t => {
+  const [db, other] = [await database(t, blockdb), await database(t, blockdb)]
+  const notes = await db.createCollection('notes')
+  const theirs = await other.createCollection('notes')
+  const write = tx => tx.collection(theirs).insert({})
+  await assert.rejects(db.transaction(write), /another open or connect/)
+  assert.equal(await notes.count(), 0)
+})

@@ -208,6 +208,14 @@ def test_only_the_result_of_a_formatter_is_stored(log: Log) -> None:
     assert "sesame" not in repr(line)
 
 
+def test_a_line_whose_formatter_fails_keeps_its_origin(log: Log) -> None:
+    log.handler.setFormatter(Hiding("%(user)s %(message)s"))
+    log.error("with sesame")
+    [line] = log.stored()
+    assert line["message"] == "the formatter of this line raised ValueError"
+    assert line["source"]["file"] == __file__ and "sesame" not in repr(line)
+
+
 @pytest.mark.parametrize("has_formatter", [False, True])
 def test_the_fields_of_structlog_are_fields_of_the_document(log: Log, has_formatter: bool) -> None:
     structlog = pytest.importorskip("structlog")

@@ -243,3 +243,44 @@ def test_pydantic_writes_records_as_fastapi_needs_it(db: blockdb.Database) -> No
         adapter: pydantic.TypeAdapter[Any] = pydantic.TypeAdapter(kind)
         written = adapter.dump_json(adapter.validate_python([record]))
         assert written == b'[{"at":"2026-01-01T00:00:00Z"}]'
+
+
+class Member(pydantic.BaseModel):
+    user_id: int = pydantic.Field(alias="userId")
+    tags: list[str] = []
+
+
+def test_a_record_is_written_with_the_changes_of_its_document(db: blockdb.Database) -> None:
+    db.create_collection("members", revisions=True)
+    members = db.collection("members", Member)
+    record = members.put("ada", Member(userId=1))
+    record.document.user_id = 2
+    assert members.put("ada", record).document.user_id == 2
+    record["tags"].append("new")
+    with pytest.raises(blockdb.InvalidArgument, match=r"differ from record\.document"):
+        members.put("ada", record)
+
+
+def test_pydantic_writes_only_the_fields_of_the_model_of_a_record(db: blockdb.Database) -> None:
+    db.create_collection("members").insert({"userId": 1, "password": "secret"}, key="ada")
+    record = db.collection("members", Member)["ada"]
+    response = pydantic.TypeAdapter(blockdb.Record[Member])
+    for value in (record, response.validate_python(record)):
+        assert response.dump_json(value) == b'{"userId":1,"tags":[]}'
+
+
+@pytest.mark.filterwarnings("error")
+def test_a_query_warns_of_a_name_that_is_stored_as_an_alias(db: blockdb.Database) -> None:
+    db.create_collection("members")
+    members = db.collection("members", Member)
+    members.insert(Member(userId=1))
+    assert len(members.find({"userId": 1}, sort="userId").all()) == 1
+    with db.transaction() as tx:
+        queries: list[Callable[[], object]] = [
+            lambda: members.count({"$or": [{"user_id": 1}]}),
+            lambda: members.find(sort="-user_id"),
+            lambda: tx[members].find({"user_id": 1}),
+        ]
+        for query in queries:
+            with pytest.warns(blockdb.QueryWarning, match="stores 'user_id' as 'userId'"):
+                query()

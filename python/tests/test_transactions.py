@@ -254,3 +254,71 @@ def test_a_thread_of_a_pool_can_wait_for_a_transaction_that_it_began_for_another
             await anyio.to_thread.run_sync(waits_for_itself)
 
     asyncio.run(requests())
+
+
+def test_an_inner_with_statement_does_not_commit_a_part(
+    db: blockdb.Database, accounts: blockdb.Collection
+) -> None:
+    with pytest.raises(blockdb.InvalidArgument, match="savepoints"), db.transaction() as tx:
+        tx[accounts].put("bob", {})
+        with tx:
+            tx[accounts].put("eve", {})
+    assert accounts.count() == 1
+
+
+def test_a_lazy_result_is_refused(db: blockdb.Database, accounts: blockdb.Collection) -> None:
+    def pay(tx: blockdb.Transaction) -> object:
+        tx[accounts].put("bob", {})
+        return map(tx[accounts].insert, [{"cents": 1}])
+
+    with pytest.raises(blockdb.InvalidArgument, match="returned a map"):
+        db.transaction(pay)
+    assert accounts.count() == 1
+
+
+def test_a_collection_of_another_database_is_refused(
+    db: blockdb.Database, accounts: blockdb.Collection
+) -> None:
+    with blockdb.open(":memory:") as other, db.transaction() as tx:
+        theirs = other.create_collection("accounts")
+        with pytest.raises(blockdb.InvalidArgument, match="another open or connect"):
+            tx[theirs].insert({})
+    assert accounts.count() == 1
+
+
+def test_updates_of_one_key_in_two_threads_of_a_transaction_are_refused(
+    db: blockdb.Database, accounts: blockdb.Collection
+) -> None:
+    with ThreadPoolExecutor(1) as pool, db.transaction() as tx:
+
+        def meanwhile(_: object) -> None:
+            pool.submit(tx[accounts].update, "ada", lambda _: {"cents": 1}).result()
+
+        with pytest.raises(blockdb.InvalidArgument, match="already updating"):
+            tx[accounts].update("ada", meanwhile)
+        tx[accounts].update("ada", lambda _: {"cents": 2})
+    assert accounts["ada"]["cents"] == 2
+
+
+@pytest.mark.parametrize("refusal", ["savepoints", "already updating", "returned a coroutine"])
+def test_an_awaited_transaction_commits_no_part(refusal: str) -> None:
+    async def add(tx: aio.Transaction) -> None:
+        await tx["accounts"].update("ada", lambda it: {"n": it["n"] + 1}, {"n": 0})
+
+    async def pay(tx: aio.Transaction) -> object:
+        await add(tx)
+        if refusal == "savepoints":
+            async with tx:
+                return await add(tx)
+        if refusal == "already updating":
+            return await asyncio.gather(add(tx), add(tx))
+        return add(tx)
+
+    async def run() -> None:
+        async with aio.open(":memory:") as db:
+            accounts = await db.create_collection("accounts", revisions=True)
+            with pytest.raises(blockdb.InvalidArgument, match=refusal):
+                await db.transaction(pay)
+            assert await accounts.count() == 0
+
+    asyncio.run(run())

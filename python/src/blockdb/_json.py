@@ -3,19 +3,26 @@
 from __future__ import annotations
 
 import functools
-from collections.abc import Mapping
 from typing import Any
 
 from pydantic_core import CoreSchema, SchemaSerializer, core_schema
 
+from blockdb._native import Record
+from blockdb.models import fields
 
-def _fields(record: Mapping[str, Any]) -> dict[str, Any]:
-    return dict(record)
+
+def _fields(value: Any) -> Any:
+    """Returns the fields of a record. Its model may leave some out, such as a password."""
+    if not isinstance(value, Record):
+        return value
+    own = fields(value.document)
+    return dict(value) if own is None else own
 
 
 def schema() -> CoreSchema:
     written = core_schema.plain_serializer_function_ser_schema(_fields)
-    return core_schema.dict_schema(core_schema.str_schema(), serialization=written)
+    mapping = core_schema.dict_schema(core_schema.str_schema())
+    return core_schema.no_info_before_validator_function(_fields, mapping, serialization=written)
 
 
 @functools.cache

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import contextlib
 import copy
 import dataclasses
 import inspect
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from typing import Any, Generic, TypeVar
 
 from blockdb._native import Record
@@ -17,14 +18,40 @@ _T = TypeVar("_T")
 
 
 def refuse_unfinished(result: object, call: str) -> None:
-    """Refuses the result of an async function or a generator, whose code has not run yet."""
-    if inspect.isawaitable(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):
-        if inspect.iscoroutine(result):
-            result.close()
-        raise InvalidArgument(
-            f"the function of {call} returned a {type(result).__name__}, whose code would run "
-            "after the commit; use a plain function, or an async one with blockdb.aio"
-        )
+    """Refuses a result whose code has not run yet, such as a coroutine or a generator."""
+    if inspect.isawaitable(result) or inspect.isasyncgen(result):
+        advice = "await it, in an async function with blockdb.aio"
+    elif inspect.isgenerator(result) or isinstance(result, (map, filter)):
+        advice = "return a list"
+    else:
+        return
+    if inspect.iscoroutine(result):
+        result.close()
+    raise InvalidArgument(
+        f"the function of {call} returned a {type(result).__name__}, whose code would run "
+        f"after the commit; {advice}"
+    )
+
+
+class RunningUpdates:
+    """The keys that one transaction is updating. Its locks do not separate its own calls."""
+
+    def __init__(self) -> None:
+        self._calls: dict[tuple[str, str], object] = {}
+
+    @contextlib.contextmanager
+    def only(self, collection: str, key: str) -> Iterator[None]:
+        """Surrounds an update. Refuses it if another one has read the key and not yet written."""
+        place, call = (collection, str(key)), object()
+        if self._calls.setdefault(place, call) is not call:
+            raise InvalidArgument(
+                f"the transaction is already updating {key!r} in {collection!r}, so one of the "
+                "changes would be lost; run the updates of a key one after the other"
+            )
+        try:
+            yield
+        finally:
+            del self._calls[place]
 
 
 class Update(Generic[D]):

@@ -16,7 +16,7 @@ from blockdb._types import D
 from blockdb._update import Update
 from blockdb.errors import DuplicateKey, Erased, NotFound
 from blockdb.groups import Groups, described
-from blockdb.models import reader
+from blockdb.models import reader, warn_of_aliases
 from blockdb.receipts import ProofWarning, _verified
 from blockdb.records import Find, Records, Watch, moment, names, order
 from blockdb.results.changes import change_of
@@ -253,7 +253,7 @@ class Collection(Generic[D]):
             return tx._commit_record(self.name, key, self._model)
 
         def begin() -> Transaction:
-            return Transaction(self._database.begin(False, 30_000, 30_000))
+            return Transaction(self._database.begin(False, 30_000, 30_000), self._database)
 
         return transact(begin, change)
 
@@ -338,6 +338,7 @@ class Collection(Generic[D]):
         """
         past = moment(as_of, as_of_seq)
         sort, fields = order(self._kind, sort), names("fields", fields)
+        warn_of_aliases(self._kind, filter)
         return Find(self._native, self.name, filter, sort, fields, limit, past, all_revisions)
 
     def find_one(
@@ -363,6 +364,7 @@ class Collection(Generic[D]):
         >>> events.count(), events.count({"user": "u1"})
         (2, 1)
         """
+        warn_of_aliases(self._kind, filter)
         return self._native.count(filter, moment(as_of, as_of_seq), all_revisions)
 
     def aggregate(
@@ -377,6 +379,7 @@ class Collection(Generic[D]):
         >>> events.aggregate({"user": "u2"}, avg="amount_cents")
         [{'avg': {'amount_cents': 800.0}, 'count': 1}]
         """
+        warn_of_aliases(self._kind, filter)
         return self._native.aggregate(described(filter, groups))
 
     def changes(
@@ -407,6 +410,7 @@ class Collection(Generic[D]):
 
         To continue later, pass the `cursor` of the last record.
         """
+        warn_of_aliases(self._kind, filter)
         return then(self._native.watch(after, filter), Watch)
 
     def seal(self, *, timeout_ms: int | None = None) -> results.BlockInfo | None:

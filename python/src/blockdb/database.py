@@ -215,7 +215,8 @@ class Database(Transfers):
         lock_timeout_ms: int = 30_000,
     ) -> Transaction:
         """Begins a transaction. With `read_only`, it reads from a snapshot without locks."""
-        return then(self._native.begin(read_only, timeout_ms, lock_timeout_ms), Transaction)
+        begun = self._native.begin(read_only, timeout_ms, lock_timeout_ms)
+        return then(begun, lambda native: Transaction(native, self._native))
 
     @overload
     def transaction(

@@ -21,6 +21,7 @@ from uuid import UUID
 
 from blockdb import _native
 from blockdb.errors import InvalidArgument, NotFound
+from blockdb.left_out import warn
 
 _ARRAYS = (list, tuple, Sequence, MutableSequence)
 _OBJECTS = (dict, Mapping, MutableMapping)
@@ -59,10 +60,27 @@ def fields(value: Any) -> dict[str, Any] | None:
 def validated(read: functools.partial[Any], given: Any) -> Any:
     """Returns a value for a write as an object of the model. `read` is a result of `reader`."""
     model = read.args[0]
+    if isinstance(given, _native.Record):
+        given = _changed_part(given)
     if isinstance(given, model):
         return given
     is_for_pydantic = isinstance(given, Mapping) and hasattr(model, "model_validate")
     return read(dict(given) if is_for_pydantic else _native.as_stored(given))
+
+
+def _changed_part(record: _native.Record[Any]) -> Any:
+    """Returns `record.document` if the caller has changed it, and else the record's fields."""
+    if isinstance(record.document, dict):
+        return record
+    unchanged = copy.copy(record)
+    if fields(record.document) == fields(unchanged.document):
+        return record
+    if dict(record) != dict(unchanged):
+        raise InvalidArgument(
+            "the fields of the record were changed, and differ from record.document; write "
+            "record.document or dict(record)"
+        )
+    return record.document
 
 
 def refuse_lost(given: Any, read: Any, stored: Any, path: str = "") -> None:
@@ -136,11 +154,38 @@ def operand(value: Any) -> Any:
     return value.value if isinstance(value, Enum) else fields(value)
 
 
+def warn_of_aliases(model: type[Any] | None, filter: object) -> None:
+    """Warns if a filter has the name of an attribute that the model stores under an alias."""
+    if model is None or not isinstance(filter, (Mapping, list, tuple)):
+        return
+    if not isinstance(filter, Mapping):
+        for part in filter:
+            warn_of_aliases(model, part)
+        return
+    for path, condition in filter.items():
+        if str(path).startswith("$"):
+            warn_of_aliases(model, condition)
+        else:
+            _warn_of_alias(model, str(path))
+
+
+def _warn_of_alias(kind: Any, path: str) -> None:
+    for name in path.split("."):
+        declared = getattr(kind, "model_fields", {})
+        stored = _stored_kinds(kind)
+        if name in declared and name not in stored:
+            alias = declared[name].serialization_alias
+            message = f"the model stores {name!r} as {alias!r}; use this name in place of it"
+            warn(f"{message} in {path!r}", path, 0, False)
+        kind = _bare(stored.get(name))
+
+
 def sort_key(model: type[Any] | None, key: str) -> str:
     """Returns a key of a sort. A `Decimal` is stored as text, so its field is read as a number."""
     if model is None or not isinstance(key, str):
         return key
     sign, path = ("-", key[1:]) if key.startswith("-") else ("", key)
+    _warn_of_alias(model, path)
     kind: Any = model
     for name in path.split("."):
         kind = _bare(_stored_kinds(kind).get(name))

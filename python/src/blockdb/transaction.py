@@ -9,10 +9,10 @@ from blockdb import _green, _native, results
 from blockdb._calls import then
 from blockdb._native import Record
 from blockdb._types import D
-from blockdb._update import Update, refuse_unfinished
+from blockdb._update import RunningUpdates, Update, refuse_unfinished
 from blockdb.errors import Erased, Error, InvalidArgument, NotFound
 from blockdb.groups import Groups, described
-from blockdb.models import reader
+from blockdb.models import reader, warn_of_aliases
 from blockdb.records import Records, names, order
 
 if TYPE_CHECKING:
@@ -32,6 +32,9 @@ class Handle(Protocol[_Kind_co]):
 
     @property
     def _kind(self) -> type[_Kind_co] | None: ...
+
+    @property
+    def _database(self) -> _native.Database: ...
 
 
 def keyed(item: Any) -> tuple[str | None, Any]:
@@ -59,8 +62,11 @@ class Transaction:
     ('e-3', True)
     """
 
-    def __init__(self, native: _native.Transaction) -> None:
+    def __init__(self, native: _native.Transaction, database: _native.Database) -> None:
         self._native = native
+        self._database = database
+        self._updates = RunningUpdates()
+        self._is_entered = False
         self._is_ended_by_caller = False
         self.id = native.id
         """The transaction's id, which is also stored in its records."""
@@ -88,8 +94,13 @@ class Transaction:
         in place of the name brings its own model: `tx[orders]`.
         """
         if hasattr(name, "_kind"):
+            if name._database is not self._database:
+                raise InvalidArgument(
+                    f"the collection {name.name!r} comes from another open or connect than the "
+                    "transaction; take both from the same database"
+                )
             name, model = name.name, model or name._kind
-        return TransactionCollection(self._native, name, model)
+        return TransactionCollection(self._native, name, model, self._updates)
 
     @overload
     def __getitem__(self, name: str) -> TransactionCollection: ...
@@ -120,19 +131,32 @@ class Transaction:
 
     def again(self) -> Transaction:
         """Restarts the transaction after an abort. It keeps its age, and so gets priority."""
-        return then(self._native.again(), Transaction)
+        return then(self._native.again(), self._following)
 
     def retry(self, error: Error) -> Transaction | None:
         """Returns the transaction for another attempt after `error`; `None` if it is final."""
         following = self._native.retry(error.code)
-        return then(following, lambda native: None if native is None else Transaction(native))
+        return then(following, lambda native: None if native is None else self._following(native))
+
+    def _following(self, native: _native.Transaction) -> Transaction:
+        return Transaction(native, self._database)
 
     def rollback(self) -> None:
         """Rolls the transaction back. Further calls have no effect."""
         self._is_ended_by_caller = True
         return self._native.rollback()
 
+    def _refuse_nested(self) -> None:
+        """Starts the only `with` statement. An inner one would commit a part of the outer one."""
+        if self._is_entered:
+            raise InvalidArgument(
+                "the transaction is already used by a with statement or a function, and has no "
+                "savepoints; remove the inner with statement"
+            )
+        self._is_entered = True
+
     def __enter__(self) -> Transaction:
+        self._refuse_nested()
         _green.enter(self._native)
         return self
 
@@ -174,8 +198,11 @@ class TransactionCollection(Generic[D]):
     Uncommitted records have `seq` 0 and no meaningful `timestamp`.
     """
 
-    def __init__(self, native: _native.Transaction, name: str, model: type[D] | None) -> None:
+    def __init__(
+        self, native: _native.Transaction, name: str, model: type[D] | None, updates: RunningUpdates
+    ) -> None:
         self._native = native
+        self._updates = updates
         self._kind, self._model = model, reader(model)
         self.name = name
 
@@ -193,8 +220,9 @@ class TransactionCollection(Generic[D]):
 
     def update(self, key: str, function: Callable[[D], D | None], default: D | None = None) -> str:
         """Changes a record, like `Collection.update`. Returns the key."""
-        update = Update(self.get(key, for_update=True), default, key, self.name)
-        return self.put(key, update.result(update.call(function)))
+        with self._updates.only(self.name, key):
+            update = Update(self.get(key, for_update=True), default, key, self.name)
+            return self.put(key, update.result(update.call(function)))
 
     def get_or_insert(self, key: str, document: D) -> Record[D]:
         """Returns the newest revision of a key. If there is none, inserts the document."""
@@ -265,6 +293,7 @@ class TransactionCollection(Generic[D]):
         limit: int | None = None,
     ) -> Records[Any]:
         """Returns the records that match a filter, like `Collection.find`."""
+        warn_of_aliases(self._kind, filter)
         answer = self._native.find(
             self.name, filter, order(self._kind, sort), names("fields", fields), limit, self._model
         )
@@ -278,10 +307,12 @@ class TransactionCollection(Generic[D]):
 
     def count(self, filter: Mapping[str, Any] | None = None) -> int:
         """Returns the number of records that match a filter."""
+        warn_of_aliases(self._kind, filter)
         return self._native.count(self.name, filter)
 
     def aggregate(
         self, filter: Mapping[str, Any] | None = None, **groups: Unpack[Groups]
     ) -> list[dict[str, Any]]:
         """Groups the records that match a filter, like `Collection.aggregate`."""
+        warn_of_aliases(self._kind, filter)
         return self._native.aggregate(self.name, described(filter, groups))

@@ -13,7 +13,7 @@ from blockdb import results
 from blockdb._calls import awaited, enter, leave, start
 from blockdb._native import Record
 from blockdb._types import D
-from blockdb._update import Update
+from blockdb._update import Update, refuse_unfinished
 from blockdb.aio.records import Records
 from blockdb.errors import Error, InvalidArgument
 from blockdb.transaction import Handle, Item, keyed
@@ -65,10 +65,11 @@ class TransactionCollection(Generic[D]):
         default: D | None = None,
     ) -> str:
         """`blockdb.TransactionCollection.update`. The function may be asynchronous."""
-        update = Update(await self.get(key, for_update=True), default, key, self.name)
-        changed = update.call(function)
-        changed = await changed if isinstance(changed, Awaitable) else changed
-        return await start(self._twin.put, key, update.result(changed))
+        with self._twin._updates.only(self.name, key):
+            update = Update(await self.get(key, for_update=True), default, key, self.name)
+            changed = update.call(function)
+            changed = await changed if isinstance(changed, Awaitable) else changed
+            return await start(self._twin.put, key, update.result(changed))
 
     @_write
     async def get_or_insert(self, key: str, document: D) -> Record[D]:
@@ -200,6 +201,7 @@ class Transaction:
     rollback = awaited(blockdb.Transaction.rollback)
 
     async def __aenter__(self) -> Transaction:
+        self._twin._refuse_nested()
         enter(self._twin._native)
         return self
 
@@ -243,6 +245,8 @@ async def transact(
         try:
             async with tx:
                 result = await function(tx)
+                await tx._refuse_unfinished()
+                refuse_unfinished(result, "a transaction")
             return result
         except Error as error:
             following = await tx.retry(error)

@@ -91,7 +91,7 @@ class Handler(logging.Handler):
             if is_plain or self.formatter is None or type(self.formatter) is logging.Formatter:
                 fields = fields_of(record, is_plain=is_plain)
             else:
-                fields = formatted_fields_of(record, self.format(record))
+                fields = formatted_fields_of(record, self._formatted(record))
             line = to_document(fields)
         except Exception:
             self.handleError(record)
@@ -105,6 +105,14 @@ class Handler(logging.Handler):
             return
         if self._waits:
             self._outbox.flush()
+
+    def _formatted(self, record: logging.LogRecord) -> str:
+        """If the formatter fails, only the origin is stored, because the rest may have secrets."""
+        try:
+            return self.format(record)
+        except Exception as error:
+            self.handleError(record)
+            return f"the formatter of this line raised {type(error).__name__}"
 
     def drain(self, timeout_s: float = 5) -> bool:
         """Waits until the lines that were logged so far are written. Returns whether they are.
