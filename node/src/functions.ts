@@ -36,7 +36,13 @@ export function settling<D extends object>(argument: D): (result: D | void) => D
         `the function of update must return a document or nothing, got ${typeof result}`,
       )
     }
-    if (isDeepStrictEqual(snapshot(argument), before)) return result
+    if (isDeepStrictEqual(snapshot(argument), before)) {
+      if (!Object.values(argument).includes(result)) return result
+      throw invalid(
+        'the function of update returned a field of its argument, which would replace the whole ' +
+          'document; return the argument, nothing, or a copy of the field',
+      )
+    }
     // A changed copy has all fields of the argument, and is not the value of one.
     const values = [...Object.values(before ?? {}), ...Object.values(argument)]
     const isPart = values.some(value => isDeepStrictEqual(value, result))

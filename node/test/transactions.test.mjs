@@ -154,3 +154,12 @@ test('a collection of another database is refused', async t => {
   await assert.rejects(db.transaction(write), /another open or connect/)
   assert.equal(await notes.count(), 0)
 })
+
+test('a field that an update returns does not replace the document', async t => {
+  const notes = await (await database(t, blockdb)).createCollection('notes', { revisions: true })
+  await notes.put('a', { n: 1, tags: {} })
+  await assert.rejects(
+    notes.update('a', it => (it.tags ??= {})),
+    /returned a field/,
+  )
+})

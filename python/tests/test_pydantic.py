@@ -7,8 +7,9 @@ import uuid
 from collections.abc import Callable
 from dataclasses import dataclass
 from datetime import date, datetime, timezone
+from decimal import Decimal
 from enum import Enum
-from typing import Any
+from typing import Any, NewType
 
 import pydantic
 import pytest
@@ -284,3 +285,24 @@ def test_a_query_warns_of_a_name_that_is_stored_as_an_alias(db: blockdb.Database
         for query in queries:
             with pytest.warns(blockdb.QueryWarning, match="stores 'user_id' as 'userId'"):
                 query()
+
+
+Money = NewType("Money", Decimal)
+
+
+@dataclass
+class Invoice:
+    net: Money
+    tax: Decimal | int
+
+
+class Rate(pydantic.BaseModel):
+    value: float | Decimal
+
+
+def test_a_decimal_in_a_union_is_kept_or_refused(db: blockdb.Database) -> None:
+    db.create_collection("prices")
+    price = Invoice(Money(Decimal("1.50")), Decimal("0.30"))
+    assert db.collection("prices", Invoice).insert(price).document == price
+    with pytest.raises(blockdb.InvalidArgument, match="would be read as the float"):
+        db.collection("prices", Rate).insert(Rate(value=Decimal("0.10000000000000000001")))

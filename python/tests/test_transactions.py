@@ -322,3 +322,35 @@ def test_an_awaited_transaction_commits_no_part(refusal: str) -> None:
             assert await accounts.count() == 0
 
     asyncio.run(run())
+
+
+def test_a_field_that_an_update_returns_does_not_replace_the_document(
+    accounts: blockdb.Collection,
+) -> None:
+    accounts.put("ada", {"cents": 1, "limits": {}})
+    with pytest.raises(blockdb.InvalidArgument, match="returned a field"):
+        accounts.update("ada", lambda it: it.setdefault("limits", {}))
+
+
+def test_no_part_of_a_failed_insert_many_is_committed(
+    db: blockdb.Database, accounts: blockdb.Collection
+) -> None:
+    with pytest.raises(blockdb.InvalidArgument, match="rolled back"), db.transaction() as tx:
+        with pytest.raises(blockdb.DuplicateKey):
+            tx[accounts].insert_many([("bob", {}), ("ada", {})])
+    assert accounts.count() == 1
+
+
+def test_no_part_of_a_failed_awaited_insert_many_is_committed() -> None:
+    async def fill(tx: aio.Transaction) -> None:
+        with pytest.raises(blockdb.DuplicateKey):
+            await tx["accounts"].insert_many([("ada", {"n": 1}), ("ada", {"n": 2})])
+
+    async def run() -> None:
+        async with aio.open(":memory:") as db:
+            accounts = await db.create_collection("accounts")
+            with pytest.raises(blockdb.InvalidArgument, match="rolled back"):
+                await db.transaction(fill)
+            assert await accounts.count() == 0
+
+    asyncio.run(run())

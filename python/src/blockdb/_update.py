@@ -82,6 +82,13 @@ class Update(Generic[D]):
                 "the function of update changed its argument and returned another object, which "
                 "would replace the whole document; return the argument or None"
             )
+        if isinstance(returned, Mapping) and any(
+            returned is each for each in _fields(self.document).values()
+        ):
+            raise InvalidArgument(
+                "the function of update returned a field of its argument, which would replace the "
+                "whole document; return the argument or None, or a copy of the field"
+            )
         return returned
 
     def _is_copy(self, returned: Any) -> bool:

@@ -16,7 +16,7 @@ from enum import Enum
 from ipaddress import IPv4Address, IPv6Address
 from pathlib import PurePath
 from types import UnionType
-from typing import Annotated, Any, Union, get_args, get_origin, get_type_hints
+from typing import Annotated, Any, NewType, Union, get_args, get_origin, get_type_hints
 from uuid import UUID
 
 from blockdb import _native
@@ -90,6 +90,11 @@ def refuse_lost(given: Any, read: Any, stored: Any, path: str = "") -> None:
         for index, parts in enumerate(zip(given, read, values, strict=False)):
             refuse_lost(*parts, f"{path}{index}.")
         return
+    if isinstance(given, Decimal) and isinstance(read, float) and Decimal(str(read)) != given:
+        raise InvalidArgument(
+            f"field {path[:-1]}: the Decimal {given} would be read as the float {read}; give the "
+            "field the type Decimal, without float"
+        )
     stored = stored if isinstance(stored, dict) else {}
     if isinstance(given, Mapping) and isinstance(read, Mapping):
         for name in given.keys() & read.keys():
@@ -237,6 +242,8 @@ def build(kind: Any, value: Any, leaf: Callable[[Any, Any], Any] | None = None) 
     """
     if value is None:
         return None
+    if isinstance(kind, NewType):
+        return build(kind.__supertype__, value, leaf)
     origin, parts = get_origin(kind) or kind, get_args(kind)
     if origin is Union or origin is UnionType:
         return build(_member(parts, value), value, leaf)
@@ -285,6 +292,8 @@ def _member(members: tuple[Any, ...], value: Any) -> Any:
     present = [each for each in members if each is not type(None)]
     if len(present) == 1:
         return present[0]
+    if isinstance(value, str) and Decimal in present and set(present) <= {Decimal, int, float}:
+        return Decimal
     if not isinstance(value, (list, dict)):
         return Any
     fitting = [each for each in present if _has_shape(each, value)]

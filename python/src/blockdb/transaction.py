@@ -215,8 +215,19 @@ class TransactionCollection(Generic[D]):
         return self._native.put(self.name, key, document, expect, self._model)
 
     def insert_many(self, items: Iterable[Item[D]]) -> list[str]:
-        """Inserts documents, or pairs of key and document. Returns the keys."""
-        return [self.insert(document, key) for key, document in map(keyed, items)]
+        """Inserts documents, or pairs of key and document. Returns the keys.
+
+        If an item after the first fails, the transaction is rolled back, so that no part is stored.
+        """
+        keys: list[str] = []
+        try:
+            for key, document in map(keyed, items):
+                keys.append(self.insert(document, key))
+        except Exception:
+            if keys:
+                self._native.rollback()
+            raise
+        return keys
 
     def update(self, key: str, function: Callable[[D], D | None], default: D | None = None) -> str:
         """Changes a record, like `Collection.update`. Returns the key."""

@@ -55,7 +55,15 @@ class TransactionCollection(Generic[D]):
     @_write
     async def insert_many(self, items: Iterable[Item[D]]) -> list[str]:
         """`blockdb.TransactionCollection.insert_many`"""
-        return [await start(self._twin.insert, each, key) for key, each in map(keyed, items)]
+        keys: list[str] = []
+        try:
+            for key, document in map(keyed, items):
+                keys.append(await start(self._twin.insert, document, key))
+        except (Exception, asyncio.CancelledError):
+            if keys:
+                await asyncio.shield(start(self._twin._native.rollback))
+            raise
+        return keys
 
     @_write
     async def update(
