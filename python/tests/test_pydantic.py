@@ -253,7 +253,7 @@ class Member(pydantic.BaseModel):
 
 def test_a_record_is_written_with_the_changes_of_its_document(db: blockdb.Database) -> None:
     db.create_collection("members", revisions=True)
-    members = db.collection("members", Member)
+    members: Any = db.collection("members", Member)
     record = members.put("ada", Member(userId=1))
     record.document.user_id = 2
     assert members.put("ada", record).document.user_id == 2

@@ -309,7 +309,7 @@ def test_an_awaited_transaction_commits_no_part(refusal: str) -> None:
         await add(tx)
         if refusal == "savepoints":
             async with tx:
-                return await add(tx)
+                await add(tx)
         if refusal == "already updating":
             return await asyncio.gather(add(tx), add(tx))
         return add(tx)
