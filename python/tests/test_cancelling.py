@@ -1,11 +1,13 @@
-"""Contended writes with random cancellation. `BLOCKDB_FULL=1` makes 100,000 of them."""
+"""Cancelled writes. `BLOCKDB_FULL=1` makes 100,000 contended ones."""
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import os
 import random
 from pathlib import Path
+from urllib.parse import urlsplit
 
 import pytest
 from conftest import Server
@@ -96,3 +98,63 @@ def test_a_cancelled_restore_does_not_lock_out_the_next_call(tmp_path: Path) -> 
             assert await db["notes"].count() == 500
 
     asyncio.run(main())
+
+
+class Link:
+    """A connection to a server that can hold back what its client sends."""
+
+    def __init__(self, client: asyncio.StreamWriter, server: asyncio.StreamWriter) -> None:
+        self.client, self.server = client, server
+        self.held: list[bytes] | None = None
+
+    async def relay(self, source: asyncio.StreamReader, target: asyncio.StreamWriter) -> None:
+        with contextlib.suppress(ConnectionError):
+            while data := await source.read(65536):
+                if self.held is None:
+                    target.write(data)
+                elif target is self.server:
+                    self.held.append(data)
+
+
+@pytest.mark.parametrize("later", ["update", "erase"])
+def test_a_cancelled_put_that_arrives_late_is_refused(later: str, server: Server) -> None:
+    links: list[Link] = []
+
+    async def accept(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        answers, requests = await asyncio.open_connection("127.0.0.1", urlsplit(server.url).port)
+        links.append(link := Link(writer, requests))
+        await asyncio.gather(link.relay(reader, requests), link.relay(answers, writer))
+
+    async def play() -> None:
+        proxy = await asyncio.start_server(accept, "127.0.0.1", 0)
+        db = await aio.connect(f"http://127.0.0.1:{proxy.sockets[0].getsockname()[1]}")
+        notes = await db.create_collection("notes", revisions=True)
+        await notes.put("a", {"text": "first"})
+        broken = links[:]
+        for link in broken:
+            link.held = []
+        call = asyncio.ensure_future(notes.put("a", {"text": "cancelled"}))
+        while not any(b"cancelled" in b"".join(link.held or []) for link in broken):
+            await asyncio.sleep(0.01)
+        late = [(link, b"".join(link.held or [])) for link in broken]
+        call.cancel()
+        await asyncio.wait([call])
+        for link in broken:
+            link.client.close()
+        await asyncio.sleep(0.1)
+        assert await notes.count() == 1
+        if later == "update":
+            await notes.update("a", lambda _: {"text": "later"})
+        else:
+            await notes.erase("a", reason="request", all_revisions=True)
+        for link, data in late:
+            link.server.write(data)
+        await asyncio.sleep(0.5)
+        assert await notes.count({"text": "cancelled"}) == 0
+        await db.close()
+        proxy.close()
+        for link in links:
+            link.server.close()
+            link.client.close()
+
+    asyncio.run(asyncio.wait_for(play(), 60))

@@ -24,6 +24,7 @@ use crate::node::cluster::Contact;
 use crate::requests::access::{Access, Caller, FeedPlace};
 use crate::requests::commits::Commits;
 use crate::requests::front::Presence;
+use crate::requests::given_up::Refused;
 use crate::requests::inserts::Inserts;
 use crate::requests::sharing::Shares;
 use crate::requests::traffic::Traffic;
@@ -70,6 +71,8 @@ pub struct ServerState {
     pub panics: Arc<AtomicU64>,
     /// The requests of each token and collection.
     pub(crate) traffic: Arc<Traffic>,
+    /// The writes that clients have given up.
+    pub(crate) refused: Arc<Refused>,
     /// The permits to run calls.
     pub(crate) shares: Arc<ArcSwap<Shares>>,
     /// The groups of the cluster, if [`App::db`] is the whole database and `engine` only its group 0.
@@ -118,6 +121,7 @@ impl App {
             verifications: Arc::default(),
             panics: Arc::default(),
             traffic: Arc::default(),
+            refused: Arc::default(),
             shares: Arc::new(ArcSwap::from_pointee(Shares::new(limits))),
             hub: None,
         };
@@ -171,6 +175,7 @@ impl App {
             verifications: self.verifications.clone(),
             panics: self.panics.clone(),
             traffic: self.traffic.clone(),
+            refused: self.refused.clone(),
             shares: self.shares.clone(),
             hub: None,
         }

@@ -71,6 +71,7 @@ pub struct Received<T> {
 /// The id under which the result of a write is stored. It contains the name of the caller.
 pub fn request_of(app: &App, id: Option<v1::RequestId>) -> Result<Option<RequestId>> {
     let id = wire::read_request(id, KEEP_SECONDS)?;
+    id.iter().try_for_each(|id| app.refused.check(id))?;
     Ok(if app.caller.is_some() { id.map(|id| id.by(app.caller_name())) } else { id })
 }
 

@@ -13,6 +13,7 @@ pub(crate) mod console;
 pub(crate) mod cursors;
 pub(crate) mod forwarded;
 pub(crate) mod front;
+pub(crate) mod given_up;
 pub(crate) mod identity;
 pub(crate) mod inserts;
 #[cfg(feature = "otlp")]

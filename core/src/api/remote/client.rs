@@ -81,7 +81,7 @@ impl Remote {
     }
 
     pub(super) fn over(line: Arc<Line>, random: &dyn Random) -> Remote {
-        let lanes = Arc::new(Lanes::new(random));
+        let lanes = Arc::new(Lanes::new(random, line.given_up.clone()));
         let (shared, searched) = (Arc::default(), Arc::default());
         let (reads_past, reads_revisions) = Default::default();
         Remote { line, shared, lanes, reads_past, reads_revisions, searched }

@@ -2,14 +2,17 @@
 //! increase. So the server recognizes a repeated write, and stores only one answer per lane.
 //!
 //! The server also refuses a number that is lower than the last one on its lane. So the next `put` of a key takes over the
-//! lane of one that was given up, which may still be on its way.
+//! lane of one that was given up, which may still be on its way. All other calls name such writes in a header, and the server
+//! refuses them if they arrive afterwards, for example over a connection that seemed to be broken.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use blockdb_proto::v1;
 use parking_lot::Mutex;
+use tokio::time::Instant;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::api::remote::line::is_passing;
@@ -22,6 +25,53 @@ use crate::host::Random;
 pub const KEEP_SECONDS: u32 = 3600;
 /// With more puts than this, those that were given up are forgotten. A client has fewer calls in progress.
 const PUTS_MAX: usize = 16_384;
+/// The header with the writes that a client has given up, separated by commas. Each is `LANE.NUMBER`, both hexadecimal.
+pub const GIVEN_UP: &str = "blockdb-given-up";
+/// It names at most so many, each for as long as TCP repeats a packet.
+const NAMED_MAX: (usize, Duration) = (32, Duration::from_secs(15 * 60));
+
+/// The newest writes whose end a client has not seen.
+#[derive(Debug, Default)]
+pub struct GivenUp(Mutex<VecDeque<(Instant, String)>>);
+
+impl GivenUp {
+    /// The value of the header, if it has one.
+    pub fn header(&self) -> Option<String> {
+        let mut all = self.0.lock();
+        all.retain(|it| it.0.elapsed() < NAMED_MAX.1);
+        (!all.is_empty()).then(|| Vec::from_iter(all.iter().map(|it| &*it.1)).join(","))
+    }
+
+    /// The lanes and numbers in a header. Malformed ones name no request.
+    pub fn read(header: &str) -> impl Iterator<Item = ([u8; 16], u64)> {
+        header.split(',').take(NAMED_MAX.0).filter_map(|id| {
+            let (lane, number) = id.split_once('.')?;
+            let lane = u128::from_str_radix(lane, 16).ok()?;
+            Some((lane.to_be_bytes(), u64::from_str_radix(number, 16).ok()?))
+        })
+    }
+}
+
+/// A write on its way. It counts as given up if it is dropped with its id.
+struct Sent(Arc<GivenUp>, Option<RequestId>);
+
+impl Sent {
+    /// Takes the result, and returns whether it is final.
+    fn end(mut self, error: Option<&Error>) -> bool {
+        self.1.take_if(|_| !error.is_some_and(is_passing)).is_some()
+    }
+}
+
+impl Drop for Sent {
+    fn drop(&mut self) {
+        if let Some(RequestId { lane, number, .. }) = self.1 {
+            let mut all = self.0.0.lock();
+            all.truncate(NAMED_MAX.0 - 1);
+            let id = format!("{:x}.{number:x}", u128::from_be_bytes(lane));
+            all.push_front((Instant::now(), id));
+        }
+    }
+}
 
 /// The lanes of a client.
 #[derive(Debug)]
@@ -29,6 +79,7 @@ pub struct Lanes {
     /// The random part of all lanes of this client. The lanes differ in their last four bytes.
     client: [u8; 16],
     state: Mutex<State>,
+    given_up: Arc<GivenUp>,
 }
 
 #[derive(Debug, Default)]
@@ -42,9 +93,8 @@ struct State {
 
 impl Lanes {
     /// Creates lanes that no other client has.
-    pub fn new(random: &dyn Random) -> Self {
-        let client: [u8; 16] = random.array();
-        Lanes { client, state: Mutex::default() }
+    pub fn new(random: &dyn Random, given_up: Arc<GivenUp>) -> Self {
+        Lanes { client: random.array(), state: Mutex::default(), given_up }
     }
 
     /// Runs `act` with the caller's request id, or else with a new one. After a temporary error, the server may still
@@ -62,8 +112,9 @@ impl Lanes {
             return act(wire::request(&id)).await;
         }
         let id = self.take(&mut self.state.lock());
+        let sent = Sent(self.given_up.clone(), Some(id));
         let done = act(wire::request(&id)).await;
-        if !done.as_ref().is_err_and(is_passing) {
+        if sent.end(done.as_ref().err()) {
             self.state.lock().free.push(id);
         }
         done
@@ -88,8 +139,9 @@ impl Lanes {
         }
         let at = (hash, id.lane);
         state.puts.insert(at, (id.number, is_given_up));
-        let lanes = self.clone();
+        let (lanes, sent) = (self.clone(), Sent(self.given_up.clone(), Some(id)));
         let end = move |error: Option<&Error>| {
+            sent.end(error);
             let mut state = lanes.state.lock();
             // A later put may have the lane by now.
             let Some(put) = state.puts.get_mut(&at).filter(|put| put.0 == id.number) else {
@@ -143,7 +195,7 @@ mod tests {
 
     #[test]
     fn concurrent_writes_use_different_lanes() {
-        let lanes = Lanes::new(&*Host::real().random);
+        let lanes = Lanes::new(&*Host::real().random, Arc::default());
         let take = || lanes.take(&mut lanes.state.lock());
         let (outer, inner) = (take(), take());
         assert_ne!(outer.lane, inner.lane);
@@ -153,7 +205,7 @@ mod tests {
 
     #[test]
     fn a_lane_is_not_used_again_while_the_server_may_work_on_its_last_request() {
-        let lanes = Lanes::new(&*Host::real().random);
+        let lanes = Lanes::new(&*Host::real().random, Arc::default());
         let first = request(&lanes, Ok(()));
         for (code, is_reused) in [(Code::DuplicateKey, true), (Code::Timeout, false)] {
             assert_eq!(request(&lanes, Err(Error::new(code, "no"))).lane, first.lane);
@@ -162,8 +214,23 @@ mod tests {
     }
 
     #[test]
+    fn the_header_names_the_newest_writes_without_a_final_result() {
+        let lanes = Arc::new(Lanes::new(&*Host::real().random, Arc::default()));
+        let named = || Vec::from_iter(GivenUp::read(&lanes.given_up.header().unwrap_or_default()));
+        request(&lanes, Ok(()));
+        request(&lanes, Err(Error::new(Code::DuplicateKey, "no")));
+        assert_eq!(lanes.given_up.header(), None);
+        let dropped = lanes.begin_put("notes", "a", Arc::default()).0;
+        assert_eq!(named(), [(dropped.lane, dropped.number)]);
+        for _ in 0..NAMED_MAX.0 {
+            request(&lanes, Err(Error::new(Code::Timeout, "no")));
+        }
+        assert!(named().len() == NAMED_MAX.0 && named().iter().all(|it| it.0 != dropped.lane));
+    }
+
+    #[test]
     fn the_next_put_of_a_key_follows_a_cancelled_one_on_its_lane() {
-        let lanes = Arc::new(Lanes::new(&*Host::real().random));
+        let lanes = Arc::new(Lanes::new(&*Host::real().random, Arc::default()));
         let begin = |key| lanes.begin_put("notes", key, Arc::default());
         let is_cancelled = Arc::<AtomicBool>::default();
         let (first, end_first) = lanes.begin_put("notes", "a", is_cancelled.clone());

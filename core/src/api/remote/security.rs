@@ -2,6 +2,7 @@
 //! given as text or as a file, or is read from the environment.
 
 use std::fmt;
+use std::sync::Arc;
 
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::service::Interceptor;
@@ -10,6 +11,7 @@ use tonic::{Request, Status};
 
 use crate::access::is_token;
 use crate::api::remote::identity::DATABASE;
+use crate::api::remote::lanes::{GIVEN_UP, GivenUp};
 use crate::api::remote::reads::Mark;
 use crate::api::trust::read_bounded;
 use crate::collection::CollectionId;
@@ -46,6 +48,7 @@ pub struct Credentials {
     token: Option<MetadataValue<Ascii>>,
     mark: Option<Mark>,
     database: Option<MetadataValue<Ascii>>,
+    pub(super) given_up: Arc<GivenUp>,
 }
 
 impl Credentials {
@@ -76,6 +79,9 @@ impl Interceptor for Credentials {
         }
         if let Some(database) = &self.database {
             request.metadata_mut().insert(DATABASE, database.clone());
+        }
+        if let Some(ids) = self.given_up.header().and_then(|ids| ids.parse().ok()) {
+            request.metadata_mut().insert(GIVEN_UP, ids);
         }
         if let Some(mark) = &self.mark {
             mark.add_to(request.metadata_mut());
