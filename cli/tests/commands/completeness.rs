@@ -188,7 +188,7 @@ fn check_names_the_types_that_a_filter_cannot_match() {
 fn verify_fails_if_it_cannot_build_large_maps() {
     let shell = with_index("customer");
     let line = format!("{{\"pixels\":\"{}\"}}\n", "x".repeat(12 << 20));
-    shell.write("large.jsonl", &line.repeat(3));
+    shell.write("large.jsonl", line.repeat(3));
     shell.ok("blockdb import pay large.jsonl && blockdb prove pay p-1 --newest -o a.answer");
     let ran = shell.run("TMPDIR=$PWD/missing blockdb verify");
     assert!(ran.status != 0 && ran.stderr.contains("TMPDIR can change"), "{ran:?}");
