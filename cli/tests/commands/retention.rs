@@ -73,3 +73,17 @@ fn a_hold_protects_and_counts_the_records_that_it_cannot_compare() {
         assert!(ran.stdout.contains("records\t2"), "{ran:?}");
     }
 }
+
+#[test]
+fn a_misspelt_field_is_reported_although_other_records_match() {
+    let shell = Shell::new();
+    shell.write("lines", r#"{"user":"ada"}{"user":"bob"}"#);
+    shell.ok("blockdb import logs lines");
+    for command in [
+        r#"hold set logs case-7 --filter '{"$or":[{"user":"ada"},{"usr":"bob"}]}'"#,
+        "search logs --query 'user:ada OR usr:bob'",
+    ] {
+        let ran = shell.run(&format!("blockdb {command}"));
+        assert!(ran.stderr.contains("no record has a field \"usr\""), "{ran:?}");
+    }
+}

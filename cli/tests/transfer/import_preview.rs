@@ -127,6 +127,8 @@ fn a_misspelt_collection_or_field_is_noticed_on_a_terminal() {
     assert!(shown.contains("no record has a field \"usr\"; did you mean \"user\"?"), "{shown}");
     let (_, shown) = on_terminal(&shell, "blockdb find events '{\"usr\":1}'", "");
     assert!(shown.contains("no record matches") && shown.contains("mean \"user\"?"), "{shown}");
+    let (_, shown) = on_terminal(&shell, "blockdb find events '{\"usr\":{\"$ne\":1}}'", "");
+    assert!(shown.contains("did you mean \"user\"?"), "{shown}");
     let (_, shown) = on_terminal(&shell, "blockdb aggregate events --per day --time usr", "");
     assert!(shown.contains("no record has a field \"usr\""), "{shown}");
     let (_, shown) = on_terminal(&shell, "blockdb count events '{\"user\":7}'", "");

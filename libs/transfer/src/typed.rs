@@ -56,19 +56,30 @@ pub struct Typed {
     pub filter: Object,
     /// Sentences that may explain an empty result.
     pub hints: Vec<String>,
+    /// Sentences to show with every result. A misspelt field in a negation or an alternative does not make it empty.
+    pub warnings: Vec<String>,
 }
 
 /// Translates `text`. Returns `invalid_argument` if it is malformed, and `too_large` beyond a limit.
 pub fn parse(text: &str, names: &dyn Names) -> Result<Typed> {
     check_limit("the length of a query in bytes", text.len(), BYTES_MAX)?;
-    let mut parser =
-        Parser { rest: text, names, terms: 0, open: 0, follows_field: false, hints: Vec::new() };
+    let (hints, unknown, warnings) = (Vec::new(), Vec::new(), Vec::new());
+    let mut parser = Parser {
+        rest: text,
+        names,
+        terms: 0,
+        open: 0,
+        follows_field: false,
+        hints,
+        unknown,
+        warnings,
+    };
     let filter = parser.any(0)?;
     if !parser.rest.is_empty() {
         return Err(Error::invalid("the query has a ) without a (; put it into quotes to find it"));
     }
     Filter::parse(&filter)?;
-    Ok(Typed { filter, hints: parser.hints })
+    Ok(Typed { filter, hints: [parser.unknown, parser.hints].concat(), warnings: parser.warnings })
 }
 
 /// The filter for a word or a phrase in all texts. It also finds the record with this key.
@@ -108,13 +119,18 @@ struct Parser<'t> {
     /// Whether the last term has named a field. Then `or` and `and` are not meant as words.
     follows_field: bool,
     hints: Vec<String>,
+    /// The hints about names that are not fields. In a negation or an alternative, they move to `warnings`.
+    unknown: Vec<String>,
+    warnings: Vec<String>,
 }
 
 impl<'t> Parser<'t> {
     fn any(&mut self, depth: usize) -> Result<Object> {
+        let earlier = self.unknown.len();
         let mut filters = vec![self.all(depth)?];
         while self.take_keyword("OR") {
             filters.push(self.all(depth)?);
+            self.warnings.extend(self.unknown.drain(earlier..));
         }
         Ok(joined("$or", filters))
     }
@@ -140,7 +156,10 @@ impl<'t> Parser<'t> {
         let negated = negated.or(self.condition_after_not()?);
         if negated.is_some() || self.take_keyword("NOT") {
             self.rest = negated.unwrap_or(self.rest);
-            return Ok(one("$not", self.part(depth + 1)?));
+            let earlier = self.unknown.len();
+            let filter = self.part(depth + 1)?;
+            self.warnings.extend(self.unknown.drain(earlier..));
+            return Ok(one("$not", filter));
         }
         let Some(inner) = self.rest.strip_prefix('(') else { return self.term() };
         (self.rest, self.open) = (inner, self.open + 1);
@@ -229,7 +248,7 @@ impl<'t> Parser<'t> {
                     "{unknown}; to find a text, put it into quotes"
                 )));
             }
-            self.hints.push(format!("{unknown}, so \"{field}{sign}\" was searched as a text"));
+            self.unknown.push(format!("{unknown}, so \"{field}{sign}\" was searched as a text"));
         }
         let word = self.take_word();
         if Phrase::all_in(&word).is_empty() {
@@ -244,7 +263,8 @@ impl<'t> Parser<'t> {
     fn condition(&mut self, field: &str, sign: &str, mut operator: &'static str) -> Result<Object> {
         // `status:>=400`, but not `tag:<b>`.
         let is_range = |(sign, _): &(&str, &str)| {
-            sign.starts_with(['<', '>']) && starts_with_digit(&self.rest[sign.len()..])
+            sign.starts_with(['<', '>'])
+                && starts_with_digit(self.rest[sign.len()..].trim_start_matches('-'))
         };
         if let Some(range) = operator_at(self.rest).filter(|it| sign == ":" && is_range(it)) {
             (self.rest, operator) = (&self.rest[range.0.len()..], range.1);

@@ -95,7 +95,9 @@ fn fields_are_described_and_a_typed_query_becomes_a_filter() {
     let ask = |query: &str| {
         server.post("/v1/collections/events/filter", &json!({ "query": query }).to_string())
     };
-    assert_eq!(ask("a.b > 1").json(200), json!({ "filter": { "a.b": { "$gt": 1 } }, "hints": [] }));
+    let expected = json!({ "filter": { "a.b": { "$gt": 1 } }, "hints": [], "warnings": [] });
+    assert_eq!(ask("a.b > 1").json(200), expected);
+    assert!(ask("-a.c:1").json(200)["warnings"][0].is_string());
     ask("a.b >").problem(400);
 }
 

@@ -1,6 +1,7 @@
 //! `hold`: legal holds, and the records that expire soon.
 
 use blockdb::{Document, HoldInfo, Tally};
+use blockdb_transfer::similar;
 use clap::{Args, Subcommand};
 use serde_json::json;
 
@@ -94,6 +95,10 @@ impl Hold {
                         find.all_revisions(true).tallying(&tally).count()?;
                         for entry in tally.take() {
                             note(output.format(), &format!("{}. {PROTECTS_MORE}", entry.message));
+                        }
+                        let (collection, named) = (db.collection(name), filter.to_object());
+                        for sentence in similar::unknown_fields_in(&collection, &named, true)? {
+                            note(output.format(), &sentence);
                         }
                     }
                     Ok(records)

@@ -91,8 +91,8 @@ impl Find {
         // A sort by a misspelt field looks like a sorted result.
         let sort =
             Sort::parse(&self.sort.as_deref().map(FieldPath::split_list).unwrap_or_default())?;
-        let sorted = sort.paths().map(|path| (path.as_str(), Value::Null)).collect();
-        let named = if is_empty { filter } else { sorted };
+        let mut named = if is_empty || output.is_terminal() { filter } else { Object::new() };
+        named.extend(sort.paths().map(|path| (path.as_str(), Value::Null)));
         let sentences = similar::unknown_fields_in(&collection, &named, self.all_revisions)?;
         sentences.iter().for_each(|sentence| note(output.format(), sentence));
         self.period.note(&tally.take(), is_empty, output.format());

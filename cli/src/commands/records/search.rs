@@ -87,6 +87,9 @@ impl Search {
         let count = self.listing.write(&find, self.all_revisions, Some(&hits), output)?;
         output.flush()?;
         self.period.note(&tally.take(), count == 0, output.format());
+        for warning in query.iter().flat_map(|query| &query.warnings) {
+            note(output.format(), warning);
+        }
         let hints = query.into_iter().flat_map(|query| query.hints);
         let hints = hints.chain(self.words.iter().filter_map(|word| typed::word_hint(word)));
         hints.filter(|_| count == 0).for_each(|hint| note(output.format(), &hint));

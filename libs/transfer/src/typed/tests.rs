@@ -52,6 +52,7 @@ fn a_typed_query_finds_the_records_that_it_means() {
         ("ip:10.*.*.3", "d"),
         ("ip=10.0.0.0/8", "d"),
         ("amount:>=100", "b"),
+        ("amount:>-1", "S-107 b c"),
         ("2026-03-14", "d"),
         ("at:2026-03-14", "d"),
         ("at=2026-03-14", "d"),
@@ -163,6 +164,19 @@ fn a_query_that_may_mean_something_else_has_a_hint() {
         ("Get*Policy", "FIELD:Get*Policy"),
     ] {
         assert!(parse(query, &Small).unwrap().hints[0].contains(hint), "{query}");
+    }
+}
+
+#[test]
+fn an_unknown_field_in_a_negation_or_an_alternative_has_a_warning() {
+    for (query, count) in [
+        ("-b:1", 1),
+        ("NOT (x b:1)", 1),
+        ("b:1 OR a:1 OR c:1", 2),
+        ("b:1 -x (a:1 OR a:2)", 0),
+        ("-\"b:1\"", 0),
+    ] {
+        assert_eq!(parse(query, &Small).unwrap().warnings.len(), count, "{query}");
     }
 }
 

@@ -38,8 +38,8 @@ pub fn routes() -> Vec<Route> {
         .takes(closed(json!({ "query": text() })))
         .gives(
             200,
-            "The filter, and sentences that may explain an empty result.",
-            object(json!({ "filter": named("Filter"), "hints": list(text()) })),
+            "The filter, `hints` that may explain an empty result, and `warnings` for every result.",
+            object(json!({ "filter": named("Filter"), "hints": list(text()), "warnings": list(text()) })),
         ),
     ]
 }
@@ -59,6 +59,7 @@ struct Body {
 struct Translated {
     filter: Document,
     hints: Vec<String>,
+    warnings: Vec<String>,
 }
 
 async fn translate(mut call: Call) -> Answer {
@@ -68,6 +69,6 @@ async fn translate(mut call: Call) -> Answer {
 
 fn translated(app: &App, name: &str, body: &str) -> Result<Translated> {
     let Body { query } = parse(body)?;
-    let typed::Typed { filter, hints } = typed::parse(&query, &app.db.collection(name))?;
-    Ok(Translated { filter: Document::from_value(&filter)?, hints })
+    let typed::Typed { filter, hints, warnings } = typed::parse(&query, &app.db.collection(name))?;
+    Ok(Translated { filter: Document::from_value(&filter)?, hints, warnings })
 }
