@@ -278,6 +278,13 @@ test('a filter that finds nothing names the cause', async () => {
   await assertAccessible(page)
 })
 
+test('a misspelt field in a negation is reported next to the records', async () => {
+  await create('misspelt', [['a', { user: 'ada' }]])
+  await search(page, '-usr:ada')
+  await counts(page, '1 record')
+  await page.getByText('no record has a field "usr"').waitFor()
+})
+
 test('rows do not wait for counts, and Cancel aborts the requests', async () => {
   await page.route(/\/(count|aggregate)$/, () => {})
   await page.evaluate(() => {

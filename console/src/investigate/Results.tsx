@@ -39,6 +39,10 @@ export function Results(props: Props): JSX.Element {
   }, [isBusy])
   const saving = useSaving(inquiry, count.value)
   const hasRecords = Boolean(answer?.page.records.length)
+  const warnings = new Set([
+    ...(answer?.query?.warnings ?? []),
+    ...props.leftOut.map(({ message }) => message),
+  ])
 
   function cancel(): void {
     work.cancel()
@@ -78,7 +82,7 @@ export function Results(props: Props): JSX.Element {
       {saving.outcome}
       {load.error && <Failure error={load.error} retry={load.reload} />}
       {count.error && <Failure error={count.error} retry={count.reload} />}
-      {props.leftOut.map(({ message }) => (
+      {[...warnings].map(message => (
         <Notice key={message} tone="warn">
           <p class="sentence">
             <Text text={message} lengthMax={600} />

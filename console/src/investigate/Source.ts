@@ -25,10 +25,11 @@ export interface Episode {
   strong: boolean
 }
 
-/** The meaning of a typed query, and sentences that may explain an empty result. */
+/** The meaning of a typed query. `hints` may explain an empty result, and `warnings` any result. */
 export interface Translation {
   filter: JsonObject
   hints: string[]
+  warnings: string[]
 }
 
 export class Source {
