@@ -5,7 +5,7 @@ import { AsyncLocalStorage } from 'node:async_hooks'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { inspect, types } from 'node:util'
 import { AbortError, BlockDBError, invalid } from './errors.js'
-import { finished } from './functions.js'
+import { finished, settled } from './functions.js'
 import { checkSource, overdue, Pieces } from './import.js'
 import {
   contentOf,
@@ -407,7 +407,7 @@ export const line: Line<'async'> = {
   insertMany,
   transact: (begin, body) =>
     attempts(begin, async tx => {
-      const value = finished(await within(tx, body))
+      const value = await settled(await within(tx, body))
       if (pending.get(tx.handle)) {
         throw invalid(
           'the function returned while calls of its transaction were running, so nothing was ' +

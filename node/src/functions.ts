@@ -26,6 +26,15 @@ export function finished<T>(result: T): T {
   )
 }
 
+/** Like `finished`, but accepts an array whose promises are all fulfilled. Throws the error of a rejected one. */
+export async function settled<T>(result: T): Promise<T> {
+  const promises: unknown[] = Array.isArray(result) ? result.filter(types.isPromise) : []
+  // A promise that has already ended wins the race.
+  const running = Symbol()
+  const states = await Promise.all(promises.map(each => Promise.race([each, running])))
+  return promises.length > 0 && !states.includes(running) ? result : finished(result)
+}
+
 /** Returns the function that makes the document of an update from the result of the caller's function. */
 export function settling<D extends object>(argument: D): (result: D | void) => D {
   const before = snapshot(argument)

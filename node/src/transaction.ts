@@ -7,6 +7,7 @@ import { BlockDBError, invalid } from './errors.js'
 import { type CommitInfo, readInfo } from './info.js'
 import { documentOf, type Model, modelled, modelOf } from './models.js'
 import type { Handle, Inside } from './native.js'
+import { isSameDatabase } from './places.js'
 import {
   type AggregateOptions,
   aggregateArguments,
@@ -58,10 +59,13 @@ export class Transaction<M extends Mode = 'async'> {
     given: string | Collection<any, M, any> = 'default',
     model?: Model<any, any>,
   ): TransactionCollection<any, M, any> {
-    if (typeof given === 'object' && given.database !== this.#database) {
+    if (
+      typeof given === 'object' &&
+      !isSameDatabase(given.database ?? this.#database, this.#database)
+    ) {
       throw invalid(
-        `the collection "${given.name}" comes from another open or connect than the transaction; ` +
-          'take both from the same database',
+        `the collection "${given.name}" comes from another folder or address than the transaction; ` +
+          'take both from the same database, or pass the name',
       )
     }
     const [name, own] = typeof given === 'object' ? [given.name, given.model] : [given, undefined]

@@ -151,7 +151,7 @@ test('a collection of another database is refused', async t => {
   const notes = await db.createCollection('notes')
   const theirs = await other.createCollection('notes')
   const write = tx => tx.collection(theirs).insert({})
-  await assert.rejects(db.transaction(write), /another open or connect/)
+  await assert.rejects(db.transaction(write), /another folder or address/)
   assert.equal(await notes.count(), 0)
 })
 
@@ -162,4 +162,34 @@ test('a field that an update returns does not replace the document', async t => 
     notes.update('a', it => (it.tags ??= {})),
     /returned a field/,
   )
+})
+
+test('a collection of another handle of the same database is accepted', async t => {
+  const path = await folder(t)
+  const { url, stop } = await serve(join(await folder(t), 'data'))
+  after(t, stop)
+  const pairs = [
+    [await blockdb.open(path), await blockdb.open(`${path}/.`)],
+    [await blockdb.connect(url), await blockdb.connect([`${url}/`])],
+  ]
+  for (const db of pairs.flat()) after(t, () => db.close())
+  for (const [db, other] of pairs) {
+    const notes = await other.createCollection('notes')
+    await db.transaction(tx => tx.collection(notes).insert({}))
+    await db.transaction(tx => tx.collection(tx.collection('notes')).insert({}))
+    assert.equal(await notes.count(), 2)
+  }
+})
+
+test('a function can return fulfilled promises, and a rejected one commits nothing', async t => {
+  const db = await database(t, blockdb)
+  const notes = await db.createCollection('notes')
+  const write = keys => async tx => {
+    const inserts = keys.map(key => tx.collection(notes).insert({}, { key }))
+    await Promise.allSettled(inserts)
+    return inserts
+  }
+  assert.deepEqual(await Promise.all(await db.transaction(write(['a', 'b']))), ['a', 'b'])
+  await assert.rejects(db.transaction(write(['c', 'a'])), { code: 'duplicate_key' })
+  assert.equal(await notes.count(), 2)
 })

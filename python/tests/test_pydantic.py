@@ -306,3 +306,23 @@ def test_a_decimal_in_a_union_is_kept_or_refused(db: blockdb.Database) -> None:
     assert db.collection("prices", Invoice).insert(price).document == price
     with pytest.raises(blockdb.InvalidArgument, match="would be read as the float"):
         db.collection("prices", Rate).insert(Rate(value=Decimal("0.10000000000000000001")))
+
+
+def test_a_record_keeps_its_stored_fields_for_another_model(db: blockdb.Database) -> None:
+    class Earlier(pydantic.BaseModel):
+        n: int
+        id: uuid.UUID = pydantic.Field(default_factory=uuid.uuid4)
+
+    class Later(pydantic.BaseModel):
+        n: int = 0
+        city: str = ""
+
+    db.create_collection("old").insert_many(
+        [("a", {"n": 1, "city": "Oslo"}), ("b", {"city": "Rom"})]
+    )
+    old, new = db.collection("old", Earlier), db.create_collection("new", Later)
+    edited = old["a"]
+    edited.document.n = 2
+    records: list[Any] = [old["a"], edited, old["b"]]
+    stored = [dict(new.insert(each)) for each in records]
+    assert stored == [{"n": 1, "city": "Oslo"}, {"n": 2, "city": "Oslo"}, {"n": 0, "city": "Rom"}]

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import contextvars
 import time
+from collections.abc import Awaitable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -259,11 +261,28 @@ def test_a_thread_of_a_pool_can_wait_for_a_transaction_that_it_began_for_another
 def test_an_inner_with_statement_does_not_commit_a_part(
     db: blockdb.Database, accounts: blockdb.Collection
 ) -> None:
-    with pytest.raises(blockdb.InvalidArgument, match="savepoints"), db.transaction() as tx:
-        tx[accounts].put("bob", {})
+    def helper(tx: blockdb.Transaction, key: str) -> None:
         with tx:
-            tx[accounts].put("eve", {})
+            tx[accounts].insert({}, key=key)
+
+    def keys(tx: blockdb.Transaction) -> Iterator[str]:
+        with tx:
+            yield from (each.key for each in tx[accounts].scan())
+
+    with pytest.raises(ZeroDivisionError), db.transaction() as tx:
+        helper(tx, "bob")
+        raise ZeroDivisionError
+    with pytest.raises(blockdb.InvalidArgument, match="rolled back"), db.transaction() as tx:
+        helper(tx, "bob")
+        with pytest.raises(blockdb.DuplicateKey):
+            helper(tx, "ada")
     assert accounts.count() == 1
+    with db.transaction() as tx:
+        helper(tx, "bob")
+        helper(tx, "eve")
+        unfinished = keys(tx)
+        assert next(unfinished) == "ada"
+    assert accounts.count() == 3
 
 
 def test_a_lazy_result_is_refused(db: blockdb.Database, accounts: blockdb.Collection) -> None:
@@ -281,7 +300,7 @@ def test_a_collection_of_another_database_is_refused(
 ) -> None:
     with blockdb.open(":memory:") as other, db.transaction() as tx:
         theirs = other.create_collection("accounts")
-        with pytest.raises(blockdb.InvalidArgument, match="another open or connect"):
+        with pytest.raises(blockdb.InvalidArgument, match="another folder or address"):
             tx[theirs].insert({})
     assert accounts.count() == 1
 
@@ -300,19 +319,25 @@ def test_updates_of_one_key_in_two_threads_of_a_transaction_are_refused(
     assert accounts["ada"]["cents"] == 2
 
 
-@pytest.mark.parametrize("refusal", ["savepoints", "already updating", "returned a coroutine"])
+@pytest.mark.parametrize(
+    "refusal", ["rolled back", "already updating", "a coroutine", "a Task", "a _GatheringFuture"]
+)
 def test_an_awaited_transaction_commits_no_part(refusal: str) -> None:
     async def add(tx: aio.Transaction) -> None:
         await tx["accounts"].update("ada", lambda it: {"n": it["n"] + 1}, {"n": 0})
 
     async def pay(tx: aio.Transaction) -> object:
         await add(tx)
-        if refusal == "savepoints":
-            async with tx:
-                await add(tx)
+        if refusal == "rolled back":
+            with pytest.raises(KeyError):
+                async with tx:
+                    raise KeyError
+            return None
         if refusal == "already updating":
-            return await asyncio.gather(add(tx), add(tx))
-        return add(tx)
+            return await tx["accounts"].update("ada", lambda _: asyncio.create_task(add(tx)))
+        if refusal == "a Task":
+            return asyncio.create_task(add(tx))
+        return [add(tx)] if refusal == "a coroutine" else asyncio.gather(add(tx))
 
     async def run() -> None:
         async with aio.open(":memory:") as db:
@@ -354,3 +379,73 @@ def test_no_part_of_a_failed_awaited_insert_many_is_committed() -> None:
             assert await accounts.count() == 0
 
     asyncio.run(run())
+
+
+def test_a_collection_of_another_handle_of_the_database_is_accepted(
+    tmp_path: Path, server: Server
+) -> None:
+    pairs = [
+        (blockdb.open(tmp_path / "twice"), blockdb.open(f"{tmp_path}/./twice/")),
+        (blockdb.connect(server.url), blockdb.connect(f"{server.url}/")),
+    ]
+    for db, other in pairs:
+        with db, other:
+            notes = other.create_collection("notes")
+            with db.transaction() as tx:
+                tx[notes].insert({})
+            assert notes.count() == 1
+
+
+def test_a_lazy_result_without_the_transaction_is_returned(
+    db: blockdb.Database, accounts: blockdb.Collection
+) -> None:
+    keys = db.transaction(lambda tx: map(str.upper, tx[accounts].insert_many([("bob", {})])))
+    assert list(keys) == ["BOB"]
+
+
+def test_awaited_work_that_is_complete_at_the_commit_is_accepted() -> None:
+    async def add(tx: aio.Transaction) -> str:
+        async with tx:
+            return await tx["accounts"].update("ada", lambda it: {"n": it["n"] + 1}, {"n": 0})
+
+    async def notify(key: str) -> str:
+        return key
+
+    async def pay(tx: aio.Transaction) -> list[Awaitable[str]]:
+        tasks = [asyncio.create_task(add(tx)) for _ in range(3)]
+        keys = await asyncio.gather(*tasks)
+        return [tasks[0], notify(keys[1]), asyncio.create_task(notify(keys[2]))]
+
+    async def run() -> None:
+        async with aio.open(":memory:") as db:
+            accounts = await db.create_collection("accounts", revisions=True)
+            assert await asyncio.gather(*await db.transaction(pay)) == ["ada"] * 3
+            assert [each["n"] async for each in accounts.scan()] == [3]
+
+    asyncio.run(run())
+
+
+def test_no_part_of_an_interrupted_insert_many_is_committed(
+    db: blockdb.Database, accounts: blockdb.Collection
+) -> None:
+    def items() -> Iterator[dict[str, int]]:
+        yield {"cents": 1}
+        raise KeyboardInterrupt
+
+    with pytest.raises(blockdb.InvalidArgument, match="rolled back"), db.transaction() as tx:
+        with pytest.raises(KeyboardInterrupt):
+            tx[accounts].insert_many(items())
+    assert accounts.count() == 1
+
+
+def test_a_lazy_result_can_find_the_transaction_in_a_context_variable(
+    db: blockdb.Database, accounts: blockdb.Collection
+) -> None:
+    current = contextvars.ContextVar[blockdb.Transaction]("current")
+
+    def pay(tx: blockdb.Transaction) -> object:
+        current.set(tx)
+        return map(lambda key: current.get()[accounts].put(key, {}), ["bob"])
+
+    with pytest.raises(blockdb.InvalidArgument, match="returned a map"):
+        contextvars.copy_context().run(db.transaction, pay)

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import copy
 import dataclasses
 import inspect
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping
+from contextvars import ContextVar
 from typing import Any, Generic, TypeVar
 
 from blockdb._native import Record
@@ -16,12 +18,15 @@ from blockdb.models import before_update
 
 _T = TypeVar("_T")
 
+_updating: ContextVar[RunningUpdates | None] = ContextVar("blockdb_updating", default=None)
+"""Set in an awaited update, and in the tasks that its function starts."""
+
 
 def refuse_unfinished(result: object, call: str) -> None:
     """Refuses a result whose code has not run yet, such as a coroutine or a generator."""
     if inspect.isawaitable(result) or inspect.isasyncgen(result):
         advice = "await it, in an async function with blockdb.aio"
-    elif inspect.isgenerator(result) or isinstance(result, (map, filter)):
+    elif inspect.isgenerator(result):
         advice = "return a list"
     else:
         return
@@ -38,6 +43,20 @@ class RunningUpdates:
 
     def __init__(self) -> None:
         self._calls: dict[tuple[str, str], object] = {}
+        self._turns: dict[tuple[str, str], asyncio.Lock] = {}
+
+    @contextlib.asynccontextmanager
+    async def in_turn(self, collection: str, key: str) -> AsyncIterator[None]:
+        """Surrounds an awaited update, which begins after the earlier ones of its key."""
+        turn = self._turns.setdefault((collection, str(key)), asyncio.Lock())
+        # An update within the function of another one could wait for itself.
+        async with contextlib.nullcontext() if _updating.get() is self else turn:
+            outer = _updating.set(self)
+            try:
+                with self.only(collection, key):
+                    yield
+            finally:
+                _updating.reset(outer)
 
     @contextlib.contextmanager
     def only(self, collection: str, key: str) -> Iterator[None]:

@@ -12,6 +12,7 @@ from blockdb import _native, results
 from blockdb._answers import discard, read_field
 from blockdb._calls import then
 from blockdb._native import Record, flag, mapping, operands, text, texts, whole
+from blockdb._places import Places
 from blockdb._types import D
 from blockdb._update import Update
 from blockdb.errors import DuplicateKey, Erased, NotFound
@@ -39,8 +40,10 @@ class Collection(Generic[D]):
     (True, False, None)
     """
 
-    def __init__(self, database: _native.Database, name: str, model: type[D] | None = None) -> None:
-        self._database = database
+    def __init__(
+        self, database: _native.Database, places: Places, name: str, model: type[D] | None = None
+    ) -> None:
+        self._database, self._places = database, places
         self._kind, self._model = model, reader(model)
         self._native = database.collection(name, self._model)
         self.name = name
@@ -253,7 +256,7 @@ class Collection(Generic[D]):
             return tx._commit_record(self.name, key, self._model)
 
         def begin() -> Transaction:
-            return Transaction(self._database.begin(False, 30_000, 30_000), self._database)
+            return Transaction(self._database.begin(False, 30_000, 30_000), self._places)
 
         return transact(begin, change)
 

@@ -61,26 +61,34 @@ def validated(read: functools.partial[Any], given: Any) -> Any:
     """Returns a value for a write as an object of the model. `read` is a result of `reader`."""
     model = read.args[0]
     if isinstance(given, _native.Record):
-        given = _changed_part(given)
+        given = _changed_part(given, model)
     if isinstance(given, model):
         return given
     is_for_pydantic = isinstance(given, Mapping) and hasattr(model, "model_validate")
     return read(dict(given) if is_for_pydantic else _native.as_stored(given))
 
 
-def _changed_part(record: _native.Record[Any]) -> Any:
-    """Returns `record.document` if the caller has changed it, and else the record's fields."""
-    if isinstance(record.document, dict):
-        return record
+def _changed_part(record: _native.Record[Any], model: type[Any]) -> Any:
+    """Returns a record for a write with `model`, with the caller's changes of `record.document`."""
     unchanged = copy.copy(record)
-    if fields(record.document) == fields(unchanged.document):
+    try:
+        before = fields(unchanged.document)
+    except (TypeError, ValueError):
+        # The record's own model cannot read it, so the caller has no object to change.
+        return record
+    after = fields(record.document)
+    if before is None or after is None or after == before:
         return record
     if dict(record) != dict(unchanged):
         raise InvalidArgument(
             "the fields of the record were changed, and differ from record.document; write "
             "record.document or dict(record)"
         )
-    return record.document
+    if type(record.document) is model:
+        return record.document
+    # Another model may have stored fields that the record's own model lacks.
+    kept = {name: each for name, each in record.items() if name in after or name not in before}
+    return kept | {name: each for name, each in after.items() if before.get(name, ...) != each}
 
 
 def refuse_lost(given: Any, read: Any, stored: Any, path: str = "") -> None:

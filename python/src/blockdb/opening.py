@@ -7,7 +7,7 @@ import warnings
 from collections.abc import Mapping
 from datetime import datetime
 
-from blockdb import _folders, _native, results
+from blockdb import _folders, _native, _places, results
 from blockdb.database import Database
 
 
@@ -21,7 +21,7 @@ def opened(
     native: _native.Database, path: str | os.PathLike[str], folder: _folders.Folder | None
 ) -> Database:
     """Returns a database that was opened, and warns about problems that opening has found."""
-    database = Database(native, os.fspath(path))
+    database = Database(native, os.fspath(path), _places.of_folder(path))
     if folder is not None:
         _folders.opened[database] = folder
     for warning in database.recovery.warnings if database.recovery else ():
@@ -96,7 +96,7 @@ def connect(
     consistency: `"linearizable"`, `"session"`, a maximum staleness such as `"5s"`, or `"local"`.
     """
     options = (timeout_ms, verifier_key, state, token, ca, reads)
-    return Database(_native.connect(urls, *options, awaited=False), urls)
+    return Database(_native.connect(urls, *options, awaited=False), urls, _places.of_servers(urls))
 
 
 def restore(

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeAlias, TypeVar, overload
 
 from blockdb import _green, _native, results
 from blockdb._calls import then
+from blockdb._lazy import refuse_later_calls
 from blockdb._native import Record
+from blockdb._places import Places
 from blockdb._types import D
 from blockdb._update import RunningUpdates, Update, refuse_unfinished
 from blockdb.errors import Erased, Error, InvalidArgument, NotFound
@@ -34,7 +37,7 @@ class Handle(Protocol[_Kind_co]):
     def _kind(self) -> type[_Kind_co] | None: ...
 
     @property
-    def _database(self) -> _native.Database: ...
+    def _places(self) -> Places: ...
 
 
 def keyed(item: Any) -> tuple[str | None, Any]:
@@ -54,6 +57,9 @@ class Transaction:
     `Conflict`. Use only `tx` inside the `with` statement. A call through the database that would
     wait for the transaction's own locks is rejected.
 
+    An inner `with tx` is not a savepoint. It commits nothing, and an exception that leaves it rolls
+    the whole transaction back.
+
     >>> with db.transaction() as tx:
     ...     key = tx["events"].insert({"user": "u3"}, key="e-3")
     ...     tx["events"].get(key).document
@@ -62,11 +68,11 @@ class Transaction:
     ('e-3', True)
     """
 
-    def __init__(self, native: _native.Transaction, database: _native.Database) -> None:
+    def __init__(self, native: _native.Transaction, places: Places) -> None:
         self._native = native
-        self._database = database
+        self._places = places
         self._updates = RunningUpdates()
-        self._is_entered = False
+        self._statements: list[object] = []
         self._is_ended_by_caller = False
         self.id = native.id
         """The transaction's id, which is also stored in its records."""
@@ -94,10 +100,10 @@ class Transaction:
         in place of the name brings its own model: `tx[orders]`.
         """
         if hasattr(name, "_kind"):
-            if name._database is not self._database:
+            if self._places.isdisjoint(name._places):
                 raise InvalidArgument(
-                    f"the collection {name.name!r} comes from another open or connect than the "
-                    "transaction; take both from the same database"
+                    f"the collection {name.name!r} comes from another folder or address than the "
+                    "transaction; take both from the same database, or pass the name"
                 )
             name, model = name.name, model or name._kind
         return TransactionCollection(self._native, name, model, self._updates)
@@ -139,29 +145,39 @@ class Transaction:
         return then(following, lambda native: None if native is None else self._following(native))
 
     def _following(self, native: _native.Transaction) -> Transaction:
-        return Transaction(native, self._database)
+        return Transaction(native, self._places)
 
     def rollback(self) -> None:
         """Rolls the transaction back. Further calls have no effect."""
         self._is_ended_by_caller = True
         return self._native.rollback()
 
-    def _refuse_nested(self) -> None:
-        """Starts the only `with` statement. An inner one would commit a part of the outer one."""
-        if self._is_entered:
-            raise InvalidArgument(
-                "the transaction is already used by a with statement or a function, and has no "
-                "savepoints; remove the inner with statement"
-            )
-        self._is_entered = True
+    def _enter(self, caller: object) -> bool:
+        """Notes a `with` statement in the frame `caller`. Returns whether it is the outermost."""
+        self._statements.append(caller)
+        return len(self._statements) == 1
+
+    def _leave(self, caller: object) -> bool:
+        """Like `_enter`, at the end. An inner statement in a generator or a task can end last."""
+        inner = self._statements[1:]
+        if inner and (caller in inner or caller is not self._statements[0]):
+            # An `ExitStack` begins and ends a statement in different frames.
+            del self._statements[inner.index(caller) + 1 if caller in inner else -1]
+            return False
+        was_open, self._statements = bool(self._statements), []
+        return was_open
 
     def __enter__(self) -> Transaction:
-        self._refuse_nested()
-        _green.enter(self._native)
+        if self._enter(sys._getframe(1)):
+            _green.enter(self._native)
         return self
 
-    def _end(self, kind: type[BaseException] | None) -> object:
+    def _end(self, kind: type[BaseException] | None, is_outermost: bool) -> object:
         """Ends the transaction after a `with` statement, which an exception may have left."""
+        if not is_outermost:
+            # Only the outermost statement commits. After this rollback, its commit fails.
+            abort: Callable[[], object] = self._native.rollback
+            return abort() if kind is not None and self.state == "active" else None
         if kind is None and self._is_ended_by_caller:
             return None
         # If the transaction was already aborted, its commit raises the reason.
@@ -169,8 +185,9 @@ class Transaction:
         return end()
 
     def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
-        _green.leave(self._native)
-        self._end(kind)
+        if is_outermost := self._leave(sys._getframe(1)):
+            _green.leave(self._native)
+        self._end(kind, is_outermost)
 
     def __repr__(self) -> str:
         return f"<transaction {self.id}, {self.state}>"
@@ -184,6 +201,7 @@ def transact(begin: Callable[[], Transaction], function: Callable[[Transaction],
             with tx:
                 result = function(tx)
                 refuse_unfinished(result, "a transaction")
+                refuse_later_calls(result, tx._native)
             return result
         except Error as error:
             following = tx.retry(error)
@@ -223,7 +241,7 @@ class TransactionCollection(Generic[D]):
         try:
             for key, document in map(keyed, items):
                 keys.append(self.insert(document, key))
-        except Exception:
+        except BaseException:
             if keys:
                 self._native.rollback()
             raise

@@ -17,7 +17,7 @@ from collections.abc import Mapping
 from datetime import datetime
 
 import blockdb
-from blockdb import _folders, _native, results
+from blockdb import _folders, _native, _places, results
 from blockdb._calls import start, whole
 from blockdb.aio.collection import Collection
 from blockdb.aio.database import Database, Opening
@@ -86,7 +86,8 @@ def connect(
 
     async def begin() -> blockdb.Database:
         options = (timeout_ms, verifier_key, state, token, ca, reads)
-        return blockdb.Database(await start(_native.connect, urls, *options, awaited=True), urls)
+        native = await start(_native.connect, urls, *options, awaited=True)
+        return blockdb.Database(native, urls, _places.of_servers(urls))
 
     return Opening(begin)
 

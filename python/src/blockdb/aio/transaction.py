@@ -5,15 +5,17 @@ from __future__ import annotations
 import asyncio
 import functools
 import inspect
+import sys
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping, Sequence
 from typing import Any, Concatenate, Generic, ParamSpec, TypeVar, overload
 
 import blockdb
 from blockdb import results
 from blockdb._calls import awaited, enter, leave, start
+from blockdb._lazy import refuse_later_calls
 from blockdb._native import Record
 from blockdb._types import D
-from blockdb._update import Update, refuse_unfinished
+from blockdb._update import Update
 from blockdb.aio.records import Records
 from blockdb.errors import Error, InvalidArgument
 from blockdb.transaction import Handle, Item, keyed
@@ -73,7 +75,7 @@ class TransactionCollection(Generic[D]):
         default: D | None = None,
     ) -> str:
         """`blockdb.TransactionCollection.update`. The function may be asynchronous."""
-        with self._twin._updates.only(self.name, key):
+        async with self._twin._updates.in_turn(self.name, key):
             update = Update(await self.get(key, for_update=True), default, key, self.name)
             changed = update.call(function)
             changed = await changed if isinstance(changed, Awaitable) else changed
@@ -209,16 +211,23 @@ class Transaction:
     rollback = awaited(blockdb.Transaction.rollback)
 
     async def __aenter__(self) -> Transaction:
-        self._twin._refuse_nested()
-        enter(self._twin._native)
+        return self._enter(sys._getframe(1))
+
+    def _enter(self, caller: object) -> Transaction:
+        if self._twin._enter(caller):
+            enter(self._twin._native)
         return self
 
     async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
-        leave(self._twin._native)
-        if kind is None:
-            await self._refuse_unfinished()
-        ending = start(self._twin._end, kind)
-        # It is missing if the caller has ended the transaction.
+        await self._leave(sys._getframe(1), kind)
+
+    async def _leave(self, caller: object, kind: type[BaseException] | None) -> None:
+        if is_outermost := self._twin._leave(caller):
+            leave(self._twin._native)
+            if kind is None:
+                await self._refuse_unfinished()
+        ending = start(self._twin._end, kind, is_outermost)
+        # It is missing if the caller has ended the transaction, or an outer statement will.
         if ending is not None:
             # Cancelling the caller must not leave the transaction open.
             await asyncio.shield(ending)
@@ -236,11 +245,11 @@ class Beginning:
 
     async def __aenter__(self) -> Transaction:
         self._transaction = await self._begin()
-        return await self._transaction.__aenter__()
+        return self._transaction._enter(self)
 
     async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
         assert self._transaction is not None
-        await self._transaction.__aexit__(kind)
+        await self._transaction._leave(self, kind)
 
 
 async def transact(
@@ -254,7 +263,7 @@ async def transact(
             async with tx:
                 result = await function(tx)
                 await tx._refuse_unfinished()
-                refuse_unfinished(result, "a transaction")
+                refuse_later_calls(result, tx._twin._native)
             return result
         except Error as error:
             following = await tx.retry(error)
