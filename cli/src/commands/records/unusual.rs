@@ -1,7 +1,7 @@
 //! `unusual`: shows the hours in which a collection has unusually many or few records.
 
 use blockdb::host::Host;
-use blockdb::{Aggregate, Document, Object, Result, Timestamp, Value};
+use blockdb::{Aggregate, Document, Object, Result, Tally, Timestamp, Value};
 use blockdb_transfer::period::Period;
 use blockdb_transfer::spreadsheet::cell::cell;
 use blockdb_transfer::spreadsheet::restore;
@@ -91,6 +91,11 @@ impl Unusual {
                  drops and slight differences"
             );
             note(output.format(), &sentence);
+        }
+        if !named.is_empty() {
+            let tally = Tally::default();
+            collection.find(named.clone())?.all_revisions(true).tallying(&tally).count()?;
+            tally.take().iter().for_each(|entry| note(output.format(), &entry.message));
         }
         named.extend(by.iter().chain(&time).map(|field| (field.as_str(), Value::Null)));
         let sentences = similar::unknown_fields_in(&collection, &named, true)?;
