@@ -19,6 +19,7 @@ import {
 } from './line.js'
 import type { Model } from './models.js'
 import { type Handle, type Inside, native } from './native.js'
+import { remote } from './places.js'
 import type { Reader } from './reader.js'
 import type { BulkResult } from './records.js'
 import { takeSlowly } from './stream.js'
@@ -37,6 +38,8 @@ const calls = new Map<number, Call>()
 let lastId = 0
 /** The number of pending calls of each handle. */
 const pending = new WeakMap<Handle, number>()
+/** Handles with a write that was aborted or timed out. A server continues that of a transaction when it gets the lock. */
+const abandoned = new WeakSet<Handle>()
 /** An aborted call of these ends only when the engine has ended it, so that it cannot follow or lock out the caller's next call. */
 const WRITES = ['insert', 'put', 'run', 'restore', 'repair']
 /** How long `close` waits for started writes if none of them ends, for example because of a lock. */
@@ -87,6 +90,7 @@ function send(handle: Handle, request: Written, options?: Waiting, isWrite = fal
     const abort = () => {
       const end = () => call.reject(new AbortError(signal as AbortSignal))
       if (!isWrite) return end()
+      abandoned.add(handle)
       call.resolve = end
       underWay.stop()
     }
@@ -96,10 +100,10 @@ function send(handle: Handle, request: Written, options?: Waiting, isWrite = fal
     signal?.addEventListener('abort', abort, { once: true })
     if (timeoutMs !== undefined) {
       const detail = `no answer within ${timeoutMs} ms; a write may have happened`
-      timer = setTimeout(
-        () => call.reject(new BlockDBError('timeout', detail, { retryable: true })),
-        timeoutMs,
-      )
+      timer = setTimeout(() => {
+        if (isWrite) abandoned.add(handle)
+        call.reject(new BlockDBError('timeout', detail, { retryable: true }))
+      }, timeoutMs)
     }
   })
 }
@@ -118,6 +122,14 @@ async function finishStarted(handle: Handle): Promise<void> {
 function carryOut({ handle, operation, collection, with: args, options }: Request) {
   if (operation === 'close' && pending.get(handle)) {
     return finishStarted(handle).then(() => send(handle, written(operation)))
+  }
+  if (operation === 'commit' && abandoned.has(handle) && remote.has(handle)) {
+    return send(handle, written('rollback')).then(() => {
+      throw invalid(
+        'a write of the transaction was aborted or timed out, and the server may still execute ' +
+          'it, so nothing was committed; run the transaction again',
+      )
+    })
   }
   return send(handle, written(operation, collection, args?.()), options, WRITES.includes(operation))
 }

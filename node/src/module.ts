@@ -9,7 +9,7 @@ import { checkOptions, textOf, wholeOf } from './arguments.js'
 import { type Answer, type Line, type Mode, type Waiting } from './line.js'
 import { line as direct } from './direct.js'
 import { root } from './native.js'
-import { noteFolder, noteServers } from './places.js'
+import { noteFolder, noteServers, remote } from './places.js'
 import { placeOf } from './queries.js'
 import type { Checked as Verified, CheckOptions as Requirements } from './receipt.js'
 import { type Document, readRecord, type Record } from './records.js'
@@ -95,6 +95,7 @@ export function openOn<M extends Mode>(
     const recovery = direct.ask({ handle, operation: 'recovery' }, readInfo<Recovery | null>)
     for (const warning of recovery?.warnings ?? []) process.emitWarning(warning, 'RecoveryWarning')
     noteFolder(handle, path)
+    if (options.shared) remote.add(handle)
     return new Database(line, handle, recovery)
   })
 }
@@ -114,6 +115,7 @@ export function connectOn(
   const request = { handle: root, operation: 'connect', with: args, options: { signal } as Waiting }
   return line.hold(request, handle => {
     noteServers(handle, String(urls))
+    remote.add(handle)
     return new Database(line, handle, null)
   })
 }

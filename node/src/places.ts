@@ -6,6 +6,9 @@ import type { Handle } from './native.js'
 
 const places = new WeakMap<Handle, string[]>()
 
+/** The handles of databases and transactions whose calls another process may execute. */
+export const remote = new WeakSet<Handle>()
+
 /** Notes the folder that `handle` has opened. A database in memory has no place. */
 export function noteFolder(handle: Handle, path: string): void {
   if (path === ':memory:') return

@@ -7,7 +7,7 @@ import { BlockDBError, invalid } from './errors.js'
 import { type CommitInfo, readInfo } from './info.js'
 import { documentOf, type Model, modelled, modelOf } from './models.js'
 import type { Handle, Inside } from './native.js'
-import { isSameDatabase } from './places.js'
+import { isSameDatabase, remote } from './places.js'
 import {
   type AggregateOptions,
   aggregateArguments,
@@ -43,6 +43,7 @@ export class Transaction<M extends Mode = 'async'> {
 
   /** @internal */
   constructor(line: Line<M>, handle: Handle, database: Handle) {
+    if (remote.has(database)) remote.add(handle)
     this.#database = database
     this.#line = line
     this.#handle = handle

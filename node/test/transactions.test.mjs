@@ -193,3 +193,25 @@ test('a function can return fulfilled promises, and a rejected one commits nothi
   await assert.rejects(db.transaction(write(['c', 'a'])), { code: 'duplicate_key' })
   assert.equal(await notes.count(), 2)
 })
+
+test('a write that was given up while it waited for a lock is not committed', async t => {
+  const { url, stop } = await serve(join(await folder(t), 'data'))
+  after(t, stop)
+  const [local, served] = [await database(t, blockdb), await blockdb.connect(url)]
+  after(t, () => served.close())
+  for (const db of [local, served]) {
+    const notes = await db.createCollection('notes', { revisions: true })
+    for (const limit of [
+      () => ({ timeoutMs: 100 }),
+      () => ({ signal: AbortSignal.timeout(100) }),
+    ]) {
+      const [holder, tx] = [await db.begin(), await db.begin()]
+      await holder.collection(notes).put('a', { by: 'holder' })
+      await assert.rejects(tx.collection(notes).put('a', { by: 'late' }, limit()))
+      await holder.commit()
+      if (db === local) await tx.commit()
+      else await assert.rejects(tx.commit(), /nothing was committed/)
+      assert.equal((await notes.get('a')).document.by, 'holder')
+    }
+  }
+})

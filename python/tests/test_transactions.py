@@ -3,7 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import contextvars
+import dataclasses
+import signal
+import sys
+import threading
 import time
 from collections.abc import Awaitable, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -449,3 +454,53 @@ def test_a_lazy_result_can_find_the_transaction_in_a_context_variable(
 
     with pytest.raises(blockdb.InvalidArgument, match="returned a map"):
         contextvars.copy_context().run(db.transaction, pay)
+
+
+@pytest.mark.parametrize("is_remote", [False, True])
+def test_a_write_that_was_cancelled_while_it_waited_for_a_lock_is_not_committed(
+    server: Server, is_remote: bool
+) -> None:
+    async def run() -> None:
+        async with aio.connect(server.url) if is_remote else aio.open(":memory:") as db:
+            notes = await db.create_collection("notes", revisions=True)
+            holder, tx = await db.begin(), await db.begin()
+            await holder[notes].put("a", {"by": "holder"})
+            with pytest.raises(asyncio.TimeoutError):
+                await asyncio.wait_for(tx[notes].put("a", {"by": "late"}), 0.1)
+            await holder.commit()
+            if is_remote:
+                with pytest.raises(blockdb.InvalidArgument, match="nothing was committed"):
+                    await tx.commit()
+            else:
+                await tx.commit()
+            assert [each["by"] async for each in notes.scan()] == ["holder"]
+
+    asyncio.run(run())
+
+
+@pytest.mark.skipif(sys.platform == "win32", reason="Windows has no SIGUSR1")
+def test_an_interrupted_write_prevents_the_commit_and_a_refused_one_does_not(
+    server: Server,
+) -> None:
+    @dataclasses.dataclass
+    class Never:
+        def __post_init__(self) -> None:
+            raise LookupError
+
+    def interrupt(*_: object) -> None:
+        raise LookupError
+
+    with blockdb.connect(server.url) as db, contextlib.ExitStack() as stack:
+        stack.callback(signal.signal, signal.SIGUSR1, signal.signal(signal.SIGUSR1, interrupt))
+        notes = db.create_collection("notes", revisions=True)
+        holder, tx = db.begin(), db.begin()
+        holder[notes].put("a", {"by": "holder"})
+        with pytest.raises(LookupError):
+            holder.collection("notes", Never).insert({})
+        with pytest.raises(LookupError):
+            threading.Timer(0.2, signal.raise_signal, [signal.SIGUSR1]).start()
+            tx[notes].put("a", {"by": "late"})
+        holder.commit()
+        with pytest.raises(blockdb.InvalidArgument, match="nothing was committed"):
+            tx.commit()
+        assert notes["a"]["by"] == "holder"

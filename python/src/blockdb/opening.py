@@ -18,10 +18,13 @@ class RecoveryWarning(UserWarning):
 
 
 def opened(
-    native: _native.Database, path: str | os.PathLike[str], folder: _folders.Folder | None
+    native: _native.Database,
+    path: str | os.PathLike[str],
+    folder: _folders.Folder | None,
+    shared: bool,
 ) -> Database:
     """Returns a database that was opened, and warns about problems that opening has found."""
-    database = Database(native, os.fspath(path), _places.of_folder(path))
+    database = Database(native, os.fspath(path), _places.of_folder(path, shared))
     if folder is not None:
         _folders.opened[database] = folder
     for warning in database.recovery.warnings if database.recovery else ():
@@ -69,7 +72,7 @@ def open(
     trust = (verifier_key, state)
     options = (create, read_only, durability, memory_mb, *trust, wait_ms, master_key, shared)
     with _folders.opening(path, read_only, durability, memory_mb, master_key) as folder:
-        return opened(_native.open(path, *options, awaited=False), path, folder)
+        return opened(_native.open(path, *options, awaited=False), path, folder, shared)
 
 
 def connect(

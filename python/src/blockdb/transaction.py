@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeAlias, TypeVar, overload
 
 from blockdb import _green, _native, results
+from blockdb._abandoned import Abandoned
 from blockdb._calls import then
 from blockdb._lazy import refuse_later_calls
 from blockdb._native import Record
@@ -49,6 +50,13 @@ def keyed(item: Any) -> tuple[str | None, Any]:
     return item[0], item[1]
 
 
+def _refuse_commit(_: object) -> results.CommitInfo:
+    raise InvalidArgument(
+        "a write of the transaction was cancelled or timed out, and the server may still execute "
+        "it, so nothing was committed; run the transaction again"
+    )
+
+
 class Transaction:
     """An open transaction. A `with` statement commits it, or rolls it back after an exception.
 
@@ -72,6 +80,7 @@ class Transaction:
         self._native = native
         self._places = places
         self._updates = RunningUpdates()
+        self._abandoned = Abandoned()
         self._statements: list[object] = []
         self._is_ended_by_caller = False
         self.id = native.id
@@ -100,13 +109,13 @@ class Transaction:
         in place of the name brings its own model: `tx[orders]`.
         """
         if hasattr(name, "_kind"):
-            if self._places.isdisjoint(name._places):
+            if self._places.names.isdisjoint(name._places.names):
                 raise InvalidArgument(
                     f"the collection {name.name!r} comes from another folder or address than the "
                     "transaction; take both from the same database, or pass the name"
                 )
             name, model = name.name, model or name._kind
-        return TransactionCollection(self._native, name, model, self._updates)
+        return TransactionCollection(self, name, model)
 
     @overload
     def __getitem__(self, name: str) -> TransactionCollection: ...
@@ -124,6 +133,9 @@ class Transaction:
         this automatically.
         """
         self._is_ended_by_caller = True
+        if self._abandoned.is_any and self._places.is_remote and self.state == "active":
+            abort: Callable[[], object] = self._native.rollback
+            return then(abort(), _refuse_commit)
         return then(self._native.commit(), self._committed)
 
     def _committed(self, told: str) -> results.CommitInfo:
@@ -216,21 +228,20 @@ class TransactionCollection(Generic[D]):
     Uncommitted records have `seq` 0 and no meaningful `timestamp`.
     """
 
-    def __init__(
-        self, native: _native.Transaction, name: str, model: type[D] | None, updates: RunningUpdates
-    ) -> None:
-        self._native = native
-        self._updates = updates
+    def __init__(self, tx: Transaction, name: str, model: type[D] | None) -> None:
+        self._native, self._updates, self._abandoned = tx._native, tx._updates, tx._abandoned
         self._kind, self._model = model, reader(model)
         self.name = name
 
     def insert(self, document: D | Mapping[str, Any], key: str | None = None) -> str:
         """Inserts a document under a new key. Returns the key."""
-        return self._native.insert(self.name, document, key, self._model)
+        return self._abandoned.write(self._native.insert, self.name, document, key, self._model)
 
     def put(self, key: str, document: D | Mapping[str, Any], expect: int | None = None) -> str:
         """Appends the next revision; `expect` also counts uncommitted writes of the transaction."""
-        return self._native.put(self.name, key, document, expect, self._model)
+        return self._abandoned.write(
+            self._native.put, self.name, key, document, expect, self._model
+        )
 
     def insert_many(self, items: Iterable[Item[D]]) -> list[str]:
         """Inserts documents, or pairs of key and document. Returns the keys.

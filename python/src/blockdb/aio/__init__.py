@@ -67,7 +67,8 @@ def open(
         trust = (verifier_key, state)
         options = (create, read_only, durability, memory_mb, *trust, wait_ms, master_key, shared)
         with _folders.opening(path, read_only, durability, memory_mb, master_key) as folder:
-            return opened(await start(_native.open, path, *options, awaited=True), path, folder)
+            native = await start(_native.open, path, *options, awaited=True)
+            return opened(native, path, folder, shared)
 
     return Opening(begin)
 
