@@ -30,7 +30,7 @@ public struct Collection: Sendable {
     ) async throws -> Record {
         let item = NativeItem(key: key, document: try Value.documentJSON(document))
         let place = calls.place(name, key.map { [$0] } ?? [])
-        defer { place.pass() }
+        defer { place.end() }
         try await place.reach()
         return Record(try await calls.waiting { try native.insert(collection: name, item: item) })
     }
@@ -44,7 +44,7 @@ public struct Collection: Sendable {
         _ key: String, _ document: some Encodable, expect: Int64? = nil, isolation: isolated (any Actor)? = #isolation
     ) async throws -> Record {
         let (text, place) = (try Value.documentJSON(document), calls.place(name, [key]))
-        defer { place.pass() }
+        defer { place.end() }
         try await place.reach()
         return Record(try await calls.waiting { try native.put(collection: name, key: key, document: text, expect: expect) })
     }
@@ -58,7 +58,7 @@ public struct Collection: Sendable {
     ) async throws -> Record {
         let (number, place) = (calls.begin(), calls.place(name, [key]))
         defer {
-            place.pass()
+            place.end()
             calls.end(number)
         }
         try await place.reach()
@@ -374,7 +374,7 @@ public struct Collection: Sendable {
         isolation: isolated (any Actor)? = #isolation
     ) async throws -> EraseResult {
         let place = calls.place(name, keys)
-        defer { place.pass() }
+        defer { place.end() }
         try await place.reach()
         let wanted = NativeErasure(
             reason: reason, revision: revision, allRevisions: allRevisions, background: background)

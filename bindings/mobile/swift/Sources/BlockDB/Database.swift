@@ -139,7 +139,7 @@ public final class Database: Sendable {
         _ name: String, purge: Bool = false, isolation: isolated (any Actor)? = #isolation
     ) async throws -> Tombstone {
         let place = calls.place(name, nil)
-        defer { place.pass() }
+        defer { place.end() }
         try await place.reach()
         return try report(await perform("drop_collection", ["collection": .string(name), "purge": .bool(purge)]))
     }
@@ -154,7 +154,7 @@ public final class Database: Sendable {
         dryRun: Bool = false, isolation: isolated (any Actor)? = #isolation
     ) async throws -> SubjectReport {
         let place = calls.place(nil, nil)
-        defer { place.pass() }
+        defer { place.end() }
         try await place.reach()
         var arguments: Document = [
             "subject": .string(subject), "reason": .string(reason), "on": .array(on.map(Value.string)),
@@ -351,7 +351,7 @@ public final class Database: Sendable {
         // A task of its own is not cancelled with the caller's.
         let closing = Task { [native, calls] in
             try await calls.awaitStarted()
-            try await loose.away(.endings) { try native.shut() }
+            try await loose.away(.endings(calls.endings)) { try native.shut() }
         }
         try await closing.value
     }

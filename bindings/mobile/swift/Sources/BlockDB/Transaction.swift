@@ -20,14 +20,14 @@ public struct Transaction: Sendable {
     /// whole transaction again.
     @discardableResult
     public func commit() async throws -> CommitInfo {
-        try await calls.waiting(.endings) { try report(native.commit()) }
+        try await calls.waiting(.endings(calls.endings)) { try report(native.commit()) }
     }
 
     /// Rolls the transaction back. Further calls have no effect.
     public func rollback() async {
         // Wait for the rollback even in a cancelled task, so that the locks are released before the task continues.
         await withCheckedContinuation { continuation in
-            Lane.end {
+            calls.endings.async {
                 native.rollback()
                 continuation.resume()
             }
@@ -36,7 +36,7 @@ public struct Transaction: Sendable {
 
     /// Commits all writes. Returns the record that the transaction has written last under `key`.
     func commitRecord(_ collection: String, _ key: String) async throws -> Record {
-        Record(try await calls.waiting(.endings) { try native.commitRecord(collection: collection, key: key) })
+        Record(try await calls.waiting(.endings(calls.endings)) { try native.commitRecord(collection: collection, key: key) })
     }
 
     /// Returns the transaction for the next attempt after `error`; nil if the error is final.

@@ -15,26 +15,22 @@ import Foundation
 enum Lane {
     /// Calls that may wait for other calls.
     case calls
-    /// Commit, rollback and close release locks that other calls wait for. They have their own queue, so that they
-    /// are never queued behind these calls.
-    case endings
+    /// Commit, rollback and close release locks that other calls wait for. Each handle has a queue for them, so that they
+    /// are never queued behind these calls, or behind the stalled server of another handle.
+    case endings(DispatchQueue)
     /// A new thread, for opening a database. At the process's limit of threads, the call fails. On Linux, a queue would
     /// block the caller instead.
     case own
 
     private static let callsQueue = DispatchQueue(label: "blockdb.calls", attributes: .concurrent)
-    private static let endingsQueue = DispatchQueue(label: "blockdb.endings")
 
     func run(_ work: @escaping @Sendable () -> Void) throws {
         switch self {
         case .calls: Lane.callsQueue.async(execute: work)
-        case .endings: Lane.end(work)
+        case .endings(let queue): queue.async(execute: work)
         case .own: try startThread(work)
         }
     }
-
-    /// Runs `work` as in `endings`.
-    static func end(_ work: @escaping @Sendable () -> Void) { endingsQueue.async(execute: work) }
 }
 
 /// Linux ends a process that writes to a closed connection, unless it handles or ignores this signal. A handler of the app
@@ -85,6 +81,9 @@ final class Calls: @unchecked Sendable {
     /// Calls that make no progress for this time may wait for a transaction that never ends.
     private static let stuck = Duration.seconds(2)
 
+    /// The queue of `Lane.endings`.
+    let endings = DispatchQueue(label: "blockdb.endings")
+
     private let lock = NSLock()
     private var started = Set<Int>()
     private var last = 0
@@ -92,21 +91,27 @@ final class Calls: @unchecked Sendable {
     private var running = 0
     /// The writes that have not passed on their turn, by collection and key.
     private var queues: [[String]: [Answer<Void>]] = [:]
+    /// The writes with a place that have not ended, by their numbers, and the writes that await their end.
+    private var writing: [Int: (collection: String?, waiters: [Answer<Void>])] = [:]
 
     /// The place of a write among the writes of its keys.
     struct Place: Sendable {
         /// Waits until the earlier writes have passed on their turn.
         let reach: @Sendable () async throws -> Void
-        /// Lets the next writes begin. Further calls have no effect.
+        /// Lets the next writes of its keys begin. Further calls have no effect.
         let pass: @Sendable () -> Void
+        /// Ends the write, and lets all writes begin that wait for it.
+        let end: @Sendable () -> Void
     }
 
     /// Queues a write behind the earlier writes of `keys`. Threads would run them in any order, so that an older text could
-    /// replace a newer one, or follow its erasure. Nil means all collections, or all keys that have writes.
+    /// replace a newer one, or follow its erasure. Nil means all collections, or all keys. Such a write locks no key in advance,
+    /// so it awaits the end of all earlier ones.
     func place(_ collection: String?, _ keys: [String]?) -> Place {
         // An earlier write may wait for the transaction whose function makes this call.
-        guard Inside.transactions.isEmpty else { return Place(reach: {}, pass: {}) }
+        guard Inside.transactions.isEmpty else { return Place(reach: {}, pass: {}, end: {}) }
         let number = begin()
+        var ends: [Answer<Void>] = []
         // All queues are joined in one step, so that two writes cannot wait for each other.
         let turns: [(name: [String], turn: Answer<Void>)] = lock.withLock {
             let names: [[String]]
@@ -114,7 +119,13 @@ final class Calls: @unchecked Sendable {
                 names = Set(keys).map { [collection, $0] }
             } else {
                 names = queues.keys.filter { collection == nil || $0[0] == collection }
+                for (earlier, write) in writing where collection == nil || write.collection == collection {
+                    let waiter = Answer<Void>()
+                    writing[earlier]?.waiters.append(waiter)
+                    ends.append(waiter)
+                }
             }
+            writing[number] = (collection: collection, waiters: [])
             return names.map { name in
                 let turn = Answer<Void>()
                 if queues[name] == nil { turn.give(.success(())) }
@@ -122,14 +133,8 @@ final class Calls: @unchecked Sendable {
                 return (name, turn)
             }
         }
-        return Place {
-            try await withTaskCancellationHandler {
-                for (_, turn) in turns { try await turn.value() }
-            } onCancel: {
-                for (_, turn) in turns { turn.give(.failure(CancellationError())) }
-            }
-        } pass: {
-            self.end(number)
+        let awaited: [Answer<Void>] = ends + turns.map { $0.turn }
+        let pass: @Sendable () -> Void = {
             for (name, turn) in turns {
                 let next: Answer<Void>? = self.lock.withLock {
                     self.queues[name]?.removeAll { $0 === turn }
@@ -138,6 +143,20 @@ final class Calls: @unchecked Sendable {
                 }
                 next?.give(.success(()))
             }
+        }
+        return Place {
+            try await withTaskCancellationHandler {
+                for answer in awaited { try await answer.value() }
+            } onCancel: {
+                for answer in awaited { answer.give(.failure(CancellationError())) }
+            }
+        } pass: {
+            pass()
+        } end: {
+            pass()
+            self.end(number)
+            let waiters: [Answer<Void>] = self.lock.withLock { self.writing.removeValue(forKey: number)?.waiters ?? [] }
+            for waiter in waiters { waiter.give(.success(())) }
         }
     }
 

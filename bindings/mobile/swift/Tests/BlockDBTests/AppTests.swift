@@ -172,6 +172,29 @@ final class AppTests: XCTestCase {
         }
     }
 
+    /// Skips an item that cannot be decoded.
+    private struct Lenient: Decodable {
+        let tag: Tag?
+        init(from decoder: any Decoder) { tag = try? Tag(from: decoder) }
+    }
+
+    private struct Tags: Codable {
+        var tags: [Tag] = []
+        init() {}
+        init(from decoder: any Decoder) throws {
+            tags = try decoder.container(keyedBy: CodingKeys.self).decode([Lenient].self, forKey: .tags).compactMap(\.tag)
+        }
+    }
+
+    func testUpdateKeepsTheFieldsOfItemsThatAWrapperDecodes() async throws {
+        try await withDatabase { db, _ in
+            let notes = try await db.createCollection("notes", revisions: true)
+            let stored = try await notes.put("n", ["tags": [["name": "a", "unknown": "1"], ["name": "b", "unknown": "2"]]])
+            let changed = try await notes.update("n", default: Tags()) { $0 }
+            XCTAssertEqual(try changed.document, try stored.document)
+        }
+    }
+
     func testValuesOfADictionaryGetTheDefaultsOfItsExample() async throws {
         try await withDatabase { db, _ in
             let old = try await db.collection().insert(["ada": ["color": "red"]])
@@ -221,6 +244,40 @@ final class AppTests: XCTestCase {
 
     func testInsertionsAndErasuresKeepTheirPlaceAmongTheWritesOfTheirKeys() async throws {
         try await AppTests.typeAndErase()
+    }
+
+    func testTheErasureOfAPersonAwaitsEarlierWrites() async throws {
+        try await AppTests.writeAndErasePerson()
+    }
+
+    @MainActor
+    private static func writeAndErasePerson() async throws {
+        let db = try await Database.open(":memory:")
+        let posts = try await db.createCollection("posts", revisions: true)
+        _ = try await posts.setSchema(["properties": ["user": ["x-subject": true]]])
+        let slow: @Sendable (Record?) async throws -> [String: String] = { _ in
+            try await Task.sleep(for: .milliseconds(100))
+            return ["user": "ada"]
+        }
+        var writes = [Task { _ = try await posts.update("p", slow) }]
+        writes.append(Task { _ = try await posts.insert(["user": "ada"]) })
+        writes.append(Task { _ = try await db.eraseSubject("ada", reason: "request") })
+        for write in writes { try await write.value }
+        let left = try await posts.count()
+        XCTAssertEqual(left, 0)
+        try await db.close()
+    }
+
+    func testABlockedEndingOfOneHandleDoesNotDelayAnother() async throws {
+        let (stalled, other) = (try await Database.open(":memory:"), try await Database.open(":memory:"))
+        let open = try await stalled.begin()
+        open.calls.endings.suspend()
+        let failure = await code { _ = try await other.begin().commit() }
+        open.calls.endings.resume()
+        XCTAssertNil(failure)
+        await open.rollback()
+        try await stalled.close()
+        try await other.close()
     }
 
     @MainActor

@@ -349,16 +349,19 @@ class Collection internal constructor(val blocking: blockdb.sync.Collection, int
         revision: Long? = null,
         allRevisions: Boolean = false,
         background: Boolean = false,
-    ): EraseResult = calls.inOrder(name, keys) {
-        calls.waiting { blocking.erase(keys, reason, revision, allRevisions, background) }
+    ): EraseResult {
+        val copy = keys.toList()
+        return calls.inOrder(name, copy) { calls.waiting { blocking.erase(copy, reason, revision, allRevisions, background) } }
     }
 
     /**
      * Sets a legal hold: nobody can erase the records until it is released. It protects the records with these [keys],
      * and those that match [filter]. Without both, it protects all records.
      */
-    suspend fun hold(name: String, keys: List<String> = emptyList(), filter: Map<String, Any?>? = null): Unit =
-        calls.waiting { blocking.hold(name, keys, filter) }
+    suspend fun hold(name: String, keys: List<String> = emptyList(), filter: Map<String, Any?>? = null) {
+        val copy = keys.toList()
+        calls.waiting { blocking.hold(name, copy, filter) }
+    }
 
     /** Releases a legal hold. It needs [confirm] if records then expire at once. */
     suspend fun release(name: String, confirm: Boolean = false): Unit = calls.waiting { blocking.release(name, confirm) }

@@ -62,6 +62,9 @@ internal class Calls {
     /** The writes that have not passed on their turn, by collection and key. A job completes when its write is the first. */
     private val queues = HashMap<Pair<String, String>, LinkedHashSet<CompletableJob>>()
 
+    /** The writes of [inOrder] that have not ended, with their collections. The lock of [queues] protects it. */
+    private val writing = HashMap<Job, String?>()
+
     /** Runs a call that a cancelled coroutine does not await. Its result is then passed to [release]. */
     suspend fun <T> away(on: CoroutineDispatcher = threads, release: ((T) -> Unit)? = null, call: () -> T): T {
         val inside = Inside.current()
@@ -83,14 +86,17 @@ internal class Calls {
 
     /**
      * Runs [write] after the earlier writes of [keys]. Threads would run them in any order, so that an older text could replace
-     * a newer one, or follow its erasure. `null` means all collections, or all keys that have writes. The next writes begin when
-     * this one ends or calls its argument.
+     * a newer one, or follow its erasure. The next writes of these keys begin when this one ends or calls its argument.
+     * `null` means all collections, or all keys. Such a write locks no key in advance, so it awaits the end of all earlier ones.
      */
     suspend fun <T> inOrder(collection: String?, keys: List<String>?, write: suspend (pass: () -> Unit) -> T): T = together {
         // An earlier write may wait for the transaction whose function makes this call.
         if (Inside.current() != null) return@together write {}
+        val (end, earlier) = Job() to ArrayList<Job>()
         // All queues are joined in one step, so that two writes cannot wait for each other.
         val turns = synchronized(queues) {
+            if (keys == null) earlier.addAll(writing.filterValues { collection == null || it == collection }.keys)
+            writing[end] = collection
             val names =
                 if (collection != null && keys != null) keys.distinct().map { collection to it }
                 else queues.keys.filter { collection == null || it.first == collection }
@@ -104,10 +110,12 @@ internal class Calls {
         }
         val pass = { turns.forEach { (name, turn) -> leave(name, turn)?.complete() } }
         try {
-            turns.values.joinAll()
+            (earlier + turns.values).joinAll()
             write(pass)
         } finally {
             pass()
+            synchronized(queues) { writing.remove(end) }
+            end.complete()
         }
     }
 

@@ -181,8 +181,31 @@ class AppTest {
             launched(posting, listOf(suspend { db.eraseSubject("ada", reason = "request") }))
             assertEquals(0, posts.count())
 
-            launched(typing("c"), listOf(suspend { db.dropCollection("notes") }))
+            val slow = suspend { delay(100).let { mapOf("user" to "ada") } }
+            val unnamed = suspend { posts.insert(mapOf("user" to "ada", "text" to "x".repeat(100_000))) }
+            for (write in listOf(suspend { posts.update("q") { slow() } }, unnamed)) {
+                launched(listOf(write, suspend { db.eraseSubject("ada", reason = "request") }))
+                assertEquals(0, posts.count())
+            }
+
+            val recreate = suspend { db.dropCollection("notes").also { db.notes() } }
+            launched(typing("c"), listOf(suspend { notes.update("d") { slow() } }, recreate))
             assertEquals(0, db.notes().count())
+        }
+    }
+
+    @Test
+    fun `an erasure takes its keys as they were at the call`() = test { _ ->
+        Database.open(":memory:").use { db ->
+            val notes = db.notes()
+            notes.put("kept", Note("b"))
+            val selection = mutableListOf("erased")
+            coroutineScope {
+                launch(start = CoroutineStart.UNDISPATCHED) { notes.update("erased") { Note("a") } }
+                launch(start = CoroutineStart.UNDISPATCHED) { notes.erase(selection, reason = "request") }
+                selection[0] = "kept"
+            }
+            assertEquals(listOf("kept"), notes.scan().toList().map { it.key })
         }
     }
 
