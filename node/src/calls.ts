@@ -98,7 +98,8 @@ function send(handle: Handle, request: Written, options?: Waiting, isWrite = fal
     if (calls.size === 0) alive.ref()
     calls.set(id, call)
     signal?.addEventListener('abort', abort, { once: true })
-    if (timeoutMs !== undefined) {
+    // Node fires a timer of more than 24 days at once.
+    if (timeoutMs !== undefined && timeoutMs < 2 ** 31) {
       const detail = `no answer within ${timeoutMs} ms; a write may have happened`
       timer = setTimeout(() => {
         if (isWrite) abandoned.add(handle)

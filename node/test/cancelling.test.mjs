@@ -4,6 +4,7 @@ import assert from 'node:assert/strict'
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import test from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
 import * as blockdb from 'blockdb'
 import { database } from './support/after.mjs'
 
@@ -65,6 +66,18 @@ test('an aborted restore does not lock out the next call', async t => {
   // A restore that had not begun has no effect.
   assert.ok([0, 500].includes(await restored.collection().count()))
   await restored.close()
+})
+
+test('a timeout that is too long for a timer does not end a call', async t => {
+  const db = await database(t, blockdb)
+  const notes = await db.createCollection('notes', { revisions: true })
+  const holder = await db.begin()
+  await holder.collection('notes').put('n', {})
+  const [record] = await Promise.all([
+    notes.put('n', {}, { timeoutMs: 2 ** 31 }),
+    sleep(50).then(() => holder.commit()),
+  ])
+  assert.equal(record.revision, 2)
 })
 
 test('close awaits the writes that were started', async t => {
