@@ -9,7 +9,7 @@ const places = new WeakMap<Handle, string[]>()
 /** The handles of databases and transactions whose calls another process may execute. */
 export const remote = new WeakSet<Handle>()
 
-/** Notes the folder that `handle` has opened. A database in memory has no place. */
+/** Notes the folder that `handle` has opened. Each database in memory differs from all others. */
 export function noteFolder(handle: Handle, path: string): void {
   if (path === ':memory:') return
   try {
