@@ -206,6 +206,15 @@ fn a_restored_database_can_lose_its_old_master_key_and_survives_its_snapshot() {
     play_referring(STORY, &[(Way::Embedded, 6)]);
 }
 
+/// In these lives, the stubs of the leader name objects that were replaced.
+#[test]
+fn a_backup_refers_to_the_newest_objects() {
+    for number in [163, 391] {
+        let seed = mixed(mixed(11, Way::Cluster as u64), number);
+        life::play(Way::Cluster, seed, Plan::Random(STEPS)).unwrap_or_else(|what| panic!("{what}"));
+    }
+}
+
 /// CI plays few lives of a cluster.
 #[test]
 fn erasures_reach_the_archive_of_a_cluster_and_those_of_copies_do_not() {
