@@ -95,6 +95,14 @@ impl Subject {
         Subject::new(time.field(), Unfit::NoTime(time.clone()), among.0.clone())
     }
 
+    /// All event times, if `filter` compares them with a text that is not a time.
+    pub fn of_operand(time: &EventTime, filter: &Filter) -> Option<Self> {
+        let (path, tests) = filter.typed_tests().into_iter().find(|it| it.0 == *time.field())?;
+        let operand = tests.iter().find_map(|test| test.unread_operand(time))?;
+        let all = Subject::new(&path, Unfit::Any, Node::and([]));
+        Some(Subject { unfit: Unfit::Operand(operand.clone()), ..all })
+    }
+
     /// The event times that have no hour.
     pub fn of_days(time: &Arc<EventTime>, among: &Filter) -> Self {
         Subject::new(time.field(), Unfit::Days(time.clone()), among.0.clone())

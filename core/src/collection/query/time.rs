@@ -100,14 +100,17 @@ impl EventTime {
         self.nanos_with_days_in(value, &self.zone)
     }
 
-    /// The first and the last nanosecond of an operand. They differ for a day, and for a month such as `2026-03`.
+    /// The first and the last nanosecond of an operand. They differ for a day, a month such as `2026-03`, and a year.
     pub(super) fn span(&self, operand: &Value) -> Option<(i128, i128)> {
         let (first_day, last_day) = match self.written(operand) {
             Some(Written::Day(day)) => (day, day),
             Some(_) => return self.nanos(operand).map(|nanos| (nanos, nanos)),
             None => {
-                let first = local(&format!("{}-01", operand.as_str()?))?;
-                (first, first.last_of_month())
+                let text = operand.as_str()?;
+                match local(&format!("{text}-01")) {
+                    Some(first) => (first, first.last_of_month()),
+                    None => local(&format!("{text}-01-01")).map(|it| (it, it.last_of_year()))?,
+                }
             }
         };
         Some((self.in_zone(first_day)?, self.in_zone(last_day.tomorrow().ok()?)? - 1))

@@ -257,7 +257,6 @@ fn a_condition_that_misses_values_because_of_their_type_gets_advice_that_finds_t
         (r#""100.00""#, "$gt", r#""9.99""#, "9.99"),
         (r#""true""#, "$eq", "true", r#""true""#),
         ("true", "$eq", r#""true""#, "true"),
-        (noon, "$gte", r#""2026-03-04""#, r#"{"$timestamp":"2026-03-04T00:00:00.000000Z"}"#),
         (noon, "$eq", r#""2026-03-04T13:00:00+01:00""#, noon),
         (noon, "$gte", "1772625600", noon),
     ] {

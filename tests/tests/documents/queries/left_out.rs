@@ -190,6 +190,28 @@ fn a_long_list_of_days_finds_the_events_of_these_days() {
 }
 
 #[test]
+fn an_operand_for_the_event_time_is_a_time_or_is_counted_and_held() {
+    let db = Db::open(":memory:").unwrap();
+    let values = r#"["2026-03-14T09:00:00Z", "2025-03-15T09:00:00Z"]"#;
+    let records = of_values(&db, values, &[("time_field", "v")]);
+    for (condition, keys, count) in [
+        (r#""2026""#, "0", 0),
+        (r#"{"$lte":"2025"}"#, "1", 0),
+        (r#""2026/03/14""#, "", 2),
+        (r#"{"$gte":"March 1, 2026"}"#, "", 2),
+    ] {
+        let filter = format!(r#"{{"v":{condition}}}"#);
+        assert_eq!(found(&records, &filter, "$seq"), (keys.into(), count), "{condition}");
+    }
+    records.hold("case", &[], Some(&json(r#"{"v":"2026/03/14"}"#))).unwrap();
+    assert!(is_held(&records, "0"));
+
+    let settings = [("time_field", "v"), ("time_format", "%s")];
+    let records = of_values(&db, "[1773480600, 1773480500]", &settings);
+    assert_eq!(found(&records, r#"{"v":{"$gte":1773480600000}}"#, "$seq"), ("0".into(), 0));
+}
+
+#[test]
 fn hours_count_the_event_times_that_are_only_days() {
     let db = Db::open(":memory:").unwrap();
     let settings = [("time_field", "v"), ("time_zone", "Europe/Zurich")];

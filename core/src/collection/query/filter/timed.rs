@@ -37,10 +37,7 @@ fn condition(target: &Target, test: &Test, time: &Arc<EventTime>) -> Option<Node
     let moment = |side, nanos| {
         Node::Is(Target::Field(time.field().clone()), Test::Moment(side, nanos, time.clone()))
     };
-    let span = |operand: &Value| match operand {
-        Value::Timestamp(_) | Value::String(_) => time.span(operand),
-        _ => None,
-    };
+    let span = |operand: &Value| time.span(operand);
     if let Test::Side(side, operand) = test {
         return Some(moment(*side, side.end_of(span(operand)?)));
     }
@@ -54,6 +51,18 @@ fn condition(target: &Target, test: &Test, time: &Arc<EventTime>) -> Option<Node
         |(first, last)| Node::and([moment(Side::AtLeast, first), moment(Side::AtMost, last)]);
     let others = Node::any_of(target.clone(), others.collect());
     Some(Node::or(spans.into_iter().map(inside).chain([others])))
+}
+
+impl Test {
+    /// A text that is meant as a time, but that `time` cannot read.
+    pub(in super::super) fn unread_operand(&self, time: &EventTime) -> Option<&Value> {
+        let (operands, is_range) = match self {
+            Test::Side(_, operand) => (std::slice::from_ref(operand), true),
+            _ => (self.listed(), false),
+        };
+        let is_meant = |text: &str| text.starts_with(|it: char| is_range || it.is_ascii_digit());
+        operands.iter().find(|it| it.as_str().is_some_and(is_meant) && time.span(it).is_none())
+    }
 }
 
 impl Side {

@@ -26,6 +26,8 @@ pub(in super::super) enum Unfit {
     Elsewhere(Vec<Test>),
     /// All values.
     Any,
+    /// All event times, because this operand is not a time.
+    Operand(Value),
     /// Values that are not an event time.
     NoTime(Arc<EventTime>),
     /// Event times without a time of day.
@@ -47,7 +49,7 @@ impl Unfit {
                 tests.iter().any(|test| test.unfit_in(value).is_some())
             }
             _ if is_blank(value) => false,
-            Unfit::Any => true,
+            Unfit::Any | Unfit::Operand(_) => true,
             Unfit::NoTime(time) => time.nanos(value).is_none(),
             Unfit::Days(time) => time.is_day(value),
             Unfit::Amounts => is_text(|text| Decimal::parse(text).is_some()),
@@ -224,19 +226,23 @@ impl Element {
 
 impl Node {
     /// The node in which each condition that cannot compare a value gives `result`.
-    fn assuming(&self, result: bool) -> Node {
+    fn assuming(&self, result: bool, time: Option<&EventTime>) -> Node {
         match self {
-            Node::And(nodes) => Node::and(nodes.iter().map(|node| node.assuming(result))),
-            Node::Or(nodes) => Node::or(nodes.iter().map(|node| node.assuming(result))),
-            Node::Not(node) => node.assuming(!result).negate(),
+            Node::And(nodes) => Node::and(nodes.iter().map(|node| node.assuming(result, time))),
+            Node::Or(nodes) => Node::or(nodes.iter().map(|node| node.assuming(result, time))),
+            Node::Not(node) => node.assuming(!result, time).negate(),
             Node::Is(target, Test::Element(element)) => {
                 let element =
-                    Element { node: element.node.assuming(result), ..(**element).clone() };
+                    Element { node: element.node.assuming(result, None), ..(**element).clone() };
                 Node::Is(target.clone(), Test::Element(Box::new(element)))
             }
             Node::Is(Target::Field(path), test) if test.is_typed() => {
-                let unfit = Unfit::For(vec![test.clone()]).at(path);
-                let unfit = Node::or([unfit].into_iter().chain(unread(path)));
+                let operand = time.filter(|it| it.field() == path);
+                let unfit = match operand.and_then(|time| test.unread_operand(time)) {
+                    Some(_) => Unfit::Any,
+                    None => Unfit::For(vec![test.clone()]),
+                };
+                let unfit = Node::or([unfit.at(path)].into_iter().chain(unread(path)));
                 match result {
                     true => Node::or([self.clone(), unfit]),
                     false => Node::and([self.clone(), unfit.negate()]),
@@ -265,13 +271,13 @@ impl Filter {
     /// The filter of a legal hold. It also accepts the records for which this one is undecided. It accepts at least the same
     /// records with an event time as this one does without.
     pub fn or_undecided(self, time: Option<&Arc<EventTime>>) -> Self {
-        let possible = self.clone().with_event_time(time).0.assuming(true);
+        let possible = self.clone().with_event_time(time).0.assuming(true, time.map(|it| &**it));
         Filter(Node::or([self.0, possible]))
     }
 
     /// The condition that this filter is undecided.
     pub(in super::super) fn undecided(&self) -> Node {
-        Node::and([self.0.assuming(true), self.0.assuming(false).negate()])
+        Node::and([self.0.assuming(true, None), self.0.assuming(false, None).negate()])
     }
 
     /// The fields that can have unfit values, each with its tests.

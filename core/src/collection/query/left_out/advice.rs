@@ -47,6 +47,10 @@ pub(super) fn sentence(subject: &Subject, records: &str, value: &Value) -> Strin
         Unfit::NoTime(_) => {
             format!("{field:?} is not a time in {records}, with values such as {such}; {FORMAT}")
         }
+        Unfit::Operand(operand) => format!(
+            "the condition on {field:?} cannot compare {records}, because {} is not a time; {AS_TIME}",
+            shown(operand)
+        ),
         Unfit::Days(_) => format!("{field:?} has no time of day in {records}, so midnight is used"),
         Unfit::Amounts => {
             format!("{sorted}; to sort them as numbers, sort by '{sign}$number({field})'")

@@ -109,7 +109,12 @@ impl View {
             is_raised = is_raised || view.has_any(&probe)?;
         }
         subjects.extend(notations.subjects(sort, filter));
-        let of_filter = if is_raised { Subject::of_filter(filter) } else { Vec::new() };
+        let time = self.descriptor.settings.event_time()?;
+        let of_filter = match time.and_then(|time| Subject::of_operand(&time, filter)) {
+            Some(subject) => vec![subject],
+            None if is_raised => Subject::of_filter(filter),
+            None => Vec::new(),
+        };
         let (mut entries, mut uncounted) = (Vec::new(), None);
         for (at, subject) in of_filter.iter().chain(&subjects).enumerate() {
             let (entry, is_exact) = view.count_unfit(subject, reads_max)?;
