@@ -504,3 +504,18 @@ def test_an_interrupted_write_prevents_the_commit_and_a_refused_one_does_not(
         with pytest.raises(blockdb.InvalidArgument, match="nothing was committed"):
             tx.commit()
         assert notes["a"]["by"] == "holder"
+
+
+def test_the_erasure_of_a_person_includes_a_revision_that_it_has_waited_for(
+    db: blockdb.Database,
+) -> None:
+    schema = {"properties": {"customer": {"x-subject": True}}}
+    letters = db.create_collection("letters", revisions=True, schema=schema)
+    letters.put("l", {"customer": "ada", "n": 1})
+    erasing = threading.Thread(target=lambda: db.erase_subject("ada", reason="request"))
+    with db.transaction() as tx:
+        tx["letters"].put("l", {"customer": "ada", "n": 2})
+        erasing.start()
+        erasing.join(0.5)
+    erasing.join()
+    assert letters.count({"customer": "ada"}) == 0

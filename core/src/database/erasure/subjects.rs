@@ -10,7 +10,7 @@ mod identifier;
 mod report;
 mod search;
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 
 use crate::database::erasure::Eraser;
 use crate::database::erasure::records::check_reason;
@@ -48,10 +48,11 @@ impl Eraser<'_> {
     ) -> Result<SubjectReport> {
         self.scope.check_writable()?;
         check_reason(reason)?;
-        let searched = RefCell::new(Vec::new());
+        let (searched, is_revised) = (RefCell::new(Vec::new()), Cell::new(false));
         let reason = &requested_reason(reason);
-        let mut report = self.report_subject(query, reason, false, |view, found| {
+        let erase = |view: &View, found: &Found| {
             self.erase_found(view, found, reason, actor)?;
+            is_revised.set(is_revised.get() || self.is_revised(view, found)?);
             searched.borrow_mut().push(view.core.id);
             // An earlier call may have erased the records, and an operator may have put old objects back since.
             let not_returned =
@@ -64,7 +65,13 @@ impl Eraser<'_> {
                     removed => removed?,
                 };
             Ok((Positions::default(), is_removed))
-        })?;
+        };
+        let mut report = self.report_subject(query, reason, false, erase)?;
+        // The erasure may have waited for a transaction that has revised one of the records.
+        if is_revised.get() {
+            searched.take();
+            report = self.report_subject(query, reason, false, erase)?;
+        }
         let searched = searched.into_inner();
         if !searched.is_empty()
             && let Some(nodes) = self.unconfirmed_nodes(&searched)?
@@ -163,6 +170,24 @@ impl Eraser<'_> {
             postpone(&act, view, kept.iter().copied().collect(), reason)?;
         }
         Ok(())
+    }
+
+    /// Whether a key that was found has got a revision since `view`.
+    fn is_revised(&self, view: &View, found: &Found) -> Result<bool> {
+        let state = self.shard.snapshot();
+        let now =
+            state.collections.get(&view.core.id).filter(|it| it.descriptor.settings.revisions);
+        let Some(now) = now else { return Ok(false) };
+        for key in &found.keys {
+            if now
+                .core
+                .newest(key.as_bytes(), now.end_seq)?
+                .is_some_and(|it| it.seq >= view.end_seq)
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// When the minimum age stops protecting the record at `seq`. `None` if it does not protect it now.
