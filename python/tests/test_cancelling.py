@@ -116,8 +116,8 @@ class Link:
                     self.held.append(data)
 
 
-@pytest.mark.parametrize("later", ["update", "erase"])
-def test_a_cancelled_put_that_arrives_late_is_refused(later: str, server: Server) -> None:
+@pytest.mark.parametrize("later", ["update", "erase", "put"])
+def test_a_cancelled_write_that_arrives_late_is_refused(later: str, server: Server) -> None:
     links: list[Link] = []
 
     async def accept(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -133,7 +133,11 @@ def test_a_cancelled_put_that_arrives_late_is_refused(later: str, server: Server
         broken = links[:]
         for link in broken:
             link.held = []
-        call = asyncio.ensure_future(notes.put("a", {"text": "cancelled"}))
+        call = asyncio.ensure_future(
+            notes.erase("a", reason="cancelled", all_revisions=True)
+            if later == "put"
+            else notes.put("a", {"text": "cancelled"})
+        )
         while not any(b"cancelled" in b"".join(link.held or []) for link in broken):
             await asyncio.sleep(0.01)
         late = [(link, b"".join(link.held or [])) for link in broken]
@@ -145,12 +149,15 @@ def test_a_cancelled_put_that_arrives_late_is_refused(later: str, server: Server
         assert await notes.count() == 1
         if later == "update":
             await notes.update("a", lambda _: {"text": "later"})
+        elif later == "put":
+            await notes.put("a", {"text": "later"})
         else:
             await notes.erase("a", reason="request", all_revisions=True)
         for link, data in late:
             link.server.write(data)
         await asyncio.sleep(0.5)
         assert await notes.count({"text": "cancelled"}) == 0
+        assert await notes.count({"text": "later"}) == (later != "erase")
         await db.close()
         proxy.close()
         for link in links:

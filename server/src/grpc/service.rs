@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use blockdb::api::remote::inside::INSIDE;
-use blockdb::api::remote::lanes::{GIVEN_UP, GivenUp};
+use blockdb::api::remote::lanes::{GIVEN_UP, GivenUp, WRITE};
 use blockdb::api::remote::reads::{LOCAL, READS};
 use blockdb::api::remote::status::status_of;
 use blockdb_proto::v1;
@@ -34,8 +34,13 @@ impl Service {
         let mut app = self.app.of(request.extensions()).map_err(|error| status_of(&error))?;
         let inside = request.metadata().get(INSIDE).and_then(|ids| ids.to_str().ok());
         app.inside = inside.map(Arc::from);
-        if let Some(ids) = request.metadata().get(GIVEN_UP).and_then(|ids| ids.to_str().ok()) {
+        let header = |name: &str| request.metadata().get(name).and_then(|ids| ids.to_str().ok());
+        if let Some(ids) = header(GIVEN_UP) {
             app.refused.add(GivenUp::read(ids));
+        }
+        for (lane, number) in header(WRITE).into_iter().flat_map(GivenUp::read) {
+            let id = blockdb::RequestId::new(lane, number, 0);
+            app.refused.check(&id).map_err(|error| status_of(&error))?;
         }
         if let Some(collection) = collection_of(request.get_ref()) {
             app.count_for(collection);

@@ -56,7 +56,7 @@ impl Remote {
 
 impl Engine for Remote {
     fn perform(&self, execution: &dyn Execution) -> Result<()> {
-        perform::perform(&self.line, execution)
+        perform::perform(&self.line, &self.lanes, execution)
     }
 
     fn collections(&self, prefix: &str, last: Option<&str>) -> Result<CollectionInfos> {

@@ -27,7 +27,9 @@ pub const KEEP_SECONDS: u32 = 3600;
 const PUTS_MAX: usize = 16_384;
 /// The header with the writes that a client has given up, separated by commas. Each is `LANE.NUMBER`, both hexadecimal.
 pub const GIVEN_UP: &str = "blockdb-given-up";
-/// It names at most so many, each for as long as TCP repeats a packet.
+/// The header with the id of an operation that changes something, in the same form.
+pub const WRITE: &str = "blockdb-write";
+/// [`GIVEN_UP`] names at most so many, each for as long as TCP repeats a packet.
 const NAMED_MAX: (usize, Duration) = (32, Duration::from_secs(15 * 60));
 
 /// The newest writes whose end a client has not seen.
@@ -64,13 +66,17 @@ impl Sent {
 
 impl Drop for Sent {
     fn drop(&mut self) {
-        if let Some(RequestId { lane, number, .. }) = self.1 {
+        if let Some(id) = &self.1 {
             let mut all = self.0.0.lock();
             all.truncate(NAMED_MAX.0 - 1);
-            let id = format!("{:x}.{number:x}", u128::from_be_bytes(lane));
-            all.push_front((Instant::now(), id));
+            all.push_front((Instant::now(), name(&id.lane, id.number)));
         }
     }
+}
+
+/// A request id in a header.
+fn name(lane: &[u8; 16], number: u64) -> String {
+    format!("{:x}.{number:x}", u128::from_be_bytes(*lane))
 }
 
 /// The lanes of a client.
@@ -118,6 +124,17 @@ impl Lanes {
             self.state.lock().free.push(id);
         }
         done
+    }
+
+    /// Returns the header [`WRITE`] of an operation, and a function to call when the server has answered it.
+    pub fn begin_operation(self: &Arc<Self>) -> (String, impl FnOnce() + use<>) {
+        let (lanes, id) = (self.clone(), self.take(&mut self.state.lock()));
+        let sent = Sent(self.given_up.clone(), Some(id));
+        let end = move || {
+            sent.end(None);
+            lanes.state.lock().free.push(id);
+        };
+        (name(&id.lane, id.number), end)
     }
 
     /// Returns the id for a put of `key`, and a function that takes its result. `is_given_up` is set when its caller

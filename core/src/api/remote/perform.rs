@@ -8,14 +8,15 @@ use tonic::{Response, Streaming};
 
 use crate::api::operation::Execution;
 use crate::api::remote::inside;
-use crate::api::remote::line::{Client, Line, Repeat, broken};
+use crate::api::remote::lanes::{Lanes, WRITE};
+use crate::api::remote::line::{Client, Line, Repeat, broken, is_passing};
 use crate::api::remote::routes::Destination;
 use crate::api::remote::status::{error_of, is_unknown_method};
 use crate::api::remote::wire;
 use crate::error::{Code, Error, Result};
 
 /// Executes an operation on the server.
-pub fn perform(line: &Arc<Line>, execution: &dyn Execution) -> Result<()> {
+pub fn perform(line: &Arc<Line>, lanes: &Arc<Lanes>, execution: &dyn Execution) -> Result<()> {
     let facts = execution.facts();
     let request = v1::PerformRequest {
         operation: execution.path(),
@@ -27,13 +28,22 @@ pub fn perform(line: &Arc<Line>, execution: &dyn Execution) -> Result<()> {
     let is_of_node = facts.is_of_node;
     let collection = execution.collection().filter(|_| !is_of_node);
     let to = collection.map_or(Destination::CURRENT, |name| line.leader_of(name));
+    let lanes = facts.writes.then(|| lanes.clone());
     let begun = line.ask(line.deadline(), repeat, to, move |mut client: Client| {
-        let request = inside::request(request.clone());
+        let mut request = inside::request(request.clone());
+        let (id, end) = lanes.as_ref().map(Lanes::begin_operation).unzip();
+        if let Some(id) = id.and_then(|id| id.parse().ok()) {
+            request.metadata_mut().insert(WRITE, id);
+        }
         async move {
             let answer = match is_of_node {
                 true => client.perform_on_node(request).await,
                 false => client.perform(request).await,
             };
+            let is_open = answer.as_ref().is_err_and(|status| is_passing(&error_of(status)));
+            if let Some(end) = end.filter(|_| !is_open) {
+                end();
+            }
             let answer = match answer {
                 Err(status) if is_unknown_method(&status) => return Ok(Response::new(None)),
                 answer => answer?,
