@@ -206,12 +206,12 @@ fn a_restored_database_can_lose_its_old_master_key_and_survives_its_snapshot() {
     play_referring(STORY, &[(Way::Embedded, 6)]);
 }
 
-/// In these lives, the stubs of the leader name objects that were replaced.
+/// In the first two, a backup meets stubs that name replaced objects. In the third, a power loss follows a kill while a map is built.
 #[test]
-fn a_backup_refers_to_the_newest_objects() {
-    for number in [163, 391] {
-        let seed = mixed(mixed(11, Way::Cluster as u64), number);
-        life::play(Way::Cluster, seed, Plan::Random(STEPS)).unwrap_or_else(|what| panic!("{what}"));
+fn lives_with_rare_events_keep_their_promises() {
+    for (way, number) in [(Way::Cluster, 163), (Way::Cluster, 391), (Way::Server, 55)] {
+        let seed = mixed(mixed(11, way as u64), number);
+        life::play(way, seed, Plan::Random(STEPS)).unwrap_or_else(|what| panic!("{what}"));
     }
 }
 

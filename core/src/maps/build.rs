@@ -34,7 +34,7 @@ pub struct Builder<'a> {
     proceed: &'a dyn Fn() -> Result<()>,
     /// The record that has caused the error `erased`: it has no document, although it is not among `erased`.
     pub missing_seq: Cell<Option<u64>>,
-    /// Whether finished runs are synced.
+    /// Whether runs are synced, also the parts of a merge. A power loss could otherwise leave a damaged file, which `verify` reports.
     pub is_durable: bool,
 }
 
@@ -79,7 +79,7 @@ impl<'a> Builder<'a> {
                     let next =
                         usable.iter().map(|run| run.seqs().start).filter(|start| *start > first);
                     let end = next.fold(seqs.end.min(first + PIECE_LEAVES), u64::min);
-                    (self.piece(first..end, key, &seqs)?, true)
+                    (self.piece(first..end, key)?, true)
                 }
             };
             if input.0.seqs() == seqs && input.0.compare_erased(self.erased).is_eq() {
@@ -89,13 +89,13 @@ impl<'a> Builder<'a> {
             levels[0].push(input);
             let mut level = 0;
             while first < seqs.end && levels[level].len() == INPUTS_MAX {
-                let merged = self.merge(&std::mem::take(&mut levels[level]), false)?;
+                let merged = self.merge(&std::mem::take(&mut levels[level]))?;
                 level += 1;
                 levels.resize_with(levels.len().max(level + 1), Vec::new);
                 levels[level].push((merged, true));
             }
         }
-        self.merge(&levels.into_iter().rev().flatten().collect::<Vec<_>>(), self.is_durable)
+        self.merge(&levels.into_iter().rev().flatten().collect::<Vec<_>>())
     }
 
     fn first_key(&self) -> Result<Secret> {
@@ -117,8 +117,8 @@ impl<'a> Builder<'a> {
         })
     }
 
-    /// Makes the run of `seqs`, or of their first part if their values are long. `whole` are the leaves that the caller wants.
-    fn piece(&self, seqs: Range<u64>, key: Secret, whole: &Range<u64>) -> Result<Arc<Run>> {
+    /// Makes the run of `seqs`, or of their first part if their values are long.
+    fn piece(&self, seqs: Range<u64>, key: Secret) -> Result<Arc<Run>> {
         let mut piece = Piece {
             builder: self,
             reader: self.ledger.reader(),
@@ -143,15 +143,14 @@ impl<'a> Builder<'a> {
         batch.sort();
         batch.hash_chains(&key);
         let footer = self.footer(key, seqs.start..end, reach, batch.len() as u64)?;
-        let (erased, is_kept) =
-            (footer.erased_in(self.erased), self.is_durable && footer.seqs == *whole);
+        let erased = footer.erased_in(self.erased);
         let mut writer = Writer::new(self.folder, footer, erased)?;
         batch.iter().try_for_each(|(entry, facts)| writer.push(entry.value, facts))?;
-        writer.finish(is_kept).map(Arc::new)
+        writer.finish(self.is_durable).map(Arc::new)
     }
 
     /// Merges neighbouring runs, without the entries of erased records.
-    fn merge(&self, inputs: &[Input], is_kept: bool) -> Result<Arc<Run>> {
+    fn merge(&self, inputs: &[Input]) -> Result<Arc<Run>> {
         let runs = || inputs.iter().map(|(run, _)| &**run);
         let (first, last) = (&inputs[0].0, &inputs[inputs.len() - 1].0);
         // The masks depend on the number of entries, so it must be known first.
@@ -188,7 +187,7 @@ impl<'a> Builder<'a> {
                 (self.proceed)()?;
             }
         }
-        let run = writer.finish(is_kept)?;
+        let run = writer.finish(self.is_durable)?;
         inputs
             .iter()
             .filter(|(_, is_scratch)| *is_scratch)
