@@ -30,7 +30,7 @@ fields!(Reference { stub, levels });
 pub struct ArchivedSource<'a> {
     /// See [`Ledger::referable_end`]. 0 if the backup must have no references.
     pub end_seq: u64,
-    /// See [`Ledger::newest_reference_at`].
+    /// See [`Ledger::reference_at`].
     pub reference_at: Box<dyn Fn(u64) -> Result<Option<Reference>> + 'a>,
 }
 
@@ -84,17 +84,6 @@ impl Ledger {
     pub fn referable_end(&self) -> Result<u64> {
         let end_seq = self.archived_end()?;
         Ok(if end_seq > 0 && self.store.has_half_levels()? { end_seq } else { 0 })
-    }
-
-    /// Like [`Ledger::reference_at`], but asks the archive for the newest objects. A stub can name older ones for ever, for example after
-    /// the settings have returned to an earlier place.
-    pub fn newest_reference_at(&self, seq: u64) -> Result<Option<Reference>> {
-        let Some(reference) = self.reference_at(seq)? else { return Ok(None) };
-        let (store, view) = (&*self.store, self.store.current());
-        let Some(segment) = store.archived_at(&view, seq)? else { return Ok(Some(reference)) };
-        let stub = Stub::clone(&store.follow_segment(segment.number)?.2);
-        store.check_not_lost(reference.first_seq(), reference.end_seq())?;
-        Ok(Some(Reference { stub, ..reference }))
     }
 
     /// The reference to the archived segment that contains leaf `seq`.
