@@ -52,7 +52,7 @@ class Order(pydantic.BaseModel):
 def test_a_decimal_of_a_model_is_sorted_by_its_value(db: blockdb.Database) -> None:
     orders = db.create_collection("orders", Order)
     for text in ("9.50", "1200.00", "25.00"):
-        orders.insert({"sum": text, "fee": {"amount": text}}, key=text)
+        orders.insert({"sum": text, "fee": {"amount": text}}, key=text)  # type: ignore[arg-type]
     assert [it.key for it in orders.find(sort="-sum")] == ["1200.00", "25.00", "9.50"]
     assert [it.key for it in orders.find(sort="fee.amount")] == ["9.50", "25.00", "1200.00"]
     with db.begin() as tx:
