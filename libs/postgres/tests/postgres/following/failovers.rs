@@ -41,13 +41,13 @@ impl Pair {
         });
         let end = self.sql("CHECKPOINT; SELECT pg_current_wal_flush_lsn()");
         let [from, to] = [self.postgres.data(), standby.folder().to_owned()];
-        let copy = |from, to| {
-            assert!(Command::new("cp").arg("-Rp").args([from, to]).status().unwrap().success())
-        };
-        copy(from.join("pg_replslot").join(SLOT), to.clone());
+        let copy =
+            |from, to| Command::new("cp").arg("-Rp").args([from, to]).status().unwrap().success();
+        // The primary can rename or delete a file of the slot while it is copied.
+        wait(|| copy(from.join("pg_replslot").join(SLOT), to.clone()));
         wait(|| standby.psql(&format!("SELECT pg_last_wal_replay_lsn() >= '{end}'")) == "t");
         standby.stop();
-        copy(to.join(SLOT), standby.data().join("pg_replslot"));
+        assert!(copy(to.join(SLOT), standby.data().join("pg_replslot")));
         standby.restart();
     }
 
