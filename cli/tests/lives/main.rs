@@ -206,11 +206,13 @@ fn a_restored_database_can_lose_its_old_master_key_and_survives_its_snapshot() {
     play_referring(STORY, &[(Way::Embedded, 6)]);
 }
 
-/// In this life, a power loss follows a kill while a map is built.
+/// In the first two, a backup meets stubs that name replaced objects. In the third, a power loss follows a kill while a map is built.
 #[test]
-fn the_parts_of_a_map_cause_no_alarm_after_a_power_loss() {
-    let seed = mixed(mixed(11, Way::Server as u64), 55);
-    life::play(Way::Server, seed, Plan::Random(STEPS)).unwrap_or_else(|what| panic!("{what}"));
+fn lives_with_rare_events_keep_their_promises() {
+    for (way, number) in [(Way::Cluster, 163), (Way::Cluster, 391), (Way::Server, 55)] {
+        let seed = mixed(mixed(11, way as u64), number);
+        life::play(way, seed, Plan::Random(STEPS)).unwrap_or_else(|what| panic!("{what}"));
+    }
 }
 
 /// CI plays few lives of a cluster.

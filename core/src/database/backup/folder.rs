@@ -64,10 +64,11 @@ impl<'a> FolderBackup<'a> {
         for id in next.collections.keys() {
             let source = &cut.state.collections[id].core.ledger;
             let end_seq = if refers { source.referable_end()? } else { 0 };
-            sources.insert(
-                *id,
-                ArchivedSource { end_seq, reference_at: Box::new(|seq| source.reference_at(seq)) },
-            );
+            if cut.state.collections[id].descriptor.status == Status::Purged {
+                source.note_purge();
+            }
+            let reference_at = Box::new(|seq| source.newest_reference_at(seq));
+            sources.insert(*id, ArchivedSource { end_seq, reference_at });
         }
         let Aligned { referred, has_fetched, outcome } =
             copy.align(&mut next, env.database_id, &sources)?;

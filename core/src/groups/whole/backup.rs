@@ -45,7 +45,7 @@ impl Call for Refer {
 
     fn answer(&self, at: &At<'_>) -> Result<Self::Reply> {
         let ledger = &at.shard().core(self.id)?.ledger;
-        Ok((ledger.referable_end()?, ledger.reference_at(self.seq)?))
+        Ok((ledger.referable_end()?, ledger.newest_reference_at(self.seq)?))
     }
 }
 

@@ -30,7 +30,7 @@ fields!(Reference { stub, levels });
 pub struct ArchivedSource<'a> {
     /// See [`Ledger::referable_end`]. 0 if the backup must have no references.
     pub end_seq: u64,
-    /// See [`Ledger::reference_at`].
+    /// See [`Ledger::newest_reference_at`].
     pub reference_at: Box<dyn Fn(u64) -> Result<Option<Reference>> + 'a>,
 }
 
@@ -84,6 +84,19 @@ impl Ledger {
     pub fn referable_end(&self) -> Result<u64> {
         let end_seq = self.archived_end()?;
         Ok(if end_seq > 0 && self.store.has_half_levels()? { end_seq } else { 0 })
+    }
+
+    /// Like [`Ledger::reference_at`], but names the objects that readers use: the newest ones, in the place where they are now. A stub
+    /// can name others for ever, for example after the settings have returned to an earlier place.
+    pub fn newest_reference_at(&self, seq: u64) -> Result<Option<Reference>> {
+        let Some(reference) = self.reference_at(seq)? else { return Ok(None) };
+        let (store, view) = (&*self.store, self.store.current());
+        let Some(segment) = store.archived_at(&view, seq)? else { return Ok(Some(reference)) };
+        let (shelf, _, stub) = store.follow_segment(segment.number)?;
+        store.check_not_lost(reference.first_seq(), reference.end_seq())?;
+        let Stub { mut outline, objects } = Stub::clone(&stub);
+        shelf.place.address().clone_into(&mut outline.place);
+        Ok(Some(Reference { stub: Stub::new(outline, objects), ..reference }))
     }
 
     /// The reference to the archived segment that contains leaf `seq`.

@@ -171,7 +171,8 @@ struct Packing<'a> {
 
 impl Packing<'_> {
     fn refer(&mut self, gap: &Gap) -> Result<Piece> {
-        let found = gap.log.read(self.shard, |core| core.ledger.reference_at(gap.first_seq))?;
+        let found = gap.log.read(self.shard, |core| core.ledger.newest_reference_at(gap.first_seq));
+        let found = found.map_err(needs_objects)?;
         let reference = match found
             .filter(|it| it.end_seq() <= gap.end_seq && it.end_seq() < gap.log.end_seq)
         {
