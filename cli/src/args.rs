@@ -87,7 +87,7 @@ pub struct Cli {
     pub ca: Option<PathBuf>,
 
     /// Consistency of reads from a cluster: linearizable, session, local, or a maximum staleness such as 5s. With
-    /// this option, all nodes listed in --db answer reads
+    /// this option, all nodes listed in --db serve reads
     #[arg(long, global = true, value_name = "LEVEL", help_heading = SERVERS)]
     #[cfg_attr(feature = "server", arg(value_parser = parsed(str::parse::<Reads>)))]
     pub reads: Option<Reads>,

@@ -1,5 +1,5 @@
 # Alert rules for Prometheus: the alerts of the server (docs/operate/monitoring.md) with their default thresholds, and one for
-# a server that does not answer. The rate functions need a scrape interval below 1 minute.
+# a server that does not respond. The rate functions need a scrape interval below 1 minute.
 groups:
   - name: blockdb
     rules:
@@ -7,7 +7,7 @@ groups:
         expr: up{job="blockdb"} == 0
         for: 1m
         labels: { severity: critical }
-        annotations: { summary: "{{ $labels.instance }} does not answer" }
+        annotations: { summary: "{{ $labels.instance }} does not respond" }
       - alert: BlockDBNodeFailure
         expr: min by (instance) (blockdb_health_check{check=~"read|write"}) == 0
         labels: { severity: critical }
@@ -72,7 +72,7 @@ groups:
       - alert: BlockDBWitness
         expr: blockdb_alert{alert="witness"} == 1
         labels: { severity: warning }
-        annotations: { summary: "a witness refuses checkpoints of {{ $labels.instance }}, or does not answer; /health/ready names it" }
+        annotations: { summary: "a witness refuses checkpoints of {{ $labels.instance }}, or does not respond; /health/ready names it" }
       - alert: BlockDBOtherHistory
         expr: blockdb_alert{alert="other_history"} == 1
         labels: { severity: critical }
@@ -99,7 +99,7 @@ groups:
       - alert: BlockDBNodeLost
         expr: blockdb_alert{alert="node_lost"} == 1
         labels: { severity: critical }
-        annotations: { summary: "a node does not answer the leader {{ $labels.instance }}; see blockdb cluster status" }
+        annotations: { summary: "a node does not respond to the leader {{ $labels.instance }}; see blockdb cluster status" }
       - alert: BlockDBCluster
         expr: max by (job) (blockdb_cluster_problems) > 0
         for: 1m

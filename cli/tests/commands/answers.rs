@@ -136,7 +136,7 @@ fn check_refuses_the_answer_to_another_question_and_a_changed_one() {
     fails(&shell, CHECK, 3, "page");
     fails(&shell, "verify --expect a.answer", 3, "page");
     shell.write("a.answer", &bytes[..40]);
-    fails(&shell, CHECK, 2, "damaged answer");
+    fails(&shell, CHECK, 2, "damaged completeness proof");
 
     // Totals have no records, and must not pass for an empty result.
     prove(&shell, &format!("{OF_17} --totals"));
@@ -153,13 +153,13 @@ fn check_refuses_the_answer_to_another_question_and_a_changed_one() {
         &shell,
         "check p-1.receipt --verifier-key log.key --key p-1 --newest",
         2,
-        "need an answer",
+        "need a completeness proof",
     );
     fails(
         &shell,
         &format!("check p-1.receipt --verifier-key log.key {OF_17}"),
         2,
-        "need an answer",
+        "need a completeness proof",
     );
 }
 

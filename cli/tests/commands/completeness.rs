@@ -147,7 +147,7 @@ fn clearing_the_ended_field_does_not_get_a_sum_of_ended_records_accepted() {
     put(&shell, "p-2", r#""customer":17,"amount":100,"cancelled":true"#);
     shell.ok("blockdb prove pay p-1 --newest -o a.answer && blockdb configure pay ended_field=");
     let ran = shell.run(&format!("blockdb prove pay {SUM} --last -o a.answer"));
-    assert!(ran.status == 2 && ran.stderr.contains("ended records"), "{ran:?}");
+    assert!(ran.status == 2 && ran.stderr.contains("soft-deleted records"), "{ran:?}");
 
     shell.ok(&format!("blockdb prove pay {SUM} -o a.answer"));
     let ran = shell.run(&format!("blockdb check a.answer {KEY} {SUM}"));
@@ -155,7 +155,7 @@ fn clearing_the_ended_field_does_not_get_a_sum_of_ended_records_accepted() {
     shell.ok("blockdb verify --expect a.answer && blockdb configure pay ended_field=cancelled");
     let ran = shell.run("blockdb verify --expect a.answer");
     assert!(
-        ran.status == 1 && (ran.stdout.clone() + &ran.stderr).contains("marks as ended"),
+        ran.status == 1 && (ran.stdout.clone() + &ran.stderr).contains("marks as soft-deleted"),
         "{ran:?}"
     );
 }

@@ -83,7 +83,7 @@ impl Place {
         }
         Timestamp::parse(word).map(Place::Time).map_err(|_| {
             Error::invalid(format!(
-                "invalid place {word:?}; use a sequence number or a time such as 2026-01-31T12:00:00Z"
+                "invalid position {word:?}; use a sequence number or a time such as 2026-01-31T12:00:00Z"
             ))
         })
     }
@@ -111,7 +111,7 @@ impl LogBound {
         }
         Mark::decode(word).map(LogBound::Event).ok_or_else(|| {
             Error::invalid(format!(
-                "invalid place {word:?}; use a sequence number, a time such as 2026-01-31T12:00:00Z, a \
+                "invalid cursor {word:?}; use a sequence number, a time such as 2026-01-31T12:00:00Z, a \
                  record's number and time (17@2026-01-31T12:00:00.000000Z), or the cursor of an event"
             ))
         })
@@ -131,7 +131,7 @@ impl LogBound {
             (None, Some(seq)) => Ok(seq.into()),
             (Some(place), None) => LogBound::parse(place).map_err(|_| {
                 Error::invalid(format!(
-                    "as_of {place:?} is not a time such as 2026-01-31T12:00:00Z, nor another place in the log"
+                    "as_of {place:?} is not a time such as 2026-01-31T12:00:00Z, nor another position in the log"
                 ))
             }),
             (Some(_), Some(_)) => {
@@ -232,7 +232,7 @@ mod tests {
         }
         for word in ["", "yesterday", "17@", "@17", "17@yesterday", "-1@2026-01-31T12:00:00Z"] {
             let error = LogBound::parse(word).unwrap_err();
-            assert!(error.detail().contains(&format!("invalid place {word:?}")), "{error}");
+            assert!(error.detail().contains(&format!("invalid cursor {word:?}")), "{error}");
         }
     }
 }

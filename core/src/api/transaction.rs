@@ -374,7 +374,7 @@ fn refuse_past(as_of: LogBound, all_revisions: bool) -> Result<()> {
         )),
         LogBound::Open => Ok(()),
         _ => Err(Error::invalid(
-            "a transaction cannot read the state of an earlier moment; make this call outside of it",
+            "a transaction cannot read an earlier point in time; make this call outside of it",
         )),
     }
 }

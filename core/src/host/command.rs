@@ -81,7 +81,7 @@ impl SigningCommand {
         }
         match answered {
             Ok(Some(ran)) => Ok(ran),
-            Ok(None) => Err(unavailable(format!("no answer within {:?}", self.patience))),
+            Ok(None) => Err(unavailable(format!("no response within {:?}", self.patience))),
             Err(error) => Err(unavailable(error.to_string())),
         }
     }
@@ -209,7 +209,7 @@ impl Signer for CommandSigner {
         let signature = STANDARD.decode(ran.answer.trim_ascii()).ok();
         let signature = signature.and_then(|bytes| <[u8; 64]>::try_from(bytes).ok());
         let signature =
-            signature.ok_or_else(|| refuse("the answer is not the base64 of 64 bytes"))?;
+            signature.ok_or_else(|| refuse("the output is not the base64 of 64 bytes"))?;
         self.key
             .verify(message, &signature)
             .map_err(|_| refuse(&format!("the signature is not one of {}", self.key)))?;
@@ -317,7 +317,7 @@ mod tests {
             let mut signer = program.signer();
             signer.command.patience = Duration::from_millis(200);
             let error = signer.sign(MESSAGE.as_bytes()).unwrap_err();
-            assert!(error.detail().contains("no answer within 200ms"), "{error}");
+            assert!(error.detail().contains("no response within 200ms"), "{error}");
         }
     }
 }

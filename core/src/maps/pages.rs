@@ -72,7 +72,7 @@ pub fn open<'b>(bytes: &'b [u8], offset: u64, path: &Path) -> Result<(u8, &'b [u
 
 /// The error for a page that cannot be read.
 pub fn damaged(path: &Path, offset: u64) -> Error {
-    Error::corrupt(path, offset, "a page of the run does not match its checksum or its place")
+    Error::corrupt(path, offset, "a page of the run does not match its checksum or its position")
 }
 
 /// Appends the entries `range` of `batch`. `before` are the totals before them.

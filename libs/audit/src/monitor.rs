@@ -213,7 +213,7 @@ impl Monitor {
     ) -> Result<Option<Result<()>>> {
         self.abandoned.retain(|thread| !thread.is_finished());
         if self.abandoned.len() > ABANDONED_MAX {
-            let detail = "the server keeps too many requests open without an answer";
+            let detail = "the server keeps too many requests open without a response";
             return Ok(Some(Err(Error::new(Code::Unavailable, detail))));
         }
         let delay_us = self.options.erasure_delay.map_or(self.memory.state.delay_us, micros);
@@ -256,7 +256,7 @@ impl Monitor {
             match message {
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => {
-                    let detail = "the answers of the server have caused a panic";
+                    let detail = "the responses of the server have caused a panic";
                     return Ok(Some(Err(Error::new(Code::Internal, detail))));
                 }
                 Ok(Found::Progress { bytes }) => pace.note_leaves(bytes, now_us),
@@ -321,7 +321,7 @@ impl Monitor {
             }
             if pace.is_over(now_us) {
                 self.abandoned.push(thread);
-                let detail = "the server does not answer, or sends its answers too slowly";
+                let detail = "the server does not respond, or sends its responses too slowly";
                 return Ok(Some(Err(Error::new(Code::Unavailable, detail))));
             }
         }

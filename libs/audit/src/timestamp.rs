@@ -147,7 +147,7 @@ impl Request {
         let Opened { info, .. } = authority.open(&token, &self.text)?;
         match info.nonce.as_ref() == Some(&self.nonce) {
             true => Ok(token),
-            false => Err(invalid("it is the answer to another request")),
+            false => Err(invalid("it is the response to another request")),
         }
     }
 }

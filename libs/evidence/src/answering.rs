@@ -72,7 +72,8 @@ pub(crate) fn ask(
     (keys, last): (&VerifierKeys, bool),
 ) -> Result<Result<Answered, Unanswered>> {
     if selection.as_of.is_some() {
-        let detail = "an answer cannot be proven as of a time; give a position in the log instead";
+        let detail =
+            "completeness cannot be proven as of a time; give a position in the log instead";
         return Ok(Err(Unanswered::invalid(detail)));
     }
     let filter = Document::from_value(&selection.filter)?;
@@ -175,8 +176,9 @@ fn of_period(
 
 fn piece(db: &Db, request: &ProveFind) -> Result<AnswerPiece> {
     let json = db.perform_named("collection.prove_find", &Document::from_serialize(request)?)?;
-    serde_json::from_str(&json)
-        .map_err(|error| Error::new(Code::Internal, format!("invalid piece of an answer: {error}")))
+    serde_json::from_str(&json).map_err(|error| {
+        Error::new(Code::Internal, format!("invalid piece of a completeness proof: {error}"))
+    })
 }
 
 /// The errors that prevent an answer, but not receipts. Others are returned.

@@ -89,7 +89,7 @@ fn assess_data(
 pub fn answer_of(html: &[u8]) -> Result<Vec<u8>> {
     let lacks = || {
         Error::invalid(
-            "this evidence file has no answer to audit; `check` verifies its records and its period",
+            "this evidence file has no completeness proof to audit; `check` verifies its records and its period",
         )
     };
     EvidenceFile::read(html)?.answer.filter(|bytes| !is_period(bytes)).ok_or_else(lacks)

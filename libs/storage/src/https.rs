@@ -151,13 +151,13 @@ impl Sender {
                 return Ok((status, Bytes::new()));
             }
             let body = Limited::new(body, answer_bytes_max).collect().await;
-            let body = body.map_err(|error| format!("the answer is incomplete: {error}"))?;
+            let body = body.map_err(|error| format!("the response is incomplete: {error}"))?;
             Ok((status, body.to_bytes()))
         };
         match timeout(self.timeout, exchange).await {
             Ok(answered) => answered,
             Err(_) => {
-                Err(format!("no answer within {} ms{}", self.timeout.as_millis(), proxy_remark()))
+                Err(format!("no response within {} ms{}", self.timeout.as_millis(), proxy_remark()))
             }
         }
     }

@@ -132,7 +132,7 @@ fn unreached(why: String) -> HttpError {
 }
 
 fn incomplete(error: &(dyn StdError + 'static)) -> HttpError {
-    failure(format!("incomplete answer: {}", cause(error)))
+    failure(format!("incomplete response: {}", cause(error)))
 }
 
 /// The text of the innermost cause. The outer ones repeat it, with details of the program.
@@ -163,7 +163,7 @@ impl HttpService for Service {
             Ok(Err(error)) => {
                 return Err(unreached(format!("no connection: {}{remark}", cause(&error))));
             }
-            Err(_) => return Err(unreached(format!("no answer within {patience:?}"))),
+            Err(_) => return Err(unreached(format!("no response within {patience:?}"))),
         };
         if response.status().is_client_error() || response.status().is_server_error() {
             return self.shorten(response).await;
@@ -194,7 +194,7 @@ impl Service {
             _ => "the error message is incomplete".to_owned(),
         };
         if self.signer.is_some() && is_denial(head.status, &text) {
-            let denial = Denial(format!("the answer has the status {}: {text}", head.status));
+            let denial = Denial(format!("the response has the status {}: {text}", head.status));
             return Err(HttpError::new(HttpErrorKind::Unknown, denial));
         }
         Ok(HttpResponse::from_parts(head, text.into()))

@@ -137,7 +137,7 @@ impl SignedClient {
 /// The error for an answer that reports a failure.
 pub fn refusal(code: Code, status: StatusCode, body: &[u8]) -> Error {
     let why = String::from_utf8_lossy(body);
-    Error::new(code, format!("the answer has the status {status}: {why}"))
+    Error::new(code, format!("the response has the status {status}: {why}"))
 }
 
 pub fn failed(why: &dyn fmt::Display) -> Error {

@@ -72,7 +72,7 @@ impl Web {
                 let why = "the web server requires a login; make the checkpoints public";
                 return Err(Error::new(Code::PermissionDenied, failed(&why).detail()));
             }
-            status => return Err(failed(&format!("the answer has the status {status}"))),
+            status => return Err(failed(&format!("the response has the status {status}"))),
         }
         match Limited::new(response.into_body(), BYTES_MAX).collect().await {
             Ok(content) => Ok(Some(content.to_bytes())),

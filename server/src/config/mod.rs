@@ -146,7 +146,7 @@ settings! {
     }
     /// A node of a cluster. See `docs/operate/cluster.md`.
     cluster: ClusterSettings {
-        /// Interval at which the leader contacts the other nodes. All nodes need the same value. Further groups do
+        /// Interval at which the leader contacts the other nodes. All nodes need the same value. Shards do
         /// not use it: their interval is two fifths of their `election_ms`.
         start heartbeat_ms: u32 = 100;
         /// A node asks for votes after three to four times this time without a message from the leader. A message to
@@ -155,10 +155,10 @@ settings! {
         start election_ms: u32 = 500;
         /// Whether this node takes the lead whenever it can.
         start prefers_lead: bool = false;
-        /// Whether voters answer `linearizable` reads without asking the leader. Writes then wait for the slowest voter, and reads
+        /// Whether voters serve `linearizable` reads without asking the leader. Writes then wait for the slowest voter, and reads
         /// rely on clocks. All nodes need the same value.
         start read_leases: bool = false;
-        /// The region of this node. The replicas of each further group are spread over the regions.
+        /// The region of this node. The replicas of each shard are spread over the regions.
         live region: String = String::new();
         /// How much of its log the leader keeps in MiB while another node lacks entries. A node that lacks deleted entries copies
         /// all data again.
@@ -177,7 +177,7 @@ settings! {
         /// How many of them must sign: `all`, `any`, or a number, as `2 of 3`. Receipts contain the last checkpoint that so
         /// many have signed.
         live policy: String = "all".to_owned();
-        /// Time limit for an answer of a witness. Writes and reads never wait for it.
+        /// Time limit for a response of a witness. Writes and reads never wait for it.
         live timeout_ms: u32 = 5000;
     }
     /// Copies of signed checkpoints outside of the server. See `docs/audit/published.md`.
@@ -193,7 +193,7 @@ settings! {
         live retain_days: u32 = 0;
         /// Interval at which new checkpoints are copied.
         live interval_ms: u32 = 30_000;
-        /// Time limit for an answer of the storage. Writes and reads never wait for it.
+        /// Time limit for a response of the storage. Writes and reads never wait for it.
         live timeout_ms: u32 = 10_000;
     }
     /// Scheduled backups. See `docs/operate/backup.md`.
@@ -247,7 +247,7 @@ settings! {
         live certificate: String = String::new();
         /// Minimum time between two time stamps of a collection. The database keeps each one, in about 5 kB.
         live interval_s: u32 = 3600;
-        /// Time limit for an answer of the authority. Writes and reads never wait for it.
+        /// Time limit for a response of the authority. Writes and reads never wait for it.
         live timeout_ms: u32 = 10_000;
     }
     /// A PostgreSQL database whose tables the server follows. See `docs/guides/postgres.md`.
@@ -273,7 +273,7 @@ settings! {
         /// Time from the first byte of a request to the end of its header.
         live header_read_ms: u32 = 10_000;
         /// Time after which the server closes a connection without requests, and gives up a client that stops sending a
-        /// body or reading an answer.
+        /// body or reading a response.
         live idle_ms: u32 = 60_000;
         /// Concurrent HTTP/2 streams of one connection.
         live streams_max: u32 = 100;

@@ -204,7 +204,7 @@ fn log_losses(collection: &str, stored: &Stored) {
 fn log_refusal(collection: &str, error: &Error) {
     // The error of a parser can quote a record, and the log never contains documents.
     let reason = match error.code() {
-        Code::InvalidArgument => "the request is malformed; the response names the place",
+        Code::InvalidArgument => "the request is malformed; the response names the location",
         _ => error.detail(),
     };
     if !error.retryable() {

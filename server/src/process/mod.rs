@@ -122,7 +122,7 @@ pub fn run_node(folder: &NodeFolder, sources: &Sources, config: Config) -> Resul
             };
             let reason = match missing {
                 Some(_) => "the other nodes cannot send all log entries that this one lacks",
-                None => "this light node takes the place of a voter",
+                None => "this light node replaces a voter",
             };
             tracing::warn!("{reason}; copying the ledgers of another node");
             addresses.extend_from_slice(seeds);

@@ -388,5 +388,5 @@ fn what_an_answer_could_not_show_is_refused() {
         assert!(found == code && why.contains(words), "{why}");
     }
     payments.configure(&[("ended_field".into(), "gone".into())]).unwrap();
-    assert!(refusal(doc! { "customer": 1 }).1.contains("ended records"));
+    assert!(refusal(doc! { "customer": 1 }).1.contains("soft-deleted records"));
 }

@@ -65,7 +65,7 @@ pub fn within(
         "scan" => {
             let (range, limit) = (ask.range()?, ask.optional(Request::number)?);
             if ask.place()? != LogBound::Open {
-                return Err(Error::invalid("a transaction cannot read an earlier moment"));
+                return Err(Error::invalid("a transaction cannot read an earlier point in time"));
             }
             let found = events.scan_range(range, limit)?;
             Answer::Resource(Resource::Records(Cursor::new(found)))

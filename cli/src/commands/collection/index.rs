@@ -52,7 +52,7 @@ amount in the field of --sum.")]
         /// Skip records that have none of the fields
         #[arg(long)]
         sparse: bool,
-        /// Let `prove --filter` show that an answer is complete; also for an index that exists
+        /// Let `prove --filter` show that a result is complete; also for an index that exists
         #[arg(long)]
         provable: bool,
         /// Field that proven totals add up; it replaces an earlier one

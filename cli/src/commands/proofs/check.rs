@@ -43,15 +43,15 @@ channel that you trust. Its file can also hold required witnesses and checkpoint
 writes them. A checkpoint there or in --since needs a file that was made with it: by prove --since,
 or by evidence --verifier-key. With --state, the last checkpoint of each log is stored, and later
 receipts must be consistent with it, also after a restore. For an evidence file, the other options
-apply to each record, and --since and --state are refused. An answer must be complete for all leaves
+apply to each record, and --since and --state are refused. A completeness proof must cover all leaves
 of your checkpoint.
 
 Exit status: 0 proven, 1 not proven (no verifier key, too few witnesses, no time stamp, no
-consistency proof from your checkpoint, an answer that is too old, from the future or not audited,
-or a changed page around valid evidence), 2 not a receipt, 3 invalid receipt, answer, evidence or
+consistency proof from your checkpoint, a completeness proof that is too old, from the future or not audited,
+or a changed page around valid evidence), 2 not a receipt, 3 invalid receipt, completeness proof, evidence or
 time stamp, or a second history.")]
 pub struct Check {
-    /// Receipt in CBOR or JSON, answer, evidence file in HTML, or - for standard input
+    /// Receipt in CBOR or JSON, completeness proof, evidence file in HTML, or - for standard input
     #[arg(required_unless_present = "write_checker")]
     receipt: Option<PathBuf>,
     /// Trusted verifier keys: one key, or a file with keys, required witnesses and checkpoints

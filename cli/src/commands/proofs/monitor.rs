@@ -31,7 +31,7 @@ Example:
 Run it on a machine that the administrator of the server does not control. Each round verifies that
 all logs only grew since the last round, and that their new leaves hash to the signed roots. A log
 that contradicts its earlier state is an alarm at once, and both signed notes are stored in the
-folder. It is also an alarm if the server does not answer, refuses the token, shows an older state,
+folder. It is also an alarm if the server does not respond, refuses the token, shows an older state,
 or does not show a known collection any more, for longer than --patience. If a collection was
 dropped on purpose, add --ignore. After a restore, each log must continue the one before it. If the
 restore has lost records, the alarm names the line that accepts the new log.
@@ -39,14 +39,14 @@ restore has lost records, the alarm names the line that accepts the new log.
 With --copy, the folder DIR receives all verified data. It is a backup like those of blockdb backup,
 so blockdb restore makes a database of it, which can be read and verified. It is encrypted if
 BLOCKDB_MASTER_KEY or BLOCKDB_MASTER_KEY_COMMAND names a master key. With a copy, the monitor also
-audits the statements of provable collections, which shows that their answers leave nothing out.
+audits the statements of provable collections, which shows that their completeness proofs leave nothing out.
 
 Each erasure is logged. If it breaks a minimum age or a legal hold, by the clock of this machine, it
 is an alarm, and the copy keeps the documents. --erasure-delay keeps those of all erasures and drops.
 
 Alarms are printed on stderr and sent to the webhook until it accepts them. The token needs the role
 auditor. Exit status: 0 everything is verified, 1 something could not be verified, a webhook did not
-answer, or the monitor failed, 2 wrong usage, 3 alarm: a log contradicts itself or its signatures,
+respond, or the monitor failed, 2 wrong usage, 3 alarm: a log contradicts itself or its signatures,
 or a rule was broken, 4 alarm: a server or a log is missing for too long.")]
 pub struct Monitor {
     /// URL of the server

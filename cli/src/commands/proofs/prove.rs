@@ -29,12 +29,12 @@ and signed first, which needs write access. Otherwise read access is enough. If 
 the database open without sharing it, records that it has not signed yet become provable after at
 most a minute. A receipt never proves that a revision is the newest.
 
-A collection with provable=true also gives answers, which prove that nothing was left out:
+A collection with provable=true also gives completeness proofs, which show that nothing was left out:
   blockdb prove payments p-17 --newest -o a.answer
   blockdb prove payments --filter '{\"customer\": 17}' --totals -o a.answer
 
 A filter has equalities on the first fields of a provable index, and at most one range or $prefix on
-the next one. It can also be such a condition on $key. An answer is always CBOR.")]
+the next one. It can also be such a condition on $key. A completeness proof is always CBOR.")]
 #[command(group = ArgGroup::new("question").args(["newest", "history", "filter"]).conflicts_with_all(["revision", "block", "cose"]))]
 pub struct Prove {
     /// Name of the collection

@@ -1,4 +1,4 @@
-//! Compares a database with the checkpoints that a server has published (`verify --against PLACE`).
+//! Compares a database with the checkpoints that a server has published (`verify --against LOCATION`).
 
 use std::path::Path;
 

@@ -109,7 +109,7 @@ pub fn parse(bytes: &[u8], path: &Path) -> blockdb::Result<proof::Receipt> {
     if proof::answer::is_answer(bytes) {
         let shown = source_name(path).display();
         return Err(Error::invalid(format!(
-            "{shown} is an answer, not a receipt; blockdb check shows what it proves"
+            "{shown} is a completeness proof, not a receipt; blockdb check shows what it proves"
         )));
     }
     let error = match proof::Receipt::read(bytes) {

@@ -54,10 +54,10 @@ pub struct Verify {
     name: Option<String>,
     /// File with checkpoints that you have stored: the logs must contain everything that was signed then. Or a folder, an S3 bucket or
     /// a web address with the checkpoints that a server has published
-    #[arg(long, value_name = "FILE|PLACE")]
+    #[arg(long, value_name = "FILE|LOCATION")]
     against: Option<PathBuf>,
     /// Receipt that you have stored: its leaf must still be in the log. If its record was erased, the report says when
-    /// and why. Or an answer: its question must give the same result on the log
+    /// and why. Or a completeness proof: its query must give the same result on the log
     #[arg(long, value_name = "FILE")]
     expect: Option<PathBuf>,
     /// Start at this block. Earlier blocks are not read; their hashes in the tiles are trusted
@@ -157,7 +157,7 @@ impl Verify {
         }
         if let Some(NotCompared { collection, what, is_unaudited }) = &report.not_compared {
             let advice = match is_unaudited {
-                true => ". Nothing proves that this answer is complete, so request a new one",
+                true => ". Nothing proves that this result is complete, so request a new one",
                 false if cli.url().is_some() => "",
                 false => {
                     ". Verify again, through the server if one runs. If this stays, the database may be an older copy"

@@ -47,7 +47,7 @@ Example:
 --print-key prints two keys of the same witness, Ed25519 and ML-DSA-44. Give the operators of the
 logs the URL and one of them. The file with the logs has one verifier key per line, as printed by
 blockdb verifier-key. For a log whose key has another name, write the origin before the key. The
-file is read again when it changes. The witness needs no certificate, because requests and answers
+file is read again when it changes. The witness needs no certificate, because requests and responses
 are signed. If a log contradicts its last checkpoint, both signed notes are kept in ./witness/logs.
 
 Never restore an older copy of the folder: the witness could then sign a second history.")]
@@ -74,7 +74,7 @@ Example:
   blockdb witness ask \\
       --witness 'http://127.0.0.1:7440 witness.example.com+20324abe+BCms...'
 
-It prints what each witness has answered. Receipts and checkpoints contain the cosignatures from
+It prints the response of each witness. Receipts and checkpoints contain the cosignatures from
 then on. Exit status: 0 enough witnesses have signed, 1 too few, 3 a witness has signed another
 history of a log.")]
 struct Ask {

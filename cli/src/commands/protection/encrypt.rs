@@ -23,7 +23,7 @@ Example:
 
 BLOCKDB_MASTER_KEY names the file with the master key, or contains the key. Or
 BLOCKDB_MASTER_KEY_COMMAND is a program that prints it. From then on, every command and program
-needs the key to open this database. Without it, all data is lost, so keep a copy in another place.
+needs the key to open this database. Without it, all data is lost, so keep a copy elsewhere.
 A new database is encrypted from the start if one of the variables is set.
 
 After `blockdb key rotate --master`, this command replaces the files that the earlier master key

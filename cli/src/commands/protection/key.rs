@@ -38,7 +38,7 @@ shell, with two more arguments:
                         means that there is no such key
   CMD sign log|cose     reads a message from stdin, and prints its Ed25519
                         signature in base64
-Any other failure, or no answer within 10 s, is reported as unavailable with the first line of
+Any other failure, or no response within 10 s, is reported as unavailable with the first line of
 stderr. Records are still written, and signed later.
 
 Signing keys are managed with a folder in --db, not with a URL. To rotate or revoke them, stop all

@@ -19,7 +19,7 @@ Example:
 
 With only a key, it compares the newest revision with the one before. With a period, it compares the
 state before the period with the state at its end, and lists the keys that were added, changed,
-ended or erased. Each field has the actor and the time of its last change. A change that was undone
+soft-deleted (ended) or erased. Each field has the actor and the time of its last change. A change that was undone
 within the period is not listed; blockdb history shows all revisions. Days begin in UTC, unless
 --time-zone is given. --after and --until also take a sequence number. In a pipe, the output is one
 JSON object per key.")]

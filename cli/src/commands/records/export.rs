@@ -30,7 +30,7 @@ Example:
   blockdb export --subject ada@example.org > ada.jsonl
 
 Records are written in sequence order with all revisions; --output makes no difference. --newest
-writes one record per key, like find, and --as-of does this for an earlier moment.
+writes one record per key, like find, and --as-of does this for a point in time.
 
 --after is exclusive, --until is inclusive. Each takes a sequence number, a time, or both values of
 a record, joined by @. To export only newer records next time, take both values from the last line:

@@ -53,7 +53,7 @@ duplicate_key, and nothing changes. With --on-existing revise, changed documents
 revision, and equal ones change nothing. A row of a table changes only the fields whose cells differ.
 Without a key field, every document gets a new key, so repeating the import doubles the records.
 
-If the input is a complete export of the source, --mark-missing marks records as ended that are not
+If the input is a complete export of the source, --mark-missing soft-deletes the records that are not
 in it any more. find, count and scan leave them out, and history shows them.
 
 Several files are read in the order of the arguments. A folder means all files in it, except
@@ -85,7 +85,7 @@ pub struct Import {
         value_name = "skip|revise|reject"
     )]
     on_existing: Existing,
-    /// Mark records as ended whose keys are not in the input. Needs --on-existing revise and a complete input
+    /// Soft-delete the records whose keys are not in the input. Needs --on-existing revise and a complete input
     #[arg(long, conflicts_with = "state")]
     mark_missing: bool,
     /// Number of records that --mark-missing may end. By default half of them, and none if a file is empty

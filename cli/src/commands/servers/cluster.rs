@@ -59,7 +59,7 @@ Example:
 Example:
   blockdb --db http://127.0.0.1:7420 cluster remove 3
 
-If the node has replicas of further groups, the command waits until they have moved to other nodes.")]
+If the node has replicas of shards, the command waits until they have moved to other nodes.")]
     Remove {
         /// Number of the node
         node: u64,
@@ -82,10 +82,10 @@ Example:
 
 If the cluster has no leader, stop its nodes, and run the first command on each. Run the second one
 on the node with the highest term, or with equal terms on the one with the highest entry. If there
-are further groups, start this node, and let the other remaining ones --rejoin. Then run the command
+are shards, start this node, and let the other remaining ones --rejoin. Then run the command
 with the URL of the cluster, which continues each group from its best replica.
 
-If only a further group has lost its majority, leave the nodes running. The third command shows what
+If only a shard has lost its majority, leave the nodes running. The third command shows what
 the group would lose. With --yes, it continues from its best replica.
 
 Writes stored only on lost nodes are gone, also erasures and holds. To repeat the erasures, pass the
@@ -98,7 +98,7 @@ after a restore.")]
         /// Lose the collections of a group without a replica, or the records that the command lists as deleted
         #[arg(long, requires = "group")]
         give_up: bool,
-        /// Prepare this folder for joining the recovered node, with its replicas of further groups
+        /// Prepare this folder for joining the recovered node, with its replicas of shards
         #[arg(long, conflicts_with = "group")]
         rejoin: bool,
         /// File from `blockdb erasures`; the records that it lists are erased again

@@ -21,7 +21,7 @@ Example:
 Without a URL in --db or BLOCKDB_DB, the command asks the server of this machine. It finds the port
 and the certificates as the server does: in the environment, in --config and in --certs.
 
-It needs no token. Exit status: 0 the server is ready, 1 it is not, or it does not answer.")]
+It needs no token. Exit status: 0 the server is ready, 1 it is not, or it does not respond.")]
 pub struct Health {
     /// Configuration file of the server
     #[arg(long, value_name = "FILE")]

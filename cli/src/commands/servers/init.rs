@@ -43,10 +43,10 @@ pub struct Init {
     #[arg(long, value_name = "NAME")]
     host: Vec<String>,
     /// Folder or s3://bucket/prefix for backups [default: FOLDER/backup]
-    #[arg(long, value_name = "PLACE")]
+    #[arg(long, value_name = "LOCATION")]
     backup: Option<String>,
     /// Folder or s3://bucket/prefix for copies of checkpoints [default: FOLDER/checkpoints]
-    #[arg(long, value_name = "PLACE")]
+    #[arg(long, value_name = "LOCATION")]
     publish: Option<String>,
     /// URL and verifier key of a witness, separated by a space; repeat it for several
     #[arg(long, value_name = "URL KEY")]

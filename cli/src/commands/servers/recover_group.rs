@@ -111,7 +111,7 @@ fn note_erasures(were_repeated: bool, output: &Output) {
 fn print_loss(group: u32, loss: &RecoverGroupResponse, output: &mut Output) -> Outcome {
     let replicas = loss.replicas.iter().map(|it| match it.term.zip(it.entry) {
         Some((term, entry)) => vec![it.node.to_string(), term.to_string(), entry.to_string()],
-        None => vec![it.node.to_string(), "no answer".to_owned(), String::new()],
+        None => vec![it.node.to_string(), "no response".to_owned(), String::new()],
     });
     output.rows(&["node", "term", "entry"], replicas.collect())?;
     if !loss.collections.is_empty() {

@@ -31,7 +31,7 @@ pub fn run(yes: bool, erasures: Option<&str>, cli: &Cli, output: &mut Output) ->
     };
     if !silent.is_empty() {
         let text = format!(
-            "{} did not answer, and may run although this machine cannot reach them: recover the cluster only if their machines \
+            "{} did not respond, and may run although this machine cannot reach them: recover the cluster only if their machines \
              are lost for good",
             silent.join(" and ")
         );
@@ -63,13 +63,13 @@ pub fn run(yes: bool, erasures: Option<&str>, cli: &Cli, output: &mut Output) ->
     output.line(&match (yes, groups.is_empty()) {
         (true, true) => format!(
             "node {node} continues alone with everything up to term {term}, entry {entry}. Start it with `blockdb --db {shown} \
-             serve`. Delete the folders of all other old nodes, then let these nodes join again. If `cluster recover` lists further \
-             groups for a folder, keep it, and run `cluster recover --rejoin` on it instead"
+             serve`. Delete the folders of all other old nodes, then let these nodes join again. If `cluster recover` lists \
+             shards for a folder, keep it, and run `cluster recover --rejoin` on it instead"
         ),
         (true, false) => format!(
             "node {node} continues alone with group 0 up to term {term}, entry {entry}. Start it with `blockdb --db {shown} serve`. \
              Keep the folders of the other remaining nodes, and run `blockdb --db FOLDER cluster recover --rejoin` on each. When \
-             they have joined, `blockdb --db URL cluster recover` continues each further group from its best replica"
+             they have joined, `blockdb --db URL cluster recover` continues each shard from its best replica"
         ),
         (false, true) => format!(
             "node {node} has everything up to term {term}, entry {entry}. If no other remaining node has a higher term, or a \
@@ -77,7 +77,7 @@ pub fn run(yes: bool, erasures: Option<&str>, cli: &Cli, output: &mut Output) ->
         ),
         (false, false) => format!(
             "If no other remaining node has a higher term in group 0, or a higher entry of the same term, run this again with \
-             --yes. Each further group continues later, from the best replica that node {node} or another remaining one has"
+             --yes. Each shard continues later, from the best replica that node {node} or another remaining one has"
         ),
     })?;
     Ok(())
@@ -99,7 +99,7 @@ pub fn rejoin(yes: bool, cli: &Cli, output: &mut Output) -> Outcome {
         Others::Silent(_) if yes => "ADDRESS",
         Others::Silent(_) => {
             return Err(Error::invalid(format!(
-                "no recovered node answers, and node {node} would give up its replica of group 0: start the node on which you \
+                "no recovered node responds, and node {node} would give up its replica of group 0: start the node on which you \
                  have run `cluster recover --yes`. If it runs at an address that node {node} does not know, add --yes"
             ))
             .into());
@@ -107,7 +107,7 @@ pub fn rejoin(yes: bool, cli: &Cli, output: &mut Output) -> Outcome {
     };
     recovering::prepare_to_rejoin(dir, &options)?;
     let text = format!(
-        "{shown} keeps its replicas of further groups, and joins as a new node. Start it with `blockdb --db {shown} serve --join \
+        "{shown} keeps its replicas of shards, and joins as a new node. Start it with `blockdb --db {shown} serve --join \
          {address}`, and with its --listen and --peer-listen"
     );
     note(output.format(), &text);

@@ -38,7 +38,7 @@ Only the folder that has written the objects replaces or deletes them. A copy of
 was moved, only reads them until --take-over.")]
 pub struct Archive {
     /// Folder or s3://bucket/prefix for the segments
-    #[arg(long, value_name = "PLACE")]
+    #[arg(long, value_name = "LOCATION")]
     to: Option<String>,
     /// Move a segment when its newest record has this age, as 90d; "" for no such rule
     #[arg(long, value_name = "AGE")]
@@ -246,7 +246,10 @@ fn absolute(path: &str) -> Outcome<String> {
 fn move_due(cli: &Cli, db: &Db) -> Outcome {
     let database = db.database();
     if *database.shard.env.archive.settings() == ArchiveSettings::default() {
-        note(cli.output, &format!("the folder has no {SETTINGS_FILE}; name a place with --to"));
+        note(
+            cli.output,
+            &format!("the folder has no {SETTINGS_FILE}; name a destination with --to"),
+        );
     }
     let (mut told, mut segments) = (Stopwatch::start(), 0);
     Ok(database.archive_due(&mut || {

@@ -237,7 +237,7 @@ fn after_a_recovery_of_the_cluster_each_group_continues_from_the_best_remaining_
     let shown = offline(&stage, 2, "");
     assert!(["erasures", "holds", "transactions"].iter().all(|it| shown.stderr.contains(it)));
     let refused = offline(&stage, 3, "--rejoin");
-    assert!(refused.stderr.contains("no recovered node answers"), "{refused:?}");
+    assert!(refused.stderr.contains("no recovered node responds"), "{refused:?}");
     let said = offline(&stage, 2, "--yes --erasures erasures.txt");
     assert!(said.stderr.contains("erased again in group 0: 0"), "{said:?}");
     assert!(said.status == 0 && said.stdout.contains("--rejoin"), "{said:?}");

@@ -223,7 +223,7 @@ fn a_stopped_owner_is_asked_again_for_as_long_as_the_caller_waits() {
     let refused = open_with(&place.folder(), Options::new().wait_ms(500)).unwrap_err();
     assert!(begun.elapsed() < Duration::from_secs(30));
     let detail = refused.detail();
-    assert!(detail.contains("has not answered for 500 ms") && !detail.contains('`'), "{detail}");
+    assert!(detail.contains("has not responded for 500 ms") && !detail.contains('`'), "{detail}");
     let read = place.command("--wait 0 count events").output().unwrap();
     let message = String::from_utf8_lossy(&read.stderr);
     assert!(read.status.success() && message.contains("closed blocks"), "{message}");

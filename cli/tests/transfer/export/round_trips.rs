@@ -291,7 +291,7 @@ fn a_row_continues_an_ended_record_only_in_a_complete_input() {
     shell.write("both.csv", "id,n\np,1\nq,2\n");
     revise(&shell, "one.csv --mark-missing");
     let (counts, messages) = revise(&shell, "both.csv");
-    assert!(counts == [0, 0, 2, 0] && messages.contains("stay ended"), "{messages}");
+    assert!(counts == [0, 0, 2, 0] && messages.contains("stay deleted"), "{messages}");
     assert_eq!(revise(&shell, "both.csv --mark-missing").0, [0, 1, 1, 0]);
     assert_eq!(stored(&shell, "q"), json!({ "id": "q", "n": 2 }));
 }

@@ -176,7 +176,10 @@ impl Verified {
 
     fn accept(&mut self, pieces: Pieces<'_>) -> Result<()> {
         if pieces.0.is_empty() {
-            return Err(Error::new(Code::IntegrityViolation, "a piece of the answer has no page"));
+            return Err(Error::new(
+                Code::IntegrityViolation,
+                "a piece of the completeness proof has no page",
+            ));
         }
         let mut records = Vec::new();
         for page in pieces {

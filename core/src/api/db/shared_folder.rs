@@ -239,7 +239,7 @@ impl SharedFolder {
     /// The error for an owner that does not answer.
     fn silent(&self, owner: &str, waited_ms: u64) -> Error {
         let detail = format!(
-            "the database in {} is locked by {owner}, which has not answered for {waited_ms} ms: that process is stopped, \
+            "the database in {} is locked by {owner}, which has not responded for {waited_ms} ms: that process is stopped, \
              overloaded or still opening the folder; try again, or end it",
             self.dir.display()
         );
@@ -365,7 +365,7 @@ impl Dial for SharedFolder {
             stream = self.connect()?;
         }
         let stream = stream.ok_or_else(|| {
-            Error::new(Code::Unavailable, "this process has the folder open, but does not answer")
+            Error::new(Code::Unavailable, "this process has the folder open, but does not respond")
         })?;
         let dialled = stream.set_nonblocking(true);
         let dialled = dialled.and_then(|()| AsyncConnection::from_std(stream));

@@ -51,7 +51,7 @@ pub fn first_behind(
         }
         LogBound::Event(mark) => {
             let detail = format!(
-                "the place is not in the log of collection {:?}: it belongs to another collection, or to \
+                "the cursor is not in the log of collection {:?}: it belongs to another collection, or to \
                  one of the same name that was dropped",
                 view.descriptor.name
             );
@@ -157,7 +157,7 @@ fn check_end(database: &Arc<Database>, view: &View, seq: u64, time_us: Option<i6
         return Ok(());
     }
     let detail = format!(
-        "the log of collection {:?} ends at {}, before place {seq}: the database was restored from an older \
+        "the log of collection {:?} ends at {}, before sequence number {seq}: the database was restored from an older \
          backup, or the collection was created again",
         view.descriptor.name,
         end_seq.saturating_sub(1),
@@ -187,7 +187,7 @@ fn left_to_leader(database: &Database, error: Error) -> Error {
         return error;
     }
     let detail = "this node does not lead the cluster and may lack the newest records, so it cannot check \
-                  the place; repeat the call when there is a leader";
+                  the cursor; repeat the call when there is a leader";
     Error::new(Code::Unavailable, detail)
 }
 

@@ -100,7 +100,7 @@ impl Operation for ProveFind {
 
     const FACTS: Facts = on_collection(
         "prove_find",
-        "Returns an answer, which proves offline that nothing was left out.",
+        "Returns a completeness proof, which shows offline that nothing was left out.",
     )
     .needs(Permission::Prove)
     .writes_once()
@@ -120,7 +120,7 @@ impl Operation for ProveFind {
                 Self::FACTS.name,
                 Permission::Read,
                 &self.collection,
-                "the answer to a filter is a query",
+                "a completeness proof of a filter is a query",
             ),
         }
     }
@@ -158,7 +158,7 @@ impl Operation for MakeProvable {
     type Answer = IndexInfo;
 
     const FACTS: Facts =
-        on_collection("make_provable", "Gives an index a map, so that its answers can be proven.")
+        on_collection("make_provable", "Gives an index a map, so that its results can be proven.")
             .needs(Permission::Configure)
             .writes_once()
             .http("PUT /collections/{collection}/indexes/{index}/provable")

@@ -230,7 +230,7 @@ impl<O: Operation> Execution for Typed<'_, O> {
     fn answered(&self, json: &str) -> Result<()> {
         let mut answer: O::Answer = serde_json::from_str(json).map_err(|error| {
             let detail =
-                format!("cannot read the answer; the server may have another version: {error}");
+                format!("cannot read the response; the server may have another version: {error}");
             Error::new(Code::Unsupported, detail)
         })?;
         answer.complete();
@@ -248,7 +248,7 @@ pub fn perform<O: Operation>(
     let execution = Typed { operation, control, answer: RefCell::default() };
     engine.perform(&execution)?;
     let answer = execution.answer.into_inner();
-    answer.ok_or_else(|| Error::new(Code::Internal, "the operation has ended without an answer"))
+    answer.ok_or_else(|| Error::new(Code::Internal, "the operation has ended without a result"))
 }
 
 impl Control<'_> {

@@ -105,7 +105,7 @@ impl Remote {
             return Ok(());
         }
         let query = Aggregate::new().as_of(Timestamp::from_micros(0));
-        self.require(name, &self.reads_past, query, "read the state of an earlier moment")
+        self.require(name, &self.reads_past, query, "read an earlier point in time")
     }
 
     /// Fails if the server is older than an option of `query`.

@@ -66,7 +66,7 @@ pub fn greet(line: &Arc<Line>, needs_leader: bool, starts_within: Duration) -> R
     Err(match reason {
         Some((_, error)) => error,
         None => {
-            let detail = format!("no server answered within {} ms", line.timeout().as_millis());
+            let detail = format!("no server responded within {} ms", line.timeout().as_millis());
             Error::new(Code::Unavailable, detail)
         }
     })

@@ -350,7 +350,7 @@ impl Line {
     /// The error for a call without an answer at its deadline.
     pub fn too_late(&self) -> Error {
         let detail = format!(
-            "no answer within {} ms; the server may have executed the call",
+            "no response within {} ms; the server may have executed the call",
             self.timeout.as_millis()
         );
         Error::new(Code::Timeout, detail)

@@ -225,7 +225,7 @@ async fn joined<T>(
     };
     let (metadata, mut parts, extensions) = answer.into_parts();
     let Some(mut whole) = parts.message().await? else {
-        return Err(Status::unavailable("the server ended its answer without a result"));
+        return Err(Status::unavailable("the server ended its response without a result"));
     };
     while let Some(part) = parts.message().await? {
         join(&mut whole, part);

@@ -67,7 +67,7 @@ pub fn perform(line: &Arc<Line>, lanes: &Arc<Lanes>, execution: &dyn Execution) 
         json = follow(line, execution, parts)?;
     }
     if json.is_empty() {
-        return Err(broken("the answer"));
+        return Err(broken("the response"));
     }
     execution.answered(&json)
 }

@@ -54,7 +54,7 @@ pub fn status_of(error: &Error) -> Status {
         let shown = &all[..fitting(all.iter().map(length), ERRORS_BYTES_MAX)];
         metadata.insert(ERRORS.to_owned(), serde_json::to_string(shown).unwrap_or_default());
         if shown.len() < all.len() {
-            detail += &format!("; only the first {} fit into this answer", shown.len());
+            detail += &format!("; only the first {} fit into this response", shown.len());
         }
         let words = shown.iter().map(|violation| {
             (&violation.path, format!("{}, found {}", violation.rule, violation.found))
@@ -95,7 +95,7 @@ pub fn error_of(status: &Status) -> Error {
         let words = words(status);
         return match words.contains(MALFORMED) {
             // A repeated call would get the same answer.
-            true => Error::new(Code::Internal, format!("the answer was malformed: {words}")),
+            true => Error::new(Code::Internal, format!("the response was malformed: {words}")),
             false if words.contains(CUT_OFF) => Error::new(
                 own_code(status.code()),
                 "the connection ended during the call; the server, or the process that has the folder open, may have \
@@ -126,7 +126,7 @@ pub fn encode_error(error: &Error) -> Bytes {
 pub fn decode_error(details: Bytes) -> Error {
     match pb::Status::decode(details.clone()) {
         Ok(status) => error_of(&Status::with_details(status.code.into(), status.message, details)),
-        Err(error) => Error::new(Code::Internal, format!("the answer was malformed: {error}")),
+        Err(error) => Error::new(Code::Internal, format!("the response was malformed: {error}")),
     }
 }
 
@@ -149,7 +149,7 @@ const CUT_OFF: &str = "error reading a body from connection";
 /// Returns the text of a status without a BlockDB code, with its causes.
 fn words(status: &Status) -> String {
     let mut words = match status.message() {
-        "" => format!("the server answered {}", status.code()),
+        "" => format!("the server responded with {}", status.code()),
         message => message.to_owned(),
     };
     let mut source = std::error::Error::source(status);

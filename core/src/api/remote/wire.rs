@@ -343,7 +343,7 @@ pub fn read_told<T: serde::de::DeserializeOwned>(json: &str) -> Result<T> {
     serde_json::from_str(json).map_err(|error| {
         Error::new(
             Code::Unsupported,
-            format!("cannot read the answer; the server may have another version: {error}"),
+            format!("cannot read the response; the server may have another version: {error}"),
         )
     })
 }

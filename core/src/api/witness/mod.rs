@@ -287,7 +287,7 @@ impl Exchange {
                  log, also for each new one, which `blockdb verifier-key --collection '*'` prints",
             )),
             422 => Err(other_history()),
-            429 | 500.. => Err(refused(Code::Unavailable, "cannot answer now")),
+            429 | 500.. => Err(refused(Code::Unavailable, "cannot respond now")),
             _ => Err(refused(Code::Unsupported, "refuses the request")),
         }
     }

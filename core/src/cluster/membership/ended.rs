@@ -14,7 +14,7 @@ use crate::error::{Code, Error, Result};
 const BYTES_MAX: usize = 64;
 
 /// The advice for the folder of a remaining node after a recovery.
-pub const KEEP_GROUPS: &str = "If the cluster has further groups, this folder may have the best replica of one, so keep it, and run \
+pub const KEEP_GROUPS: &str = "If the cluster has shards, this folder may have the best replica of one, so keep it, and run \
                                `cluster recover --rejoin` on it when the recovered node runs";
 
 /// Why a node must not run any more.

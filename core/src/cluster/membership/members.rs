@@ -35,7 +35,7 @@ const HEARD_WITHIN: Duration = Duration::from_secs(1);
 /// What operators can do if the cluster cannot write, because half of the voters or more do not answer. A recovery of a
 /// cluster whose nodes still run would create a second one, so it is the last step.
 pub const WITHOUT_MAJORITY: &str = "check the network between the nodes, and start stopped nodes with `blockdb --db FOLDER serve`, \
-                                    until more than half of the voters answer. Only if the machines of half of the voters or more are \
+                                    until more than half of the voters respond. Only if the machines of half of the voters or more are \
                                     lost for good, continue with `blockdb cluster recover`";
 
 type Metrics = RaftMetrics<TypeConfig>;
@@ -213,7 +213,7 @@ fn removable(metrics: &Metrics, number: NodeId) -> Result<Member> {
         return Err(Error::new(Code::NotFound, format!("the cluster has no node {number}")));
     };
     if !has_majority(metrics) {
-        let detail = format!("too few voters answer to remove a node: {WITHOUT_MAJORITY}");
+        let detail = format!("too few voters respond to remove a node: {WITHOUT_MAJORITY}");
         return Err(Error::new(Code::Unavailable, detail));
     }
     let left: Vec<NodeId> = membership.voter_ids().filter(|voter| *voter != number).collect();
@@ -223,7 +223,7 @@ fn removable(metrics: &Metrics, number: NodeId) -> Result<Member> {
         return Err(Error::new(
             Code::Unavailable,
             format!(
-                "of the {} voters that would remain, only {answering} answer: start the others first",
+                "of the {} voters that would remain, only {answering} respond: start the others first",
                 left.len()
             ),
         ));
@@ -395,7 +395,7 @@ fn problems(
     // A leader that loses the majority stays the leader, but it cannot change anything, not even the members.
     let is_cut_off = metrics.current_leader == Some(metrics.id) && !has_majority(metrics);
     if is_cut_off || metrics.current_leader.is_none() {
-        let cause = if is_cut_off { "too few voters answer" } else { "no node leads" };
+        let cause = if is_cut_off { "too few voters respond" } else { "no node leads" };
         problems.push(format!("{cause}, so nothing can be written: {WITHOUT_MAJORITY}"));
     }
     let silent = |node: &&wire::NodeStatus| node.behind.is_some() && !is_heard(metrics, node.node);
@@ -405,15 +405,15 @@ fn problems(
     for node in &missing {
         let (number, address) = (node.node, &node.client_address);
         problems.push(match node.role == "learner" {
-            _ if is_cut_off => format!("node {number} ({address}) does not answer"),
+            _ if is_cut_off => format!("node {number} ({address}) does not respond"),
             // Its first copy may have been interrupted. Then `serve --join` replaces it.
             true => format!(
-                "learner {number} ({address}) does not answer: wait if it is copying the data, or start it again with the \
+                "learner {number} ({address}) does not respond: wait if it is copying the data, or start it again with the \
                  same `blockdb --db FOLDER serve` command. If it is lost for good, remove it with `blockdb cluster remove {number}`. \
                  Until then, the leader keeps log entries for it, up to `cluster.log_mb`"
             ),
             false => format!(
-                "node {number} ({address}) does not answer: wait if it is copying the data, or start it with \
+                "node {number} ({address}) does not respond: wait if it is copying the data, or start it with \
                  `blockdb --db FOLDER serve`. If it is lost for good, remove it with `blockdb cluster remove {number}`"
             ),
         });

@@ -89,7 +89,7 @@ impl Peer {
             );
             let (open, answer) = timeout(LATEST_WITHIN, asked)
                 .await
-                .map_err(|_| failed("the leader has not answered in time"))?;
+                .map_err(|_| failed("the leader has not responded in time"))?;
             self.asking.open = open;
             match answer {
                 Err(status) if status.code() == tonic::Code::Unimplemented => {

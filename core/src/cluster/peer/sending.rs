@@ -53,7 +53,7 @@ impl Sending {
             Err(_) => {
                 // The other node may never answer. Cancel the request, so that the next one uses a new call.
                 *self.running.get_mut() = None;
-                Err(Status::deadline_exceeded("no answer in time"))
+                Err(Status::deadline_exceeded("no response in time"))
             }
         }
     }

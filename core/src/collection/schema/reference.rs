@@ -107,7 +107,7 @@ fn target(parts: &Parts<'_>, text: &str) -> Result<PartId, &'static str> {
     const LOCAL: &str = "a reference into this schema: # or #/ and a JSON pointer";
     const SYNTAX: &str = "a JSON pointer: ~ only in ~0 and ~1, % only before two hex digits of \
                           UTF-8";
-    const PLACE: &str = "the place of a schema: $defs, definitions, properties or patternProperties \
+    const PLACE: &str = "the location of a schema: $defs, definitions, properties or patternProperties \
                          and a name; allOf, anyOf, oneOf or prefixItems and an index; items, \
                          additionalProperties, propertyNames or not";
     let fragment = text.strip_prefix('#').ok_or(LOCAL)?;

@@ -66,7 +66,7 @@ impl Database {
             report.notes.push(match archive.take_over(place, folder) {
                 Ok(()) => format!("this database owns the objects in {path}; other copies of it cannot change them"),
                 Err(error) if own.is_empty() || place.address() == own => return Err(error),
-                Err(error) => format!("the former place {} was not taken over: {}", place.address(), error.detail()),
+                Err(error) => format!("the former destination {} was not taken over: {}", place.address(), error.detail()),
             });
         }
         self.scope().all_shards().iter().for_each(|shard| shard.hurry_removals());
@@ -107,8 +107,8 @@ impl Database {
         }
         if archive.has_lost_claims(accepts)? {
             report.notes.push(format!(
-                "the file {CLAIMS_FILE} was damaged, so erasures do not reach former places of the archive any more. If there are any, \
-                 name each of them as the place once, and take it over"
+                "the file {CLAIMS_FILE} was damaged, so erasures do not reach former destinations of the archive any more. If there are any, \
+                 name each of them as the destination once, and take it over"
             ));
         }
         Ok(())

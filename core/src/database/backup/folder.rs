@@ -180,7 +180,7 @@ impl<'a> FolderBackup<'a> {
             Some(leader) => Cut::at(self.shard, leader.end_blocks()?)?,
         };
         if cut.state.groups().is_some() {
-            let detail = "the cluster has got further groups; try again";
+            let detail = "the cluster has got shards; try again";
             return Err(Error::new(Code::Unavailable, detail));
         }
         Ok(cut)

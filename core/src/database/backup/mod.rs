@@ -126,7 +126,7 @@ impl Database {
             |error: &Error| error.place().is_some_and(|(path, _)| path.starts_with(dir));
         self.update_backup(dir, keep, groups).map_err(|error| match error.code() {
             Code::Corrupt if is_in_backup(&error) => error.note(
-                "this backup cannot be restored completely, and may keep erased documents; back up to a new place, and then delete this one",
+                "this backup cannot be restored completely, and may keep erased documents; back up to a new destination, and then delete this one",
             ),
             _ => self.explain_mismatch(dir, error),
         })
@@ -190,7 +190,7 @@ fn is_lost(error: &Error) -> bool {
 
 pub(super) fn newer(dir: &Path, what: String) -> Error {
     let detail = format!(
-        "the backup in {} does not match this database: {what}. If a recovery has lost these records, back up to a new place",
+        "the backup in {} does not match this database: {what}. If a recovery has lost these records, back up to a new destination",
         dir.display()
     );
     Error::new(Code::IntegrityViolation, detail)

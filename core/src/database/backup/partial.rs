@@ -36,7 +36,7 @@ pub(super) fn lacking(partial: &Partial) -> String {
 /// The error for a group that a backup cannot leave out.
 pub(crate) fn not_further(group: u32) -> Error {
     Error::invalid(format!(
-        "a backup cannot leave out group {group}, because it is not a further group of this database; remove it from \
+        "a backup cannot leave out group {group}, because it is not a shard of this database; remove it from \
          backup.without_groups"
     ))
 }

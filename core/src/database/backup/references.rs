@@ -117,10 +117,10 @@ pub(super) fn needs_objects(error: Error) -> Error {
     let is_object = |(path, _): (&Path, _)| crate::disk::archive::is_object(path);
     match error.code() == Code::Corrupt && error.place().is_some_and(is_object) {
         true => error.note(
-            "the backup needs this object, and keeps the copies that it has; if the database does not use it any more, back up to a new place",
+            "the backup needs this object, and keeps the copies that it has; if the database does not use it any more, back up to a new destination",
         ),
         false if error.reason() == Some(Reason::ArchiveUnavailable) => {
-            error.note("the backup refers to this archive; if it is gone for good, back up to a new place")
+            error.note("the backup refers to this archive; if it is gone for good, back up to a new destination")
         }
         false => error,
     }

@@ -55,7 +55,7 @@ impl Database {
             Ok(Some(found)) if found < self.incarnation() => Error::new(
                 Code::PreconditionFailed,
                 format!(
-                    "this database was restored, and the backup in {} has later records of its original; use a new place",
+                    "this database was restored, and the backup in {} has later records of its original; use a new destination",
                     dir.display()
                 ),
             ),
@@ -71,7 +71,7 @@ impl Database {
 pub fn taken_over(place: &str, incarnation: u64) -> Error {
     let detail = format!(
         "a restored copy of this database (restore-{incarnation}) has continued the backups in {place}, so a restore from there \
-         returns the records of this copy; use a new place for the backups of this database"
+         returns the records of this copy; use a new destination for the backups of this database"
     );
     Error::new(Code::PreconditionFailed, detail)
 }

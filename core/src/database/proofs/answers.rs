@@ -159,7 +159,7 @@ impl Database {
         let all = view.core.statements()?;
         all.iter().rfind(|it| it.seq < size).or(all.last()).cloned().ok_or_else(|| {
             let detail =
-                "this node has no statement to answer from: none was made, or an erasure, a crash or a new leader has ended it; ask without `last` first";
+                "this node has no statement to prove from: none was made, or an erasure, a crash or a new leader has invalidated it; ask without `last` first";
             Error::new(Code::PreconditionFailed, detail)
         })
     }
@@ -180,7 +180,7 @@ impl Database {
             Code::IntegrityViolation => Error::new(
                 Code::Corrupt,
                 format!(
-                    "the files of collection {:?} give an invalid answer; run `blockdb verify`: {}",
+                    "the files of collection {:?} give an invalid completeness proof; run `blockdb verify`: {}",
                     view.descriptor.name,
                     error.detail()
                 ),
@@ -272,7 +272,7 @@ impl AnswerRequest<'_> {
             ),
         };
         Err(Error::invalid(format!(
-            "queries of collection {name:?} leave out ended records, but maps have them; {advice}"
+            "queries of collection {name:?} leave out soft-deleted records, but maps have them; {advice}"
         )))
     }
 
@@ -293,7 +293,7 @@ impl AnswerRequest<'_> {
         }
         if !descriptor.settings.provable {
             let detail = format!(
-                "collection {name:?} has no maps, so it cannot prove answers; configure it with provable=true"
+                "collection {name:?} has no maps, so its completeness proofs are off; configure it with provable=true"
             );
             return Err(Error::new(Code::PreconditionFailed, detail));
         }
@@ -337,7 +337,7 @@ pub(super) fn cannot_refresh(error: &Error) -> bool {
 }
 
 fn outdated() -> Error {
-    let detail = "the statement of this answer cannot be used any more: records were erased, the leader has changed, or its cursor \
+    let detail = "the statement of this completeness proof cannot be used any more: records were erased, the leader has changed, or its cursor \
                   was not used for a minute; ask again from the beginning";
     Error::new(Code::PreconditionFailed, detail)
 }

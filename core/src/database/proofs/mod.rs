@@ -451,7 +451,7 @@ fn damaged(view: &View, seq: u64) -> Error {
     let name = &view.descriptor.name;
     let detail = format!(
         "collection {name:?}: tiles or leaf {seq} do not match the signed root; `blockdb verify` \
-         names the place"
+         names the location"
     );
     Error::corrupt(&view.core.dir.join("tiles"), 0, detail)
 }

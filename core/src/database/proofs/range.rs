@@ -73,7 +73,7 @@ impl Database {
         let view = self.shard.current().by_name(name)?.clone();
         if first_seq > view.end_seq && !self.shard.env.read_only {
             let detail = format!(
-                "the log of collection {name:?} ends at {}, before place {}: the database was \
+                "the log of collection {name:?} ends at {}, before sequence number {}: the database was \
                  restored from an older backup, or the collection was created again; start again \
                  from the beginning",
                 view.end_seq.saturating_sub(1),

@@ -215,9 +215,8 @@ impl Held {
         let is_accepted = is_other_log(origin, &self.checkpoint.origin)
             && keys.deciding.as_ref().is_some_and(|keys| keys.separates(given, own));
         let what = self.what;
-        is_accepted.then(|| {
-            format!("{what}, because the verifier keys accept {own} in the place of {given}")
-        })
+        is_accepted
+            .then(|| format!("{what}, because the verifier keys accept {own} instead of {given}"))
     }
 
     /// Reports that this checkpoint was not compared, for the reason that [`Held::waiver`] has given.

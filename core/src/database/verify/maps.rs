@@ -132,14 +132,14 @@ impl MapCheck {
         }
         if let Some((field, seqs)) = ended {
             let text = format!(
-                "the answer counts the records in leaves {}, which {field:?} marks as ended",
+                "the result counts the records in leaves {}, which {field:?} marks as soft-deleted",
                 listed(&seqs)
             );
             report.note_not_compared(name, text, true);
         }
         if let Some(expected) = expected.filter(|_| later > 0) {
             let text = format!(
-                "the answer is only about the first {} leaves; {later} later records match its question or revise one that does",
+                "the completeness proof is only about the first {} leaves; {later} later records match its query or revise one that does",
                 expected.end()
             );
             report.assessment.mention("completeness", Standing::Open, text);
@@ -178,7 +178,9 @@ impl MapCheck {
                 Finding::Right(_) => {}
                 Finding::Wrong(seq, why) => wrong(
                     seq,
-                    format!("the statement is false, so its answers can be incomplete: {why}"),
+                    format!(
+                        "the statement is false, so the results that it proves can be incomplete: {why}"
+                    ),
                 ),
                 Finding::Unchecked(seq, why) => match expected
                     .filter(|_| asked_seq == Some(seq) && !is_audited)

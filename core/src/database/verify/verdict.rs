@@ -137,7 +137,7 @@ impl VerifyReport {
             Some(true) => verdict.require(
                 "completeness",
                 Proven,
-                "the log gives the same answer, and its statement was audited",
+                "the log gives the same result, and its statement was audited",
             ),
             Some(false) => verdict.require("receipt", Proven, "its leaf is in the log"),
             None => {}

@@ -168,7 +168,7 @@ impl Archive {
                 Code::PreconditionFailed,
                 format!(
                     "the objects of the archive are encrypted when all nodes have the same master key; node {node} has another \
-                     one, or does not answer"
+                     one, or does not respond"
                 ),
             )),
         }
@@ -385,7 +385,7 @@ impl Archive {
                 }
                 Some(None) => "does not reach it; check its settings and its alerts",
                 None if has_objects(place, folder)? => continue,
-                None => "does not answer, or has an earlier version",
+                None => "does not respond, or has an earlier version",
             };
             let detail =
                 format!("no segment moves to {}, because node {node} {what}", place.address());
@@ -446,14 +446,14 @@ fn not_owner(path: &str, marker: Option<&Marker>) -> Error {
     };
     let detail = format!(
         "this database does not own the objects in {path}, and does not change them: {cause}. If no other copy needs them, run \
-         `blockdb archive --take-over`. Otherwise run `blockdb archive --back`, and then give this copy another place"
+         `blockdb archive --take-over`. Otherwise run `blockdb archive --back`, and then give this copy another destination"
     );
     Error::new(Code::PreconditionFailed, detail)
 }
 
 fn misplaced(path: &str) -> Error {
     let detail = format!(
-        "{path} lacks the marker that this database has written there; check that the place is mounted, and that its endpoint is \
+        "{path} lacks the marker that this database has written there; check that the destination is mounted, and that its endpoint is \
          right. If it is, run `blockdb archive --take-over`"
     );
     Error::new(Code::PreconditionFailed, detail)

@@ -98,7 +98,7 @@ impl Archive {
             return self.change_claims(|it| drop(it.backups.insert(name, own))).map(drop);
         }
         let detail = format!(
-            "this folder is a copy, or was moved, so it does not continue the backup in {address}. Back up to a new place. If it has \
+            "this folder is a copy, or was moved, so it does not continue the backup in {address}. Back up to a new destination. If it has \
              replaced its original for good, run `blockdb archive --take-over`, and follow its notes"
         );
         Err(Error::new(Code::PreconditionFailed, detail))

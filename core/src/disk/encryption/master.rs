@@ -127,7 +127,7 @@ impl MasterKey {
             Source::Command(command) => {
                 let answer = Zeroizing::new(command.output("master")?);
                 parse(std::str::from_utf8(&answer).unwrap_or_default()).ok_or_else(|| {
-                    let what = "the answer is not the base64 of 32 bytes";
+                    let what = "the output is not the base64 of 32 bytes";
                     Error::invalid(format!("{command} master: {what}"))
                 })?
             }

@@ -237,7 +237,7 @@ impl Hub {
                 let advice =
                     if group == 0 { String::new() } else { format!(". {}", if_lost(group)) };
                 let detail = format!(
-                    "group {group} of the cluster does not answer: more than half of its replicas must run ({refusal}){advice}"
+                    "group {group} of the cluster does not respond: more than half of its replicas must run ({refusal}){advice}"
                 );
                 return (None, Err(Error::new(Code::Unavailable, detail)));
             }
@@ -256,7 +256,7 @@ impl Hub {
         if node == self.node {
             return self.answer_here(group, call);
         }
-        self.send(std::iter::once((node, group, call))).pop().expect("one message has one answer")
+        self.send(std::iter::once((node, group, call))).pop().expect("one message has one response")
     }
 
     /// Sends calls at the same time, each to the replica of a group on a node.

@@ -190,7 +190,7 @@ impl Hub {
 
 fn unfinished(name: &str) -> Error {
     let detail = format!(
-        "collection {name:?} moves between two groups, and one of them does not answer; see `blockdb cluster groups`"
+        "collection {name:?} moves between two groups, and one of them does not respond; see `blockdb cluster groups`"
     );
     Error::new(Code::Unavailable, detail)
 }

@@ -198,7 +198,7 @@ impl Survey {
                 problems.push(format!("group {number} is being recovered"));
             } else if self.leader(*number).is_none() && silent.is_empty() {
                 problems.push(format!(
-                    "group {number} has no leader yet, although all its nodes answer: wait until its replicas have started and \
+                    "group {number} has no leader yet, although all its nodes respond: wait until its replicas have started and \
                      elected one. A replica that cannot start is listed as a problem of its node"
                 ));
             } else if self.leader(*number).is_none() || 2 * silent.len() >= nodes().count() {
@@ -219,7 +219,7 @@ impl Survey {
                     false => ", and cannot lose another one",
                 };
                 problems.push(format!(
-                    "group {number} has {running} of {all} replicas that answer{danger}: start node {}",
+                    "group {number} has {running} of {all} replicas that respond{danger}: start node {}",
                     silent.join(" and node ")
                 ));
             } else if group.replicas.len() < group.wanted as usize

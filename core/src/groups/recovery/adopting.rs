@@ -166,7 +166,7 @@ impl Hub {
 
     fn correct_place(&self, name: &str, before: Option<&Placement>, next: Placement) -> Result<()> {
         let changed =
-            || format!("the place of collection {name:?} has changed meanwhile; try again");
+            || format!("the group of collection {name:?} has changed meanwhile; try again");
         let is_replaced = self.replace_place(name, before, next)?;
         is_replaced.then_some(()).ok_or_else(|| Error::new(Code::Conflict, changed()))
     }

@@ -192,7 +192,7 @@ impl Choice {
         let found = self.kept.iter().filter(|it| !it.copy.is_at(self.place.as_ref())).map(|it| {
             let CollectionCopy { group, records, .. } = it.copy;
             format!(
-                "Collection {name:?} continues in group {group} with {records} records. The recovered group 0 had another place for \
+                "Collection {name:?} continues in group {group} with {records} records. The recovered group 0 had another group for \
                  it, or lacked it."
             )
         });

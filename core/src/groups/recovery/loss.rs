@@ -188,7 +188,8 @@ impl Hub {
         let calls: Vec<_> = running.map(|node| (*node, 0, Examine { group })).collect();
         for ((node, ..), answer) in calls.iter().zip(self.call_each_at(&calls)) {
             // An earlier version could not apply the record of the recovery.
-            let advice = || format!("node {node} must answer, with a version that recovers groups");
+            let advice =
+                || format!("node {node} must respond, with a version that recovers groups");
             let (remains, open) = answer.map_err(|error| error.note(advice()))?;
             transactions.extend(open);
             let counts =
@@ -268,7 +269,7 @@ fn not_further(group: u32) -> Error {
     match group {
         0 => Error::new(
             Code::PreconditionFailed,
-            "group 0 has answered, so it need not be recovered. Without a majority, stop a node and run `blockdb --db FOLDER cluster recover`",
+            "group 0 has responded, so it need not be recovered. Without a majority, stop a node and run `blockdb --db FOLDER cluster recover`",
         ),
         _ => Error::new(
             Code::NotFound,

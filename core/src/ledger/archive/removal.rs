@@ -238,7 +238,7 @@ impl Store {
         let is_own = self.archive().is_ok_and(|it| it.settings().place == place.address());
         match error.code() != Code::Corrupt && !is_own {
             true => error.note(
-                "if this former place is gone for good, `blockdb archive --clean --yes` forgets it",
+                "if this former destination is gone for good, `blockdb archive --clean --yes` forgets it",
             ),
             false => error,
         }

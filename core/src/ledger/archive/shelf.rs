@@ -22,8 +22,8 @@ use crate::ledger::store::Store;
 use crate::proof::{Hash, Positions};
 use crate::text::hex;
 
-const MISSING: &str = "the object is missing in the archive; check that the place is mounted, or put the object back from a copy";
-const GIVEN_UP: &str = "the object of this purged collection is missing in the archive; check that the place is mounted. If it is lost, no document is lost with it, and a backup to a new place leaves out this log; delete a backup that fails, because erasures do not reach it";
+const MISSING: &str = "the object is missing in the archive; check that the destination is mounted, or put the object back from a copy";
+const GIVEN_UP: &str = "the object of this purged collection is missing in the archive; check that the destination is mounted. If it is lost, no document is lost with it, and a backup to a new destination leaves out this log; delete a backup that fails, because erasures do not reach it";
 const OUTDATED: &str = "the archive has only an earlier form of this object, which can have erased documents; `blockdb archive --clean --yes` makes the current one from it";
 /// Limit of the generations that one replica reads before it has one that it can use.
 const ATTEMPTS_MAX: usize = 8;

@@ -183,7 +183,7 @@ impl Shard {
                 .is_some_and(|it| it.place == place.address() && !it.is_purged);
             if is_there && place.folders(&archive.folder(view.core.id))?.is_empty() {
                 let detail = format!(
-                    "{} lacks the objects of collection {:?}; check that the place is mounted, and that its endpoint is right. If they \
+                    "{} lacks the objects of collection {:?}; check that the destination is mounted, and that its endpoint is right. If they \
                      are lost, run `blockdb archive --take-over`",
                     place.address(),
                     view.descriptor.name

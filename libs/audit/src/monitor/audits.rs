@@ -166,7 +166,7 @@ impl Monitor {
                 String::new()
             };
             Some(format!(
-                "the statement in leaf {seq} {what}{more}, so its answers can be incomplete: {why}"
+                "the statement in leaf {seq} {what}{more}, so its proven results can be incomplete: {why}"
             ))
         };
         let (false_one, unchecked_one) =
@@ -202,7 +202,7 @@ impl Monitor {
     /// Says once that the statements of a collection are not audited.
     pub(super) fn note_unaudited(&mut self, collection: String) {
         let text = format!(
-            "{collection}: its statements are not audited, so its answers can be incomplete; an audit needs --copy"
+            "{collection}: its statements are not audited, so its proven results can be incomplete; an audit needs --copy"
         );
         if self.audits.unaudited.insert(collection) {
             self.note_open("completeness", text, false);

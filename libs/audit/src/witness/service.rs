@@ -88,5 +88,5 @@ async fn blocking<T: Send + 'static>(
 /// The answer if the state cannot be read or stored. Only the log names files.
 fn failed(error: &Error) -> Response {
     tracing::error!(%error, "a request failed; nothing was signed");
-    (StatusCode::INTERNAL_SERVER_ERROR, "the witness cannot answer now\n").into_response()
+    (StatusCode::INTERNAL_SERVER_ERROR, "the witness cannot respond now\n").into_response()
 }

@@ -117,10 +117,10 @@ fn published(known: &Known) -> Fact {
     let Some(job) = &known.jobs.publishing else {
         let detail = match known.is_folder {
             true => {
-                "A folder keeps no note of published checkpoints. A server can copy them to a place that you cannot change."
+                "A folder keeps no note of published checkpoints. A server can copy them to storage that you cannot change."
             }
             false => {
-                "This server publishes no checkpoints. Copies in a place that its operator cannot change reveal a rewritten history."
+                "This server publishes no checkpoints. Copies in storage that its operator cannot change reveal a rewritten history."
             }
         };
         return Fact::new(NAME, Unknown, detail).set(PUBLISH);

@@ -162,7 +162,7 @@ pub(super) fn lost(error: io::Error) -> Error {
     }
     let detail = match error.kind() {
         ErrorKind::UnexpectedEof => "PostgreSQL has closed the connection".to_owned(),
-        _ if is_timeout(&error) => "PostgreSQL does not answer in time".to_owned(),
+        _ if is_timeout(&error) => "PostgreSQL does not respond in time".to_owned(),
         _ => format!("the connection to PostgreSQL has failed: {error}"),
     };
     Error::new(Code::Unavailable, detail)

@@ -49,7 +49,7 @@ pub(crate) fn evaluate<T: DeserializeOwned>(sql: &mut Connection, expression: &s
 }
 
 pub(crate) fn unexpected(cause: &dyn std::fmt::Display) -> Error {
-    Error::new(Code::Unsupported, format!("unexpected answer of PostgreSQL: {cause}"))
+    Error::new(Code::Unsupported, format!("unexpected response of PostgreSQL: {cause}"))
 }
 
 /// Fails with all `problems`, so that the operator can correct them together.

@@ -134,7 +134,7 @@ impl BlockingBucket {
             Code::IntegrityViolation if is_taken_over => Error::new(
                 Code::PreconditionFailed,
                 format!(
-                    "this database was restored, and the backup in {place} has later records of its original; use a new place"
+                    "this database was restored, and the backup in {place} has later records of its original; use a new destination"
                 ),
             ),
             _ => error,

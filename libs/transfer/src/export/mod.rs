@@ -221,7 +221,7 @@ impl<'a> Export<'a> {
         }
         if let Some(field) = field.filter(|_| has_ended) {
             messages.note(&format!(
-                "the export has ended records; {NEWEST} leaves them out, and a copy needs: {}",
+                "the export has soft-deleted records; {NEWEST} leaves them out, and a copy needs: {}",
                 advice::configure("NAME", &[("ended_field", field.to_string().into())])
             ));
         }

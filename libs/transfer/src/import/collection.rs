@@ -79,7 +79,7 @@ impl Request {
     pub(super) fn note_marks(&self, store: &mut Store) -> Result<()> {
         if store.collection.describe()?.settings.ended_field.is_none() {
             store.rejected.note(&format!(
-                "some documents have the field {ENDED_FIELD}, but are not ended records in this collection; to end \
+                "some documents have the field {ENDED_FIELD}, but are not soft-deleted in this collection; to soft-delete \
                  them: {}",
                 configure(&self.name, &[("ended_field", ENDED_FIELD.into())])
             ));

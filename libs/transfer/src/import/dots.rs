@@ -24,7 +24,7 @@ fn expand_object(object: Object, level: usize) -> Result<Object> {
         let value = expand_value(value, level)?;
         if !place(&mut expanded, &names, value) {
             return Err(Error::invalid(format!(
-                "cannot convert the field {name:?} to an object: another field has its place"
+                "cannot convert the field {name:?} to an object: another field has its path"
             )));
         }
     }
@@ -102,7 +102,7 @@ mod tests {
     fn a_dotted_name_that_conflicts_with_another_field_is_an_error() {
         for text in [r#"{"a":1,"a.b":2}"#, r#"{"a.b":1,"a":{"b":2}}"#, r#"{"a.b.c":1,"a.b":[]}"#] {
             let error = expanded(text).unwrap_err();
-            assert!(error.detail().contains("another field has its place"), "{text}: {error}");
+            assert!(error.detail().contains("another field has its path"), "{text}: {error}");
         }
     }
 

@@ -293,7 +293,7 @@ impl Existing {
             && let Some(field) = self.equality.kept_mark(&newest.document, item)
         {
             store.rejected.note(&format!(
-                "some rows belong to ended records, which stay ended; to continue them, add an empty column \
+                "some rows belong to soft-deleted records, which stay deleted; to continue them, add an empty column \
                  {field}, or {MARK_MISSING} if the input is complete"));
         }
     }

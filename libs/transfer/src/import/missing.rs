@@ -104,7 +104,7 @@ impl Missing {
                 0 => "the input has no documents".to_owned(),
                 _ => format!("the keys of {} rejected documents are unknown", self.unknown),
             };
-            rejected.note(&format!("no record was marked as ended, because {cause}"));
+            rejected.note(&format!("no record was soft-deleted, because {cause}"));
             return Ok(0);
         }
         self.keys.sort();
@@ -132,7 +132,7 @@ impl Missing {
         Err(Error::new(
             Code::PreconditionFailed,
             format!(
-                "{count} of {} records are missing in the input, but none is marked as ended, because {cause}; \
+                "{count} of {} records are missing in the input, but none is soft-deleted, because {cause}; \
                  if the input is complete, import it with {advice}",
                 self.records,
                 advice = MISSING_MAX.with(count)
@@ -180,7 +180,7 @@ fn begin_marking(collection: &Collection) -> Result<String> {
     having.insert(ENDED_FIELD, exists);
     if let Some(record) = collection.find(having)?.first()? {
         return Err(Error::invalid(format!(
-            "{MARK_MISSING} marks ended records with the field {ENDED_FIELD:?}, but {:?} has it already; name another \
+            "{MARK_MISSING} marks soft-deleted records with the field {ENDED_FIELD:?}, but {:?} has it already; name another \
              field with {}",
             record.key,
             other_field(collection)
@@ -215,7 +215,7 @@ fn put_all(db: &Db, collection: &Collection, records: &[(Record, Document)]) -> 
             Err(error) if error.code() == Code::PreconditionFailed => {}
             Err(error) => {
                 let key = &record.key;
-                return Err(error.note(format!("while the record {key:?} was marked as ended")));
+                return Err(error.note(format!("while the record {key:?} was soft-deleted")));
             }
         }
     }

@@ -266,7 +266,7 @@ impl Row {
                 && !set(&mut object, &names, value)
             {
                 return Err(Error::invalid(format!(
-                    "the field {:?} cannot be set, because a value that is not an object has its place; \
+                    "the field {:?} cannot be set, because a value that is not an object has its path; \
                      empty one of the two cells",
                     names.join(".")
                 )));

@@ -53,7 +53,7 @@ impl Collector for Figures {
         page.family("cluster_behind_entries", about, MetricType::Gauge, behind)?;
         let silent =
             nodes().filter_map(|(label, node)| Some((label, node.silent_ms? as f64 / 1e3)));
-        let about = "Time since the last answer of a node";
+        let about = "Time since the last response of a node";
         page.family("cluster_silent_seconds", about, MetricType::Gauge, silent)?;
         self.groups(&mut page)
     }

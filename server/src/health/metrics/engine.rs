@@ -134,7 +134,7 @@ impl Figures {
         page.gauge("memtable_bytes", "Bytes in memtables", stats.memtable_bytes)?;
         let about = "Bytes of records that are not in the ledger yet";
         page.gauge("pending_bytes", about, stats.pending_bytes)?;
-        page.count("cache_hits", "Reads that the block cache answered", stats.cache_hits)?;
+        page.count("cache_hits", "Reads that the block cache served", stats.cache_hits)?;
         page.count("cache_misses", "Reads that the block cache missed", stats.cache_misses)?;
         page.gauge("open_files", "Open files", stats.open_files)?;
         let about = "Most tables on level 0 of one collection or index";

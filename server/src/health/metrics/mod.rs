@@ -141,7 +141,7 @@ impl Metrics {
             cluster: cluster.cloned(),
         };
         let registry = &mut metrics.registry;
-        registry.register("requests", "Requests answered", metrics.requests.clone());
+        registry.register("requests", "Requests served", metrics.requests.clone());
         registry.register(
             "request_seconds",
             "Time from request to response",

@@ -29,10 +29,10 @@ impl Collector for Figures {
         let about = "Checkpoints that a witness has cosigned";
         page.family("witness_cosignatures", about, MetricType::Counter, cosigned)?;
         let failed = each(|one, _| one.standing.failures());
-        let about = "Refusals and missing answers of a witness";
+        let about = "Refusals and missing responses of a witness";
         page.family("witness_failures", about, MetricType::Counter, failed)?;
         let failing = each(|one, now| one.complaint(now).is_some().into());
-        let about = "1 while a witness refuses a log or does not answer";
+        let about = "1 while a witness refuses a log or does not respond";
         page.family("witness_failing", about, MetricType::Gauge, failing)
     }
 }

@@ -380,7 +380,7 @@ pub fn judge(figures: &Figures, limits: &Thresholds) -> Vec<Raised> {
         ),
         Alert::NodeLost => when(
             !figures.lost.is_empty(),
-            format!("no answer from node {}: start or replace it", figures.lost.join(", ")),
+            format!("no response from node {}: start or replace it", figures.lost.join(", ")),
         ),
         Alert::Cluster => when(
             figures.leaderless.is_zero() && !figures.cluster.is_empty(),

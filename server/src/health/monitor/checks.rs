@@ -57,7 +57,7 @@ impl Checking {
         let answer = timeout(ANSWER_WITHIN, under_way).await;
         let took = begun.elapsed();
         let answer = match answer {
-            Err(_) => Err(Error::new(Code::Timeout, format!("no answer for {took:.0?}"))),
+            Err(_) => Err(Error::new(Code::Timeout, format!("no response for {took:.0?}"))),
             Ok(ended) => {
                 self.0 = None;
                 ended.unwrap_or_else(|_| Err(Error::new(Code::Internal, "the check panicked")))

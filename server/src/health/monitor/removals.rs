@@ -24,7 +24,7 @@ pub fn problem(databases: &[Db], config: &Config) -> Option<String> {
             return format!("erased documents have been waiting for their removal for {seconds} s, and the archive has a problem: {cause}");
         }
         format!(
-            "erased documents have been waiting for their removal from the files for {} s: if a node does not answer, start \
+            "erased documents have been waiting for their removal from the files for {} s: if a node does not respond, start \
              or remove it. The leader keeps its log for such a node for {} s (`cluster.erasure_wait_s`)",
             oldest_ms / 1000,
             config.cluster.erasure_wait_s

@@ -246,7 +246,7 @@ impl Backups {
                 state.lacks = lacks.unwrap_or_default();
             }
             Err(error) => {
-                tracing::warn!(%error, "the place of the backups cannot be read");
+                tracing::warn!(%error, "the destination of the backups cannot be read");
                 self.lock().note_failure(&error, now_us);
                 return;
             }

@@ -235,7 +235,7 @@ impl Plan {
             Some(found) if found < own && self.take_over != name => {
                 let detail = format!(
                     "this database is a restored copy, and {place} has the backups of its original; set backup.place to \
-                     a new place, or, if the original is gone for good, set backup.take_over = \"{name}\""
+                     a new destination, or, if the original is gone for good, set backup.take_over = \"{name}\""
                 );
                 Err(Error::new(Code::PreconditionFailed, detail))
             }

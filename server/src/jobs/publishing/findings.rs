@@ -99,7 +99,7 @@ impl Standing<Findings> {
             0 => "none was stored since the start".to_owned(),
             last_us => format!("the last one was stored at {}", Timestamp::from_micros(last_us)),
         };
-        let why = if findings.why.is_empty() { "no answer" } else { &findings.why };
+        let why = if findings.why.is_empty() { "no response" } else { &findings.why };
         Some(format!(
             "checkpoints have waited {seconds} s for their copies in {place}, {last}: {why}"
         ))

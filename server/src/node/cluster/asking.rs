@@ -137,7 +137,7 @@ pub fn full_status(urls: &str, options: &ConnectOptions) -> Result<StatusRespons
         let lists_it = |nodes: &[NodeStatus]| nodes.iter().any(|node| node.node == status.node);
         if lists_it(&status.nodes) && !lists_it(&known.nodes) {
             status.problems.push(format!(
-                "node {} answers, but it was removed from the cluster: stop it, and delete its folder",
+                "node {} responds, but it was removed from the cluster: stop it, and delete its folder",
                 status.node
             ));
         }

@@ -79,7 +79,7 @@ pub async fn join(
                 .into_parts();
             let asked = Request::from_parts(metadata, extensions, request.clone());
             let answer = timeout(ANSWER_WITHIN, line.join(asked)).await;
-            match answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer in time"))) {
+            match answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("no response in time"))) {
                 Ok(answer) => {
                     let is_encrypted = answer.metadata().get(ENCRYPTED).is_some();
                     let answer = answer.into_inner();

@@ -165,7 +165,7 @@ impl Network {
         let late = |_| {
             Error::new(
                 Code::Unavailable,
-                format!("node {node} has not answered within {} s", within.as_secs()),
+                format!("node {node} has not responded within {} s", within.as_secs()),
             )
         };
         timeout(within, answer).await.map_err(late)?

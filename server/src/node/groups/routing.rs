@@ -233,7 +233,7 @@ impl<A: Fn(Request<Body>) -> F, F: Future<Output = Response<Body>>> Router<'_, A
         hub.check_restored(group)?;
         let refusal = |detail: &str| {
             let detail = format!(
-                "group {group} of the cluster does not answer: more than half of its replicas must run ({detail})"
+                "group {group} of the cluster does not respond: more than half of its replicas must run ({detail})"
             );
             Ok(Again::Leader.refuse(self.protocol, &Error::new(Code::NotLeader, detail)))
         };

@@ -235,7 +235,7 @@ fn a_backup_copies_the_segments_that_were_brought_back() {
 
     let objects = std::mem::take(&mut site.stores.held().objects);
     let error = db.backup(BACKUP).unwrap_err();
-    assert!(error.detail().contains("back up to a new place"), "{error}");
+    assert!(error.detail().contains("back up to a new destination"), "{error}");
     site.stores.held().objects = objects;
     db.backup(BACKUP).unwrap();
     site.stores.held().objects.clear();
@@ -341,7 +341,7 @@ fn each_run_fails_after_an_erasure_has_met_damage_in_the_backup() {
     erase(&db, "k95");
     for _ in 0..2 {
         let error = db.backup(BACKUP).unwrap_err();
-        assert!(error.detail().contains("to a new place"), "{error}");
+        assert!(error.detail().contains("to a new destination"), "{error}");
         assert!(!in_backup(&site, 5) && !in_backup(&site, 95));
     }
 }

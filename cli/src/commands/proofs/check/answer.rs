@@ -22,10 +22,10 @@ use crate::output::{Columns, Output};
 /// The options that only an answer can satisfy.
 #[derive(Args, Debug)]
 pub struct Required {
-    /// Required filter of an answer
+    /// Required filter of a completeness proof
     #[arg(long, value_name = "JSON", conflicts_with = "key")]
     filter: Option<String>,
-    /// Require an answer that proves the newest revision of the key, or its absence; a receipt is refused
+    /// Require a completeness proof of the newest revision of the key, or its absence; a receipt is refused
     #[arg(long, requires = "key", conflicts_with_all = ["history", "totals", "sum"])]
     newest: bool,
     /// Require all revisions of the key; with --filter or --key, the default is the newest ones
@@ -37,19 +37,19 @@ pub struct Required {
     /// Require totals with the sum of this field
     #[arg(long, value_name = "FIELD")]
     sum: Option<String>,
-    /// Required position in the log as of which it answers; with --filter or --key, the default is none
+    /// Required position in the log as of which the result is proven; with --filter or --key, the default is none
     #[arg(long, value_name = "SEQ")]
     as_of_seq: Option<u64>,
-    /// Time up to which the answer must be complete, such as 15m, 2026-03-31 (to its end, in UTC) or 2026-03-31T12:00:00Z
+    /// Time up to which the result must be complete, such as 15m, 2026-03-31 (to its end, in UTC) or 2026-03-31T12:00:00Z
     #[arg(long, value_name = "TIME", value_parser = parsed(When::parse))]
     complete_until: Option<When>,
-    /// Public key of a monitor, or its file auditor.key, that must have audited the answer's statement
+    /// Public key of a monitor, or its file auditor.key, that must have audited the proof's statement
     #[arg(long, value_name = "KEY|FILE", requires = "audits")]
     auditor: Option<String>,
     /// The file audits of this monitor
     #[arg(long, value_name = "FILE", requires = "auditor")]
     audits: Option<PathBuf>,
-    /// Receipt of a record that the answer must not leave out
+    /// Receipt of a record that the result must not leave out
     #[arg(long, value_name = "RECEIPT")]
     expect: Option<PathBuf>,
 }
@@ -71,7 +71,7 @@ impl Required {
     pub fn refuse(&self) -> blockdb::Result<()> {
         match self.is_given() {
             true => Err(Error::invalid(
-                "--newest, --filter, --history, --totals, --sum, --as-of-seq, --complete-until, --auditor and --expect need an answer, and this file is not one; \
+                "--newest, --filter, --history, --totals, --sum, --as-of-seq, --complete-until, --auditor and --expect need a completeness proof, and this file is not one; \
                  request it with `blockdb prove --filter` or `--newest`",
             )),
             false => Ok(()),
@@ -134,13 +134,13 @@ impl Check {
         #[cfg(feature = "server")]
         if self.timestamp_authority.is_some() {
             return Err(Error::invalid(
-                "an answer has no time stamp; request the receipts of its records",
+                "a completeness proof has no time stamp; request the receipts of its records",
             )
             .into());
         }
         let head = Pieces(bytes).head().map_err(|error| match error.code() {
             Code::IntegrityViolation => Error::invalid(format!(
-                "{} is a damaged answer: {}",
+                "{} is a damaged completeness proof: {}",
                 source_name(path).display(),
                 error.detail()
             )),
@@ -182,8 +182,9 @@ pub(super) fn refusal(error: Error) -> Failure {
         return Failure::of_receipt(error);
     }
     Failure::Alarm(match error.reason() == Some(Reason::OtherQuestion) {
-        true => error
-            .note("give the same options as for `prove`, or request the answer to your question"),
+        true => {
+            error.note("give the same options as for `prove`, or request a proof of your query")
+        }
         false => error,
     })
 }

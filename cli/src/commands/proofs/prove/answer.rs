@@ -32,10 +32,10 @@ pub struct Asked {
     /// Prove the count and the sum of this field
     #[arg(long, value_name = "FIELD", requires = "filter", conflicts_with = "key")]
     sum: Option<String>,
-    /// Answer as of this position in the log
+    /// Prove the result as of this position in the log
     #[arg(long, value_name = "SEQ", requires = "question")]
     as_of_seq: Option<u64>,
-    /// Answer from the last statement that witnesses have cosigned, or else the last one; this writes nothing
+    /// Use the last statement that witnesses have cosigned, or else the last one; this writes nothing
     #[arg(long, requires = "question")]
     last: bool,
 }
@@ -55,7 +55,7 @@ impl Prove {
         output: &mut Output,
     ) -> Outcome {
         if out.is_none() && output.is_terminal() {
-            return Err(Error::invalid("an answer is binary and cannot be shown in a terminal: write it to a file with -o FILE").into());
+            return Err(Error::invalid("a completeness proof is binary and cannot be shown in a terminal: write it to a file with -o FILE").into());
         }
         let Asked { history, totals, as_of_seq, last, .. } = self.question;
         let filter = match &self.question.filter {
@@ -92,7 +92,10 @@ impl Prove {
         let answer = cli.signed_now(already, is_stale, prove)?;
         let Some(path) = out else { return Ok(output.raw(&answer)?) };
         files::write(path, &answer)?;
-        note(cli.output, &format!("the answer, {} bytes, is in {}", answer.len(), path.display()));
+        note(
+            cli.output,
+            &format!("the completeness proof, {} bytes, is in {}", answer.len(), path.display()),
+        );
         Ok(())
     }
 }

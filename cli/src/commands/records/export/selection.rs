@@ -14,7 +14,7 @@ pub struct Selection {
     /// Only records that match this JSON object
     #[arg(long, value_name = "JSON")]
     filter: Option<String>,
-    /// Only the newest revision of each key, without ended records
+    /// Only the newest revision of each key, without soft-deleted records
     #[arg(long, conflicts_with = "skip_damaged")]
     newest: bool,
     #[command(flatten)]

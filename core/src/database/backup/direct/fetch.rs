@@ -86,7 +86,7 @@ impl Options {
             self.check_partial(state.partial.as_ref(), state.time_us, complete_us)?;
             match self.restored_nodes.is_some() && state.described().is_empty() {
                 true => Err(Error::invalid(format!(
-                    "the backup in {address} has no collections in further groups; restore it without --nodes"
+                    "the backup in {address} has no collections in shards; restore it without --nodes"
                 ))),
                 false => Ok(()),
             }

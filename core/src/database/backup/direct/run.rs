@@ -54,7 +54,7 @@ impl Leaders for Database {
         self.scope().check_one_group("backed up")?;
         let cut = Cut::everywhere(&self.shard)?;
         if cut.state.groups().is_some() {
-            let detail = "the database has further groups, which only its cluster can back up";
+            let detail = "the database has shards, which only its cluster can back up";
             return Err(Error::new(Code::PreconditionFailed, detail));
         }
         let collections = Original::all_of(&self.shard, &cut)?.into_iter().map(|it| (0, it));

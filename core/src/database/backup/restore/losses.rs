@@ -94,7 +94,7 @@ impl Losses {
             None => Error::new(Code::PreconditionFailed, summary).note("--partial accepts this"),
             // The opening can correct a single byte.
             Some(cause) if lacks.is_empty() => cause.note(format!(
-                "{restored}, and all its records could be read. Check it with `blockdb verify`, and back up to a new place"
+                "{restored}, and all its records could be read. Check it with `blockdb verify`, and back up to a new destination"
             )),
             Some(cause) if self.has_holes => cause.note(summary).note(
                 "a key whose last revision is lost shows an earlier one. A database with such holes cannot be backed up, so use `export \
