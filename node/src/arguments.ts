@@ -64,18 +64,21 @@ function shown(value: unknown): string {
 
 /** Throws if an option is unknown to the operation, or has the wrong type. */
 export function checkOptions(options: object | undefined, ...known: string[]): void {
-  if (options !== undefined && (typeof options !== 'object' || Array.isArray(options))) {
+  // `false` is the result of `condition && { … }`.
+  if (options === undefined || (options as unknown) === false) return
+  if (typeof options !== 'object' || Array.isArray(options)) {
     const example = known.length > 0 ? `, such as { ${known[0]}: … }` : ''
     throw invalid(`options must be an object${example}; got ${shown(options)}`)
   }
   for (const name in options) {
+    const value = (options as { [name: string]: unknown })[name]
+    if (value === undefined || value === null) continue
     if (!known.includes(name) && name !== 'signal' && name !== 'timeoutMs') {
       const all = known.join(', ') || 'signal, timeoutMs'
       throw invalid(`there is no option ${JSON.stringify(name)}; options are ${all}`)
     }
-    const value = (options as { [name: string]: unknown })[name]
     const kind = OPTIONS.get(name)
-    if (kind !== undefined && value !== undefined && value !== null) check(name, value, kind)
+    if (kind !== undefined) check(name, value, kind)
   }
 }
 

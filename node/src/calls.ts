@@ -5,7 +5,7 @@ import { AsyncLocalStorage } from 'node:async_hooks'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { inspect, types } from 'node:util'
 import { AbortError, BlockDBError, invalid } from './errors.js'
-import { finished, settled } from './functions.js'
+import { finished } from './functions.js'
 import { checkSource, overdue, Pieces } from './import.js'
 import {
   contentOf,
@@ -19,7 +19,6 @@ import {
 } from './line.js'
 import type { Model } from './models.js'
 import { type Handle, type Inside, native } from './native.js'
-import { remote } from './places.js'
 import type { Reader } from './reader.js'
 import type { BulkResult } from './records.js'
 import { takeSlowly } from './stream.js'
@@ -38,8 +37,6 @@ const calls = new Map<number, Call>()
 let lastId = 0
 /** The number of pending calls of each handle. */
 const pending = new WeakMap<Handle, number>()
-/** Handles with a write that was aborted or timed out. A server continues that of a transaction when it gets the lock. */
-const abandoned = new WeakSet<Handle>()
 /** An aborted call of these ends only when the engine has ended it, so that it cannot follow or lock out the caller's next call. */
 const WRITES = ['insert', 'put', 'run', 'restore', 'repair']
 /** How long `close` waits for started writes if none of them ends, for example because of a lock. */
@@ -90,7 +87,6 @@ function send(handle: Handle, request: Written, options?: Waiting, isWrite = fal
     const abort = () => {
       const end = () => call.reject(new AbortError(signal as AbortSignal))
       if (!isWrite) return end()
-      abandoned.add(handle)
       call.resolve = end
       underWay.stop()
     }
@@ -101,10 +97,8 @@ function send(handle: Handle, request: Written, options?: Waiting, isWrite = fal
     // Node fires a timer of more than 24 days at once.
     if (timeoutMs !== undefined && timeoutMs < 2 ** 31) {
       const detail = `no answer within ${timeoutMs} ms; a write may have happened`
-      timer = setTimeout(() => {
-        if (isWrite) abandoned.add(handle)
-        call.reject(new BlockDBError('timeout', detail, { retryable: true }))
-      }, timeoutMs)
+      const expire = () => call.reject(new BlockDBError('timeout', detail, { retryable: true }))
+      timer = setTimeout(expire, timeoutMs)
     }
   })
 }
@@ -123,14 +117,6 @@ async function finishStarted(handle: Handle): Promise<void> {
 function carryOut({ handle, operation, collection, with: args, options }: Request) {
   if (operation === 'close' && pending.get(handle)) {
     return finishStarted(handle).then(() => send(handle, written(operation)))
-  }
-  if (operation === 'commit' && abandoned.has(handle) && remote.has(handle)) {
-    return send(handle, written('rollback')).then(() => {
-      throw invalid(
-        'a write of the transaction was aborted or timed out, and the server may still execute ' +
-          'it, so nothing was committed; run the transaction again',
-      )
-    })
   }
   return send(handle, written(operation, collection, args?.()), options, WRITES.includes(operation))
 }
@@ -334,7 +320,7 @@ async function insertMany(
   model?: Model<object, unknown>,
 ): Promise<BulkResult> {
   checkSource(source, Symbol.iterator, Symbol.asyncIterator)
-  const { signal } = asked.options ?? {}
+  const { signal, timeoutMs } = asked.options ?? {}
   // The caller may empty its batch as soon as the call has started.
   const items =
     Array.isArray(source) || types.isSet(source) || types.isMap(source) ? [...source] : source
@@ -342,7 +328,7 @@ async function insertMany(
   const handle = await hold(asked, itself)
   const give = async (request: Written) => {
     try {
-      return contentOf((await send(handle, request, { signal } as Waiting)) as Buffer)
+      return contentOf((await send(handle, request, { signal, timeoutMs })) as Buffer)
     } catch (error) {
       throw pieces.explain(error)
     }
@@ -420,7 +406,7 @@ export const line: Line<'async'> = {
   insertMany,
   transact: (begin, body) =>
     attempts(begin, async tx => {
-      const value = await settled(await within(tx, body))
+      const value = finished(await within(tx, body), body, 'async')
       if (pending.get(tx.handle)) {
         throw invalid(
           'the function returned while calls of its transaction were running, so nothing was ' +
@@ -435,7 +421,7 @@ export const line: Line<'async'> = {
       const found = await steps.read(tx)
       const document = await within(tx, async () => {
         const { result, settle } = steps.change(found)
-        return settle(finished(await result))
+        return settle(await result)
       })
       await steps.write(tx, document)
       return steps.end(tx)

@@ -34,7 +34,7 @@ import {
 } from './line.js'
 import { line as direct } from './direct.js'
 import { BlockDBError, invalid } from './errors.js'
-import { settling } from './functions.js'
+import { checkSync, settling } from './functions.js'
 import {
   type AgainstReport,
   type BlockInfo,
@@ -250,13 +250,14 @@ export class Collection<D extends object = Document, M extends Mode = 'async', I
       read: tx => {
         checkOptions(options, 'default', 'expect')
         checkChange(change)
+        if ((this.#line as unknown) === direct) checkSync(change)
         return own(tx).get(key, { ...waiting, forUpdate: true })
       },
       change: found => {
         const document = found?.document ?? structuredClone(initial)
         if (document === undefined)
           throw new BlockDBError('not_found', `there is no key "${key}" in "${this.name}"`)
-        const settle = settling(document)
+        const settle = settling(document, change)
         return { result: change(document), settle }
       },
       write: (tx, document) => own(tx).put(key, document, { ...waiting, expect } as Waiting),
@@ -290,17 +291,16 @@ export class Collection<D extends object = Document, M extends Mode = 'async', I
    * Inserts many documents, or pairs of key and document, in batches. Each batch is committed atomically. The first
    * rejected item ends the insert, and nothing of its batch is stored. With `onError: 'skip'`, rejected items are
    * skipped. If `items` throws an error, the items that precede it are inserted. Without `batch`, the items of a slow
-   * stream are stored within a second.
+   * stream are stored within a second. `timeoutMs` limits each wait for the database, and not the whole call.
    */
   insertMany(
     items: Source<M, D | I | readonly [key: string | undefined, document: D | I]>,
-    options: { batch?: number; onError?: 'stop' | 'skip' } & Pick<Waiting, 'signal'> = {},
+    options: { batch?: number; onError?: 'stop' | 'skip' } & Waiting = {},
   ): Answer<M, BulkResult> {
     const request = this.#request(
       'insert_many',
       () => {
         checkOptions(options, 'batch', 'onError')
-        if ('timeoutMs' in options) throw invalid('insertMany has no timeoutMs; use signal')
         const { onError = 'stop' } = options
         if (onError !== 'stop' && onError !== 'skip')
           throw invalid("onError must be 'stop' or 'skip'")
@@ -451,7 +451,7 @@ export class Collection<D extends object = Document, M extends Mode = 'async', I
    * ```
    */
   aggregate(options: AggregateOptions<D> & Waiting = {}): Answer<M, Group[]> {
-    const args = () => aggregateArguments(options, arguments.length)
+    const args = () => aggregateArguments(options, arguments[1])
     return this.#ask('aggregate', readGroups, args, options)
   }
 

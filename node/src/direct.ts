@@ -2,7 +2,7 @@
 
 import { inspect } from 'node:util'
 import { BlockDBError, invalid } from './errors.js'
-import { finished } from './functions.js'
+import { checkSync, finished } from './functions.js'
 import { checkSource, overdue, Pieces } from './import.js'
 import { contentOf, FIRST_PAGE, type Line, readPage, type Request, written } from './line.js'
 import type { Model } from './models.js'
@@ -214,7 +214,8 @@ export const line: Line<'sync'> = {
   insertMany,
   transact: (begin, body) =>
     attempts(begin, tx => {
-      const value = finished(within(tx, body))
+      checkSync(body)
+      const value = finished(within(tx, body), body, 'sync')
       tx.commit()
       return value
     }),
@@ -222,7 +223,7 @@ export const line: Line<'sync'> = {
     attempts(begin, tx => {
       const found = steps.read(tx)
       const { result, settle } = within(tx, () => steps.change(found))
-      steps.write(tx, settle(finished(result)))
+      steps.write(tx, settle(result))
       return steps.end(tx)
     }),
   getOrInsert: (get, insert) => {

@@ -1,43 +1,58 @@
 // Checks what the caller's functions of `transaction` and `update` have returned.
 
-import { isDeepStrictEqual, types } from 'node:util'
+import { inspect, types } from 'node:util'
 import { invalid } from './errors.js'
-import { asStored } from './models.js'
+import type { Mode } from './line.js'
 
-/** Refuses a promise or a generator. Their code would go on after the commit, which would store a part of its writes. */
-export function finished<T>(result: T): T {
-  if (types.isGeneratorObject(result)) {
-    throw invalid('the function returned a generator, whose code would run after the commit')
-  }
-  if (Array.isArray(result) && result.some(types.isPromise)) {
-    // Their further calls fail because of the rollback. The caller gets the reason instead.
-    void Promise.allSettled(result)
-    throw invalid(
-      'the function returned an array of promises, so nothing was committed; await Promise.all of it',
-    )
-  }
-  const { then } = (result ?? {}) as Partial<PromiseLike<unknown>>
-  if (typeof then !== 'function') return result
-  // Its further calls fail because of the rollback. The caller gets the reason instead.
-  then.call(result, undefined, () => {})
+/** Refuses an async function in `blockdb/sync`. */
+export function checkSync(given: unknown): void {
+  if (!types.isAsyncFunction(given)) return
   throw invalid(
-    'blockdb/sync cannot wait for an async function, so nothing was committed; remove async and ' +
-      "await, or import from 'blockdb'",
+    "blockdb/sync cannot wait for an async function; remove async and await, or import from 'blockdb'",
   )
 }
 
-/** Like `finished`, but accepts an array whose promises are all fulfilled. Throws the error of a rejected one. */
-export async function settled<T>(result: T): Promise<T> {
-  const promises: unknown[] = Array.isArray(result) ? result.filter(types.isPromise) : []
-  // A promise that has already ended wins the race.
-  const running = Symbol()
-  const states = await Promise.all(promises.map(each => Promise.race([each, running])))
-  return promises.length > 0 && !states.includes(running) ? result : finished(result)
+/** Refuses a result of `body` whose remaining code can use the transaction. The commit would store a part of its writes. */
+export function finished<T>(result: T, body: Function, mode: Mode): T {
+  // Only an async function can have seen the error of a rejected promise.
+  const state = mode === 'sync' ? /^[^{]*{\s*<(pending|rejected)>/ : /^[^{]*{\s*<pending>/
+  const isOpen = (it: any) =>
+    types.isPromise(it)
+      ? state.test(inspect(it, { depth: 0 }))
+      : it === result && (types.isGeneratorObject(it) || typeof it?.then === 'function')
+  const open = (Array.isArray(result) ? result : [result]).filter(isOpen)
+  if (open.length === 0 || !mayPassOn(body)) return result
+  // Their further calls fail because of the rollback. The caller gets the reason instead.
+  void Promise.allSettled(open.filter(types.isPromise))
+  throw invalid(
+    'the function returned a promise or a generator that may use the transaction after the commit, ' +
+      'so nothing was committed; finish it first, or put it into an object if it does not use it',
+  )
 }
 
-/** Returns the function that makes the document of an update from the result of the caller's function. */
-export function settling<D extends object>(argument: D): (result: D | void) => D {
-  const before = snapshot(argument)
+/**
+ * Whether other code can get the transaction of `body`. A promise does not show its code, so this reads the source. It is
+ * false only if the function calls the methods of its collections itself, and names them nowhere else.
+ */
+function mayPassOn(body: Function): boolean {
+  const [, tx, code] = /^[\w\s]*?\(?(\w+)(?:\)\s*(?={)|\)?\s*=>)(.*)/s.exec(String(body)) ?? []
+  if (code === undefined) return true
+  const taken = String.raw`\.collection\([^()]*\)`
+  const declared = new RegExp(String.raw`(?:const|let) (\w+) ?= ?${tx}${taken}(?!\s*\.)`, 'g')
+  const names = [tx, 'arguments', ...Array.from(code.matchAll(declared), it => it[1])].join('|')
+  const called = new RegExp(String.raw`\b(?:${names})(?:${taken})?\s*\.(?!collection)\w+\(`, 'g')
+  // An inner function can run later.
+  const inner = code.search(/=>|\b(function|async)\b|$/)
+  const rest = code.slice(0, inner).replace(declared, ' ').replace(called, ' ') + code.slice(inner)
+  return new RegExp(String.raw`\b(?:${names})\b`).test(rest)
+}
+
+/** A function whose result is an assignment. `it => (it.tags ??= {})` changes nothing if the field exists. */
+const ASSIGNS = /^[^{]*=>[^{]*[^=!<>{]=[^=>]/
+
+/** Returns the function that makes the document of an update from the result of `change`. */
+export function settling<D extends object>(argument: D, change: Function): (result: D | void) => D {
+  const before = partsOf(argument)
   return result => {
     if (result === undefined || result === argument) return argument
     if (typeof result !== 'object' || result === null) {
@@ -45,29 +60,24 @@ export function settling<D extends object>(argument: D): (result: D | void) => D
         `the function of update must return a document or nothing, got ${typeof result}`,
       )
     }
-    if (isDeepStrictEqual(snapshot(argument), before)) {
-      if (!Object.values(argument).includes(result)) return result
-      throw invalid(
-        'the function of update returned a field of its argument, which would replace the whole ' +
-          'document; return the argument, nothing, or a copy of the field',
-      )
-    }
-    // A changed copy has all fields of the argument, and is not the value of one.
-    const values = [...Object.values(before ?? {}), ...Object.values(argument)]
-    const isPart = values.some(value => isDeepStrictEqual(value, result))
-    if (!isPart && Object.keys(argument).every(name => name in result)) return result
+    const after = partsOf(argument)
+    if (!before.includes(result) && !after.includes(result)) return result
+    const isUnchanged = after.length === before.length && after.every((it, at) => it === before[at])
+    if (isUnchanged && !ASSIGNS.test(String(change))) return result
     throw invalid(
-      'the function of update changed its argument and returned another object, which would ' +
-        'replace the whole document; return the argument, or nothing: it => { it.a = b }',
+      'the function of update changed its argument and returned a part of it, which would replace ' +
+        'the whole document; return the argument, a copy of the part, or nothing: it => { it.a = b }',
     )
   }
 }
 
-/** A copy of a document. `undefined` if it has values that cannot be stored, which the function may still replace. */
-function snapshot(document: object): object | undefined {
-  try {
-    return asStored(document) as object
-  } catch {
-    return undefined
+/** A document and its values at all levels. */
+function partsOf(document: object): unknown[] {
+  const [parts, seen] = [[document] as unknown[], new Set()]
+  for (const part of parts) {
+    if (typeof part !== 'object' || !part || ArrayBuffer.isView(part) || seen.has(part)) continue
+    seen.add(part)
+    for (const value of Object.values(part)) parts.push(value)
   }
+  return parts
 }

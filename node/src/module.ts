@@ -9,7 +9,6 @@ import { checkOptions, textOf, wholeOf } from './arguments.js'
 import { type Answer, type Line, type Mode, type Waiting } from './line.js'
 import { line as direct } from './direct.js'
 import { root } from './native.js'
-import { noteFolder, noteServers, remote } from './places.js'
 import { placeOf } from './queries.js'
 import type { Checked as Verified, CheckOptions as Requirements } from './receipt.js'
 import { type Document, readRecord, type Record } from './records.js'
@@ -94,8 +93,6 @@ export function openOn<M extends Mode>(
     // This does not block, because the database is already open.
     const recovery = direct.ask({ handle, operation: 'recovery' }, readInfo<Recovery | null>)
     for (const warning of recovery?.warnings ?? []) process.emitWarning(warning, 'RecoveryWarning')
-    noteFolder(handle, path)
-    if (options.shared) remote.add(handle)
     return new Database(line, handle, recovery)
   })
 }
@@ -113,11 +110,7 @@ export function connectOn(
     return [String(urls), timeoutMs, verifierKey, state, token, ca, reads]
   }
   const request = { handle: root, operation: 'connect', with: args, options: { signal } as Waiting }
-  return line.hold(request, handle => {
-    noteServers(handle, String(urls))
-    remote.add(handle)
-    return new Database(line, handle, null)
-  })
+  return line.hold(request, handle => new Database(line, handle, null))
 }
 
 /** Which state of a backup is restored. By default it is the newest one. */

@@ -17,6 +17,8 @@ export interface Handle {
    * whose functions make the request.
    */
   send(port: Port, id: number, bytes: Buffer, length: number, inside: Inside): { stop(): void }
+  /** Whether both are handles of one database. It sends no request. */
+  isSameDatabase(other: Handle): boolean
   /** Releases the native object immediately. */
   release(): void
 }

@@ -187,9 +187,9 @@ export interface Group {
   distinct?: Document
 }
 
-/** @internal `count` is the number of the caller's arguments. */
-export function aggregateArguments(options: AggregateOptions<any>, count: number): Argument[] {
-  if (count > 1) throw invalid('aggregate has one argument; write aggregate({ filter, by, sum })')
+/** @internal `second` is a further argument of the caller. */
+export function aggregateArguments(options: AggregateOptions<any>, second: unknown): Argument[] {
+  if (second) throw invalid('aggregate has one argument; write aggregate({ filter, by, sum })')
   const lists = ['by', 'sum', 'min', 'max', 'avg', 'distinct', 'sort'] as const
   checkOptions(options, 'filter', 'per', 'time', 'timeZone', 'limit', ...SEARCH, ...lists)
   const { filter = {}, per = null, time = null, timeZone = null, limit } = options
@@ -220,7 +220,7 @@ export function findArguments(
   options: FindOptions<any>,
   limit = options.limit,
 ): Argument[] {
-  if ((options as { cursor?: unknown }).cursor !== undefined) {
+  if ((options as { cursor?: unknown }).cursor) {
     throw invalid('only page takes a cursor; write page(filter, { limit, cursor })')
   }
   checkOptions(options, 'sort', 'fields', 'limit', ...SEARCH)

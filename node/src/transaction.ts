@@ -7,7 +7,6 @@ import { BlockDBError, invalid } from './errors.js'
 import { type CommitInfo, readInfo } from './info.js'
 import { documentOf, type Model, modelled, modelOf } from './models.js'
 import type { Handle, Inside } from './native.js'
-import { isSameDatabase, remote } from './places.js'
 import {
   type AggregateOptions,
   aggregateArguments,
@@ -43,7 +42,6 @@ export class Transaction<M extends Mode = 'async'> {
 
   /** @internal */
   constructor(line: Line<M>, handle: Handle, database: Handle) {
-    if (remote.has(database)) remote.add(handle)
     this.#database = database
     this.#line = line
     this.#handle = handle
@@ -60,16 +58,14 @@ export class Transaction<M extends Mode = 'async'> {
     given: string | Collection<any, M, any> = 'default',
     model?: Model<any, any>,
   ): TransactionCollection<any, M, any> {
-    if (
-      typeof given === 'object' &&
-      !isSameDatabase(given.database ?? this.#database, this.#database)
-    ) {
+    const [name, own] = typeof given === 'object' ? [given.name, given.model] : [given, undefined]
+    const its = (typeof given === 'object' && given.database) || this.#database
+    if (its !== this.#database && !its.isSameDatabase(this.#database)) {
       throw invalid(
-        `the collection "${given.name}" comes from another folder or address than the transaction; ` +
+        `the collection "${name}" comes from another database than the transaction; ` +
           'take both from the same database, or pass the name',
       )
     }
-    const [name, own] = typeof given === 'object' ? [given.name, given.model] : [given, undefined]
     return new TransactionCollection(
       this.#line,
       this.#handle,
@@ -249,7 +245,7 @@ export class TransactionCollection<D extends object = Document, M extends Mode =
   aggregate(options: AggregateOptions<D> & Waiting = {}): Answer<M, Group[]> {
     const request = this.#request(
       'aggregate',
-      () => aggregateArguments(options, arguments.length),
+      () => aggregateArguments(options, arguments[1]),
       options,
     )
     return this.#line.ask(request, readGroups)

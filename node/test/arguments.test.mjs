@@ -80,6 +80,14 @@ test('forms from other libraries are obeyed or refused', async t => {
   assert.deepEqual(copied.document, { name: 'Ada', n: 1, m: 2 })
 })
 
+test('arguments that ask for nothing are accepted', async t => {
+  const people = await (await database(t, blockdb)).createCollection('people')
+  await people.insertMany([['ada', {}]], { timeoutMs: 30_000 })
+  assert.equal((await people.get('ada', false)).key, 'ada')
+  assert.equal((await people.find({}, { cursor: null }).all()).length, 1)
+  assert.equal((await people.aggregate({}, undefined))[0].count, 1)
+})
+
 test('a function that is not finished commits nothing', async t => {
   const [direct, db] = [await database(t, sync), await database(t, blockdb)]
   const entries = direct.createCollection('entries', { revisions: true })

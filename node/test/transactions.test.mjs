@@ -142,7 +142,7 @@ test('a function that returns an array of promises commits nothing', async t => 
     await tx.collection(notes).insert({})
     return [1, 2].map(n => setTimeout(1).then(() => tx.collection(notes).insert({ n })))
   }
-  await assert.rejects(db.transaction(write), /array of promises/)
+  await assert.rejects(db.transaction(write), /may use the transaction/)
   assert.equal(await notes.count(), 0)
 })
 
@@ -151,17 +151,39 @@ test('a collection of another database is refused', async t => {
   const notes = await db.createCollection('notes')
   const theirs = await other.createCollection('notes')
   const write = tx => tx.collection(theirs).insert({})
-  await assert.rejects(db.transaction(write), /another folder or address/)
+  await assert.rejects(db.transaction(write), /another database/)
   assert.equal(await notes.count(), 0)
 })
 
-test('a field that an update returns does not replace the document', async t => {
+test('an update can return a field unless it changes its argument', async t => {
   const notes = await (await database(t, blockdb)).createCollection('notes', { revisions: true })
-  await notes.put('a', { n: 1, tags: {} })
-  await assert.rejects(
-    notes.update('a', it => (it.tags ??= {})),
-    /returned a field/,
-  )
+  await notes.put('a', { draft: { n: 1, tags: {}, cards: [{}] } })
+  assert.equal((await notes.update('a', it => it.draft)).document.n, 1)
+  for (const change of [it => (it.tags ??= {}), it => it.cards.pop()]) {
+    await assert.rejects(notes.update('a', change), /returned a part/)
+  }
+  assert.deepEqual((await notes.update('a', it => ({ m: ++it.n }))).document, { m: 2 })
+})
+
+test('a function can hand a pending promise to its caller', async t => {
+  const [direct, db] = [await database(t, sync), await database(t, blockdb)]
+  const entries = direct.createCollection('entries')
+  const later = direct.transaction(tx => {
+    const own = tx.collection('entries')
+    return setTimeout(5, own.insert({}, { key: 'a' }))
+  })
+  assert.deepEqual([entries.count(), await later], [1, 'a'])
+  const credit = tx => setTimeout(5).then(() => tx.collection('entries').insert({}))
+  const pay = tx => (tx.collection('entries').insert({}), credit(tx))
+  assert.throws(() => direct.transaction(pay), /may use the transaction/)
+  assert.equal(entries.count(), 1)
+
+  const notes = await db.createCollection('notes')
+  const [sent] = await db.transaction(async tx => {
+    const key = await tx.collection(notes).insert({}, { key: 'b' })
+    return [setTimeout(5, key)]
+  })
+  assert.deepEqual([await notes.count(), await sent], [1, 'b'])
 })
 
 test('a collection of another handle of the same database is accepted', async t => {
@@ -170,7 +192,7 @@ test('a collection of another handle of the same database is accepted', async t 
   after(t, stop)
   const pairs = [
     [await blockdb.open(path), await blockdb.open(`${path}/.`)],
-    [await blockdb.connect(url), await blockdb.connect([`${url}/`])],
+    [await blockdb.connect(url), await blockdb.connect(url.replace('127.0.0.1', 'localhost'))],
   ]
   for (const db of pairs.flat()) after(t, () => db.close())
   for (const [db, other] of pairs) {
@@ -181,7 +203,7 @@ test('a collection of another handle of the same database is accepted', async t 
   }
 })
 
-test('a function can return fulfilled promises, and a rejected one commits nothing', async t => {
+test('a function can return promises that have ended', async t => {
   const db = await database(t, blockdb)
   const notes = await db.createCollection('notes')
   const write = keys => async tx => {
@@ -190,8 +212,10 @@ test('a function can return fulfilled promises, and a rejected one commits nothi
     return inserts
   }
   assert.deepEqual(await Promise.all(await db.transaction(write(['a', 'b']))), ['a', 'b'])
-  await assert.rejects(db.transaction(write(['c', 'a'])), { code: 'duplicate_key' })
-  assert.equal(await notes.count(), 2)
+  await assert.rejects(Promise.all(await db.transaction(write(['c', 'a']))), {
+    code: 'duplicate_key',
+  })
+  assert.equal(await notes.count(), 3)
 })
 
 test('a write that was given up while it waited for a lock is not committed', async t => {

@@ -58,6 +58,12 @@ def test_a_wrong_argument_is_also_the_error_that_python_has_for_it(events: Any) 
         events.due(-1)
 
 
+def test_a_mapping_is_accepted_if_only_its_keys_matter(events: Any) -> None:
+    assert [each.key for each in events.get_many({"e-1": 0})] == ["e-1"]
+    found = events.find(sort={"amount_cents": 1}, fields={"user": True})
+    assert [each.document for each in found] == [{"user": "u2"}, {"user": "u1"}]
+
+
 def test_the_largest_number_is_a_valid_argument(events: blockdb.Collection) -> None:
     with pytest.raises(blockdb.NotFound):
         events.block(2**64 - 1)
@@ -83,7 +89,7 @@ def test_a_function_that_has_not_run_commits_nothing(db: blockdb.Database) -> No
         return (tx["default"].insert({"credit": n}) for n in (2, 3))
 
     for function in (later, lazy):
-        with pytest.raises(blockdb.InvalidArgument, match="would run after the commit"):
+        with pytest.raises(blockdb.InvalidArgument, match="use the transaction after the commit"):
             db.transaction(function)
     assert not db.collections() or db["default"].count() == 0
 

@@ -226,9 +226,16 @@ def test_the_values_of_a_subclass_are_not_lost_in_silence(db: blockdb.Database) 
     orders = db.collection("default", Order)
     with pytest.raises(blockdb.InvalidArgument, match="payments.a.0: a Card .* without number"):
         orders.insert(Order(payments={"a": [card]}))
-    with pytest.raises(blockdb.InvalidArgument, match="the document: a Card .* without number"):
-        db.collection("default", Payment).insert(card)
+    assert db.collection("default", Payment).insert(card)["number"] == "4711"
     assert dict(orders.insert(Order(cache=card))) == {"payments": {}}
+
+
+def test_a_subclass_without_further_fields_is_accepted_in_a_field(db: blockdb.Database) -> None:
+    class Entered(Payment):
+        pass
+
+    refund = db.collection("default", Refund).insert(Refund(Entered(user="ada", cents=5)))
+    assert refund.document == Refund(Payment(user="ada", cents=5))
 
 
 def test_the_error_of_a_read_names_the_record(db: blockdb.Database) -> None:
@@ -262,6 +269,45 @@ def test_a_record_is_written_with_the_changes_of_its_document(db: blockdb.Databa
         members.put("ada", record)
 
 
+def test_a_handle_without_a_model_writes_the_changes_of_a_record(db: blockdb.Database) -> None:
+    plain = db.create_collection("payments", revisions=True)
+    plain.put("p-1", {"user": "ada", "cents": 5, "city": "Oslo"})
+    record = db.collection("payments", Payment)["p-1"]
+    assert record.document.cents == 5
+    assert plain.put("same", record).document == {"user": "ada", "cents": 5, "city": "Oslo"}
+    record.document.cents = 7
+    plain.put("put", record)
+    plain.insert_many([("bulk", record)])
+    plain.insert(record, "insert")
+    db.transaction(lambda tx: tx["payments"].insert(record, "transaction"))
+    db.run([{"op": "insert", "collection": "payments", "document": record}])
+    assert plain.count({"cents": 7, "city": "Oslo"}) == 5
+    assert plain.insert({"of": [record]})["of"][0]["cents"] == 7
+    orders: Any = db.collection("default", Order)
+    assert orders.insert({"payments": {"a": [record]}}).document.payments["a"][0].cents == 7
+    record.document.cents = -1
+    with pytest.raises(blockdb.InvalidArgument, match="greater than 0"):
+        plain.put("put", record)
+
+
+def test_a_route_without_a_return_type_sends_what_the_model_has(db: blockdb.Database) -> None:
+    # FastAPI passes the result of such a route to this function.
+    from fastapi.encoders import jsonable_encoder
+
+    payment = {"user": "ada", "cents": 5, "note": None}
+    stored = {"payments": {"a": [{**payment, "pin": 1}]}, "cache": payment, "password": "made-up"}
+    plain = db["default"].insert(stored, "o-1")
+    record = db.collection("default", Order)["o-1"]
+    assert jsonable_encoder([record]) == [{"payments": {"a": [payment]}}]
+    assert jsonable_encoder(record, exclude={"payments"}) == {}
+    assert dict(record) == jsonable_encoder(plain) == stored
+    assert not hasattr(record, "__dict__")
+    db["default"].insert({"net": "1.10", "tax": 0, "password": "made-up"}, "i-1")
+    assert jsonable_encoder(db.collection("default", Invoice)["i-1"]) == {"net": "1.10", "tax": 0}
+    db["default"].insert({"user": "ada", "password": "made-up"}, "unreadable")
+    assert jsonable_encoder(db.collection("default", Payment)["unreadable"]) == {"user": "ada"}
+
+
 def test_pydantic_writes_only_the_fields_of_the_model_of_a_record(db: blockdb.Database) -> None:
     db.create_collection("members").insert({"userId": 1, "password": "secret"}, key="ada")
     record = db.collection("members", Member)["ada"]
@@ -283,8 +329,10 @@ def test_a_query_warns_of_a_name_that_is_stored_as_an_alias(db: blockdb.Database
             lambda: tx[members].find({"user_id": 1}),
         ]
         for query in queries:
-            with pytest.warns(blockdb.QueryWarning, match="stores 'user_id' as 'userId'"):
+            # The engine can report the name too.
+            with pytest.warns(blockdb.QueryWarning, match="userId") as caught:
                 query()
+            assert "stores 'user_id' as 'userId'" in str(caught[0].message)
 
 
 Money = NewType("Money", Decimal)

@@ -301,12 +301,15 @@ def test_a_lazy_result_is_refused(db: blockdb.Database, accounts: blockdb.Collec
 
 
 def test_a_collection_of_another_database_is_refused(
-    db: blockdb.Database, accounts: blockdb.Collection
+    db: blockdb.Database, accounts: blockdb.Collection, tmp_path: Path, server: Server
 ) -> None:
-    with blockdb.open(":memory:") as other, db.transaction() as tx:
-        theirs = other.create_collection("accounts")
-        with pytest.raises(blockdb.InvalidArgument, match="another folder or address"):
-            tx[theirs].insert({})
+    db.backup(tmp_path / "backup")
+    blockdb.restore(tmp_path / "backup", tmp_path / "copy")
+    others = [blockdb.open(":memory:"), blockdb.open(tmp_path / "copy")]
+    for other in [*others, blockdb.connect(server.url)]:
+        with other, db.transaction() as tx:
+            with pytest.raises(blockdb.InvalidArgument, match="another database"):
+                tx[other["accounts"]].insert({})
     assert accounts.count() == 1
 
 
@@ -354,34 +357,42 @@ def test_an_awaited_transaction_commits_no_part(refusal: str) -> None:
     asyncio.run(run())
 
 
-def test_a_field_that_an_update_returns_does_not_replace_the_document(
+def test_an_update_can_return_a_field_unless_it_changes_its_argument(
     accounts: blockdb.Collection,
 ) -> None:
-    accounts.put("ada", {"cents": 1, "limits": {}})
-    with pytest.raises(blockdb.InvalidArgument, match="returned a field"):
-        accounts.update("ada", lambda it: it.setdefault("limits", {}))
+    accounts.put("ada", {"draft": {"first": "Ada", "last": "King", "cards": [{"n": 1}]}})
+    assert accounts.update("ada", lambda it: it["draft"])["first"] == "Ada"
+    with pytest.raises(blockdb.InvalidArgument, match="returned a part"):
+        accounts.update("ada", lambda it: it["cards"].pop())
+    renamed = accounts.update("ada", lambda it: {"name": {"first": it.pop("first")}})
+    assert renamed.document == {"name": {"first": "Ada"}}
+    with pytest.raises(blockdb.InvalidArgument, match="returned a part"):
+        accounts.update("ada", lambda it: it.setdefault("name", {}))
 
 
-def test_no_part_of_a_failed_insert_many_is_committed(
+def test_a_transaction_continues_after_a_failed_insert_many(
     db: blockdb.Database, accounts: blockdb.Collection
 ) -> None:
-    with pytest.raises(blockdb.InvalidArgument, match="rolled back"), db.transaction() as tx:
-        with pytest.raises(blockdb.DuplicateKey):
-            tx[accounts].insert_many([("bob", {}), ("ada", {})])
-    assert accounts.count() == 1
+    items: Iterator[tuple[str, dict[str, int]]] = ((key, {}) for key in ("bob", "ada", "eve"))
+    with db.transaction() as tx:
+        with pytest.raises(blockdb.DuplicateKey) as raised:
+            tx[accounts].insert_many(items)
+        assert vars(raised.value)["__notes__"][-1].endswith("before this error: 1")
+        tx[accounts].insert_many(items)
+    assert accounts.count() == 3
 
 
-def test_no_part_of_a_failed_awaited_insert_many_is_committed() -> None:
+def test_an_awaited_transaction_continues_after_a_failed_insert_many() -> None:
     async def fill(tx: aio.Transaction) -> None:
-        with pytest.raises(blockdb.DuplicateKey):
+        with pytest.raises(blockdb.DuplicateKey) as raised:
             await tx["accounts"].insert_many([("ada", {"n": 1}), ("ada", {"n": 2})])
+        assert vars(raised.value)["__notes__"][-1].endswith("before this error: 1")
 
     async def run() -> None:
         async with aio.open(":memory:") as db:
             accounts = await db.create_collection("accounts")
-            with pytest.raises(blockdb.InvalidArgument, match="rolled back"):
-                await db.transaction(fill)
-            assert await accounts.count() == 0
+            await db.transaction(fill)
+            assert await accounts.count() == 1
 
     asyncio.run(run())
 
@@ -399,6 +410,9 @@ def test_a_collection_of_another_handle_of_the_database_is_accepted(
             with db.transaction() as tx:
                 tx[notes].insert({})
             assert notes.count() == 1
+    with blockdb.connect(server.url) as db, db.transaction() as tx:
+        with blockdb.open(tmp_path / "data", read_only=True) as files:
+            assert tx[files["notes"]].count() == 1
 
 
 def test_a_lazy_result_without_the_transaction_is_returned(
@@ -430,17 +444,25 @@ def test_awaited_work_that_is_complete_at_the_commit_is_accepted() -> None:
     asyncio.run(run())
 
 
-def test_no_part_of_an_interrupted_insert_many_is_committed(
+def test_a_function_can_hand_unfinished_work_to_its_caller(
     db: blockdb.Database, accounts: blockdb.Collection
 ) -> None:
-    def items() -> Iterator[dict[str, int]]:
-        yield {"cents": 1}
-        raise KeyboardInterrupt
+    def keys(tx: blockdb.Transaction) -> Iterator[str]:
+        return (key.upper() for key in tx[accounts].insert_many([("bob", {})]))
 
-    with pytest.raises(blockdb.InvalidArgument, match="rolled back"), db.transaction() as tx:
-        with pytest.raises(KeyboardInterrupt):
-            tx[accounts].insert_many(items())
-    assert accounts.count() == 1
+    async def pay(tx: aio.Transaction) -> list[Awaitable[object]]:
+        key = await tx["notes"].insert({}, "a")
+        return [asyncio.gather(asyncio.sleep(0.01, key)), asyncio.shield(asyncio.sleep(0.01, key))]
+
+    async def run() -> None:
+        assert await db.transaction(lambda tx: asyncio.sleep(0, tx[accounts].insert({}, "eve")))
+        async with aio.open(":memory:") as other:
+            await other.create_collection("notes")
+            assert await asyncio.gather(*await other.transaction(pay)) == [["a"], "a"]
+
+    assert list(db.transaction(keys)) == ["BOB"]
+    asyncio.run(run())
+    assert accounts.count() == 3
 
 
 def test_a_lazy_result_can_find_the_transaction_in_a_context_variable(

@@ -88,6 +88,15 @@ impl Handle {
         Stop(inside.0.clone().within(|| Calls::shared().start(act, done)))
     }
 
+    /// Whether both are handles of one database.
+    #[napi]
+    pub fn is_same_database(&self, other: &Handle) -> bool {
+        match (&*self.0, &*other.0) {
+            (Resource::Database(own), Resource::Database(its)) => own.is_same_database(its),
+            _ => false,
+        }
+    }
+
     /// Releases the native object without waiting for JavaScript's garbage collector.
     #[napi]
     pub fn release(&mut self) {

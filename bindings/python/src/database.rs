@@ -276,6 +276,11 @@ impl Database {
         Ok(Collection::new(self.0.get().or_raise(py)?, name.0, Model::new(model)))
     }
 
+    /// A forked process compares the handles of its parent, because its own may not have connected yet.
+    fn is_same(&self, other: &Bound<'_, Database>) -> bool {
+        self.0.first().db.is_same_database(&other.get().0.first().db)
+    }
+
     /// Executes an operation by its name, such as `collection.due`. Returns the answer as JSON text.
     fn perform(
         &self,

@@ -15,6 +15,20 @@ use crate::value;
 const UNSTABLE: &str = "the model changes its own result, so each read would return other values than were stored; \
                         convert the values before you write them, and let the model only check them";
 
+fn models(py: Python<'_>) -> PyResult<&Bound<'_, PyModule>> {
+    static MODELS: PyOnceLock<Py<PyModule>> = PyOnceLock::new();
+    Ok(MODELS.get_or_try_init(py, || py.import("blockdb.models").map(Bound::unbind))?.bind(py))
+}
+
+/// Returns the `dict` that a write stores for a mapping. For a record, it includes the changes of its model's object.
+pub fn written<'py>(mapping: &Bound<'py, PyAny>) -> PyResult<Bound<'py, PyAny>> {
+    let py = mapping.py();
+    match mapping.cast::<Record>().is_ok_and(|record| record.get().document.get(py).is_some()) {
+        true => models(py)?.call_method1("edited", (mapping,)),
+        false => py.get_type::<PyDict>().call1((mapping,)),
+    }
+}
+
 /// The function that converts a `dict` to the type of a collection's documents, if the caller has chosen one. Native
 /// threads clone it without the interpreter.
 #[derive(Clone, Default)]
@@ -28,16 +42,14 @@ impl Model {
     /// Converts a value for a write: the model validates it, and its result is stored. Raises an error unless a read would
     /// return the same.
     pub fn document(&self, given: &Bound<'_, PyAny>) -> PyResult<Document> {
-        static MODELS: PyOnceLock<Py<PyModule>> = PyOnceLock::new();
         let py = given.py();
         let encode = |value: &Bound<'_, PyAny>| value::document(value).or_raise(py);
         let Some(convert) = &self.0 else { return encode(given) };
-        let models =
-            MODELS.get_or_try_init(py, || py.import("blockdb.models").map(Bound::unbind))?;
-        let (models, convert) = (models.bind(py), convert.bind(py));
+        let models = models(py)?;
+        let (object, convert): (Bound<'_, PyAny>, Bound<'_, PyAny>) =
+            models.call_method1("validated", (convert.bind(py), given))?.extract()?;
         let read = |document: &Document| convert.call1((value::dict(py, document)?,));
 
-        let object = models.call_method1("validated", (convert, given))?;
         let document = encode(&object)?;
         let back = read(&document)?;
         models.call_method1("refuse_lost", (&object, &back, value::dict(py, &document)?))?;
@@ -160,8 +172,8 @@ impl Record {
         let read = || {
             let blockdb::Record { collection, key, document, .. } = &self.record;
             model.call1(py, (value::dict(py, document)?,)).or_else(|error| {
-                let name = py.import("blockdb.models")?.getattr("name_record")?;
-                name.call1((error.value(py), collection, key))?;
+                let note = format!("in the record '{key}' of '{collection}'");
+                models(py)?.call_method1("add_note", (error.value(py), note))?;
                 Err(error)
             })
         };
@@ -209,7 +221,18 @@ impl Record {
     }
 
     fn keys(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
+        static DIVERT: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
+        if self.model.0.is_some() {
+            DIVERT.import(py, "blockdb._fastapi", "divert")?.call0()?;
+        }
         self.fields(py)?.call_method0(py, "keys")
+    }
+
+    /// Exists only for FastAPI.
+    #[getter]
+    fn __dict__<'py>(slf: &Bound<'py, Self>) -> PyResult<Bound<'py, PyAny>> {
+        let model = slf.get().model.0.as_deref();
+        slf.py().import("blockdb._fastapi")?.call_method1("response", (slf, model))
     }
 
     fn values(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
@@ -293,10 +316,11 @@ impl Record {
     }
 }
 
-/// Returns a document as a read would return it.
+/// Returns the fields that a write with `model` would store.
 #[pyfunction]
-pub fn as_stored(given: &Bound<'_, PyAny>) -> PyResult<value::Dict> {
-    value::document(given).map(value::Dict).or_raise(given.py())
+#[pyo3(signature = (given, model = None))]
+pub fn as_stored(given: &Bound<'_, PyAny>, model: Option<Py<PyAny>>) -> PyResult<value::Dict> {
+    Model::new(model).document(given).map(value::Dict)
 }
 
 /// The fields of a pickled record.

@@ -24,6 +24,7 @@ use pyo3::types::{
 };
 
 use crate::error::{OrRaise, raise};
+use crate::record::written;
 
 /// Converts a Python `dict` to a document.
 pub fn document(value: &Bound<'_, PyAny>) -> blockdb::Result<Document> {
@@ -161,8 +162,7 @@ impl Reader {
             return integer(value);
         }
         if value.cast::<PyMapping>().is_ok() {
-            let dict = PyDict::type_object(value.py()).call1((value,));
-            let dict = dict.map_err(|error| Refusal::new(value, error.to_string()))?;
+            let dict = written(value).map_err(|error| Refusal::new(value, error.to_string()))?;
             return self.value(&dict, depth);
         }
         let plain = match self.is_filter {

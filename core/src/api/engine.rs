@@ -38,6 +38,7 @@ use crate::api::retries::Pace;
 use crate::api::transaction::CommitInfo;
 use crate::api::trust::Trust;
 use crate::api::watch::Stopper;
+use crate::collection::CollectionId;
 use crate::collection::query::{Aggregate, Aggregation};
 use crate::database::Database;
 use crate::database::backup::BackupReport;
@@ -211,6 +212,11 @@ pub trait Engine: Debug + Send + Sync {
     /// The embedded database, for operations that need its files; `None` for a server.
     fn embedded(&self) -> Option<&Arc<Database>> {
         None
+    }
+
+    /// The id of the database, without I/O. `None` if no server has sent it yet.
+    fn database_id(&self) -> Option<CollectionId> {
+        self.embedded().map(|database| database.shard.env.root_id)
     }
 
     /// If this is a guest of a shared folder: a function that opens its files read-only.

@@ -6,7 +6,8 @@ import asyncio
 import contextvars
 import gc
 import inspect
-from types import AsyncGeneratorType, CoroutineType, GeneratorType, ModuleType
+from collections.abc import Awaitable
+from types import AsyncGeneratorType, GeneratorType, ModuleType
 from typing import cast
 
 from blockdb import _native
@@ -15,8 +16,8 @@ from blockdb.errors import InvalidArgument
 OBJECTS_MAX = 100_000
 """Code that refers to more objects is not searched further, and counts as using the transaction."""
 
-_LAZY = (CoroutineType, asyncio.Future, GeneratorType, AsyncGeneratorType, map, filter)
-_NOT_SEARCHED = (type, ModuleType, asyncio.Future, asyncio.AbstractEventLoop)
+_LAZY = (Awaitable, GeneratorType, AsyncGeneratorType, map, filter)
+_NOT_SEARCHED = (type, ModuleType, contextvars.Context, asyncio.AbstractEventLoop)
 
 
 def refuse_later_calls(result: object, transaction: _native.Transaction) -> None:
@@ -25,15 +26,13 @@ def refuse_later_calls(result: object, transaction: _native.Transaction) -> None
     lazy = [each for each in items if isinstance(each, _LAZY) and not _is_done(each)]
     if not lazy:
         return
-    # The code behind another future, such as that of `shield`, is unknown.
-    is_known = all(isinstance(it, asyncio.Task) or not asyncio.isfuture(it) for it in lazy)
     context = contextvars.copy_context().items()
     variables = [value for name, value in context if not name.name.startswith("blockdb_")]
-    if is_known and not _holds([*lazy, *variables], transaction):
+    if not _holds([*lazy, *variables], transaction):
         return
     for each in filter(inspect.iscoroutine, lazy):
         each.close()
-    advice = "await it in the function" if inspect.isawaitable(lazy[0]) else "return a list"
+    advice = "await it, with blockdb.aio" if inspect.isawaitable(lazy[0]) else "return a list"
     raise InvalidArgument(
         f"the function of a transaction returned a {type(lazy[0]).__name__}, whose code would "
         f"use the transaction after the commit; {advice}"
@@ -45,7 +44,10 @@ def _is_done(value: object) -> bool:
 
 
 def _holds(values: list[object], transaction: _native.Transaction) -> bool:
-    """Whether the values lead to the transaction, also through arguments and local variables."""
+    """Whether the values lead to the transaction, also through arguments and local variables.
+
+    The futures of `gather` and `shield` lead to their tasks.
+    """
     waiting = list(values)
     seen: set[int] = set()
     while waiting:
@@ -59,7 +61,9 @@ def _holds(values: list[object], transaction: _native.Transaction) -> bool:
         is_global = type(each) is dict and "__spec__" in each
         # `isinstance` would run the code of a proxy.
         if issubclass(type(each), asyncio.Task):
-            waiting.append(cast("asyncio.Task[object]", each).get_coro())
+            task = cast("asyncio.Task[object]", each)
+            # The current task commits, so its own variables do not count.
+            waiting += [] if task is asyncio.current_task(task.get_loop()) else [task.get_coro()]
         elif not is_global and not issubclass(type(each), _NOT_SEARCHED):
             waiting += gc.get_referents(each)
     return False

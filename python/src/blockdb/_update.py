@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import copy
-import dataclasses
 import inspect
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 from contextvars import ContextVar
@@ -14,28 +12,12 @@ from typing import Any, Generic, TypeVar
 from blockdb._native import Record
 from blockdb._types import D
 from blockdb.errors import InvalidArgument
-from blockdb.models import before_update
+from blockdb.models import before_update, stored_names
 
 _T = TypeVar("_T")
 
 _updating: ContextVar[RunningUpdates | None] = ContextVar("blockdb_updating", default=None)
 """Set in an awaited update, and in the tasks that its function starts."""
-
-
-def refuse_unfinished(result: object, call: str) -> None:
-    """Refuses a result whose code has not run yet, such as a coroutine or a generator."""
-    if inspect.isawaitable(result) or inspect.isasyncgen(result):
-        advice = "await it, in an async function with blockdb.aio"
-    elif inspect.isgenerator(result):
-        advice = "return a list"
-    else:
-        return
-    if inspect.iscoroutine(result):
-        result.close()
-    raise InvalidArgument(
-        f"the function of {call} returned a {type(result).__name__}, whose code would run "
-        f"after the commit; {advice}"
-    )
 
 
 class RunningUpdates:
@@ -80,7 +62,8 @@ class Update(Generic[D]):
         stored = None if found is None else found.document
         self.document: Any = before_update(stored, default, key, name)
         """The argument of the function, which may change it."""
-        self._before = copy.deepcopy(self.document)
+        self._before = _parts(self.document)
+        self._sets_default = False
 
     def call(self, function: Callable[[D], _T]) -> _T:
         """Calls the function. pymongo takes a dict such as `{"$set": …}` in its place."""
@@ -89,37 +72,38 @@ class Update(Generic[D]):
                 f"update needs a function, got {type(function).__name__}; "
                 'write lambda it: {**it, "n": 1}'
             )
+        # `lambda it: it.setdefault("limits", {})` changes nothing if the field exists.
+        code = getattr(function, "__code__", None)
+        self._sets_default = code is not None and "setdefault" in code.co_names
         return function(self.document)
 
     def result(self, returned: Any) -> Any:
         """Returns the document to write, given what the function has returned."""
         if returned is None or returned is self.document:
             return self.document
-        refuse_unfinished(returned, "update")
-        if self.document != self._before and not self._is_copy(returned):
+        if inspect.iscoroutine(returned):
+            returned.close()
+            raise InvalidArgument("update cannot wait for an async function; use blockdb.aio")
+        now = _parts(self.document)
+        before, after = list(map(id, self._before)), list(map(id, now))
+        if (before != after or self._sets_default) and id(returned) in before + after:
             raise InvalidArgument(
-                "the function of update changed its argument and returned another object, which "
-                "would replace the whole document; return the argument or None"
-            )
-        if isinstance(returned, Mapping) and any(
-            returned is each for each in _fields(self.document).values()
-        ):
-            raise InvalidArgument(
-                "the function of update returned a field of its argument, which would replace the "
-                "whole document; return the argument or None, or a copy of the field"
+                "the function of update changed its argument and returned a part of it, which "
+                "would replace the whole document; return the argument, None, or a copy of the part"
             )
         return returned
 
-    def _is_copy(self, returned: Any) -> bool:
-        """Whether a result has all fields of the argument, and is not the value of a field."""
-        before, after = _fields(self._before), _fields(self.document)
-        is_part = returned in [*before.values(), *after.values()]
-        return not is_part and after.keys() <= _fields(returned).keys()
 
-
-def _fields(document: Any) -> Mapping[str, Any]:
-    if isinstance(document, Mapping):
-        return document
-    if dataclasses.is_dataclass(document):
-        return {each.name: getattr(document, each.name) for each in dataclasses.fields(document)}
-    return getattr(document, "__dict__", {})
+def _parts(document: object) -> list[Any]:
+    """Returns a document and its values at all levels."""
+    parts: list[Any] = [document]
+    seen = set()
+    for each in parts:
+        if isinstance(each, (str, int, float)) or id(each) in seen:
+            continue
+        seen.add(id(each))
+        if isinstance(each, (Mapping, list, tuple)):
+            parts += each.values() if isinstance(each, Mapping) else each
+        else:
+            parts += [getattr(each, name) for name in stored_names(each) or ()]
+    return parts

@@ -12,7 +12,6 @@ from blockdb import _native, results
 from blockdb._answers import discard, read_field
 from blockdb._calls import then
 from blockdb._native import Record, flag, mapping, operands, text, texts, whole
-from blockdb._places import Places
 from blockdb._types import D
 from blockdb._update import Update
 from blockdb.errors import DuplicateKey, Erased, NotFound
@@ -40,10 +39,8 @@ class Collection(Generic[D]):
     (True, False, None)
     """
 
-    def __init__(
-        self, database: _native.Database, places: Places, name: str, model: type[D] | None = None
-    ) -> None:
-        self._database, self._places = database, places
+    def __init__(self, database: _native.Database, name: str, model: type[D] | None = None) -> None:
+        self._database = database
         self._kind, self._model = model, reader(model)
         self._native = database.collection(name, self._model)
         self.name = name
@@ -256,7 +253,7 @@ class Collection(Generic[D]):
             return tx._commit_record(self.name, key, self._model)
 
         def begin() -> Transaction:
-            return Transaction(self._database.begin(False, 30_000, 30_000), self._places)
+            return Transaction(self._database.begin(False, 30_000, 30_000), self._database)
 
         return transact(begin, change)
 

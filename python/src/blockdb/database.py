@@ -12,7 +12,6 @@ from blockdb import _folders, _native, results
 from blockdb._answers import read_field
 from blockdb._calls import then
 from blockdb._native import Record, flag, mapping, text, texts
-from blockdb._places import Places
 from blockdb._types import D
 from blockdb.collection import Collection
 from blockdb.receipts import _verified
@@ -42,9 +41,9 @@ class Database(Transfers):
     2
     """
 
-    def __init__(self, native: _native.Database, place: str, places: Places) -> None:
+    def __init__(self, native: _native.Database, place: str) -> None:
         self._native = native
-        self._place, self._places = place, places
+        self._place = place
 
     def _perform(self, operation: str, /, **arguments: Any) -> str:
         """Executes an operation of the engine on this database. Returns the answer as JSON."""
@@ -122,7 +121,7 @@ class Database(Transfers):
         >>> db.collection("events", Payment).get("e-1").document
         Payment(user='u1', amount_cents=1200)
         """
-        return Collection(self._native, self._places, name, model)
+        return Collection(self._native, name, model)
 
     def __getitem__(self, name: str) -> Collection:
         return self.collection(name)
@@ -217,7 +216,7 @@ class Database(Transfers):
     ) -> Transaction:
         """Begins a transaction. With `read_only`, it reads from a snapshot without locks."""
         begun = self._native.begin(read_only, timeout_ms, lock_timeout_ms)
-        return then(begun, lambda native: Transaction(native, self._places))
+        return then(begun, lambda native: Transaction(native, self._native))
 
     @overload
     def transaction(

@@ -57,35 +57,44 @@ def fields(value: Any) -> dict[str, Any] | None:
     return None
 
 
-def validated(read: functools.partial[Any], given: Any) -> Any:
-    """Returns a value for a write as an object of the model. `read` is a result of `reader`."""
+def validated(read: functools.partial[Any], given: Any) -> tuple[Any, Any]:
+    """Returns a value for a write as an object of the model, and the `reader` that checks it."""
     model = read.args[0]
-    if isinstance(given, _native.Record):
-        given = _changed_part(given, model)
-    if isinstance(given, model):
-        return given
-    is_for_pydantic = isinstance(given, Mapping) and hasattr(model, "model_validate")
-    return read(dict(given) if is_for_pydantic else _native.as_stored(given))
+    if not isinstance(given, model):
+        is_record = isinstance(given, _native.Record)
+        if isinstance(given, Mapping) and hasattr(model, "model_validate") and not is_record:
+            return read(_plain(dict(given))), read
+        return read(_native.as_stored(given)), read
+    own = None if type(given) is model else stored_names(given)
+    if own is None or set(own.values()) <= stored_kinds(model).keys():
+        return given, read
+    # The further fields of a subclass are stored too, for the handles that have this class.
+    read(_native.as_stored(given))
+    return given, reader(type(given))
 
 
-def _changed_part(record: _native.Record[Any], model: type[Any]) -> Any:
-    """Returns a record for a write with `model`, with the caller's changes of `record.document`."""
+def _plain(value: Any) -> Any:
+    """Replaces the records in a value. pydantic would read them without the caller's changes."""
+    if type(value) is dict:
+        return {name: _plain(each) for name, each in value.items()}
+    if type(value) is list:
+        return [_plain(each) for each in value]
+    return _native.as_stored(value) if type(value) is _native.Record else value
+
+
+def edited(record: _native.Record[Any]) -> dict[str, Any]:
+    """Returns the stored fields of a record, with the caller's changes of `record.document`."""
     unchanged = copy.copy(record)
-    try:
-        before = fields(unchanged.document)
-    except (TypeError, ValueError):
-        # The record's own model cannot read it, so the caller has no object to change.
-        return record
-    after = fields(record.document)
-    if before is None or after is None or after == before:
-        return record
+    before, after = fields(unchanged.document), fields(record.document)
+    if after == before:
+        return dict(record)
     if dict(record) != dict(unchanged):
         raise InvalidArgument(
             "the fields of the record were changed, and differ from record.document; write "
             "record.document or dict(record)"
         )
-    if type(record.document) is model:
-        return record.document
+    before = _native.as_stored(before)
+    after = _native.as_stored(record.document, reader(type(record.document)))
     # Another model may have stored fields that the record's own model lacks.
     kept = {name: each for name, each in record.items() if name in after or name not in before}
     return kept | {name: each for name, each in after.items() if before.get(name, ...) != each}
@@ -107,10 +116,10 @@ def refuse_lost(given: Any, read: Any, stored: Any, path: str = "") -> None:
     if isinstance(given, Mapping) and isinstance(read, Mapping):
         for name in given.keys() & read.keys():
             refuse_lost(given[name], read[name], stored.get(name), f"{path}{name}.")
-    elif (own := _names(given)) is not None and (kept := _names(read)) is not None:
+    elif (own := stored_names(given)) is not None and (kept := stored_names(read)) is not None:
         lost = sorted(own.keys() - kept.keys())
         # At the top, the caller has chosen the class that reads return.
-        if lost or (path and _class_of(given) is not _class_of(read)):
+        if lost or (path and not isinstance(given, _class_of(read))):
             raise InvalidArgument(
                 f"{f'field {path[:-1]}' if path else 'the document'}: a {type(given).__name__} "
                 f"would be read as a {type(read).__name__}"
@@ -128,7 +137,7 @@ def refuse_lost(given: Any, read: Any, stored: Any, path: str = "") -> None:
                 refuse_lost(*parts, f"{path}{name}.")
 
 
-def _names(value: Any) -> dict[str, str] | None:
+def stored_names(value: Any) -> dict[str, str] | None:
     """The fields that a pydantic model or a dataclass stores, each with its name in a document."""
     if hasattr(type(value), "model_dump"):
         declared = type(value).model_fields.items()
@@ -144,10 +153,8 @@ def _class_of(value: Any) -> Any:
     return getattr(value, "__pydantic_generic_metadata__", {}).get("origin") or type(value)
 
 
-def name_record(error: BaseException, collection: str, key: str) -> None:
-    """Adds the record that a model cannot read to the model's error."""
-    note = f"in the record {key!r} of {collection!r}"
-    # Python 3.10 has no `add_note`.
+def add_note(error: BaseException, note: str) -> None:
+    """Python 3.10 does not have this method."""
     vars(error).setdefault("__notes__", []).append(note)
 
 
@@ -185,7 +192,7 @@ def warn_of_aliases(model: type[Any] | None, filter: object) -> None:
 def _warn_of_alias(kind: Any, path: str) -> None:
     for name in path.split("."):
         declared = getattr(kind, "model_fields", {})
-        stored = _stored_kinds(kind)
+        stored = stored_kinds(kind)
         if name in declared and name not in stored:
             alias = declared[name].serialization_alias
             message = f"the model stores {name!r} as {alias!r}; use this name in place of it"
@@ -201,11 +208,11 @@ def sort_key(model: type[Any] | None, key: str) -> str:
     _warn_of_alias(model, path)
     kind: Any = model
     for name in path.split("."):
-        kind = _bare(_stored_kinds(kind).get(name))
+        kind = _bare(stored_kinds(kind).get(name))
     return f"{sign}$number({path})" if kind is Decimal else key
 
 
-def _stored_kinds(kind: Any) -> dict[str, Any]:
+def stored_kinds(kind: Any) -> dict[str, Any]:
     """The field types of a pydantic model or a dataclass, by their names in a document."""
     if hasattr(kind, "model_fields"):
         declared = kind.model_fields.items()

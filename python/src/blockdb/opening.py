@@ -7,7 +7,7 @@ import warnings
 from collections.abc import Mapping
 from datetime import datetime
 
-from blockdb import _folders, _native, _places, results
+from blockdb import _folders, _native, results
 from blockdb.database import Database
 
 
@@ -18,13 +18,10 @@ class RecoveryWarning(UserWarning):
 
 
 def opened(
-    native: _native.Database,
-    path: str | os.PathLike[str],
-    folder: _folders.Folder | None,
-    shared: bool,
+    native: _native.Database, path: str | os.PathLike[str], folder: _folders.Folder | None
 ) -> Database:
     """Returns a database that was opened, and warns about problems that opening has found."""
-    database = Database(native, os.fspath(path), _places.of_folder(path, shared))
+    database = Database(native, os.fspath(path))
     if folder is not None:
         _folders.opened[database] = folder
     for warning in database.recovery.warnings if database.recovery else ():
@@ -72,7 +69,7 @@ def open(
     trust = (verifier_key, state)
     options = (create, read_only, durability, memory_mb, *trust, wait_ms, master_key, shared)
     with _folders.opening(path, read_only, durability, memory_mb, master_key) as folder:
-        return opened(_native.open(path, *options, awaited=False), path, folder, shared)
+        return opened(_native.open(path, *options, awaited=False), path, folder)
 
 
 def connect(
@@ -99,7 +96,7 @@ def connect(
     consistency: `"linearizable"`, `"session"`, a maximum staleness such as `"5s"`, or `"local"`.
     """
     options = (timeout_ms, verifier_key, state, token, ca, reads)
-    return Database(_native.connect(urls, *options, awaited=False), urls, _places.of_servers(urls))
+    return Database(_native.connect(urls, *options, awaited=False), urls)
 
 
 def restore(

@@ -26,6 +26,9 @@ if TYPE_CHECKING:
     import pandas
     import pyarrow
 
+_FORMS = {"sort": 'write ["-a", "b"] for {"a": -1, "b": 1}', "fields": "name those to use"}
+_OTHER = ("0", "false", "-1", "desc", "descending")
+
 
 def moment(as_of: datetime | str | None, as_of_seq: int | None) -> datetime | str | int | None:
     """Returns the moment of a query as a single value; `None` means the present."""
@@ -40,15 +43,12 @@ def names(name: str, given: str | Iterable[str]) -> list[str]:
     """
     if isinstance(given, str):
         return [given]
-    if isinstance(given, Mapping):
-        # Only its keys would count.
-        forms = {
-            "sort": '; write ["-a", "b"] for {"a": -1, "b": 1}',
-            "fields": "; name those to use",
-        }
-        raise InvalidArgument(
-            f"{name} must be a str or a list of str, got a mapping{forms.get(name, '')}"
-        )
+    # Only the keys of a mapping count. That is wrong for pymongo's `-1` and `0`.
+    if isinstance(given, Mapping) and name in _FORMS:
+        if any(isinstance(it, Mapping) or str(it).lower() in _OTHER for it in given.values()):
+            raise InvalidArgument(
+                f"{name} must be a str or a list of str, got a mapping; {_FORMS[name]}"
+            )
     return list(given) if isinstance(given, Iterable) else given
 
 

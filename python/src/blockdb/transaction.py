@@ -7,16 +7,14 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeAlias, TypeVar, overload
 
 from blockdb import _green, _native, results
-from blockdb._abandoned import Abandoned
 from blockdb._calls import then
 from blockdb._lazy import refuse_later_calls
 from blockdb._native import Record
-from blockdb._places import Places
 from blockdb._types import D
-from blockdb._update import RunningUpdates, Update, refuse_unfinished
+from blockdb._update import RunningUpdates, Update
 from blockdb.errors import Erased, Error, InvalidArgument, NotFound
 from blockdb.groups import Groups, described
-from blockdb.models import reader, warn_of_aliases
+from blockdb.models import add_note, reader, warn_of_aliases
 from blockdb.records import Records, names, order
 
 if TYPE_CHECKING:
@@ -28,6 +26,8 @@ _Kind_co = TypeVar("_Kind_co", covariant=True)
 Item: TypeAlias = _T | Mapping[str, Any] | tuple[str | None, _T | Mapping[str, Any]]
 """A document, or a pair of key and document."""
 
+WRITTEN = "items that insert_many had added to the transaction before this error: {}"
+
 
 class Handle(Protocol[_Kind_co]):
     """A collection of `blockdb` or `blockdb.aio`."""
@@ -38,7 +38,7 @@ class Handle(Protocol[_Kind_co]):
     def _kind(self) -> type[_Kind_co] | None: ...
 
     @property
-    def _places(self) -> Places: ...
+    def _database(self) -> _native.Database: ...
 
 
 def keyed(item: Any) -> tuple[str | None, Any]:
@@ -48,13 +48,6 @@ def keyed(item: Any) -> tuple[str | None, Any]:
     if len(item) != 2:
         raise InvalidArgument("an item must be a document, or a pair of key and document")
     return item[0], item[1]
-
-
-def _refuse_commit(_: object) -> results.CommitInfo:
-    raise InvalidArgument(
-        "a write of the transaction was cancelled or timed out, and the server may still execute "
-        "it, so nothing was committed; run the transaction again"
-    )
 
 
 class Transaction:
@@ -76,11 +69,10 @@ class Transaction:
     ('e-3', True)
     """
 
-    def __init__(self, native: _native.Transaction, places: Places) -> None:
+    def __init__(self, native: _native.Transaction, database: _native.Database) -> None:
         self._native = native
-        self._places = places
+        self._database = database
         self._updates = RunningUpdates()
-        self._abandoned = Abandoned()
         self._statements: list[object] = []
         self._is_ended_by_caller = False
         self.id = native.id
@@ -109,9 +101,10 @@ class Transaction:
         in place of the name brings its own model: `tx[orders]`.
         """
         if hasattr(name, "_kind"):
-            if self._places.names.isdisjoint(name._places.names):
+            own, its = self._database, name._database
+            if its is not own and not own.is_same(its):
                 raise InvalidArgument(
-                    f"the collection {name.name!r} comes from another folder or address than the "
+                    f"the collection {name.name!r} comes from another database than the "
                     "transaction; take both from the same database, or pass the name"
                 )
             name, model = name.name, model or name._kind
@@ -133,9 +126,6 @@ class Transaction:
         this automatically.
         """
         self._is_ended_by_caller = True
-        if self._abandoned.is_any and self._places.is_remote and self.state == "active":
-            abort: Callable[[], object] = self._native.rollback
-            return then(abort(), _refuse_commit)
         return then(self._native.commit(), self._committed)
 
     def _committed(self, told: str) -> results.CommitInfo:
@@ -157,7 +147,7 @@ class Transaction:
         return then(following, lambda native: None if native is None else self._following(native))
 
     def _following(self, native: _native.Transaction) -> Transaction:
-        return Transaction(native, self._places)
+        return Transaction(native, self._database)
 
     def rollback(self) -> None:
         """Rolls the transaction back. Further calls have no effect."""
@@ -212,7 +202,6 @@ def transact(begin: Callable[[], Transaction], function: Callable[[Transaction],
         try:
             with tx:
                 result = function(tx)
-                refuse_unfinished(result, "a transaction")
                 refuse_later_calls(result, tx._native)
             return result
         except Error as error:
@@ -229,32 +218,30 @@ class TransactionCollection(Generic[D]):
     """
 
     def __init__(self, tx: Transaction, name: str, model: type[D] | None) -> None:
-        self._native, self._updates, self._abandoned = tx._native, tx._updates, tx._abandoned
+        self._native, self._updates = tx._native, tx._updates
         self._kind, self._model = model, reader(model)
         self.name = name
 
     def insert(self, document: D | Mapping[str, Any], key: str | None = None) -> str:
         """Inserts a document under a new key. Returns the key."""
-        return self._abandoned.write(self._native.insert, self.name, document, key, self._model)
+        return self._native.insert(self.name, document, key, self._model)
 
     def put(self, key: str, document: D | Mapping[str, Any], expect: int | None = None) -> str:
         """Appends the next revision; `expect` also counts uncommitted writes of the transaction."""
-        return self._abandoned.write(
-            self._native.put, self.name, key, document, expect, self._model
-        )
+        return self._native.put(self.name, key, document, expect, self._model)
 
     def insert_many(self, items: Iterable[Item[D]]) -> list[str]:
         """Inserts documents, or pairs of key and document. Returns the keys.
 
-        If an item after the first fails, the transaction is rolled back, so that no part is stored.
+        If an item fails, the earlier ones stay in the transaction, as after single inserts. A note
+        on the exception has their number.
         """
         keys: list[str] = []
         try:
             for key, document in map(keyed, items):
                 keys.append(self.insert(document, key))
-        except BaseException:
-            if keys:
-                self._native.rollback()
+        except BaseException as error:
+            add_note(error, WRITTEN.format(len(keys)))
             raise
         return keys
 

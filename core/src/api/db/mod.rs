@@ -364,6 +364,19 @@ impl Db {
         self.engine.embedded().is_some()
     }
 
+    /// Whether `other` is a handle of this database, as far as both know. It sends no request. A copy has the id of its
+    /// original, so the folders are compared too, if this process has both open.
+    #[doc(hidden)]
+    pub fn is_same_database(&self, other: &Db) -> bool {
+        let ids = self.engine.database_id().zip(other.engine.database_id());
+        let folder = |db: &Db| {
+            let env = &db.engine.embedded()?.shard.env;
+            env.host.vfs.identity(&env.dir)
+        };
+        let folders = folder(self).zip(folder(other));
+        ids.is_none_or(|(own, its)| own == its) && folders.is_none_or(|(own, its)| own == its)
+    }
+
     /// The embedded engine, for tests that inspect leaves and files, and for the server. Panics if the
     /// database is remote.
     #[doc(hidden)]

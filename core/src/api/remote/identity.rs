@@ -56,6 +56,11 @@ impl Identity {
         Identity { known, has_others, named }
     }
 
+    /// The id, once it is known.
+    pub fn id(&self) -> Option<CollectionId> {
+        CollectionId::parse(self.known.get()?.0.to_str().ok()?)
+    }
+
     /// Whether the id is known and has to be compared.
     pub fn is_compared(&self) -> bool {
         self.has_others && self.known.get().is_some()

@@ -17,7 +17,7 @@ from collections.abc import Mapping
 from datetime import datetime
 
 import blockdb
-from blockdb import _folders, _native, _places, results
+from blockdb import _folders, _native, results
 from blockdb._calls import start, whole
 from blockdb.aio.collection import Collection
 from blockdb.aio.database import Database, Opening
@@ -67,8 +67,7 @@ def open(
         trust = (verifier_key, state)
         options = (create, read_only, durability, memory_mb, *trust, wait_ms, master_key, shared)
         with _folders.opening(path, read_only, durability, memory_mb, master_key) as folder:
-            native = await start(_native.open, path, *options, awaited=True)
-            return opened(native, path, folder, shared)
+            return opened(await start(_native.open, path, *options, awaited=True), path, folder)
 
     return Opening(begin)
 
@@ -88,7 +87,7 @@ def connect(
     async def begin() -> blockdb.Database:
         options = (timeout_ms, verifier_key, state, token, ca, reads)
         native = await start(_native.connect, urls, *options, awaited=True)
-        return blockdb.Database(native, urls, _places.of_servers(urls))
+        return blockdb.Database(native, urls)
 
     return Opening(begin)
 

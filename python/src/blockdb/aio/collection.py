@@ -24,7 +24,7 @@ class Collection(Generic[D]):
 
     def __init__(self, twin: blockdb.Collection[D]) -> None:
         self._twin = twin
-        self.name, self._kind, self._places = twin.name, twin._kind, twin._places
+        self.name, self._kind, self._database = twin.name, twin._kind, twin._database
 
     diff = awaited(blockdb.Collection.diff)
     diff_revisions = awaited(blockdb.Collection.diff_revisions)
@@ -160,7 +160,7 @@ class Collection(Generic[D]):
 
         async def begin() -> Transaction:
             begun = await start(twin._database.begin, False, 30_000, 30_000)
-            return Transaction(blockdb.Transaction(begun, twin._places))
+            return Transaction(blockdb.Transaction(begun, twin._database))
 
         return await transact(begin, change)
 

@@ -18,7 +18,8 @@ from blockdb._types import D
 from blockdb._update import Update
 from blockdb.aio.records import Records
 from blockdb.errors import Error, InvalidArgument
-from blockdb.transaction import Handle, Item, keyed
+from blockdb.models import add_note
+from blockdb.transaction import WRITTEN, Handle, Item, keyed
 
 _P = ParamSpec("_P")
 _T = TypeVar("_T")
@@ -61,9 +62,8 @@ class TransactionCollection(Generic[D]):
         try:
             for key, document in map(keyed, items):
                 keys.append(await start(self._twin.insert, document, key))
-        except (Exception, asyncio.CancelledError):
-            if keys:
-                await asyncio.shield(start(self._twin._native.rollback))
+        except BaseException as error:
+            add_note(error, WRITTEN.format(len(keys)))
             raise
         return keys
 
