@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use blockdb::{CollectionOptions, Document, Value, doc};
+use blockdb::{CollectionOptions, Document, doc};
 
 use crate::site::{Site, refusal, rows};
 
@@ -355,18 +355,13 @@ fn a_stored_negative_zero_equals_zero() {
 #[test]
 fn the_event_time_has_a_column_and_its_field_stays_text() {
     let site = Site::new();
-    let bank = site.fill(
-        "bank",
-        &[
-            r#"{"booked": "14.03.2026"}"#,
-            r#"{"booked": "31.12.2025"}"#,
-            r#"{"booked": "2026-03-14T09:00:00.0000005Z"}"#,
-            r#"{"booked": "Total"}"#,
-        ],
-    );
-    let settings =
-        [("time_field", "booked"), ("time_format", "%d.%m.%Y"), ("time_zone", "Europe/Zurich")];
-    bank.configure(&settings.map(|(name, value)| (name.to_owned(), Value::from(value)))).unwrap();
+    let options = CollectionOptions::new().set("time_field", "booked");
+    let options = options.set("time_format", "%d.%m.%Y").set("time_zone", "Europe/Zurich");
+    let bank = site.db.create_collection("bank", options).unwrap();
+    let days = ["14.03.2026", "31.12.2025", "2026-03-14T09:00:00.0000005Z", "Total"];
+    for (number, booked) in days.into_iter().enumerate() {
+        bank.insert((format!("k{number}"), doc! { "booked": booked })).unwrap();
+    }
     let (_port, mut client) = site.client(&[]);
     assert_eq!(
         columns(&mut client, "bank"),
