@@ -162,8 +162,8 @@ impl Mixed {
         self.older(&format!(r#"insert {name} --key mail '{{"to": "ann.lee@example.org"}}'"#));
         self.older(&format!(r#"insert {name} --key number '{{"order": 4711}}'"#));
         self.older(&format!(r#"insert {name} --key amount '{{"n": "1,200.00"}}'"#));
-        let filter =
-            r#"{"$or": [{"$words": "lee@example.org"}, {"$words": "4711"}, {"n": {"$gt": 9}}]}"#;
+        self.older(&format!(r#"insert {name} --key flag '{{"ok": "True"}}'"#));
+        let filter = r#"{"$or": [{"$words": "lee@example.org"}, {"$words": "4711"}, {"n": {"$gt": 9}}, {"ok": true}]}"#;
         self.older(&format!("hold set {name} case --filter '{filter}'"));
         let mut lists = [3, 1].into_iter().map(|leader| {
             self.older(&format!("cluster transfer-leader {leader}"));
@@ -249,6 +249,10 @@ fn nodes_of_an_earlier_build_and_of_this_one_run_in_one_cluster() {
     IS_OVER.store(true, Ordering::Relaxed);
     let acknowledged = writer.join().unwrap();
     let db = Db::connect(&mixed.urls()).unwrap();
+    // The hold keeps the record that only the earlier build matches, and gains the three others.
+    mixed.wait_until("the hold protects all its records", || {
+        !mixed.has_archive || db.collection("held-0").holds().unwrap()[0].records == Some(4)
+    });
     let [left, right] = ["left", "right"].map(|name| {
         let records = db.collection(name).scan(..).all().unwrap();
         records.into_iter().map(|record| record.key).collect::<Vec<_>>()

@@ -28,10 +28,10 @@ pub(super) fn check_minimum(before_days: u64, next: &Settings, is_confirmed: boo
 }
 
 /// Fails if the descriptor `next` lets records of `view` expire at once, or hides records under a legal hold.
-pub(super) fn check_harmless(view: &View, next: &Descriptor, now_us: i64) -> Result<()> {
-    let (before, name) = (&*view.descriptor, &next.name);
+pub(super) fn check_harmless(view: &View, next: &Descriptor, shard: &Shard) -> Result<()> {
+    let (before, name, now_us) = (&*view.descriptor, &next.name, latest_time_us(shard));
     let changed = View { descriptor: next.clone().into(), ..view.clone() };
-    let due = |view: &View| -> Result<u64> { Ok(Retention::of(view, now_us)?.due(0)?.records) };
+    let due = |view: &View| Retention::agreed(view, shard, now_us)?.due(0).map(|it| it.records);
     let days = next.settings.retain_max_days;
     let records = if before.settings.is_shortened_by(days) {
         due(&changed)?
@@ -46,7 +46,8 @@ pub(super) fn check_harmless(view: &View, next: &Descriptor, now_us: i64) -> Res
         )));
     }
     if next.holds.len() < before.holds.len() {
-        let records = count_due(&changed, now_us)?.saturating_sub(count_due(view, now_us)?);
+        let postponed = |view: &View| count_due(view, shard, now_us);
+        let records = postponed(&changed)?.saturating_sub(postponed(view)?);
         if records > 0 {
             return Err(unconfirmed(&format!(
                 "this would erase {records} records of collection {name:?} for ever, because the hold has postponed their erasure"
@@ -54,7 +55,7 @@ pub(super) fn check_harmless(view: &View, next: &Descriptor, now_us: i64) -> Res
         }
     }
     check_event_time(before, &next.settings)?;
-    match newly_hidden(view, &next.settings, now_us)? {
+    match newly_hidden(view, &next.settings, shard, now_us)? {
         0 => Ok(()),
         records => Err(unconfirmed(&format!(
             "this ended_field would hide {records} records of collection {name:?} that are under a legal hold from scans, \
@@ -79,7 +80,7 @@ fn check_event_time(before: &Descriptor, next: &Settings) -> Result<()> {
 }
 
 /// The number of held records that count as ended with the settings `next`, and not with the current ones.
-fn newly_hidden(view: &View, next: &Settings, now_us: i64) -> Result<u64> {
+fn newly_hidden(view: &View, next: &Settings, shard: &Shard, now_us: i64) -> Result<u64> {
     let before = &view.descriptor.settings.ended_field;
     let Some(field) = next.ended_field.as_ref().filter(|_| next.ended_field != *before) else {
         return Ok(0);
@@ -88,7 +89,7 @@ fn newly_hidden(view: &View, next: &Settings, now_us: i64) -> Result<u64> {
     if let Some(before) = before {
         hidden = hidden.and(Filter::exists(&FieldPath::parse(before)?, false));
     }
-    Retention::of(view, now_us)?.count_held(&hidden)
+    Retention::agreed(view, shard, now_us)?.count_held(&hidden)
 }
 
 fn unconfirmed(effect: &str) -> Error {
@@ -99,6 +100,6 @@ fn unconfirmed(effect: &str) -> Error {
 }
 
 /// The latest time that may turn out to be right. A count of expired records must not be too low.
-pub(super) fn latest_time_us(shard: &Shard) -> i64 {
+fn latest_time_us(shard: &Shard) -> i64 {
     shard.env.times.now_us().max(shard.env.host.clock.wall_us())
 }

@@ -174,3 +174,18 @@ fn features_are_refused_with_the_number_of_the_node_that_cannot_read_them() {
     assert_eq!(protected(), 1);
     pattern().unwrap();
 }
+
+#[test]
+fn what_is_due_follows_the_holds_of_the_earliest_node() {
+    let db = found(&SimDisk::new());
+    round(&db, OWN, RELEASED);
+    let options = CollectionOptions::new().set("retain_max_days", 30);
+    db.create_collection("events", options).unwrap().insert(doc! { "ok": "True" }).unwrap();
+    let (name, filter) = ("case".to_owned(), Some(doc! { "ok": true }.to_object()));
+    let hold = Hold { name, keys: Vec::new(), seqs: Vec::new(), filter, set_us: 0 };
+    db.database().eraser().hold("events", hold, &None).unwrap();
+    let due = || db.database().eraser().due("events", 60).map(|it| (it.records, it.held)).unwrap();
+    assert_eq!(due(), (1, 0));
+    round(&db, OWN, OWN);
+    assert_eq!(due(), (0, 1));
+}

@@ -74,8 +74,8 @@ impl Eraser<'_> {
         for view in self.shard.snapshot().collections.values() {
             report.dropped_collections += u64::from(is_due(&view.descriptor, RETENTION, now_us));
             if view.descriptor.status == Status::Live {
-                report.records += Retention::of(view, now_us)?.due(0)?.records;
-                report.records += postponed::count_due(view, now_us)?;
+                report.records += Retention::agreed(view, self.shard, now_us)?.due(0)?.records;
+                report.records += postponed::count_due(view, self.shard, now_us)?;
             }
         }
         Ok(report)

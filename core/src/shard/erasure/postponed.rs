@@ -16,6 +16,7 @@ use crate::document::{Document, Object, Value};
 use crate::error::Result;
 use crate::ledger::{Slot, StoredLeaf};
 use crate::proof::{Erasure, LeafKind, Positions};
+use crate::shard::Shard;
 use crate::shard::commit::acts::{Act, add_own_leaf};
 use crate::shard::commit::committer::Work;
 use crate::shard::commit::entry::{Actor, BatchBuilder};
@@ -161,13 +162,13 @@ pub fn erase_due(act: &Act<'_>, id: CollectionId) -> Result<()> {
 
 /// The number of records whose erasure was postponed, and which no rule of `view` protects at the time `now_us`. Leaves
 /// out those that expire at this time anyway.
-pub fn count_due(view: &View, now_us: i64) -> Result<u64> {
+pub fn count_due(view: &View, shard: &Shard, now_us: i64) -> Result<u64> {
     let positions = postponed_positions(view)?;
     if positions.is_empty() {
         return Ok(0);
     }
     let positions = positions.within(0, first_too_young(view, now_us)?);
-    let due = due_of(view, &positions, &Retention::of(view, now_us)?)?;
+    let due = due_of(view, &positions, &Retention::agreed(view, shard, now_us)?)?;
     let first_seq = match view.descriptor.settings.retain_max_days {
         0 => 0,
         days => view.seq_at(now_us.saturating_sub(days_us(days)))?,

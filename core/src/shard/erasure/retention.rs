@@ -77,24 +77,14 @@ impl View {
 }
 
 impl<'v> Retention<'v> {
-    /// The rules of the collection of `view` at the time `now_us`.
-    pub fn of(view: &'v View, now_us: i64) -> Result<Self> {
-        let time = view.descriptor.settings.event_time()?;
-        Retention::with(view, now_us, &|filter| {
-            filter.or_with_earlier_words().or_undecided(time.as_ref())
-        })
-    }
-
     /// The rules by which `shard` destroys records at the time `now_us`. While a node runs an earlier version, holds
     /// cover what they cover there, so that the result does not depend on the leader.
     pub fn agreed(view: &'v View, shard: &Shard, now_us: i64) -> Result<Self> {
-        match shard.all_read(Level::Queries) {
-            true => Retention::of(view, now_us),
-            false => Retention::with(view, now_us, &|filter| filter.with_earlier_words()),
-        }
-    }
-
-    fn with(view: &'v View, now_us: i64, meaning: &dyn Fn(Filter) -> Filter) -> Result<Self> {
+        let time = view.descriptor.settings.event_time()?;
+        let meaning = |filter: Filter| match shard.all_read(Level::Queries) {
+            true => filter.or_with_earlier_words().or_undecided(time.as_ref()),
+            false => filter.with_earlier_words(),
+        };
         let active = |hold: &'v Hold| {
             let filter = hold.filter.as_ref().map(Filter::parse).transpose()?.map(meaning);
             let keys = view.held_keys(hold)?;
