@@ -5,7 +5,8 @@
 use std::fmt::Write as _;
 use std::io::{BufWriter, IsTerminal, Stdout, Write};
 
-use blockdb::{Find, Record};
+use blockdb::proof::answer::followed::GAPS;
+use blockdb::{Find, LeftOut, Record};
 use blockdb_transfer::similar;
 use comfy_table::{ContentArrangement, Table, presets};
 use indicatif::{HumanBytes, ProgressBar, ProgressStyle};
@@ -350,9 +351,17 @@ pub fn note(format: Format, sentence: &str) {
     };
 }
 
+/// Prints what a query has left out, and the sentences about `unknown` fields. They replace the entries with exactly 0 records.
+pub fn note_left_out(left_out: &[LeftOut], unknown: &[String], format: Format) {
+    // `source::moment` has named the gaps, also with a server of an earlier version.
+    let entries = left_out.iter().filter(|it| it.field != GAPS);
+    let entries = entries.filter(|it| unknown.is_empty() || it.count > 0 || !it.is_exact);
+    entries.map(|it| &it.message).chain(unknown).for_each(|sentence| note(format, sentence));
+}
+
 /// Prints the notes about the types in a query.
-pub fn note_types(find: &Find, has_matches: bool, format: Format) {
-    similar::type_notes(find, has_matches).iter().for_each(|sentence| note(format, sentence));
+pub fn note_types(find: &Find, format: Format) {
+    similar::type_notes(find).iter().for_each(|sentence| note(format, sentence));
 }
 
 #[cfg(test)]

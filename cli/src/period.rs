@@ -3,8 +3,7 @@
 use std::ops::Deref;
 use std::sync::OnceLock;
 
-use blockdb::proof::answer::followed::GAPS;
-use blockdb::{Collection, LeftOut, Object, Result};
+use blockdb::{Collection, Object, Result};
 use blockdb_transfer::period::COMMIT_TIME;
 use blockdb_transfer::{When, period};
 use clap::Args;
@@ -59,9 +58,9 @@ impl EventPeriod {
         period.narrow_object(filter)
     }
 
-    /// Reports what a query has left out, and its clock if the user has not named it. The commit time is the usual one, so
-    /// it is only named for an empty result.
-    pub fn note(&self, left_out: &[LeftOut], is_empty: bool, format: Format) {
+    /// Reports the clock of a query if the user has not named it. The commit time is the usual one, so it is only named
+    /// for an empty result.
+    pub fn note(&self, is_empty: bool, format: Format) {
         match self.used.get().filter(|_| self.time.is_none() && !self.period.is_open()) {
             Some(Some(field)) => note(
                 format,
@@ -77,9 +76,6 @@ impl EventPeriod {
             }
             _ => {}
         }
-        // `source::moment` has named the gaps, also with a server of an earlier version.
-        let others = left_out.iter().filter(|entry| entry.field != GAPS);
-        others.for_each(|entry| note(format, &entry.message));
     }
 }
 

@@ -152,6 +152,8 @@ pub const PROJECTION_FIELDS_MAX: usize = 1000;
 pub const LEFT_OUT_RECORDS_MIN: u64 = 20_000;
 /// Records of a sort that are examined for amounts and times as text: so many that it reads, and so many that it returns.
 pub const SORT_EXAMINED_MAX: u64 = 1000;
+/// Records whose names are compared with a field that a query has not met.
+pub const NAMES_EXAMINED_MAX: usize = 100;
 /// The setting `time_format`. It is interpreted for each value.
 pub const TIME_FORMAT_BYTES_MAX: usize = 100;
 /// Fields of a filter whose unfit values are counted. Each needs a query of its own.

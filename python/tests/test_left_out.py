@@ -30,6 +30,15 @@ def test_each_kind_of_query_warns_with_the_number_of_records(db: blockdb.Databas
         assert (warning.count, warning.is_exact, caught[0].filename) == (count, True, __file__)
 
 
+@pytest.mark.filterwarnings("error")
+def test_a_misspelt_field_warns_but_a_future_one_does_not(db: blockdb.Database) -> None:
+    events = db.create_collection("events")
+    events.insert({"eventName": "Put"})
+    assert events.count({"shipped": True}) == 0
+    with pytest.warns(blockdb.QueryWarning, match='did you mean "eventName"'):
+        assert events.find_one({"eventname": "Put"}) is None
+
+
 def test_times_without_an_offset_are_read_in_the_zone_of_the_collection(
     db: blockdb.Database,
 ) -> None:

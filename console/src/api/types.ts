@@ -19,8 +19,9 @@ export interface Page {
   left_out?: LeftOut[]
 }
 
-/** Values that a query could not compare. */
+/** Values that a query could not compare, or a misspelt field. */
 export interface LeftOut {
+  field: string
   message: string
 }
 

@@ -27,7 +27,7 @@ function isSimilar(typed: string, known: string): boolean {
 
 async function explain(
   source: Source,
-  { collection, selection, query }: Answer,
+  { collection, selection, query, page }: Answer,
   signal: AbortSignal,
 ) {
   const newest = { $seq: { $gte: collection.size - EXAMINED_MAX } }
@@ -45,6 +45,8 @@ async function explain(
   const notes = [...(query?.hints ?? [])]
 
   for (const field of new Set(fieldsIn(selection.filter))) {
+    // The note of the server is shown above the result.
+    if (page.left_out?.some(it => it.field === field)) continue
     if (known.some(path => `${labelOf(path)}.`.startsWith(`${labelOf(field)}.`))) continue
     const having = { ...recent({ [field]: { $exists: true } }), limit: 1 }
     if ((await source.find(having, signal)).records.length > 0) continue

@@ -3,15 +3,13 @@
 
 use std::collections::BTreeSet;
 
-use blockdb::collection::query::FieldPath;
+use blockdb::collection::query::{FieldPath, is_near};
 use blockdb::{Collection, Db, Find, Object, Result, Value};
 
 /// Maximum number of names in a message.
 const NAMES_SHOWN: usize = 8;
 /// Depth to which documents are searched for field names.
 const LEVELS_SEARCHED: usize = 4;
-/// Names of collections that are shorter are not compared, because most of them differ in one letter.
-const COMPARED_CHARS_MIN: usize = 4;
 /// In larger collections, the search for a field could take much longer than the query.
 const SEARCHED_KEYS_MAX: u64 = 1_000_000;
 /// Number of the newest records whose field names are compared.
@@ -73,14 +71,14 @@ fn collect(
 /// Returns a collection whose name differs from `name` by a typing error or its notation.
 pub fn collection(db: &Db, name: &str) -> Result<Option<String>> {
     let names = db.collections("")?.into_iter().map(|info| info.name);
-    Ok(names.into_iter().find(|other| is_misspelt(name, other)))
+    Ok(names.into_iter().find(|other| is_near(name, other)))
 }
 
 /// Names the other collections for a message about the new collection `name`: the one whose name differs by a typing error
 /// or its notation, or else the first ones. Returns `None` if there are none.
 pub fn other_collections(db: &Db, name: &str) -> Result<Option<String>> {
     let names: Vec<String> = db.collections("")?.into_iter().map(|info| info.name).collect();
-    if let Some(other) = names.iter().find(|other| is_misspelt(name, other)) {
+    if let Some(other) = names.iter().find(|other| is_near(name, other)) {
         return Ok(Some(format!("{other:?}")));
     }
     let shown = listed(names.iter().map(String::as_str));
@@ -91,20 +89,7 @@ pub fn other_collections(db: &Db, name: &str) -> Result<Option<String>> {
     })
 }
 
-fn is_misspelt(name: &str, other: &str) -> bool {
-    let letters = |name: &str| plain(name).replace(|c: char| c.is_numeric(), "");
-    // Names often contain a date or a number.
-    let is_numbered = plain(name) != plain(other) && letters(name) == letters(other);
-    let slips = strsim::damerau_levenshtein(&plain(name), &plain(other));
-    !is_numbered && plain(name).len() >= COMPARED_CHARS_MIN && slips <= 1
-}
-
-/// Returns a sentence for each field in `filter` that no record has.
-pub fn unknown_fields(collection: &Collection, filter: &Object) -> Result<Vec<String>> {
-    unknown_fields_in(collection, filter, false)
-}
-
-/// [`unknown_fields`] for a query that may search all revisions.
+/// Returns a sentence for each field in `filter` that no record has, in the newest or in all revisions.
 pub fn unknown_fields_in(
     collection: &Collection,
     filter: &Object,
@@ -146,9 +131,9 @@ pub fn unknown_fields_in(
 }
 
 /// Returns the notes about the types in a query. The query itself has succeeded, so an error is a note, too.
-pub fn type_notes(find: &Find, has_matches: bool) -> Vec<String> {
+pub fn type_notes(find: &Find) -> Vec<String> {
     let failed = |error| vec![format!("the types in the query could not be checked: {error}")];
-    find.notes(has_matches).unwrap_or_else(failed)
+    find.notes(true).unwrap_or_else(failed)
 }
 
 /// Collects the fields that a filter names.
@@ -185,12 +170,12 @@ mod tests {
     fn a_typing_error_in_the_name_of_a_collection_is_found() {
         for (name, other) in [("evnets", "events"), ("event", "events"), ("My-Events", "my_events")]
         {
-            assert!(is_misspelt(name, other), "{name}");
+            assert!(is_near(name, other), "{name}");
         }
         for (name, other) in
             [("a", "b"), ("logs2025", "logs2026"), ("events_de", "events_fr"), ("users", "events")]
         {
-            assert!(!is_misspelt(name, other), "{name}");
+            assert!(!is_near(name, other), "{name}");
         }
     }
 

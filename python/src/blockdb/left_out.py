@@ -7,7 +7,7 @@ import warnings
 
 
 class QueryWarning(UserWarning):
-    """A query could not compare, sort or add the values of some records, so it may be wrong."""
+    """A query could not compare, sort or add some values, or has a misspelt field."""
 
     __module__ = "blockdb"
 

@@ -75,14 +75,29 @@ fn unusual_hours_are_found_by_the_time_of_the_documents() {
         "seen": 151, "usual": 1, "strong": true,
     });
     let found = ask(json!({ "time": "at" })).json(200);
-    assert_eq!(found, json!({ "judged_hours": 48, "left_out": 0, "episodes": [episode] }));
-    assert_eq!(
-        ask(json!({})).json(200),
-        json!({ "judged_hours": 0, "left_out": 0, "episodes": [] })
-    );
+    let judged = |time: &str, hours: u64, episodes: Value| {
+        json!({
+            "time": time, "judged_hours": hours, "left_out": 0, "untimed": 0, "notes": [],
+            "episodes": episodes,
+        })
+    };
+    assert_eq!(found, judged("at", 48, json!([episode])));
+    assert_eq!(ask(json!({})).json(200), judged("$time", 0, json!([])));
     ask(json!({ "time": "ta" })).problem(400);
     ask(json!({ "since": "2026-01-12T00:00:00Z", "until": "2026-01-11T00:00:00Z" })).problem(400);
     ask(json!({ "since": "soon" })).problem(400);
+
+    events.configure(&[("time_field".to_owned(), "at".into())]).unwrap();
+    assert_eq!(ask(json!({})).json(200), found);
+    assert_eq!(ask(json!({ "time": "$time" })).json(200), judged("$time", 0, json!([])));
+    events.insert_many([doc! { "ok": true }, doc! { "ok": "True" }]).unwrap();
+    let partial = ask(json!({ "filter": { "ok": true }, "time": "$time" })).json(200);
+    let note = &partial["notes"][0];
+    assert_eq!((&note["field"], &note["count"]), (&json!("ok"), &json!(1)));
+    assert_eq!(ask(json!({})).json(200)["untimed"], 2);
+    let counted = server.post("/v1/collections/events/count", r#"{"filter": {"OK": true}}"#);
+    let message = r#"no record has a field "OK"; did you mean "ok"?"#;
+    assert_eq!(counted.json(200)["left_out"][0]["message"], message);
 }
 
 #[test]

@@ -132,7 +132,7 @@ impl Index {
 /// Returns a sentence for each field of an index that no record has. Such a name is often mistyped.
 fn unknown_fields(collection: &Collection, fields: &[&str]) -> Result<Vec<String>> {
     let names = fields.iter().map(|field| (field.strip_prefix('-').unwrap_or(field), Value::Null));
-    match similar::unknown_fields(collection, &names.collect::<Object>()) {
+    match similar::unknown_fields_in(collection, &names.collect::<Object>(), false) {
         // The user can manage indexes without the right to read records.
         Err(error) if error.code() == Code::PermissionDenied => Ok(Vec::new()),
         sentences => sentences,

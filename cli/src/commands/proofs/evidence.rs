@@ -169,7 +169,7 @@ impl Evidence {
             sentences.iter().for_each(|sentence| note(cli.output, sentence));
         }
         if made.is_ok() || is_empty {
-            note_types(&selection.find(&collection)?, !is_empty, cli.output);
+            note_types(&selection.find(&collection)?, cli.output);
             if db.is_beside_writer() {
                 note(
                     cli.output,

@@ -8,7 +8,7 @@ use serde_json::json;
 use crate::args::Cli;
 use crate::commands::records::find::parse_filter;
 use crate::exit::Outcome;
-use crate::output::{Output, note};
+use crate::output::{Output, note, note_left_out};
 
 const HEADINGS: [&str; 5] = ["name", "set at", "keys", "filter", "records"];
 const PROTECTS_MORE: &str = "The hold also protects the records that it cannot compare";
@@ -93,13 +93,13 @@ impl Hold {
                         let (find, tally) =
                             (db.collection(name).find(filter.clone())?, Tally::default());
                         find.all_revisions(true).tallying(&tally).count()?;
-                        for entry in tally.take() {
-                            note(output.format(), &format!("{}. {PROTECTS_MORE}", entry.message));
+                        let mut left_out = tally.take();
+                        for entry in left_out.iter_mut().filter(|it| it.count > 0 || !it.is_exact) {
+                            entry.message = format!("{}. {PROTECTS_MORE}", entry.message);
                         }
                         let (collection, named) = (db.collection(name), filter.to_object());
-                        for sentence in similar::unknown_fields_in(&collection, &named, true)? {
-                            note(output.format(), &sentence);
-                        }
+                        let unknown = similar::unknown_fields_in(&collection, &named, true)?;
+                        note_left_out(&left_out, &unknown, output.format());
                     }
                     Ok(records)
                 })?;

@@ -11,7 +11,7 @@ use clap::Args;
 use crate::args::{Cli, Moment, field_list, parsed};
 use crate::commands::records::find::parse_filter;
 use crate::exit::Outcome;
-use crate::output::{Output, note};
+use crate::output::{Output, note, note_left_out};
 use crate::period;
 
 #[derive(Args, Debug)]
@@ -126,7 +126,7 @@ impl Aggregate {
         // Without `by` and `per`, there is a group even without records.
         let is_empty = |group: &Document| matches!(group.get("count"), Ok(Some(Value::Int(0))));
         let has_matches = self.limit == Some(0) || !groups.iter().all(is_empty);
-        self.period.note(&tally.take(), !has_matches, output.format());
+        self.period.note(!has_matches, output.format());
         if self.per.is_some() && self.period.time.is_none() && self.period.period.is_open() {
             let field = collection.describe()?.settings.time_field;
             let clock = field.map_or("the commit time".into(), |it| format!("the field {it:?}"));
@@ -137,7 +137,7 @@ impl Aggregate {
         let fields = fields.into_iter().flatten().chain(&self.period.time);
         named.extend(fields.map(|field| (field.as_str(), Value::Null)));
         let sentences = similar::unknown_fields_in(&collection, &named, self.all_revisions)?;
-        sentences.iter().for_each(|sentence| note(output.format(), sentence));
+        note_left_out(&tally.take(), &sentences, output.format());
         if output.is_json() {
             groups.iter().try_for_each(|group| output.line(&group.to_json()))?;
             return Ok(());

@@ -10,7 +10,7 @@ use crate::args::{Cli, Moment};
 use crate::commands::records::listing::Listing;
 use crate::commands::records::write::quoted;
 use crate::exit::Outcome;
-use crate::output::{Output, note};
+use crate::output::{Output, note, note_left_out};
 use crate::period::EventPeriod;
 
 #[derive(Args, Debug)]
@@ -94,8 +94,8 @@ impl Find {
         let mut named = if is_empty || output.is_terminal() { filter } else { Object::new() };
         named.extend(sort.paths().map(|path| (path.as_str(), Value::Null)));
         let sentences = similar::unknown_fields_in(&collection, &named, self.all_revisions)?;
-        sentences.iter().for_each(|sentence| note(output.format(), sentence));
-        self.period.note(&tally.take(), is_empty, output.format());
+        self.period.note(is_empty, output.format());
+        note_left_out(&tally.take(), &sentences, output.format());
         Ok(())
     }
 }
@@ -138,11 +138,10 @@ impl Count {
             false => output.line(&count.to_string())?,
         }
         output.flush()?;
-        self.period.note(&tally.take(), count == 0, output.format());
-        if count == 0 || output.is_terminal() {
-            let sentences = similar::unknown_fields_in(&collection, &filter, self.all_revisions)?;
-            sentences.iter().for_each(|sentence| note(output.format(), sentence));
-        }
+        self.period.note(count == 0, output.format());
+        let named = if count == 0 || output.is_terminal() { filter } else { Object::new() };
+        let sentences = similar::unknown_fields_in(&collection, &named, self.all_revisions)?;
+        note_left_out(&tally.take(), &sentences, output.format());
         Ok(())
     }
 }

@@ -162,11 +162,8 @@ impl Scan {
         let checked = |record: Record| Ok(within.check(&record.encoded())?.then_some(record));
         let records = scan.into_iter().filter_map(|record| record.and_then(checked).transpose());
         output.records(records.take(self.limit.map_or(usize::MAX, |limit| limit as usize)))?;
-        crate::output::note_types(
-            &collection.find(period)?.as_of(self.moment.read()?),
-            true,
-            output.format(),
-        );
+        let find = collection.find(period)?.as_of(self.moment.read()?);
+        crate::output::note_types(&find, output.format());
         Ok(())
     }
 }

@@ -11,7 +11,7 @@ use crate::args::{Cli, Moment, field_list};
 use crate::commands::records::find::parse_filter;
 use crate::commands::records::listing::Listing;
 use crate::exit::Outcome;
-use crate::output::{Output, note};
+use crate::output::{Output, note, note_left_out};
 use crate::period::EventPeriod;
 
 #[derive(Args, Debug)]
@@ -86,23 +86,20 @@ impl Search {
         let hits = Hits::of(&filter);
         let count = self.listing.write(&find, self.all_revisions, Some(&hits), output)?;
         output.flush()?;
-        self.period.note(&tally.take(), count == 0, output.format());
+        self.period.note(count == 0, output.format());
         for warning in query.iter().flat_map(|query| &query.warnings) {
             note(output.format(), warning);
         }
         let hints = query.into_iter().flat_map(|query| query.hints);
         let hints = hints.chain(self.words.iter().filter_map(|word| typed::word_hint(word)));
         hints.filter(|_| count == 0).for_each(|hint| note(output.format(), &hint));
-        if count == 0 && self.limit != Some(0) {
-            if output.is_terminal() {
-                note(
-                    output.format(),
-                    "no record matches; to find a part of a word, write '*PART*'",
-                );
-            }
-            let sentences = similar::unknown_fields_in(&collection, &filter, self.all_revisions)?;
-            sentences.iter().for_each(|sentence| note(output.format(), sentence));
+        let is_empty = count == 0 && self.limit != Some(0);
+        if is_empty && output.is_terminal() {
+            note(output.format(), "no record matches; to find a part of a word, write '*PART*'");
         }
+        let named = if is_empty { filter } else { Object::new() };
+        let sentences = similar::unknown_fields_in(&collection, &named, self.all_revisions)?;
+        note_left_out(&tally.take(), &sentences, output.format());
         Ok(())
     }
 

@@ -1,7 +1,7 @@
 //! `unusual`: shows the hours in which a collection has unusually many or few records.
 
 use blockdb::host::Host;
-use blockdb::{Aggregate, Document, Object, Result, Tally, Timestamp, Value};
+use blockdb::{Aggregate, Document, Object, Result, Timestamp, Value};
 use blockdb_transfer::period::Period;
 use blockdb_transfer::spreadsheet::cell::cell;
 use blockdb_transfer::spreadsheet::restore;
@@ -13,7 +13,7 @@ use clap::Args;
 use crate::args::{Cli, field_list, parsed};
 use crate::commands::records::find::parse_filter;
 use crate::exit::Outcome;
-use crate::output::{Output, note};
+use crate::output::{Output, note, note_left_out};
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -92,14 +92,9 @@ impl Unusual {
             );
             note(output.format(), &sentence);
         }
-        if !named.is_empty() {
-            let tally = Tally::default();
-            collection.find(named.clone())?.all_revisions(true).tallying(&tally).count()?;
-            tally.take().iter().for_each(|entry| note(output.format(), &entry.message));
-        }
         named.extend(by.iter().chain(&time).map(|field| (field.as_str(), Value::Null)));
         let sentences = similar::unknown_fields_in(&collection, &named, true)?;
-        sentences.iter().for_each(|sentence| note(output.format(), sentence));
+        note_left_out(&judgement.left_out, &sentences, output.format());
         Ok(())
     }
 }

@@ -25,7 +25,7 @@ export async function loadEpisodes(
     ...selection,
     // The server learns from the records before the range.
     filter: selectionOf({ ...question, from: '', to: '' }, query?.filter).filter,
-    time: timeField(question) || undefined,
+    time: timeField(question) || '$time',
     since: new Date(since).toISOString(),
     until: new Date(until).toISOString(),
   }

@@ -7,6 +7,7 @@ use crate::api::engine::Records;
 use crate::api::find::{Explain, FindQuery, Page};
 use crate::api::place::{LogBound, Place};
 use crate::api::record::Record;
+use crate::collection::query::left_out::Subject;
 use crate::collection::query::{
     Aggregate, Aggregation, Cursor, LeftOut, Projection, Sort, Tally, query_hash,
 };
@@ -53,7 +54,8 @@ pub fn count(target: Target<'_>, query: Option<&FindQuery>) -> Result<u64> {
     let view = view.with_doubts(asked.tally.is_some());
     let query = Ended::query_in(&view, &asked.query)?;
     let count = view.count(&query.filter)?;
-    asked.report(view.left_out((&query.filter, &Sort::default()), Vec::new())?);
+    let absent = Subject::of_result(&query.filter, count == 0);
+    asked.report(view.left_out((&query.filter, &Sort::default()), absent)?);
     Ok(count)
 }
 
@@ -189,6 +191,7 @@ struct Answer {
     projection: Projection,
     /// The receiver of what the query leaves out, until it is counted.
     tally: Option<(Tally, View, Query)>,
+    is_empty: bool,
 }
 
 impl Answer {
@@ -205,13 +208,15 @@ impl Answer {
             name: target.name.to_owned(),
             projection: asked.projection.clone(),
             tally,
+            is_empty: true,
         })
     }
 
     /// Counts what the query has left out, once.
     fn report(&mut self) -> Result<()> {
         if let Some((tally, view, query)) = self.tally.take() {
-            tally.add(view.left_out((&query.filter, &query.sort), Vec::new())?);
+            let absent = Subject::of_result(&query.filter, self.is_empty);
+            tally.add(view.left_out((&query.filter, &query.sort), absent)?);
         }
         Ok(())
     }
@@ -228,6 +233,7 @@ impl Iterator for Answer {
     fn next(&mut self) -> Option<Self::Item> {
         loop {
             let leaf = self.found.next();
+            self.is_empty &= leaf.is_none();
             // A caller that has set a limit does not ask for the end.
             if self.tally.is_some()
                 && leaf.as_ref().is_none_or(|leaf| leaf.is_ok() && self.found.is_full())

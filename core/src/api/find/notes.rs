@@ -13,7 +13,7 @@ impl Find {
     }
 
     /// Executes the query, and returns the messages that [`Find::tallying`] gives. [`Find::explain`] has them in `plan.notes`.
-    /// The argument has no effect.
+    /// Neither names the misspelt fields of a filter. The argument has no effect.
     ///
     /// ```
     /// # let db = blockdb::Db::open(":memory:")?;

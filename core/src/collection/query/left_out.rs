@@ -5,6 +5,7 @@
 //! query of its own (`shard/read/find/doubts.rs`). So the number does not depend on indexes and columns.
 
 mod advice;
+pub(crate) mod names;
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -18,7 +19,7 @@ use super::filter::{Node, Test};
 use super::{EventTime, FieldPath, Filter, IndexFields, Sort, Source, Target, time};
 use crate::document::Value;
 use crate::error::Result;
-use crate::limits::NOTED_FIELDS_MAX;
+use crate::limits::{NOTED_FIELDS_MAX, SORT_FIELDS_MAX};
 
 /// The records in which a query could not compare, sort or add the value of one field.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -69,25 +70,39 @@ impl Tally {
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Subject {
     /// The field as the query names it.
-    path: FieldPath,
+    pub path: FieldPath,
     /// The stored values that are unfit.
     unfit: Unfit,
     /// The records to count.
     pub filter: Filter,
     is_descending: bool,
+    /// Whether the query has met no value of the field. If its name is wrong, the entry counts exactly 0 records.
+    pub is_absent: bool,
 }
 
 impl Subject {
     fn new(path: &FieldPath, unfit: Unfit, among: Node) -> Self {
         let filter = Filter(Node::and([unfit.clone().at(path), among]));
-        Subject { path: path.clone(), unfit, filter, is_descending: false }
+        Subject { path: path.clone(), unfit, filter, is_descending: false, is_absent: false }
     }
 
     /// The values for which `target` is null, if it is a reading such as `$number(size)`.
     pub fn of_reading(target: &Target, among: &Filter) -> Option<Self> {
         let path = target.field()?;
         let filter = Filter(Node::and([unfit::unread(path)?, among.0.clone()]));
-        Some(Subject { path: path.clone(), unfit: Unfit::Any, filter, is_descending: false })
+        Some(Subject { filter, ..Subject::new(path, Unfit::Any, Node::all()) })
+    }
+
+    /// A field that may be misspelt.
+    pub fn of_absent(path: &FieldPath) -> Self {
+        let stored = unfit::stored(path).unwrap_or_else(|| path.clone());
+        Subject { is_absent: true, ..Subject::new(&stored, Unfit::Any, Node::all()) }
+    }
+
+    /// The fields that may be misspelt, if the result of `filter` is empty.
+    pub fn of_result(filter: &Filter, is_empty: bool) -> Vec<Self> {
+        let needed = if is_empty { names::needed(&filter.0) } else { Default::default() };
+        needed.into_iter().take(NOTED_FIELDS_MAX).map(Subject::of_absent).collect()
     }
 
     /// The values that are not an event time.
@@ -166,6 +181,8 @@ pub(crate) struct Notations {
     /// The position of a sort field, the class of a value, and the first notation of this class.
     first: Vec<(usize, Unfit, Option<String>)>,
     mixed: Vec<(usize, Unfit)>,
+    /// For each sort field, whether a record had a value.
+    has_value: [bool; SORT_FIELDS_MAX],
 }
 
 impl Notations {
@@ -174,7 +191,9 @@ impl Notations {
         for (at, key) in sort.fields().iter().enumerate() {
             let path = key.target.field().filter(|_| sort.time_of(key).is_none());
             let Some(path) = path else { continue };
-            let Some((class, own)) = notation(&source.field(path)?.into_value()) else { continue };
+            let value = source.field(path)?.into_value();
+            self.has_value[at] |= !value.is_null();
+            let Some((class, own)) = notation(&value) else { continue };
             let first = self.first.iter().find(|first| first.0 == at && first.1 == class);
             let is_mixed = own.is_none() || first.is_some_and(|first| first.2 != own);
             if is_mixed && !self.mixed.contains(&(at, class.clone())) {
@@ -192,6 +211,8 @@ impl Notations {
         for (at, key) in sort.fields().iter().enumerate() {
             subjects.extend(sort.time_of(key).map(|time| Subject::of_time(time, filter)));
             subjects.extend(Subject::of_reading(&key.target, filter));
+            let absent = key.target.field().filter(|_| sort.time_of(key).is_none());
+            subjects.extend(absent.filter(|_| !self.has_value[at]).map(Subject::of_absent));
             let classes = self.mixed.iter().filter(|(mixed, _)| *mixed == at);
             subjects.extend(classes.filter_map(|(_, class)| {
                 let subject = Subject::new(key.target.field()?, class.clone(), filter.0.clone());

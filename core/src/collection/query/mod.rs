@@ -52,7 +52,7 @@ pub use cursor::{Cursor, query_hash};
 pub use fields::Projection;
 pub use filter::Filter;
 pub use index_key::{IndexFields, IndexKeys};
-pub use left_out::{LeftOut, Tally};
+pub use left_out::{LeftOut, Tally, names::is_near};
 pub use path::{FieldPath, Target};
 pub use plan::{Access, IndexStat, Plan, RunBy, Runs, Statistics, plan, plan_count, plan_values};
 pub use reached::Reached;

@@ -53,11 +53,10 @@ impl Network {
     }
 }
 
-/// The address in a text that has only an address, and perhaps a port or a zone.
-pub(super) fn address_of(text: &str) -> Option<IpAddr> {
-    let text = text.trim();
-    // Microsoft 365 also puts IPv4 addresses, and those without a port, into brackets.
-    let text = text.strip_prefix('[').and_then(|rest| rest.split(']').next()).unwrap_or(text);
-    let plain = text.split_once('%').map_or(text, |(address, _)| address).parse().ok();
-    plain.or_else(|| text.parse::<SocketAddr>().ok().map(|it| it.ip()))
+/// The addresses in a text with one or several of them, such as `10.1.2.3, [::1]:443`. Each can have a port or a zone.
+pub(super) fn addresses_in(text: &str) -> impl Iterator<Item = IpAddr> {
+    text.split(|it: char| it.is_whitespace() || ",;|\"'[]{}".contains(it)).filter_map(|part| {
+        let plain = part.split_once('%').map_or(part, |(address, _)| address).parse().ok();
+        plain.or_else(|| part.parse::<SocketAddr>().ok().map(|it| it.ip()))
+    })
 }

@@ -259,14 +259,13 @@ impl<'a> Export<'a> {
         }
         if !has_matches {
             messages.note("no record matches the filter");
-            for sentence in similar::unknown_fields(&selected.collection, &selected.filter)? {
-                messages.note(&sentence);
-            }
+            let unknown = similar::unknown_fields_in(&selected.collection, &selected.filter, false);
+            unknown?.iter().for_each(|sentence| messages.note(sentence));
         }
         let find = selected.collection.find(selected.filter.clone())?;
         let find =
             if selected.is_state() { find.as_of(selected.until) } else { find.all_revisions(true) };
-        similar::type_notes(&find, has_matches).iter().for_each(|sentence| messages.note(sentence));
+        similar::type_notes(&find).iter().for_each(|sentence| messages.note(sentence));
         Ok(())
     }
 }

@@ -9,7 +9,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use blockdb::host::supervision;
-use blockdb::{Aggregate, Code, Collection, Error, Period, Result, Timestamp, Value, doc};
+use blockdb::{Aggregate, Code, Collection, Error, LeftOut, Period, Result, Timestamp, Value, doc};
 
 use self::history::History;
 use crate::detector::{Detector, Finding, LEARNING_DAYS, Quantity, is_chance};
@@ -75,6 +75,8 @@ pub struct Judgement {
     pub untimed: u64,
     /// The matching records that were left out, because their time is far from that of all others.
     pub strays: u64,
+    /// The values that the filter could not compare, and the other notes of `aggregate`.
+    pub left_out: Vec<LeftOut>,
     /// The hours that were judged: those after `since` and after the first [`LEARNING_DAYS`]. 0 if no record matches.
     pub judged_hours: u64,
     /// The number of groups.
@@ -123,9 +125,9 @@ fn start_of(hour: i64) -> Timestamp {
 
 /// Judges the records of `collection`. Fails like `aggregate`, and with `too_large` if the history is too long.
 pub fn judge(collection: &Collection, question: &Question) -> Result<Judgement> {
-    let (all, untimed) = count(collection, question.records.clone(), question.since)?;
+    let (all, untimed, left_out) = count(collection, question.records.clone(), question.since)?;
     let Some(History { oldest, newest }) = history(collection, question, &all)? else {
-        return Ok(Judgement { untimed, ..Judgement::default() });
+        return Ok(Judgement { untimed, left_out, ..Judgement::default() });
     };
     // `until` can be the last moment of an hour, or the first one after it.
     let after = |until: Timestamp, us| hour_of(Timestamp::from_micros(until.micros() + us));
@@ -143,6 +145,7 @@ pub fn judge(collection: &Collection, question: &Question) -> Result<Judgement> 
         silent_since: active.filter(|hour| *hour < judged).map(|hour| start_of(hour + 1)),
         untimed,
         strays: counts.filter(|(hour, _)| is_stray(**hour)).map(|(_, count)| count).sum(),
+        left_out,
         judged_hours: if all.is_empty() { 0 } else { hours_from(judged) },
         groups: all.len() as u64,
         coarse_groups: 0,
@@ -203,12 +206,12 @@ fn history(
     })
 }
 
-/// Returns the series of each group, and the number of records without a time.
+/// Returns the series of each group, the number of records without a time, and what the query has left out.
 fn count(
     collection: &Collection,
     records: Aggregate,
     since: Option<Timestamp>,
-) -> Result<(Vec<Series>, u64)> {
+) -> Result<(Vec<Series>, u64, Vec<LeftOut>)> {
     let mut query = records.per(Period::Hour);
     // Commit times are ordered, so the engine can skip older records.
     if let Some(since) = since.filter(|_| query.time.is_none()) {
@@ -219,9 +222,9 @@ fn count(
     // The defaults would be those of the collection's event time.
     query.time.get_or_insert_with(|| "$time".to_owned());
     query.time_zone = Some("UTC".to_owned());
-    let (mut all, mut untimed) = (Vec::<Series>::new(), 0);
+    let (mut all, mut untimed, tally) = (Vec::<Series>::new(), 0, blockdb::Tally::default());
     // The groups are ordered by their values, and then by their time.
-    for group in collection.aggregate(&query)? {
+    for group in collection.aggregate_tallying(&query, &tally)? {
         let Some(Value::Int(count)) = group.get("count")? else {
             return Err(Error::new(Code::Internal, "a group of the aggregation has no count"));
         };
@@ -237,7 +240,7 @@ fn count(
             None => all.push(Series { by, counts: BTreeMap::from([(hour, count)]) }),
         }
     }
-    Ok((all, untimed))
+    Ok((all, untimed, tally.take()))
 }
 
 impl Series {

@@ -71,6 +71,9 @@ fn values_that_a_condition_cannot_compare_are_counted_with_and_without_an_index(
         (r#"[{"$timestamp":"2026-03-14T00:00:00Z"}]"#, r#"{"v":{"$gte":"2026-03-01"}}"#, "", 1),
         (r#"["12.50", "1,200.00", "30.00", "NA", "", null]"#, r#"{"v":{"$gt":20}}"#, "2", 2),
         (r#"[true, false, "true"]"#, r#"{"v":{"$ne":"true"}}"#, "01", 1),
+        (r#"[true, "True", "TRUE", "true", "False"]"#, r#"{"v":true}"#, "0", 3),
+        (r#"["False", "FALSE", "True"]"#, r#"{"v":false}"#, "", 2),
+        (r#"[true, false]"#, r#"{"v":"True"}"#, "", 1),
         (r#"[404, "404", "500"]"#, r#"{"v":404}"#, "0", 1),
         (r#"["1,5", "2", null]"#, r#"{"$number(v)":{"$gt":1}}"#, "1", 1),
         (r#"[[{"n":"x"}], [{"n":3}]]"#, r#"{"v":{"$elemMatch":{"n":{"$gt":1}}}}"#, "1", 1),
@@ -87,6 +90,81 @@ fn values_that_a_condition_cannot_compare_are_counted_with_and_without_an_index(
             left_out,
             "{values} {filter}"
         );
+    }
+}
+
+#[test]
+fn networks_and_patterns_match_in_lists_also_with_an_index_and_in_a_hold() {
+    let db = Db::open(":memory:").unwrap();
+    let values = r#"[["::1", "10.1.2.3"], "8.8.8.8, 10.1.2.3", "[\"10.1.2.3\"]", ["8.8.8.8"]]"#;
+    for condition in [r#""$cidr":"10.0.0.0/8""#, r#""$regex":"10[.]""#, r#""$words":"10.0.0.0/8""#]
+    {
+        let (records, filter) =
+            (of_values(&db, values, &[]), format!(r#"{{"v":{{{condition}}}}}"#));
+        assert_eq!(found(&records, &filter, "$seq"), ("012".into(), 0), "{filter}");
+        records.create_index("v", &["v"], Default::default()).unwrap();
+        assert_eq!(found(&records, &filter, "$seq"), ("012".into(), 0), "{filter}");
+        records.hold("case", &[], Some(&json(&filter))).unwrap();
+        let held = ["0", "1", "2", "3"].map(|key| is_held(&records, key));
+        assert_eq!(held, [true, true, true, false], "{filter}");
+    }
+}
+
+#[test]
+fn a_boolean_as_text_gets_advice_and_is_held() {
+    let db = Db::open(":memory:").unwrap();
+    let records = of_values(&db, r#"["True", "False"]"#, &[]);
+    let notes = records.find(doc! { "v": true }).unwrap().notes(false).unwrap();
+    assert!(notes[0].ends_with("write the operand as \"True\""), "{notes:?}");
+    records.hold("case", &[], Some(&doc! { "v": true })).unwrap();
+    assert_eq!(["0", "1"].map(|key| is_held(&records, key)), [true, false]);
+}
+
+#[test]
+fn a_missing_field_is_reported_only_if_another_has_nearly_its_name() {
+    let db = Db::open(":memory:").unwrap();
+    let (events, tally) = (of_values(&db, "[]", &[]), Tally::default());
+    let messages = || Vec::from_iter(tally.take().into_iter().map(|it| it.message)).join("\n");
+    let of_find = |filter: &str, sort: &str| {
+        events.find(json(filter)).unwrap().sort(sort).unwrap().tallying(&tally).all().unwrap();
+        messages()
+    };
+    let note = |field: &str, meant: &str| {
+        format!("no record has a field {field:?}; did you mean {meant:?}?")
+    };
+    assert_eq!(of_find(r#"{"eventname":"x"}"#, "$seq"), "");
+    events.insert(doc! { "errors": 1 }).unwrap();
+    let event = r#"{"eventName":"Put", "amount":5, "data":1, "line1":"a", "error":"x", "note":null,
+        "items":[{"price":1, "x":2}]}"#;
+    events.insert(json(event)).unwrap();
+    for (filter, field, meant) in [
+        (r#"{"eventname":"Put"}"#, "eventname", "eventName"),
+        (r#"{"event_name":{"$words":"put"}}"#, "event_name", "eventName"),
+        (r#"{"$or":[{"$number(amuont)":{"$gt":1,"$lt":9}},{"data":7}]}"#, "amuont", "amount"),
+        (r#"{"item.prices":1}"#, "item.prices", "items.price"),
+    ] {
+        assert_eq!(of_find(filter, "$seq"), note(field, meant));
+        events.find(json(filter)).unwrap().tallying(&tally).count().unwrap();
+        assert_eq!(messages(), note(field, meant));
+    }
+    for filter in [
+        r#"{"eventName":"Get"}"#,
+        r#"{"shipped":true}"#,
+        r#"{"date":1, "line2":"a", "items.y":2, "note":"a"}"#,
+        r#"{"errors":2}"#,
+        r#"{"eventname":null, "amuont":{"$exists":false}, "data":7}"#,
+        r#"{"$or":[{"eventname":"Get"},{"eventName":"Get"}]}"#,
+    ] {
+        assert_eq!(of_find(filter, "note"), "", "{filter}");
+    }
+    assert_eq!(of_find("{}", "-Amount"), note("Amount", "amount"));
+    for groups in [
+        Aggregate::new().by("Amount"),
+        Aggregate::new().by("eventName").sum("Amount"),
+        Aggregate::new().filter(doc! { "Amount": 5 }.to_object()),
+    ] {
+        events.aggregate_tallying(&groups, &tally).unwrap();
+        assert_eq!(messages(), note("Amount", "amount"), "{groups:?}");
     }
 }
 

@@ -76,9 +76,7 @@ impl Prove {
             let answer = collection.prove_find(filter.clone(), &options)?;
             // A proof of absence that comes only from a type must not be quiet.
             if self.question.filter.is_some() && !filter.to_object().contains("$key") {
-                let find = collection.find(filter.clone())?;
-                let has_matches = find.clone().limit(1).iter()?.next().transpose()?.is_some();
-                note_types(&find, has_matches, cli.output);
+                note_types(&collection.find(filter.clone())?, cli.output);
             }
             Ok::<_, Error>(answer)
         };

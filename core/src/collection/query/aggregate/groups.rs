@@ -270,17 +270,28 @@ impl<'a> Groups<'a> {
         let read = read.chain(event_time.filter(|_| has_untimed));
         let doubtful =
             self.doubtful.take().into_iter().filter_map(|at| measures[at].target.field());
-        let mut subjects = Vec::new();
+        let mut subjects = Subject::of_result(filter, rows.iter().all(|row| row.count == 0));
+        let absent = self.aggregation.targets().enumerate();
+        let absent = absent.filter(|(at, _)| rows.iter().all(|row| self.lacks_value(row, *at)));
         for subject in (self.aggregation.targets().filter_map(|it| Subject::of_reading(it, filter)))
             .chain(read.map(|time| Subject::of_time(time, filter)))
             .chain(of_days.filter(|_| !rows.is_empty()).map(|time| Subject::of_days(time, filter)))
             .chain(doubtful.map(|path| Subject::of_extreme(path, filter)))
+            .chain(absent.filter_map(|(_, target)| target.field()).map(Subject::of_absent))
         {
             if !subjects.contains(&subject) {
                 subjects.push(subject);
             }
         }
         Ok((rows.into_iter().map(|row| self.document(row)).collect::<Result<_>>()?, subjects))
+    }
+
+    /// Whether a group may have no value for one of [`Aggregation::targets`]. Sums and counts are 0 then.
+    fn lacks_value(&self, row: &Row, at: usize) -> bool {
+        self.decode(&row.key).is_ok_and(|(mut by, start)| {
+            by.extend(self.aggregation.times.as_ref().map(|_| start.map(|it| it.seconds).into()));
+            matches!(by.iter().chain(&row.values).nth(at), Some(Value::Null | Value::Int(0)))
+        })
     }
 
     /// Computes the results of a group, and its position.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::collection::query::network::{Network, address_of};
+use crate::collection::query::network::{Network, addresses_in};
 use crate::collection::schema::pattern::{Pattern, Patterns};
 use crate::document::Value;
 
@@ -49,7 +49,7 @@ impl Matcher {
         match &self.program {
             Program::Pattern(pattern) => pattern.is_found_in(text),
             Program::Networks(networks) => {
-                address_of(text).is_some_and(|it| networks.iter().any(|own| own.contains(it)))
+                addresses_in(text).any(|it| networks.iter().any(|own| own.contains(it)))
             }
         }
     }

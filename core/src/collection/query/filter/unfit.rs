@@ -16,6 +16,8 @@ use crate::document::{Timestamp, Value};
 
 /// The texts of a list that are read as numbers. In a longer list, only the usual spelling of a number is looked up.
 const READ_OPERANDS_MAX: usize = 16;
+/// The texts that mean false and true. They are listed, because an index must look up each one.
+const FLAGS: [[&str; 3]; 2] = [["false", "False", "FALSE"], ["true", "True", "TRUE"]];
 
 /// A class of values that a query cannot use. Null and the empty text are in none, because they mean that a value is missing.
 #[derive(Clone, Debug, PartialEq)]
@@ -87,7 +89,7 @@ impl Test {
     /// Whether any value can be unfit for this test.
     pub(in super::super) fn is_typed(&self) -> bool {
         let has_other_form = |operand: &Value| match operand {
-            Value::String(text) => is_numeric(text) || text.parse::<bool>().is_ok(),
+            Value::String(text) => is_numeric(text) || flag_of(text).is_some(),
             Value::Null | Value::Array(_) | Value::Binary(_) => false,
             Value::Object(_) => across::marked(operand).is_some(),
             _ => true,
@@ -142,6 +144,16 @@ pub(in super::super) fn is_numeric(text: &str) -> bool {
     text.starts_with(|first: char| first.is_ascii_digit() || matches!(first, '+' | '-' | '.'))
 }
 
+/// The texts that mean a boolean.
+pub(in super::super) fn spellings(flag: bool) -> impl Iterator<Item = Value> {
+    FLAGS[usize::from(flag)].into_iter().map(Value::from)
+}
+
+/// The boolean that a text means.
+pub(in super::super) fn flag_of(text: &str) -> Option<Value> {
+    FLAGS.iter().position(|texts| texts.contains(&text)).map(|at| Value::Bool(at == 1))
+}
+
 /// Whether a value is one of the sorted operands in another type, or a time that cannot be compared with them.
 fn is_listed_otherwise(value: &Value, listed: &[Value]) -> bool {
     let has = |other: Value| listed.binary_search_by(|it| compare(it, &other)).is_ok();
@@ -150,7 +162,7 @@ fn is_listed_otherwise(value: &Value, listed: &[Value]) -> bool {
     let mut times =
         listed[from_times..].iter().map_while(Value::as_timestamp).map(Timestamp::nanos);
     match value {
-        Value::Bool(flag) => has(flag.to_string().into()),
+        Value::Bool(flag) => spellings(*flag).any(has),
         Value::Int(int) if has(int.to_string().into()) => true,
         Value::Int(_) | Value::Float(_) => {
             let mut numbers = texts().filter_map(|text| Decimal::parse(text)?.exact());
@@ -158,7 +170,7 @@ fn is_listed_otherwise(value: &Value, listed: &[Value]) -> bool {
         }
         Value::Timestamp(_) => texts().any(|text| time::split_local(text).is_some()),
         Value::String(text) => {
-            text.parse::<bool>().is_ok_and(|flag| has(flag.into()))
+            flag_of(text).is_some_and(has)
                 || Decimal::parse(text).and_then(|it| it.exact()).is_some_and(has)
                 || match time::local_span(text) {
                     Some((own, _)) => times.any(|time| (own - time).abs() <= DAY_NANOS),

@@ -3,7 +3,7 @@
 
 use super::{Cut, Interval, side_of};
 use crate::collection::query::decimal::{Decimal, TEXTS};
-use crate::collection::query::filter::unfit::{Unfit, is_numeric};
+use crate::collection::query::filter::unfit::{Unfit, flag_of, is_numeric, spellings};
 use crate::collection::query::filter::{Side, Test, across};
 use crate::collection::query::order::{self, tag};
 use crate::collection::query::reading::{EPOCH_SECONDS, EPOCH_UNITS, NANOS_PER_SECOND};
@@ -101,18 +101,18 @@ fn unseen(test: &Test) -> Vec<Interval> {
         }
         Test::Equals(_) | Test::In(_) => {
             let other_type = |operand: &Value| match operand {
-                Value::Bool(flag) => super::point(&flag.to_string().into()),
                 Value::Int(int) => super::point(&int.to_string().into()),
                 Value::Float(_) => Some(between(&TEXTS.0.into(), &TEXTS.1.into())),
                 Value::String(text) if split_local(text).is_some() => Some(timestamps.clone()),
                 Value::String(text) => {
-                    let flag = text.parse::<bool>().ok().map(Value::Bool);
-                    super::point(&flag.or_else(|| Decimal::parse(text)?.exact())?)
+                    super::point(&flag_of(text).or_else(|| Decimal::parse(text)?.exact())?)
                 }
                 _ => None,
             };
             let has_time = test.listed().iter().any(|it| it.as_timestamp().is_some());
+            let flags = test.listed().iter().filter_map(Value::as_bool).flat_map(spellings);
             let others = test.listed().iter().filter_map(other_type);
+            let others = others.chain(flags.filter_map(|text| super::point(&text)));
             return others.chain(of_moments.into_iter().filter(|_| has_time)).collect();
         }
         _ => intervals.extend([numbers, timestamps]),

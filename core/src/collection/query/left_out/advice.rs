@@ -126,9 +126,9 @@ fn other_forms(operand: &Value) -> Vec<Value> {
         forms.push(across::decimal_operand(&decimal));
     }
     match operand {
-        Value::Bool(flag) => forms.push(flag.to_string().into()),
+        Value::Bool(flag) => forms.extend(unfit::spellings(*flag)),
         Value::String(text) => {
-            forms.extend(text.parse::<bool>().ok().map(Value::Bool));
+            forms.extend(unfit::flag_of(text));
             // A time, with or without an offset, a day, a month or a year.
             let ends = ["", "Z", "T00:00Z", "-01T00:00Z", "-01-01T00:00Z"];
             let time =

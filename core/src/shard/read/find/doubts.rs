@@ -7,12 +7,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::matches::{Matches, encoded};
-use crate::collection::query::left_out::{Notations, Subject};
-use crate::collection::query::{self, Access, Filter, LeftOut, Plan, Sort, Source};
+use crate::collection::query::left_out::{Notations, Subject, names};
+use crate::collection::query::{self, Access, FieldPath, Filter, LeftOut, Plan, Sort, Source};
 use crate::document::{Document, Object, Value};
 use crate::error::Result;
 use crate::ledger::Slot;
-use crate::limits::{LEFT_OUT_RECORDS_MIN, SORT_EXAMINED_MAX};
+use crate::limits::{LEFT_OUT_RECORDS_MIN, NAMES_EXAMINED_MAX, SORT_EXAMINED_MAX};
 use crate::shard::index::Index;
 use crate::shard::state::View;
 
@@ -93,7 +93,7 @@ impl View {
         View { doubts: is_wanted.then(Arc::default), ..self }
     }
 
-    /// What the query on this view has left out. `subjects` are those of an aggregation.
+    /// What the query on this view has left out. `subjects` are those that its result suggests.
     pub(crate) fn left_out(
         &self,
         (filter, sort): (&Filter, &Sort),
@@ -109,6 +109,9 @@ impl View {
             is_raised = is_raised || view.has_any(&probe)?;
         }
         subjects.extend(notations.subjects(sort, filter));
+        // The field of an index is not misspelt, so a lookup that finds nothing reads no more.
+        let is_indexed = |path| index.as_ref().is_some_and(|it| it.fields.position(path).is_some());
+        let subjects = subjects.iter().filter(|it| !it.is_absent || !is_indexed(&it.path));
         let time = self.descriptor.settings.event_time()?;
         let of_filter = match time.and_then(|time| Subject::of_operand(&time, filter)) {
             Some(subject) => vec![subject],
@@ -116,7 +119,11 @@ impl View {
             None => Vec::new(),
         };
         let (mut entries, mut uncounted) = (Vec::new(), None);
-        for (at, subject) in of_filter.iter().chain(&subjects).enumerate() {
+        for (at, subject) in of_filter.iter().chain(subjects).enumerate() {
+            if subject.is_absent {
+                entries.extend(view.misspelt(subject, filter, reads_max)?);
+                continue;
+            }
             let (entry, is_exact) = view.count_unfit(subject, reads_max)?;
             entries.extend(entry);
             uncounted = uncounted.or((!is_exact && at < of_filter.len()).then_some(subject));
@@ -125,6 +132,37 @@ impl View {
             entries.extend(uncounted.map(|subject| subject.uncounted(reads_max)));
         }
         Ok(entries)
+    }
+
+    /// The entry for a field that no record has, if a record that the query has examined has nearly its name.
+    fn misspelt(&self, of: &Subject, filter: &Filter, reads_max: u64) -> Result<Option<LeftOut>> {
+        let (view, name) = (self.clone().with_all_revisions(true), of.path.as_str());
+        let (mut plan, index) = view.plan_unfit(filter)?;
+        plan.residual = Filter::all();
+        if let Access::Ledger { range, reverse } = &mut plan.access {
+            // A query that has read only columns must not wait for the archive.
+            let archived = view.core.ledger.archived_end()?.checked_sub(1);
+            (range.after_seq, *reverse) = (range.after_seq.max(archived), true);
+        }
+        let mut examined = Matches::new(&view, &plan, index, (None, Some(1)), None)?;
+        for _ in 0..NAMES_EXAMINED_MAX {
+            let slot = examined.next_record()?.map(|leaf| leaf.slot);
+            let Some(Slot::Live { body, .. }) = slot else { break };
+            let document = Document::from_trusted(body).try_to_object()?;
+            if !query::Reached::in_object(&document, &of.path).is_missing() {
+                break;
+            }
+            let Some(meant) = names::meant(name, &Value::Object(document)) else { continue };
+            // A filter can name both spellings on purpose.
+            if meant == name || FieldPath::parse(&meant).is_ok_and(|it| filter.names(&it)) {
+                break;
+            }
+            let (None, is_exact) = view.count_unfit(of, reads_max)? else { break };
+            let among = if is_exact { "" } else { &format!(" among the newest {reads_max}") };
+            let message = format!("no record{among} has a field {name:?}; did you mean {meant:?}?");
+            return Ok(Some(LeftOut { field: name.into(), count: 0, is_exact: true, message }));
+        }
+        Ok(None)
     }
 
     fn plan_unfit(&self, filter: &Filter) -> Result<(Plan, Option<Arc<Index>>)> {

@@ -2,6 +2,7 @@
 
 use axum::http::Method;
 use blockdb::{Aggregate, Code, Error, Result, Timestamp};
+use blockdb_transfer::period::COMMIT_TIME;
 use blockdb_unusual::stored::{self, Episode, Question};
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -12,7 +13,8 @@ use crate::http::call::{Call, parse};
 use crate::http::route::{Answer, Route, on};
 use crate::http::routes::queries::filter;
 use crate::http::schema::{
-    closed, count, flag, list, named_or_null, object, optional_count, optional_text, or_null, time,
+    closed, count, flag, list, named, named_or_null, object, optional_count, optional_text,
+    or_null, text, time,
 };
 
 /// The routes of this module.
@@ -39,10 +41,11 @@ pub fn routes() -> Vec<Route> {
         })))
         .gives(
             200,
-            "The episodes, the oldest first. `judged_hours` is 0 if the history is too short.",
-            object(
-                json!({ "judged_hours": count(), "left_out": count(), "episodes": list(episode) }),
-            ),
+            "The episodes, the oldest first. `judged_hours` is 0 if the history is too short. `time` names the clock.",
+            object(json!({
+                "time": text(), "judged_hours": count(), "left_out": count(), "untimed": count(),
+                "notes": list(named("LeftOut")), "episodes": list(episode),
+            })),
         )
         .fails(&[Code::PreconditionFailed]),
     ]
@@ -69,7 +72,8 @@ async fn find(mut call: Call) -> Answer {
 
 fn judge(app: &App, name: &str, body: &str) -> Result<Value> {
     let Body { filter: raw, time, since, until, as_of, as_of_seq, all_revisions } = parse(body)?;
-    let filter = filter(raw)?;
+    let (filter, collection) = (filter(raw)?, app.db.collection(name));
+    let time = time.or(collection.describe()?.settings.time_field).filter(|it| it != COMMIT_TIME);
     let records = Aggregate { filter, time, as_of, as_of_seq, all_revisions, ..Aggregate::new() };
     let moment = |text: Option<String>| text.as_deref().map(Timestamp::parse).transpose();
     let (since, until) = (moment(since)?, moment(until)?);
@@ -77,7 +81,7 @@ fn judge(app: &App, name: &str, body: &str) -> Result<Value> {
         return Err(Error::invalid("`since` is after `until`"));
     }
     let question = Question { records, since, until };
-    let judgement = stored::judge(&app.db.collection(name), &question)?;
+    let judgement = stored::judge(&collection, &question)?;
     if let Some(field) = &question.records.time
         && judgement.end.is_none()
         && judgement.untimed > 0
@@ -89,8 +93,9 @@ fn judge(app: &App, name: &str, body: &str) -> Result<Value> {
         json!({ "from": from, "to": to, "seen": seen, "usual": usual, "strong": is_strong })
     };
     let episodes: Vec<Value> = judgement.episodes.into_iter().map(shown).collect();
-    let left_out = judgement.untimed + judgement.strays;
-    Ok(
-        json!({ "judged_hours": judgement.judged_hours, "left_out": left_out, "episodes": episodes }),
-    )
+    Ok(json!({
+        "time": question.records.time.as_deref().unwrap_or(COMMIT_TIME),
+        "judged_hours": judgement.judged_hours, "left_out": judgement.untimed + judgement.strays,
+        "untimed": judgement.untimed, "notes": judgement.left_out, "episodes": episodes,
+    }))
 }
