@@ -141,8 +141,12 @@ def test_a_cancelled_write_that_arrives_late_is_refused(later: str, server: Serv
         while not any(b"cancelled" in b"".join(link.held or []) for link in broken):
             await asyncio.sleep(0.01)
         late = [(link, b"".join(link.held or [])) for link in broken]
-        call.cancel()
-        await asyncio.wait([call])
+        # Many more writes are cancelled after it.
+        others = [asyncio.ensure_future(notes.put(f"other-{n}", {})) for n in range(50)]
+        await asyncio.sleep(0.1)
+        for each in [call, *others]:
+            each.cancel()
+            await asyncio.wait([each])
         for link in broken:
             link.client.close()
         await asyncio.sleep(0.1)

@@ -313,10 +313,9 @@ impl<'a> Manager<'a> {
     /// Waits until no other change of access is running, so that nothing changes between reading and writing.
     pub fn begin(database: &'a Database, actor: &Actor) -> Result<Self> {
         database.check_writable()?;
-        Ok(Manager {
-            database,
-            turn: shard::commit::acts::Act::begin_access(&database.shard)?.by(actor),
-        })
+        let turn = shard::commit::acts::Act::begin_access(&database.shard)?.by(actor);
+        // A later change may have overtaken a cancelled one.
+        crate::host::suspension::check_wanted().map(|()| Manager { database, turn })
     }
 
     pub fn now_us(&self) -> i64 {

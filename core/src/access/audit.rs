@@ -204,7 +204,7 @@ impl AuditLog {
     fn pass_on(&self, event: Document, user: Option<&str>) -> Result<()> {
         quick::check()?;
         let stored = match self.database.other_leader() {
-            None => self.store(event, user),
+            None => crate::host::supervision::detached(|| self.store(event, user)),
             Some(leader) => leader.note(event, user),
         };
         stored.map_err(unwritten)

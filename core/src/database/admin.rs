@@ -8,7 +8,6 @@ use crate::collection::schema::Schema;
 use crate::collection::settings::is_confirmed;
 use crate::collection::{CollectionId, CollectionOptions, Descriptor, Settings, Status};
 use crate::database::Database;
-use crate::database::confirmation::latest_time_us;
 use crate::database::confirmation::{check_harmless, check_minimum};
 use crate::document::{Document, Object, Value};
 use crate::error::{Code, Error, Result};
@@ -50,7 +49,7 @@ impl Database {
         self.check_writable()?;
         let settings = options.settings()?;
         let schema = options.schema.as_ref().map(|source| self.first_schema(source)).transpose()?;
-        let act = Act::begin(&self.shard)?.by(actor);
+        let act = Act::requested(&self.shard, actor)?;
         if let Ok(view) = self.shard.snapshot().by_name(name) {
             return existing(view, options, &settings);
         }
@@ -102,7 +101,7 @@ impl Database {
     ) -> Result<Descriptor> {
         self.check_writable()?;
         refuse_system(name, "configured")?;
-        let act = Act::begin(&self.shard)?.by(actor);
+        let act = Act::requested(&self.shard, actor)?;
         let view = self.shard.snapshot().by_name(name)?.clone();
         let mut descriptor = Descriptor::clone(&view.descriptor);
         descriptor.settings = descriptor.settings.changed(changes)?;
@@ -127,7 +126,7 @@ impl Database {
         check_minimum(before_days, &descriptor.settings, is_confirmed(changes))?;
         if !is_confirmed(changes) {
             // Counting can take long, so writers continue meanwhile. `act` excludes other changes of the descriptor.
-            check_harmless(&view, &descriptor, latest_time_us(&self.shard))?;
+            check_harmless(&view, &descriptor, &self.shard)?;
         }
         let _gate = view.core.gate.write();
         self.shard.readers().refuse_prepared(view.core.id, name)?;
@@ -162,7 +161,7 @@ impl Database {
             Err(error) if error.code() == Code::Unavailable => {}
             fetched => fetched?,
         }
-        let act = Act::begin(&self.shard)?.by(actor);
+        let act = Act::requested(&self.shard, actor)?;
         let view = self.shard.snapshot().by_name(name)?.clone();
         let gate = view.core.gate.write();
         self.shard.readers().refuse_prepared(view.core.id, name)?;

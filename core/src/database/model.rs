@@ -88,7 +88,7 @@ impl Database {
             check(&view, 0, &changes)?;
             seen_seq = view.end_seq;
         }
-        let act = Act::begin(&self.shard)?.by(actor);
+        let act = Act::requested(&self.shard, actor)?;
         let view = self.shard.snapshot().by_name(name)?.clone();
         let old = view.descriptor.schema.as_ref();
         if let Some(old) = old.filter(|old| is_known(old)) {
@@ -150,7 +150,7 @@ impl Database {
         options: &IndexOptions,
         actor: &Actor,
     ) -> Result<CollectionId> {
-        let act = Act::begin(&self.shard)?.by(actor);
+        let act = Act::requested(&self.shard, actor)?;
         let view = self.shard.snapshot().by_name(name)?.clone();
         let wanted: Vec<String> = fields.iter().map(|field| (*field).to_owned()).collect();
         if let Some(there) = view.descriptor.index(index_name) {
@@ -231,7 +231,7 @@ impl Database {
     pub fn drop_index(&self, name: &str, index_name: &str, actor: &Actor) -> Result<()> {
         self.check_writable()?;
         let (id, number) = {
-            let act = Act::begin(&self.shard)?.by(actor);
+            let act = Act::requested(&self.shard, actor)?;
             let view = self.shard.snapshot().by_name(name)?.clone();
             let index = view.descriptor.index(index_name);
             let number = index.ok_or_else(|| no_index(name, index_name))?.id;

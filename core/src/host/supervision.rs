@@ -26,7 +26,7 @@ pub trait Supervisor {
     fn begin_long_work(&self) -> Result<()>;
     /// Called before each part of a long write. Fails if the caller has lost its rights since the beginning.
     fn check_rights(&self) -> Result<()>;
-    /// Called before a change that cannot be stopped. Fails if the caller has left. Does not block.
+    /// Called before a change that cannot be stopped, and during a wait for a lock. Fails if the caller has left. Does not block.
     fn check_caller(&self) -> Result<()> {
         Ok(())
     }
@@ -47,11 +47,19 @@ thread_local! {
     static SUPERVISOR: RefCell<Option<Rc<dyn Supervisor>>> = const { RefCell::new(None) };
     /// Steps since the last check.
     static DONE: Cell<u32> = const { Cell::new(0) };
+    /// Whether the operation continues if its caller leaves.
+    static IS_DETACHED: Cell<bool> = const { Cell::new(false) };
 }
 
 /// Runs `act` under `supervisor`.
 pub fn under<T>(supervisor: Rc<dyn Supervisor>, act: impl FnOnce() -> T) -> T {
-    let _restored = Restored(SUPERVISOR.replace(Some(supervisor)));
+    let _restored = Restored(SUPERVISOR.replace(Some(supervisor)), IS_DETACHED.replace(false));
+    act()
+}
+
+/// Runs `act`, which has to take effect also if the caller leaves.
+pub(crate) fn detached<T>(act: impl FnOnce() -> T) -> T {
+    let _restored = Restored(supervisor(), IS_DETACHED.replace(true));
     act()
 }
 
@@ -90,8 +98,8 @@ pub fn check_rights() -> Result<()> {
 }
 
 /// See [`Supervisor::check_caller`].
-pub(crate) fn check_caller() -> Result<()> {
-    supervisor().map_or(Ok(()), |supervisor| supervisor.check_caller())
+pub fn check_caller() -> Result<()> {
+    supervisor().filter(|_| !IS_DETACHED.get()).map_or(Ok(()), |it| it.check_caller())
 }
 
 /// Must be called before the thread waits for a lock, another thread or a client.
@@ -106,7 +114,7 @@ pub fn tenant() -> Option<Arc<str>> {
     supervisor()?.tenant()
 }
 
-fn supervisor() -> Option<Rc<dyn Supervisor>> {
+pub(super) fn supervisor() -> Option<Rc<dyn Supervisor>> {
     // The clone allows the supervisor to run operations itself.
     SUPERVISOR.with_borrow(Clone::clone)
 }
@@ -128,12 +136,13 @@ impl LargeMemory {
     }
 }
 
-/// Sets the earlier supervisor again, also after a panic.
-struct Restored(Option<Rc<dyn Supervisor>>);
+/// Sets the earlier state again, also after a panic.
+struct Restored(Option<Rc<dyn Supervisor>>, bool);
 
 impl Drop for Restored {
     fn drop(&mut self) {
         SUPERVISOR.set(self.0.take());
+        IS_DETACHED.set(self.1);
     }
 }
 
@@ -242,9 +251,10 @@ mod tests {
         let (db, _dir) = open();
         let events = db.create_collection("events", Default::default()).unwrap();
         let supervisor = Rc::new(Counting { has_left: true, ..Counting::default() });
-        let held = under(supervisor, || events.hold("audit", &[], None));
-        assert_eq!(held.unwrap_err().code(), Code::Unavailable);
+        let hold = || events.hold("audit", &[], None);
+        assert_eq!(under(supervisor.clone(), hold).unwrap_err().code(), Code::Unavailable);
         assert!(events.holds().unwrap().is_empty());
+        under(supervisor, || detached(hold)).unwrap();
     }
 
     #[test]

@@ -195,6 +195,11 @@ pub(crate) fn check_wanted() -> Result<()> {
     super::supervision::check_caller()
 }
 
+/// Whether [`check_wanted`] can fail on this thread.
+pub(crate) fn can_be_cancelled() -> bool {
+    CALL.with(|call| call.borrow().is_some()) || super::supervision::supervisor().is_some()
+}
+
 /// Whether the call of this thread waits without a thread. Its error is not the result of the operation.
 pub(crate) fn is_suspended() -> bool {
     here().is_some_and(|call| call.state.lock().is_suspended)

@@ -142,7 +142,7 @@ fn grouped_inserts_exclude_other_inserts_of_their_keys_in_any_schedule() {
                 let item = |key: &str| Keyed { key: Some(key.to_owned()), document: document(key) };
                 let insert = |key| Insert { item: item(key), request: None };
                 let inserts = keys.into_iter().map(|key| (Ok(insert(key)), None));
-                let each = insert_each(machine.db.database(), "a", inserts.collect());
+                let each = insert_each(machine.db.database(), "a", inserts.collect(), &|| Ok(()));
                 for (key, each) in keys.into_iter().zip(each) {
                     match each {
                         Each::Done(record) => {

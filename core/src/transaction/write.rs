@@ -84,13 +84,14 @@ pub type Outcome = Option<Result<Written>>;
 ///
 /// This function waits neither for locks nor for the archive. An item that conflicts with another one of these items, or whose
 /// check needs an archived record, has the outcome `None`. The caller inserts it again on its own.
-/// If the function returns an error, none of the items was written.
+/// If the function returns an error, none of the items was written. `proceed` can refuse all of them when their locks are held.
 pub fn insert_each(
     shard: &Shard,
     locks: &LockManager,
     view: &View,
     mut items: Vec<Item>,
     callers: Vec<Caller>,
+    proceed: &dyn Fn() -> Result<()>,
 ) -> Result<Vec<Outcome>> {
     if may_wait_for_archive(shard, &view.core) {
         return Ok(items.iter().map(|_| None).collect());
@@ -105,6 +106,7 @@ pub fn insert_each(
         is_shared: true,
     };
     let mut evaluated = rule.evaluate(shard, locks, view, items, ready)?;
+    proceed()?;
     let verdicts = std::mem::take(&mut evaluated.verdicts);
     let mut works = Vec::with_capacity(verdicts.len());
     let judged = verdicts.into_iter().zip(&evaluated.items).zip(callers);

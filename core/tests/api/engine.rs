@@ -352,7 +352,7 @@ fn grouped_inserts_have_the_same_effects_and_results_as_single_ones() {
     ];
     let insert_all = |inserts: &[Insert]| {
         let inserts = inserts.iter().map(|insert| (Ok(insert.clone()), None));
-        insert_each(db.database(), "events", inserts.collect())
+        insert_each(db.database(), "events", inserts.collect(), &|| Ok(()))
     };
     let each = insert_all(&inserts);
     let done = each.iter().map(|each| match each {

@@ -4,7 +4,7 @@
 use std::pin::Pin;
 
 use blockdb::Tally;
-use blockdb::api::remote::lanes::KEEP_SECONDS;
+use blockdb::api::remote::lanes::{KEEP_SECONDS, client_of};
 use blockdb::api::remote::status::status_of;
 use blockdb::api::remote::wire;
 use blockdb::{Record, Records, RequestId, Result};
@@ -71,7 +71,7 @@ pub struct Received<T> {
 /// The id under which the result of a write is stored. It contains the name of the caller.
 pub fn request_of(app: &App, id: Option<v1::RequestId>) -> Result<Option<RequestId>> {
     let id = wire::read_request(id, KEEP_SECONDS)?;
-    id.iter().try_for_each(|id| app.refused.check(id))?;
+    id.iter().try_for_each(|id| app.begin_write(client_of(id.lane), id.number))?;
     Ok(if app.caller.is_some() { id.map(|id| id.by(app.caller_name())) } else { id })
 }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use blockdb::api::remote::inside::INSIDE;
-use blockdb::api::remote::lanes::{GIVEN_UP, GivenUp, WRITE};
+use blockdb::api::remote::lanes::{self, GIVEN_UP, WRITE};
 use blockdb::api::remote::reads::{LOCAL, READS};
 use blockdb::api::remote::status::status_of;
 use blockdb_proto::v1;
@@ -34,13 +34,12 @@ impl Service {
         let mut app = self.app.of(request.extensions()).map_err(|error| status_of(&error))?;
         let inside = request.metadata().get(INSIDE).and_then(|ids| ids.to_str().ok());
         app.inside = inside.map(Arc::from);
-        let header = |name: &str| request.metadata().get(name).and_then(|ids| ids.to_str().ok());
-        if let Some(ids) = header(GIVEN_UP) {
-            app.refused.add(GivenUp::read(ids));
+        let header = |name: &str| lanes::read(request.metadata().get(name)?.to_str().ok()?);
+        if let Some((client, bounds)) = header(GIVEN_UP) {
+            app.note_given_up(client, bounds);
         }
-        for (lane, number) in header(WRITE).into_iter().flat_map(GivenUp::read) {
-            let id = blockdb::RequestId::new(lane, number, 0);
-            app.refused.check(&id).map_err(|error| status_of(&error))?;
+        if let Some((client, numbers)) = header(WRITE) {
+            app.begin_write(client, numbers[0]).map_err(|error| status_of(&error))?;
         }
         if let Some(collection) = collection_of(request.get_ref()) {
             app.count_for(collection);

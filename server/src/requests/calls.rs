@@ -35,7 +35,7 @@ impl App {
     }
 
     /// Runs `act` on a blocking thread. Fails with `rate_limited` if too many calls are waiting. If the client
-    /// disconnects, long reads in `act` fail, and so do writes that have no locks yet. Other writes run to their end.
+    /// disconnects, long reads in `act` fail, and so do waits for locks and writes that have no locks yet. Other writes run to their end.
     pub async fn call<T: Send + 'static>(
         &self,
         act: impl FnOnce(&App) -> Result<T> + Send + 'static,

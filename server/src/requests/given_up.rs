@@ -1,54 +1,135 @@
-//! Writes that their clients have given up. One that arrives after a later call of its client must not be executed.
+//! Writes that their clients have given up. They must not take effect after a later call of their client.
+//! `blockdb::api::remote::lanes` describes how clients name them.
 
-use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, PoisonError};
 
-use blockdb::{Code, Error, RequestId, Result};
+use blockdb::{Code, Error, Result};
 
-/// Beyond this number of lanes, all are forgotten. The next call of a client names its own again.
-const LANES_MAX: usize = 1 << 16;
+use crate::app::App;
 
-/// The highest number of each lane. A client names only its newest writes, and has no further use for lower numbers.
+/// Beyond this number of clients and bounds together, all are forgotten. The next call of a client names its own again.
+const ENTRIES_MAX: usize = 1 << 18;
+
+/// The name of a caller and the id of its client. So no caller can give up the writes of another one.
+type Client = (Option<Arc<str>>, u128);
+
+/// For each client the bounds of the ranges that it has given up, and the number of all bounds.
 #[derive(Debug, Default)]
-pub struct Refused(Mutex<BTreeMap<[u8; 16], u64>>);
+pub struct Refused(Mutex<(HashMap<Client, Vec<u64>>, usize)>);
 
-impl Refused {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<[u8; 16], u64>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
+/// A write of a request.
+#[derive(Debug)]
+pub struct Write(Arc<Refused>, Client, u64);
 
-    /// Notes the writes that a call names.
-    pub fn add(&self, writes: impl Iterator<Item = ([u8; 16], u64)>) {
-        let mut all = self.lock();
-        if all.len() >= LANES_MAX {
-            all.clear();
-        }
-        for (lane, number) in writes {
-            let highest = all.entry(lane).or_insert(number);
-            *highest = number.max(*highest);
-        }
-    }
-
-    /// Fails if the client has given up this write.
-    pub fn check(&self, id: &RequestId) -> Result<()> {
-        match self.lock().get(&id.lane).is_some_and(|highest| id.number <= *highest) {
+impl Write {
+    /// Fails if its client has given it up.
+    pub fn check(&self) -> Result<()> {
+        let Write(refused, client, number) = self;
+        let known = refused.0.lock().unwrap_or_else(PoisonError::into_inner);
+        match known.0.get(client).is_some_and(|it| it.partition_point(|at| at <= number) % 2 == 1) {
             true => Err(Error::new(Code::PreconditionFailed, "its client has given this write up")),
             false => Ok(()),
         }
     }
 }
 
+impl App {
+    fn client(&self, id: u128) -> Client {
+        (self.caller.as_ref().map(|caller| caller.guard.principal.name.clone()), id)
+    }
+
+    /// Notes the ranges that a call names. Calls can arrive in any order, but a later one never names fewer writes.
+    pub(crate) fn note_given_up(&self, client: u128, bounds: Vec<u64>) {
+        let count = |all: &[u64]| all.chunks_exact(2).map(|it| it[1] - it[0]).sum::<u64>();
+        let mut known = self.refused.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if known.0.len() + known.1 >= ENTRIES_MAX {
+            *known = Default::default();
+        }
+        let (clients, total) = &mut *known;
+        let own = clients.entry(self.client(client)).or_default();
+        if count(&bounds) > count(own) {
+            *total = *total + bounds.len() - own.len();
+            *own = bounds;
+        }
+    }
+
+    /// Notes a write of the current request, which checks it again when it holds its locks. Fails if it was given up.
+    pub(crate) fn begin_write(&self, client: u128, number: u64) -> Result<()> {
+        let write = Write(self.refused.clone(), self.client(client), number);
+        write.check()?;
+        if let Some(presence) = &self.presence {
+            presence.writes().push(write);
+        }
+        Ok(())
+    }
+}
+
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
+    use blockdb::api::each::Insert;
+    use blockdb::{Db, Keyed, Value, doc};
+
     use super::*;
 
+    fn app() -> App {
+        App::new(Db::open(":memory:").unwrap(), 4, 4)
+    }
+
+    /// The same app for a request with the write `number` of client 1. The client stays connected.
+    fn writing(app: &App, number: u64) -> App {
+        let mut app = app.clone();
+        app.presence = Some(Arc::default());
+        app.begin_write(1, number).unwrap();
+        app
+    }
+
     #[test]
-    fn the_writes_before_a_named_one_on_its_lane_are_refused() {
-        let refused = Refused::default();
-        refused.add([([1; 16], 40), ([1; 16], 9)].into_iter());
-        let passes =
-            |lane: u8, number: u64| refused.check(&RequestId::new([lane; 16], number, 60)).is_ok();
-        assert_eq!([1, 9, 40, 41].map(|number| passes(1, number)), [false, false, false, true]);
-        assert!(passes(2, 1));
+    fn the_ranges_of_the_latest_call_are_refused_for_its_caller_only() {
+        let app = app();
+        app.note_given_up(1, vec![0, 5, 6, 8]);
+        app.note_given_up(1, vec![0, 3]);
+        let passes = |number| app.begin_write(1, number).is_ok();
+        assert_eq!([1, 4, 5, 6, 7, 8].map(passes), [false, false, true, false, false, true]);
+        app.begin_write(2, 1).unwrap();
+        Write(app.refused.clone(), (Some("other".into()), 1), 1).check().unwrap();
+    }
+
+    #[test]
+    fn many_clients_need_bounded_memory() {
+        let app = app();
+        (0..ENTRIES_MAX as u128).for_each(|client| app.note_given_up(client, vec![0, 1]));
+        let known = app.refused.0.lock().unwrap();
+        assert!(known.1 == 2 * known.0.len() && known.0.len() <= ENTRIES_MAX / 3 + 1);
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_write_that_is_given_up_after_its_arrival_has_no_effect() {
+        let app = app();
+        let notes = app.db.create_collection("notes", Default::default()).unwrap();
+        let [inserting, waiting, configuring] = [1, 2, 3].map(|number| writing(&app, number));
+        let holder = app.db.begin(Default::default()).unwrap();
+        holder.collection("notes").insert(("held", doc! {})).unwrap();
+        let insert = |app: &App| app.db.collection("notes").insert(("held", doc! {}));
+        let waiting = tokio::spawn(async move { waiting.call(insert).await });
+        while app.engine.locks.figures().waiting == 0 {
+            tokio::task::yield_now().await;
+        }
+
+        app.note_given_up(1, vec![0, 4]);
+        let waited = tokio::time::timeout(Duration::from_secs(20), waiting).await;
+        assert_eq!(waited.unwrap().unwrap().unwrap_err().code(), Code::LockTimeout);
+        holder.rollback();
+        let read = || Ok(Insert { item: Keyed { key: None, document: doc! {} }, request: None });
+        let inserted = inserting.insert("notes".to_owned(), 10, read).await;
+        assert_eq!(inserted.unwrap_err().code(), Code::PreconditionFailed);
+        assert_eq!(notes.count().unwrap(), 0);
+        // This begins after the first check of an operation, like one that has waited for another operation.
+        let changes = [("revisions".to_owned(), Value::from(true))];
+        let configure = move |app: &App| app.engine.configure("notes", &changes, &None);
+        let configured = configuring.call(configure).await;
+        assert_eq!(configured.unwrap_err().code(), Code::PreconditionFailed);
     }
 }

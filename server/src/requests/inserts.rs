@@ -16,6 +16,7 @@ use tokio::sync::oneshot;
 
 use crate::app::App;
 use crate::requests::agreed::Written;
+use crate::requests::front::Presence;
 use crate::requests::sharing::Permit;
 use crate::tasks::{spawn, spawn_blocking};
 
@@ -36,6 +37,7 @@ struct Waiting {
     bytes: usize,
     /// The authenticated user, whose name is stored in the records.
     actor: Option<Arc<str>>,
+    client: Option<Arc<Presence>>,
     /// Decodes the inserts.
     read: Box<dyn FnOnce() -> Vec<Result<Insert>> + Send>,
     /// Takes the results. If the call or another one of its batch has written something, also the permit of that write.
@@ -116,13 +118,16 @@ impl Inserts {
 /// Carries out a batch and answers its clients.
 fn carry_out(database: &Arc<Database>, together: Vec<Waiting>) {
     let collection = together[0].collection.clone();
+    let clients: Vec<_> = together.iter().filter_map(|waiting| waiting.client.clone()).collect();
+    let proceed = || clients.iter().try_for_each(|client| client.check_writes());
     let (mut inserts, mut answers) = (Vec::new(), Vec::with_capacity(together.len()));
     for Waiting { actor, read, answer, place, .. } in together {
         let read = read();
         answers.push((read.len(), answer, place));
         inserts.extend(read.into_iter().map(|insert| (insert, actor.clone())));
     }
-    let (results, written) = logged::during(|| insert_each(database, &collection, inserts));
+    let insert = || insert_each(database, &collection, inserts, &proceed);
+    let (results, written) = logged::during(insert);
     let (calls, mut results) = (answers.len(), results.into_iter());
     let send = move || {
         for (count, answer, _place) in answers {
@@ -166,14 +171,14 @@ impl App {
             let insert = move |app: &App| {
                 supervision::begin_conversion(bytes)?;
                 let inserts = read().into_iter().map(|insert| (insert, actor.clone()));
-                Ok(insert_each(&app.engine, &name, inserts.collect()))
+                Ok(insert_each(&app.engine, &name, inserts.collect(), &supervision::check_caller))
             };
             self.call(insert).await?
         } else {
             let (_, place) = self.places_in_queue(count)?;
             let (answer, answered) = oneshot::channel();
-            let (collection, read) = (name, Box::new(read));
-            let waiting = Waiting { collection, count, bytes, actor, read, answer, place };
+            let (collection, client, read) = (name, self.presence.clone(), Box::new(read));
+            let waiting = Waiting { collection, count, bytes, actor, client, read, answer, place };
             if self.inserts.enqueue(waiting) {
                 let app = self.clone();
                 spawn_blocking(move || app.inserts.serve(&app.engine));

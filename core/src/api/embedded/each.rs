@@ -33,16 +33,18 @@ pub enum Each {
 }
 
 /// Executes inserts into the collection `name`, each for the user next to it. Returns their results in the same order. An
-/// insert that could not be decoded is passed as its error, which is its result.
+/// insert that could not be decoded is passed as its error, which is its result. If `proceed` fails when the locks are
+/// held, each caller must execute its insert alone.
 pub fn insert_each(
     database: &Arc<Database>,
     name: &str,
     inserts: Vec<(Result<Insert>, Actor)>,
+    proceed: &dyn Fn() -> Result<()>,
 ) -> Vec<Each> {
     let mut results: Vec<Option<Result<Record>>> = inserts.iter().map(|_| None).collect();
     if inserts.iter().any(|(insert, _)| insert.is_ok()) {
         // If this fails, nothing was written, and each caller gets the error when it executes its insert alone.
-        let _ = try_each(&Target { database, name, actor: &None }, &inserts, &mut results);
+        let _ = try_each(&Target { database, name, actor: &None }, &inserts, proceed, &mut results);
     }
     let each =
         inserts.into_iter().zip(results).map(|((insert, _), result)| match (insert, result) {
@@ -57,6 +59,7 @@ pub fn insert_each(
 fn try_each(
     target: &Target<'_>,
     inserts: &[(Result<Insert>, Actor)],
+    proceed: &dyn Fn() -> Result<()>,
     results: &mut [Option<Result<Record>>],
 ) -> Result<()> {
     let view = target.writable()?;
@@ -78,7 +81,7 @@ fn try_each(
         callers.push(Caller { actor: actor.clone(), request: mark });
     }
     let locks = &target.database.locks;
-    let outcomes = transaction::insert_each(shard, locks, &view, items, callers)?;
+    let outcomes = transaction::insert_each(shard, locks, &view, items, callers, proceed)?;
     for (place, outcome) in places.into_iter().zip(outcomes) {
         let Some(written) = outcome else { continue };
         let target = Target { actor: &inserts[place].1, ..*target };

@@ -116,7 +116,7 @@ fn the_queue_of_inserts_leaves_archived_keys_and_values_to_their_callers() {
     let others = || {
         let inserts =
             vec![insert("k20", 20), insert("a", 500), insert("b", 21), insert("k199", 199)];
-        let each = insert_each(site.db.database(), "old", inserts);
+        let each = insert_each(site.db.database(), "old", inserts, &|| Ok(()));
         let is_right = matches!(
             each[..],
             [Each::Alone(_), Each::Done(Ok(_)), Each::Alone(_), Each::Done(Err(_))]

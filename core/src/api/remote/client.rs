@@ -11,7 +11,6 @@ use crate::api::place::LogBound;
 use crate::api::remote::dialing::Dial;
 use crate::api::remote::greeting::{greet, greeting};
 use crate::api::remote::identity::split_database;
-use crate::api::remote::lanes::Lanes;
 use crate::api::remote::line::{Line, Repeat, ask};
 use crate::api::remote::reads::Reads;
 use crate::api::remote::security::Security;
@@ -28,7 +27,6 @@ use crate::host::{Random, suspension};
 pub struct Remote {
     pub(super) line: Arc<Line>,
     pub(super) shared: Arc<SharedCalls>,
-    pub(super) lanes: Arc<Lanes>,
     /// Whether the server is known to read earlier states ([`Remote::require_as_of`]).
     reads_past: AtomicBool,
     /// Whether the server is known to search all revisions.
@@ -81,10 +79,10 @@ impl Remote {
     }
 
     pub(super) fn over(line: Arc<Line>, random: &dyn Random) -> Remote {
-        let lanes = Arc::new(Lanes::new(random, line.given_up.clone()));
+        line.writes.draw_client(random);
         let (shared, searched) = (Arc::default(), Arc::default());
         let (reads_past, reads_revisions) = Default::default();
-        Remote { line, shared, lanes, reads_past, reads_revisions, searched }
+        Remote { line, shared, reads_past, reads_revisions, searched }
     }
 
     /// The same client, for an iterator that makes further calls.
@@ -92,7 +90,6 @@ impl Remote {
         Remote {
             line: self.line.clone(),
             shared: self.shared.clone(),
-            lanes: self.lanes.clone(),
             reads_past: AtomicBool::new(false),
             reads_revisions: AtomicBool::new(false),
             searched: self.searched.clone(),

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::path::Path;
 
 use blockdb_proto::v1;
-use tokio::time::Instant;
 use tonic::{Response, Status, Streaming};
 
 use crate::api::Db;
@@ -31,6 +30,7 @@ use crate::api::request::RequestId;
 use crate::api::results::{BulkResult, InsertMany};
 use crate::api::transaction::CommitInfo;
 use crate::api::trust::Trust;
+use crate::collection::CollectionId;
 use crate::database::backup::BackupReport;
 use crate::database::verify::{VerifyOptions, VerifyReport};
 use crate::document::{Document, Object};
@@ -56,7 +56,7 @@ impl Remote {
 
 impl Engine for Remote {
     fn perform(&self, execution: &dyn Execution) -> Result<()> {
-        perform::perform(&self.line, &self.lanes, execution)
+        perform::perform(&self.line, execution)
     }
 
     fn collections(&self, prefix: &str, last: Option<&str>) -> Result<CollectionInfos> {
@@ -76,7 +76,7 @@ impl Engine for Remote {
         options: TransactionOptions,
         request: Option<&RequestId>,
     ) -> Result<OperationResults> {
-        let (lanes, id) = (self.lanes.clone(), request.copied());
+        let (writes, id) = (self.line.writes.clone(), request.copied());
         let done = self.line.complete(|line| {
             let (operations, options) = (list.to_json(), Some(wire::options(&options)));
             async move {
@@ -84,7 +84,7 @@ impl Engine for Remote {
                     let request = v1::TransactRequest { operations, options, request: Some(id) };
                     parts::transact(line, request)
                 };
-                lanes.request(id, transact).await
+                writes.request(id, transact).await
             }
         })?;
         let results =
@@ -129,6 +129,10 @@ impl Engine for Remote {
         wire::read_told(&ask!(self.line, Repeat::UntilSentWithoutLimit, backup, request)?.json)
     }
 
+    fn database_id(&self) -> Option<CollectionId> {
+        self.line.identity.id()
+    }
+
     fn shared_folder(&self) -> Option<OpenFiles<'_>> {
         let server = self.line.local_server()?;
         Some(Box::new(move || server.open_files()))
@@ -139,7 +143,7 @@ impl Engine for Remote {
     }
 
     fn insert(&self, name: &str, item: Keyed, request: Option<&RequestId>) -> Result<Record> {
-        let (shared, lanes, id) = (self.shared.clone(), self.lanes.clone(), request.copied());
+        let (shared, id) = (self.shared.clone(), request.copied());
         let record = self.line.complete(|line| {
             let (collection, item) = (name.to_owned(), Some(wire::item(&item)));
             async move {
@@ -148,7 +152,7 @@ impl Engine for Remote {
                     let insert = v1::InsertRequest { collection, item, transaction, request };
                     shared.insert(&line, insert).await
                 };
-                lanes.request(id, insert).await
+                line.writes.request(id, insert).await
             }
         });
         wire::read_inserted(record?, item.document)
@@ -162,30 +166,17 @@ impl Engine for Remote {
         expect: Option<u64>,
         request: Option<&RequestId>,
     ) -> Result<Record> {
+        let id = request.copied();
         let record = self.line.complete(|line| {
-            let (id, end) = match request {
-                Some(id) => (*id, None),
-                None => {
-                    let (id, end) = self.lanes.begin_put(name, key, suspension::stop_flag());
-                    (id, Some(end))
-                }
-            };
-            let put = v1::PutRequest {
-                collection: name.to_owned(),
-                key: key.to_owned(),
-                document: Some(wire::document(&document)),
-                expect,
-                transaction: None,
-                request: Some(wire::request(&id)),
-            };
-            let to = line.leader_of(name);
+            let (collection, key, to) = (name.to_owned(), key.to_owned(), line.leader_of(name));
+            let document = Some(wire::document(&document));
+            let put = v1::PutRequest { collection, key, document, expect, ..Default::default() };
             async move {
-                let deadline = Instant::now() + line.timeout();
-                let done = line.call(deadline, Repeat::Safe, &to, calling!(put, put)).await;
-                if let Some(end) = end {
-                    end(done.as_ref().err());
-                }
-                done
+                let put = |id| {
+                    let put = v1::PutRequest { request: Some(id), ..put };
+                    line.call(line.deadline(), Repeat::Safe, &to, calling!(put, put))
+                };
+                line.writes.request(id, put).await
             }
         });
         wire::read_record(record?)

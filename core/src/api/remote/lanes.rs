@@ -1,189 +1,148 @@
-//! Request ids for a client's writes. Each write in progress has its own lane, and the numbers on a lane
-//! increase. So the server recognizes a repeated write, and stores only one answer per lane.
+//! The ids of a client's writes. The client numbers its writes, and each one in progress has its own lane. So the server
+//! recognizes a repeated write, and stores only one answer per lane.
 //!
-//! The server also refuses a number that is lower than the last one on its lane. So the next `put` of a key takes over the
-//! lane of one that was given up, which may still be on its way. All other calls name such writes in a header, and the server
-//! refuses them if they arrive afterwards, for example over a connection that seemed to be broken.
+//! A write that was given up can arrive late, or wait in the server. So each call names such writes, and the server refuses
+//! them, at the latest when they hold their locks. The header has ranges, which only writes in progress divide. So it stays short.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use blockdb_proto::v1;
 use parking_lot::Mutex;
-use tokio::time::Instant;
-use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::api::remote::line::is_passing;
 use crate::api::remote::wire;
 use crate::api::request::RequestId;
-use crate::error::{Error, Result};
-use crate::host::Random;
+use crate::error::Result;
+use crate::host::{Random, suspension};
 
 /// How long the server stores the last answer of a lane, in seconds. Calls are repeated for a shorter time.
 pub const KEEP_SECONDS: u32 = 3600;
-/// With more puts than this, those that were given up are forgotten. A client has fewer calls in progress.
-const PUTS_MAX: usize = 16_384;
-/// The header with the writes that a client has given up, separated by commas. Each is `LANE.NUMBER`, both hexadecimal.
+/// The header with the writes that a client has given up: its id, and the bounds of the ranges. Each bound is written as its
+/// distance from the previous one. All are hexadecimal, and separated by dots.
 pub const GIVEN_UP: &str = "blockdb-given-up";
-/// The header with the id of an operation that changes something, in the same form.
+/// The header with the id of a client and the number of its operation, in the same form. Other writes have both in their request id.
 pub const WRITE: &str = "blockdb-write";
-/// [`GIVEN_UP`] names at most so many, each for as long as TCP repeats a packet.
-const NAMED_MAX: (usize, Duration) = (32, Duration::from_secs(15 * 60));
+/// Bounds in a header, which then has about 5 KB. Older ranges are joined, so the writes in progress between them fail.
+const BOUNDS_MAX: usize = 2000;
 
-/// The newest writes whose end a client has not seen.
+/// The id of the client that has a lane. The last four bytes distinguish the lanes of one client.
+pub fn client_of(lane: [u8; 16]) -> u128 {
+    u128::from_be_bytes(lane) >> 32
+}
+
+/// Returns the client and the numbers in a header, unless it is malformed.
+pub fn read(header: &str) -> Option<(u128, Vec<u64>)> {
+    let (client, distances) = header.split_once('.')?;
+    let mut last = 0_u64;
+    let numbers = distances.split('.').take(BOUNDS_MAX).map(|distance| {
+        last = last.checked_add(u64::from_str_radix(distance, 16).ok()?)?;
+        Some(last)
+    });
+    Some((u128::from_str_radix(client, 16).ok()?, numbers.collect::<Option<_>>()?))
+}
+
+/// The writes whose end a client has not seen, and its lanes.
 #[derive(Debug, Default)]
-pub struct GivenUp(Mutex<VecDeque<(Instant, String)>>);
+pub struct Writes(Mutex<State>);
 
-impl GivenUp {
-    /// The value of the header, if it has one.
-    pub fn header(&self) -> Option<String> {
-        let mut all = self.0.lock();
-        all.retain(|it| it.0.elapsed() < NAMED_MAX.1);
-        (!all.is_empty()).then(|| Vec::from_iter(all.iter().map(|it| &*it.1)).join(","))
+#[derive(Debug, Default)]
+struct State {
+    client: u128,
+    last: u64,
+    /// Whether each write was given up. A cancelled call sets its flag at once, before its caller can make the next call.
+    open: BTreeMap<u64, Arc<AtomicBool>>,
+    free_lanes: Vec<u32>,
+    lanes: u32,
+}
+
+impl Writes {
+    /// Draws the id of the client, so that no other client has its lanes.
+    pub fn draw_client(&self, random: &dyn Random) {
+        self.0.lock().client = client_of(random.array());
     }
 
-    /// The lanes and numbers in a header. Malformed ones name no request.
-    pub fn read(header: &str) -> impl Iterator<Item = ([u8; 16], u64)> {
-        header.split(',').take(NAMED_MAX.0).filter_map(|id| {
-            let (lane, number) = id.split_once('.')?;
-            let lane = u128::from_str_radix(lane, 16).ok()?;
-            Some((lane.to_be_bytes(), u64::from_str_radix(number, 16).ok()?))
-        })
+    /// Numbers a write. It is given up when `is_cancelled` is set, or when it is dropped before [`Sent::end`].
+    pub fn begin(self: &Arc<Self>, is_cancelled: Arc<AtomicBool>) -> Sent {
+        let state = &mut *self.0.lock();
+        let lane = state.free_lanes.pop().unwrap_or_else(|| {
+            state.lanes = state.lanes.wrapping_add(1);
+            state.lanes
+        });
+        state.last += 1;
+        state.open.insert(state.last, is_cancelled);
+        Sent { writes: self.clone(), client: state.client, lane, number: state.last }
+    }
+
+    /// Runs `act` with the caller's request id, or else with a new one. After a temporary error, the write is given up. The
+    /// first step must run on the caller's thread, because it takes the flag of the call.
+    pub async fn request<T, F: Future<Output = Result<T>>>(
+        self: &Arc<Self>,
+        given: Option<RequestId>,
+        act: impl FnOnce(v1::RequestId) -> F,
+    ) -> Result<T> {
+        if let Some(id) = given {
+            return act(wire::request(&id)).await;
+        }
+        let sent = self.begin(suspension::stop_flag());
+        let lane = ((sent.client << 32) | u128::from(sent.lane)).to_be_bytes();
+        let done = act(wire::request(&RequestId::new(lane, sent.number, KEEP_SECONDS))).await;
+        if !done.as_ref().is_err_and(is_passing) {
+            sent.end();
+        }
+        done
+    }
+
+    /// The value of the header [`GIVEN_UP`], or `None` if no write was given up. It includes all that earlier values have named.
+    pub fn header(&self) -> Option<String> {
+        let mut state = self.0.lock();
+        let (mut bounds, mut start, mut joined) = (Vec::new(), 0, Vec::new());
+        for (number, is_given_up) in &state.open {
+            match (is_given_up.load(Ordering::Acquire), &mut bounds[..]) {
+                (false, _) => start = number + 1,
+                (true, [.., from, end]) if *from == start => {
+                    joined.push(std::mem::replace(end, number + 1) - 1);
+                }
+                (true, _) => bounds.extend([start, number + 1]),
+            }
+        }
+        // The last write of a range is enough to find the range again.
+        joined.iter().for_each(|number| drop(state.open.remove(number)));
+        if bounds.len() > BOUNDS_MAX {
+            bounds.splice(..=bounds.len() - BOUNDS_MAX, [0]);
+            state.open = state.open.split_off(&(bounds[1] - 1));
+        }
+        let first = format!("{:x}.{:x}", state.client, *bounds.first()?);
+        Some(bounds.windows(2).fold(first, |text, it| text + &format!(".{:x}", it[1] - it[0])))
     }
 }
 
-/// A write on its way. It counts as given up if it is dropped with its id.
-struct Sent(Arc<GivenUp>, Option<RequestId>);
+/// A write in progress.
+#[derive(Debug)]
+pub struct Sent {
+    writes: Arc<Writes>,
+    pub(super) client: u128,
+    lane: u32,
+    pub(super) number: u64,
+}
 
 impl Sent {
-    /// Takes the result, and returns whether it is final.
-    fn end(mut self, error: Option<&Error>) -> bool {
-        self.1.take_if(|_| !error.is_some_and(is_passing)).is_some()
+    /// Notes that the server has ended the write. Until then, a later write on its lane would have to wait for it. A write that
+    /// was cancelled before stays given up.
+    pub fn end(self) {
+        let mut state = self.writes.0.lock();
+        state.free_lanes.push(self.lane);
+        if state.open.get(&self.number).is_some_and(|flag| !flag.load(Ordering::Acquire)) {
+            state.open.remove(&self.number);
+        }
     }
 }
 
 impl Drop for Sent {
     fn drop(&mut self) {
-        if let Some(id) = &self.1 {
-            let mut all = self.0.0.lock();
-            all.truncate(NAMED_MAX.0 - 1);
-            all.push_front((Instant::now(), name(&id.lane, id.number)));
-        }
-    }
-}
-
-/// A request id in a header.
-fn name(lane: &[u8; 16], number: u64) -> String {
-    format!("{:x}.{number:x}", u128::from_be_bytes(*lane))
-}
-
-/// The lanes of a client.
-#[derive(Debug)]
-pub struct Lanes {
-    /// The random part of all lanes of this client. The lanes differ in their last four bytes.
-    client: [u8; 16],
-    state: Mutex<State>,
-    given_up: Arc<GivenUp>,
-}
-
-#[derive(Debug, Default)]
-struct State {
-    free: Vec<RequestId>,
-    made: u32,
-    /// The puts that the server may still execute, by the hash of their key and their lane, with their number and
-    /// whether they were given up.
-    puts: BTreeMap<(u64, [u8; 16]), (u64, Arc<AtomicBool>)>,
-}
-
-impl Lanes {
-    /// Creates lanes that no other client has.
-    pub fn new(random: &dyn Random, given_up: Arc<GivenUp>) -> Self {
-        Lanes { client: random.array(), state: Mutex::default(), given_up }
-    }
-
-    /// Runs `act` with the caller's request id, or else with a new one. After a temporary error, the server may still
-    /// execute the request, and a later one on the same lane would have to wait for it. So this lane is not used again,
-    /// also if the caller stops waiting.
-    pub async fn request<T, F>(
-        &self,
-        given: Option<RequestId>,
-        act: impl FnOnce(v1::RequestId) -> F,
-    ) -> Result<T>
-    where
-        F: Future<Output = Result<T>>,
-    {
-        if let Some(id) = given {
-            return act(wire::request(&id)).await;
-        }
-        let id = self.take(&mut self.state.lock());
-        let sent = Sent(self.given_up.clone(), Some(id));
-        let done = act(wire::request(&id)).await;
-        if sent.end(done.as_ref().err()) {
-            self.state.lock().free.push(id);
-        }
-        done
-    }
-
-    /// Returns the header [`WRITE`] of an operation, and a function to call when the server has answered it.
-    pub fn begin_operation(self: &Arc<Self>) -> (String, impl FnOnce() + use<>) {
-        let (lanes, id) = (self.clone(), self.take(&mut self.state.lock()));
-        let sent = Sent(self.given_up.clone(), Some(id));
-        let end = move || {
-            sent.end(None);
-            lanes.state.lock().free.push(id);
-        };
-        (name(&id.lane, id.number), end)
-    }
-
-    /// Returns the id for a put of `key`, and a function that takes its result. `is_given_up` is set when its caller
-    /// cancels it.
-    pub fn begin_put(
-        self: &Arc<Self>,
-        collection: &str,
-        key: &str,
-        is_given_up: Arc<AtomicBool>,
-    ) -> (RequestId, impl FnOnce(Option<&Error>) + use<>) {
-        let hash = xxh3_64_with_seed(key.as_bytes(), xxh3_64(collection.as_bytes()));
-        let mut state = self.state.lock();
-        let mut of_key = state.puts.range((hash, [0; 16])..=(hash, [u8::MAX; 16]));
-        let earlier = of_key.find(|(_, (_, flag))| flag.load(Ordering::Acquire));
-        let next = earlier.map(|(at, put)| RequestId::new(at.1, put.0 + 1, KEEP_SECONDS));
-        let id = next.unwrap_or_else(|| self.take(&mut state));
-        if state.puts.len() >= PUTS_MAX {
-            state.puts.retain(|_, (_, flag)| !flag.load(Ordering::Acquire));
-        }
-        let at = (hash, id.lane);
-        state.puts.insert(at, (id.number, is_given_up));
-        let (lanes, sent) = (self.clone(), Sent(self.given_up.clone(), Some(id)));
-        let end = move |error: Option<&Error>| {
-            sent.end(error);
-            let mut state = lanes.state.lock();
-            // A later put may have the lane by now.
-            let Some(put) = state.puts.get_mut(&at).filter(|put| put.0 == id.number) else {
-                return;
-            };
-            // The server does not store errors, so a put that has failed does not exclude the earlier one.
-            if error.is_some_and(|error| next.is_some() || is_passing(error)) {
-                put.1 = Arc::new(AtomicBool::new(true));
-            } else {
-                state.puts.remove(&at);
-                state.free.push(id);
-            }
-        };
-        (id, end)
-    }
-
-    fn take(&self, state: &mut State) -> RequestId {
-        if let Some(mut id) = state.free.pop() {
-            id.number += 1;
-            return id;
-        }
-        let mut lane = self.client;
-        lane[12..].copy_from_slice(&state.made.to_le_bytes());
-        state.made += 1;
-        RequestId::new(lane, 1, KEEP_SECONDS)
+        let mut state = self.writes.0.lock();
+        state.open.entry(self.number).and_modify(|flag| *flag = Arc::new(AtomicBool::new(true)));
     }
 }
 
@@ -195,13 +154,13 @@ mod tests {
     use std::task::{Context, Waker};
 
     use super::*;
-    use crate::error::Code;
+    use crate::error::{Code, Error};
     use crate::host::Host;
 
     /// Makes a request whose result is already known. Returns its id.
-    fn request(lanes: &Lanes, result: Result<()>) -> v1::RequestId {
+    fn request(writes: &Arc<Writes>, result: Result<()>) -> v1::RequestId {
         let used = Cell::new(None);
-        let mut request = pin!(lanes.request(None, |id| {
+        let mut request = pin!(writes.request(None, |id| {
             used.set(Some(id));
             ready(result)
         }));
@@ -212,58 +171,65 @@ mod tests {
 
     #[test]
     fn concurrent_writes_use_different_lanes() {
-        let lanes = Lanes::new(&*Host::real().random, Arc::default());
-        let take = || lanes.take(&mut lanes.state.lock());
-        let (outer, inner) = (take(), take());
+        let writes = Arc::<Writes>::default();
+        writes.draw_client(&*Host::real().random);
+        let (outer, inner) = (writes.begin(Arc::default()), writes.begin(Arc::default()));
         assert_ne!(outer.lane, inner.lane);
-        let (first, second) = (request(&lanes, Ok(())), request(&lanes, Ok(())));
+        let (first, second) = (request(&writes, Ok(())), request(&writes, Ok(())));
+        assert_eq!(client_of(first.lane[..].try_into().unwrap()), outer.client);
         assert_eq!((first.lane, first.number + 1), (second.lane, second.number));
     }
 
     #[test]
-    fn a_lane_is_not_used_again_while_the_server_may_work_on_its_last_request() {
-        let lanes = Lanes::new(&*Host::real().random, Arc::default());
-        let first = request(&lanes, Ok(()));
-        for (code, is_reused) in [(Code::DuplicateKey, true), (Code::Timeout, false)] {
-            assert_eq!(request(&lanes, Err(Error::new(code, "no"))).lane, first.lane);
-            assert_eq!(request(&lanes, Ok(())).lane == first.lane, is_reused, "{code:?}");
+    fn a_write_without_a_final_result_is_given_up_and_keeps_its_lane() {
+        let writes = Arc::<Writes>::default();
+        let first = request(&writes, Ok(()));
+        for (code, is_final) in [(Code::DuplicateKey, true), (Code::Timeout, false)] {
+            assert_eq!(request(&writes, Err(Error::new(code, "no"))).lane, first.lane);
+            assert_eq!(request(&writes, Ok(())).lane == first.lane, is_final, "{code:?}");
+            assert_eq!(writes.header().is_none(), is_final, "{code:?}");
         }
     }
 
-    #[test]
-    fn the_header_names_the_newest_writes_without_a_final_result() {
-        let lanes = Arc::new(Lanes::new(&*Host::real().random, Arc::default()));
-        let named = || Vec::from_iter(GivenUp::read(&lanes.given_up.header().unwrap_or_default()));
-        request(&lanes, Ok(()));
-        request(&lanes, Err(Error::new(Code::DuplicateKey, "no")));
-        assert_eq!(lanes.given_up.header(), None);
-        let dropped = lanes.begin_put("notes", "a", Arc::default()).0;
-        assert_eq!(named(), [(dropped.lane, dropped.number)]);
-        for _ in 0..NAMED_MAX.0 {
-            request(&lanes, Err(Error::new(Code::Timeout, "no")));
-        }
-        assert!(named().len() == NAMED_MAX.0 && named().iter().all(|it| it.0 != dropped.lane));
+    fn bounds(writes: &Writes) -> Vec<u64> {
+        writes.header().map_or(Vec::new(), |header| read(&header).unwrap().1)
     }
 
     #[test]
-    fn the_next_put_of_a_key_follows_a_cancelled_one_on_its_lane() {
-        let lanes = Arc::new(Lanes::new(&*Host::real().random, Arc::default()));
-        let begin = |key| lanes.begin_put("notes", key, Arc::default());
-        let is_cancelled = Arc::<AtomicBool>::default();
-        let (first, end_first) = lanes.begin_put("notes", "a", is_cancelled.clone());
-        assert_ne!(begin("a").0.lane, first.lane, "its caller still waits");
+    fn only_a_write_in_progress_divides_the_ranges() {
+        let (writes, is_cancelled) = (Arc::<Writes>::default(), Arc::<AtomicBool>::default());
+        let begin = || writes.begin(Arc::default());
+        begin().end();
+        assert_eq!(writes.header(), None);
+        (0..10_000).for_each(|_| drop(begin()));
+        let (awaited, cancelled, last) = (begin(), writes.begin(is_cancelled.clone()), begin());
+        assert_eq!(bounds(&writes), [0, awaited.number]);
+
         is_cancelled.store(true, Ordering::Release);
-        assert_ne!(begin("b").0.lane, first.lane);
+        assert_eq!(bounds(&writes), [0, awaited.number, cancelled.number, last.number]);
+        awaited.end();
+        cancelled.end();
+        assert_eq!(bounds(&writes), [0, last.number]);
+        assert_eq!(writes.0.lock().open.len(), 2);
+    }
 
-        let (second, end_second) = begin("a");
-        assert_eq!((second.lane, second.number), (first.lane, first.number + 1));
-        end_first(None);
-        end_second(Some(&Error::new(Code::SchemaViolation, "no")));
-        assert_ne!(request(&lanes, Ok(())).lane, wire::request(&first).lane);
+    #[test]
+    fn a_full_header_still_names_all_writes_that_were_given_up() {
+        let writes = Arc::<Writes>::default();
+        let mut all = Vec::from_iter((0..2 * BOUNDS_MAX).map(|_| writes.begin(Arc::default())));
+        all.retain(|sent| sent.number % 2 == 1);
+        let full = bounds(&writes);
+        assert_eq!((full.len(), full[0], full[1]), (BOUNDS_MAX, 0, BOUNDS_MAX as u64 + 3));
+        assert_eq!(full.last(), Some(&(2 * BOUNDS_MAX as u64 + 1)));
+        assert!(writes.header().unwrap().len() < 5000);
+        assert_eq!(bounds(&writes), full);
+    }
 
-        let (third, end_third) = begin("a");
-        assert_eq!((third.lane, third.number), (first.lane, first.number + 2));
-        end_third(None);
-        assert_eq!(begin("c").0.lane, first.lane, "the lane is free again");
+    #[test]
+    fn a_malformed_header_names_nothing() {
+        assert_eq!(read("a.1.10"), Some((10, vec![1, 17])));
+        for header in ["", "a", "a.", "x.1", "a.1.x", "a.ffffffffffffffff.1"] {
+            assert_eq!(read(header), None, "{header}");
+        }
     }
 }

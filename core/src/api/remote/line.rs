@@ -21,7 +21,7 @@ use tonic::service::interceptor::InterceptedService;
 use crate::api::remote::connections::Connections;
 use crate::api::remote::dialing::Dial;
 use crate::api::remote::identity::{Identity, split_database};
-use crate::api::remote::lanes::GivenUp;
+use crate::api::remote::lanes::Writes;
 use crate::api::remote::reads::{Reads, Spread};
 use crate::api::remote::routes::{Destination, Routes};
 use crate::api::remote::security::{Credentials, Security};
@@ -103,7 +103,7 @@ pub struct Line {
     runtime: Option<Runtime>,
     /// The connections to each address.
     connections: Vec<Connections>,
-    identity: Arc<Identity>,
+    pub(super) identity: Arc<Identity>,
     clients: Vec<Client>,
     /// The clients for reads that any node may answer. Empty if the leader answers all reads.
     readers: Vec<Client>,
@@ -118,8 +118,8 @@ pub struct Line {
     closed: watch::Sender<bool>,
     /// A server without an address.
     server: Option<Arc<dyn Dial>>,
-    /// The writes that each call names.
-    pub(super) given_up: Arc<GivenUp>,
+    /// Each call names those that were given up.
+    pub(super) writes: Arc<Writes>,
 }
 
 impl Line {
@@ -163,7 +163,7 @@ impl Line {
         };
         let mark = reads.map(|reads| spread.mark(reads)).transpose()?;
         let readers = mark.map(|mark| clients_with(credentials.clone().reading(mark)));
-        let (given_up, clients) = (credentials.given_up.clone(), clients_with(credentials));
+        let (writes, clients) = (credentials.writes.clone(), clients_with(credentials));
         let mut runtime = Builder::new_multi_thread();
         runtime.worker_threads(1).enable_all().thread_name("blockdb-client");
         let runtime = check_intact().and_then(|()| runtime.build()).map_err(|error| {
@@ -181,7 +181,7 @@ impl Line {
             timeout,
             closed: watch::Sender::new(false),
             server,
-            given_up,
+            writes,
         })
     }
 

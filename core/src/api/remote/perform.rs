@@ -8,15 +8,16 @@ use tonic::{Response, Streaming};
 
 use crate::api::operation::Execution;
 use crate::api::remote::inside;
-use crate::api::remote::lanes::{Lanes, WRITE};
-use crate::api::remote::line::{Client, Line, Repeat, broken, is_passing};
+use crate::api::remote::lanes::{Sent, WRITE};
+use crate::api::remote::line::{Client, Line, Repeat, broken};
 use crate::api::remote::routes::Destination;
 use crate::api::remote::status::{error_of, is_unknown_method};
 use crate::api::remote::wire;
 use crate::error::{Code, Error, Result};
+use crate::host::suspension;
 
 /// Executes an operation on the server.
-pub fn perform(line: &Arc<Line>, lanes: &Arc<Lanes>, execution: &dyn Execution) -> Result<()> {
+pub fn perform(line: &Arc<Line>, execution: &dyn Execution) -> Result<()> {
     let facts = execution.facts();
     let request = v1::PerformRequest {
         operation: execution.path(),
@@ -28,10 +29,12 @@ pub fn perform(line: &Arc<Line>, lanes: &Arc<Lanes>, execution: &dyn Execution) 
     let is_of_node = facts.is_of_node;
     let collection = execution.collection().filter(|_| !is_of_node);
     let to = collection.map_or(Destination::CURRENT, |name| line.leader_of(name));
-    let lanes = facts.writes.then(|| lanes.clone());
+    let write = facts.writes.then(|| (line.writes.clone(), suspension::stop_flag()));
     let begun = line.ask(line.deadline(), repeat, to, move |mut client: Client| {
         let mut request = inside::request(request.clone());
-        let (id, end) = lanes.as_ref().map(Lanes::begin_operation).unzip();
+        // After any error it counts as given up, which does no harm if the server has ended it.
+        let sent = write.as_ref().map(|(writes, is_cancelled)| writes.begin(is_cancelled.clone()));
+        let id = sent.as_ref().map(|sent| format!("{:x}.{:x}", sent.client, sent.number));
         if let Some(id) = id.and_then(|id| id.parse().ok()) {
             request.metadata_mut().insert(WRITE, id);
         }
@@ -40,10 +43,6 @@ pub fn perform(line: &Arc<Line>, lanes: &Arc<Lanes>, execution: &dyn Execution) 
                 true => client.perform_on_node(request).await,
                 false => client.perform(request).await,
             };
-            let is_open = answer.as_ref().is_err_and(|status| is_passing(&error_of(status)));
-            if let Some(end) = end.filter(|_| !is_open) {
-                end();
-            }
             let answer = match answer {
                 Err(status) if is_unknown_method(&status) => return Ok(Response::new(None)),
                 answer => answer?,
@@ -53,10 +52,10 @@ pub fn perform(line: &Arc<Line>, lanes: &Arc<Lanes>, execution: &dyn Execution) 
             while is_whole && let Some(part) = parts.message().await? {
                 json.push_str(&part.answer);
             }
-            Ok(Response::from_parts(metadata, Some((json, parts)), extensions))
+            Ok(Response::from_parts(metadata, Some((json, parts, sent)), extensions))
         }
     })?;
-    let Some((mut json, parts)) = begun else {
+    let Some((mut json, parts, sent)) = begun else {
         let detail = format!(
             "the server is older than this client and cannot execute {}; upgrade the server first",
             facts.name
@@ -66,6 +65,7 @@ pub fn perform(line: &Arc<Line>, lanes: &Arc<Lanes>, execution: &dyn Execution) 
     if !is_whole {
         json = follow(line, execution, parts)?;
     }
+    sent.into_iter().for_each(Sent::end);
     if json.is_empty() {
         return Err(broken("the response"));
     }

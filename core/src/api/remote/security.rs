@@ -11,7 +11,7 @@ use tonic::{Request, Status};
 
 use crate::access::is_token;
 use crate::api::remote::identity::DATABASE;
-use crate::api::remote::lanes::{GIVEN_UP, GivenUp};
+use crate::api::remote::lanes::{GIVEN_UP, Writes};
 use crate::api::remote::reads::Mark;
 use crate::api::trust::read_bounded;
 use crate::collection::CollectionId;
@@ -48,7 +48,7 @@ pub struct Credentials {
     token: Option<MetadataValue<Ascii>>,
     mark: Option<Mark>,
     database: Option<MetadataValue<Ascii>>,
-    pub(super) given_up: Arc<GivenUp>,
+    pub(super) writes: Arc<Writes>,
 }
 
 impl Credentials {
@@ -80,7 +80,7 @@ impl Interceptor for Credentials {
         if let Some(database) = &self.database {
             request.metadata_mut().insert(DATABASE, database.clone());
         }
-        if let Some(ids) = self.given_up.header().and_then(|ids| ids.parse().ok()) {
+        if let Some(ids) = self.writes.header().and_then(|ids| ids.parse().ok()) {
             request.metadata_mut().insert(GIVEN_UP, ids);
         }
         if let Some(mark) = &self.mark {
@@ -170,9 +170,9 @@ impl Security {
         })
     }
 
-    /// The headers to send with each call.
+    /// The headers to send with each call of a new client.
     pub fn credentials(&self) -> Credentials {
-        self.credentials.clone()
+        Credentials { writes: Arc::default(), ..self.credentials.clone() }
     }
 
     /// Returns the endpoint of the server at `url`, which must begin with `http://` or `https://`. If there

@@ -14,6 +14,7 @@ use crate::api::find::FindQuery;
 use crate::api::range::Keyed;
 use crate::api::record::Record;
 use crate::api::remote::greeting::greeting;
+use crate::api::remote::lanes::Writes;
 use crate::api::remote::line::{Client, Line, Repeat, ask, calling};
 use crate::api::remote::routes::Destination;
 use crate::api::remote::status::error_of;
@@ -43,6 +44,7 @@ pub struct RemoteSession {
     state: Mutex<TransactionState>,
     /// Whether the commit has begun.
     is_committing: Arc<AtomicBool>,
+    writes: Arc<Writes>,
     /// Renews the lease while the transaction is open.
     renewing: Option<JoinHandle<()>>,
 }
@@ -100,6 +102,7 @@ impl RemoteSession {
             options,
             state: Mutex::new(TransactionState::Active),
             is_committing: Arc::default(),
+            writes: Arc::default(),
             renewing,
         }))
     }
@@ -131,6 +134,7 @@ impl RemoteSession {
     where
         F: Future<Output = Result<Response<Streaming<v1::Records>>, Status>> + Send + 'static,
     {
+        self.check_writes()?;
         let (line, is_committing) = (self.line.clone(), self.is_committing.clone());
         let records = RecordStream::begin(&line, Repeat::Never, Destination::CURRENT, ask);
         let noted = move |record: Result<Record>| {
@@ -139,8 +143,38 @@ impl RemoteSession {
         Ok(Box::new(self.noted_before_commit(records)?.map(noted)))
     }
 
-    fn write(&self, item: v1::InsertRequest) -> Result<String> {
-        let record = ask!(self.line, Repeat::Never, insert, item);
+    /// Rolls the transaction back and fails if a write was given up before the commit began. The server may stage that write at
+    /// any time, also after a later one.
+    fn check_writes(&self) -> Result<()> {
+        if self.is_committing.load(Ordering::Acquire) || self.writes.header().is_none() {
+            return Ok(());
+        }
+        self.rollback();
+        Err(Error::invalid(
+            "a write of the transaction was cancelled or got no response, and the server may still execute it, so \
+             nothing was committed; run the transaction again",
+        ))
+    }
+
+    /// Makes a write, and returns its key.
+    fn write<F>(&self, ask: impl Fn(Client) -> F + Send + Sync + 'static) -> Result<String>
+    where
+        F: Future<Output = Result<Response<v1::Record>, Status>> + Send + 'static,
+    {
+        let (deadline, to) = (self.line.deadline(), Destination::CURRENT);
+        let record = self.line.complete(|line| {
+            // In this order, a write that is cancelled meanwhile is either not sent, or noticed by the next call.
+            let (sent, checked) = (self.writes.begin(suspension::stop_flag()), self.check_writes());
+            async move {
+                checked?;
+                let record = line.call(deadline, Repeat::Never, &to, ask).await;
+                let code = record.as_ref().err().map(Error::code);
+                if !matches!(code, Some(Code::Timeout | Code::Unavailable)) {
+                    sent.end();
+                }
+                record
+            }
+        });
         self.noted_before_commit(record).map(|record| record.key)
     }
 }
@@ -159,12 +193,13 @@ impl Session for RemoteSession {
     }
 
     fn insert(&self, name: &str, item: Keyed) -> Result<String> {
-        self.write(v1::InsertRequest {
+        let request = v1::InsertRequest {
             collection: name.to_owned(),
             item: Some(wire::item(&item)),
             transaction: Some(self.id.clone()),
             request: None,
-        })
+        };
+        self.write(calling!(insert, request))
     }
 
     fn put(
@@ -182,11 +217,11 @@ impl Session for RemoteSession {
             transaction: Some(self.id.clone()),
             request: None,
         };
-        let record = ask!(self.line, Repeat::Never, put, request);
-        self.noted_before_commit(record).map(|record| record.key)
+        self.write(calling!(put, request))
     }
 
     fn get(&self, name: &str, key: &str, for_update: bool) -> Result<Option<Record>> {
+        self.check_writes()?;
         let request = v1::GetRequest {
             collection: name.to_owned(),
             key: key.to_owned(),
@@ -219,6 +254,7 @@ impl Session for RemoteSession {
     }
 
     fn count(&self, name: &str, query: &FindQuery) -> Result<u64> {
+        self.check_writes()?;
         let request = v1::CountRequest {
             collection: name.to_owned(),
             filter: Some(wire::object(&query.filter)?),
@@ -232,6 +268,7 @@ impl Session for RemoteSession {
     }
 
     fn commit(&self, told: bool, request: Option<&RequestId>) -> Result<Option<CommitInfo>> {
+        self.check_writes()?;
         self.is_committing.store(true, Ordering::Release);
         let request = v1::CommitRequest {
             transaction: self.id.clone(),

@@ -7,7 +7,6 @@ use crate::collection::descriptor::Hold;
 use crate::collection::query::{FieldPath, Filter};
 use crate::database::admin::refuse_system;
 use crate::database::confirmation::check_harmless;
-use crate::database::confirmation::latest_time_us;
 use crate::database::erasure::Eraser;
 use crate::document::Document;
 use crate::error::{Code, Error, Result, check_limit};
@@ -81,7 +80,7 @@ impl Eraser<'_> {
         let check = |view: &View| {
             let mut next = Descriptor::clone(&view.descriptor);
             next.holds.retain(|other| other.name != hold);
-            if confirm { Ok(()) } else { check_harmless(view, &next, latest_time_us(self.shard)) }
+            if confirm { Ok(()) } else { check_harmless(view, &next, self.shard) }
         };
         self.change_holds(name, actor, check, |_, descriptor, _| {
             let at = descriptor.holds.iter().position(|other| other.name == hold);
@@ -108,7 +107,7 @@ impl Eraser<'_> {
     ) -> Result<()> {
         self.scope.check_writable()?;
         refuse_system(name, "changed")?;
-        let act = Act::begin(self.shard)?.by(actor);
+        let act = Act::requested(self.shard, actor)?;
         let view = self.shard.snapshot().by_name(name)?.clone();
         check(&view)?;
         // No erasure is decided at the same time.
@@ -124,7 +123,7 @@ impl Eraser<'_> {
     /// Returns what the retention rules of a collection will erase within the next `days` days.
     pub fn due(&self, name: &str, days: u64) -> Result<Due> {
         let view = self.shard.snapshot().by_name(name)?.clone();
-        Retention::of(&view, self.shard.env.times.now_us())?.due(days)
+        Retention::agreed(&view, self.shard, self.shard.env.times.now_us())?.due(days)
     }
 }
 

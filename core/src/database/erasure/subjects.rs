@@ -106,6 +106,8 @@ impl Eraser<'_> {
     ) -> Result<SubjectReport> {
         query.subject.check_reason(reason)?;
         let state = self.shard.readers().after_all_prepared()?;
+        // A cancelled erasure must not find what its caller has written since.
+        crate::host::suspension::check_wanted()?;
         let (marked, not_searched) = self.marked_collections(&state, query)?;
         let (reason_text, on) = (reason.to_owned(), query.on.to_vec());
         let mut report = SubjectReport {

@@ -13,7 +13,7 @@ use crate::collection::{CollectionId, Descriptor};
 use crate::document::Document;
 use crate::error::Result;
 use crate::host::sync::{Mutex, MutexGuard};
-use crate::host::{offline, supervision};
+use crate::host::{offline, supervision, suspension};
 use crate::proof::LeafKind;
 use crate::shard::Shard;
 use crate::shard::commit::committer::Work;
@@ -37,6 +37,12 @@ impl<'a> Act<'a> {
     pub fn begin(shard: &'a Shard) -> Result<Self> {
         let turn = wait_for(&shard.admin);
         Ok(Act { shard, permit: shard.permit()?, turn: Some(turn).into(), actor: None })
+    }
+
+    /// [`Act::begin`] for the first change of a call. Fails if the call was cancelled, because a later one may have overtaken it.
+    pub fn requested(shard: &'a Shard, actor: &Actor) -> Result<Self> {
+        let act = Act::begin(shard)?.by(actor);
+        suspension::check_wanted().map(|()| act)
     }
 
     /// Begins a change of tokens, roles or tenants, when no other such change is running. It does not wait for operations

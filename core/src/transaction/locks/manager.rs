@@ -216,10 +216,7 @@ impl Inner {
         let wait = slot.take().expect("the owner waits");
         let outcome = match (self.background, suspension::here()) {
             (Background::Manual, _) => None,
-            (Background::Threads, None) => {
-                supervision::rest();
-                wait.waiter.wait(&*self.clock, wait.deadline)
-            }
+            (Background::Threads, None) => self.sleep(&wait),
             (Background::Threads, Some(call)) => {
                 let outcome = wait.waiter.suspend(&call);
                 let left_us = wait.deadline.left_us(self.clock.monotonic_us());
@@ -247,6 +244,21 @@ impl Inner {
                  end before it returns; inside a transaction make all calls through its own handle \
                  (`tx`), not through the database or a collection of it"
             ))),
+        }
+    }
+
+    /// Blocks the thread until the wait has an outcome. Returns `None` at its deadline, or when its caller has left.
+    fn sleep(&self, wait: &Wait) -> Option<Outcome> {
+        const CHECK_CALLER_US: u64 = 100_000;
+        supervision::rest();
+        let slice_us = if suspension::can_be_cancelled() { CHECK_CALLER_US } else { u64::MAX };
+        loop {
+            suspension::check_wanted().ok()?;
+            let end = Deadline::at_us(self.clock.monotonic_us().saturating_add(slice_us));
+            let outcome = wait.waiter.wait(&*self.clock, end.min(wait.deadline));
+            if outcome.is_some() || wait.deadline <= end {
+                return outcome;
+            }
         }
     }
 

@@ -278,14 +278,12 @@ impl Session {
 
     /// Ends the transaction unless `error` only rejects the current call.
     pub(super) fn judge(&self, inner: &mut Inner, error: Error) -> Error {
-        if let Some(call) = suspension::here() {
-            if suspension::is_suspended() {
-                inner.suspended = Some((Arc::downgrade(&call), error.remarks().to_vec()));
-                return error;
-            }
-            if call.is_cancelled() && error.code() == Code::LockTimeout {
-                return error;
-            }
+        if let Some(call) = suspension::here().filter(|_| suspension::is_suspended()) {
+            inner.suspended = Some((Arc::downgrade(&call), error.remarks().to_vec()));
+            return error;
+        }
+        if error.code() == Code::LockTimeout && suspension::check_wanted().is_err() {
+            return error;
         }
         let refusal = is_refusal(&error)
             || matches!(

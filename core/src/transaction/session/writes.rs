@@ -5,6 +5,7 @@
 //! use, so conclusions from the refusal stay true until the transaction ends.
 
 use crate::error::{Code, Error, Result, check_limit};
+use crate::host::suspension::check_wanted;
 use crate::limits::{BATCH_BYTES_MAX, BATCH_RECORDS_MAX};
 use crate::shard::state::View;
 use crate::transaction::duplicates;
@@ -56,6 +57,8 @@ impl Session {
         }
         expect.check(core, &item, found, newest.as_ref())?;
         self.take_values(inner, view, &item, &prepared)?;
+        // A cancelled write must not follow a later call. Its refusal leaves the transaction open.
+        check_wanted().map_err(|error| Error::new(Code::PreconditionFailed, error.detail()))?;
         let (prev_own, prev_seq) = (own.map(|(at, _)| at), newest.map(|hit| hit.seq));
         let number = inner.records;
         let part = inner.parts.entered_mut(core.id);

@@ -1,7 +1,7 @@
 //! Whether the client of a request is connected, and whether its token is still valid. Long operations end otherwise.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use blockdb::access::Guard;
@@ -9,6 +9,7 @@ use blockdb::{Code, Error, Result};
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
+use crate::requests::given_up::Write;
 use crate::requests::traffic::{Account, Traffic};
 
 /// How often the token of a request in progress is checked. The request ends within a second after a revocation.
@@ -20,6 +21,7 @@ pub struct Presence {
     /// The authenticated caller.
     caller: OnceLock<Arc<Guard>>,
     has_left: AtomicBool,
+    writes: Mutex<Vec<Write>>,
     /// Why the caller has lost its rights.
     refusal: OnceLock<Error>,
     changed: Notify,
@@ -60,7 +62,18 @@ impl Presence {
         if let Some(refusal) = self.refusal.get() {
             return Err(refusal.again());
         }
-        if ends_with_client && self.has_left.load(Ordering::Acquire) { Err(left()) } else { Ok(()) }
+        let has_left = ends_with_client && self.has_left.load(Ordering::Acquire);
+        if has_left { Err(left()) } else { self.check_writes() }
+    }
+
+    /// The numbered writes of the request.
+    pub(crate) fn writes(&self) -> MutexGuard<'_, Vec<Write>> {
+        self.writes.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Fails if the client has given up a write of the request. It may still seem to be connected.
+    pub fn check_writes(&self) -> Result<()> {
+        self.writes().iter().try_for_each(Write::check)
     }
 
     /// Fails if the token of the caller has expired or was revoked.

@@ -12,6 +12,8 @@ private let writes: Set = [
 func answerOf(_ native: NativeDatabase, _ calls: Calls, _ operation: String, _ arguments: Document) async throws -> String {
     let text = try Value.object(arguments).json()
     let perform: @Sendable () throws -> String = { try native.perform(operation: operation, arguments: text) }
+    // A cancelled task does not await an index build, but the build must not begin after its next call.
+    if operation == "collection.create_index" { return try await calls.waiting(.calls, writes: false, perform) }
     return writes.contains(operation) ? try await calls.waiting(.calls, perform) : try await calls.away(.calls, perform)
 }
 

@@ -328,7 +328,7 @@ class Collection internal constructor(val blocking: blockdb.sync.Collection, int
         sparse: Boolean = false,
         background: Boolean = false,
         ifNotExists: Boolean = false,
-    ): IndexInfo = calls.away { blocking.createIndex(name, fields, unique, sparse, background, ifNotExists) }
+    ): IndexInfo = calls.waiting(writes = false) { blocking.createIndex(name, fields, unique, sparse, background, ifNotExists) }
 
     /** Drops an index. */
     suspend fun dropIndex(name: String): Unit = calls.waiting { blocking.dropIndex(name) }

@@ -93,6 +93,43 @@ class AppTest {
     }
 
     @Test
+    fun `a transaction on a server commits nothing after a cancelled write`() = test { folder ->
+        Server(folder).use { server ->
+            Database.connect(server.url).use { db ->
+                val notes = db.notes()
+                val holder = db.begin().apply { collection("notes").put("n", mapOf("by" to "holder")) }
+                val tx = db.begin().apply { collection("notes").put("m", mapOf("by" to "early")) }
+                coroutineScope {
+                    val write = launch { tx.collection("notes").put("n", mapOf("by" to "cancelled")) }
+                    Thread.sleep(1000)
+                    write.cancelAndJoin()
+                }
+                holder.commit()
+                val refused = assertFailsWith<BlockDBException.InvalidArgument> { tx.commit() }
+                assertContains(refused.message.orEmpty(), "nothing was committed")
+                assertEquals(listOf("holder"), notes.changes().toList().map { it.document["by"] })
+            }
+        }
+    }
+
+    @Test
+    fun `a cancelled erasure stops waiting for its lock`() = test { folder ->
+        Database.open("$folder/db").use { db ->
+            val notes = db.notes().apply { put("n", mapOf("by" to "first")) }
+            val holder = db.begin().apply { collection("notes").put("n", mapOf("by" to "holder")) }
+            val begun = System.nanoTime()
+            coroutineScope {
+                val erasure = launch { notes.erase(listOf("n"), "request", allRevisions = true) }
+                Thread.sleep(300)
+                erasure.cancelAndJoin()
+            }
+            assertTrue(System.nanoTime() - begun < 20.seconds.inWholeNanoseconds)
+            holder.commit()
+            assertEquals(2, notes.history("n").size)
+        }
+    }
+
+    @Test
     fun `close awaits the calls that were started and ends watches, and open awaits close`() = test { folder ->
         repeat(10) { round ->
             val db = Database.open("$folder/db")
