@@ -84,7 +84,7 @@ impl Engine for Remote {
                     let request = v1::TransactRequest { operations, options, request: Some(id) };
                     parts::transact(line, request)
                 };
-                writes.request(id, transact).await
+                writes.request(id, None, transact).await
             }
         })?;
         let results =
@@ -152,7 +152,7 @@ impl Engine for Remote {
                     let insert = v1::InsertRequest { collection, item, transaction, request };
                     shared.insert(&line, insert).await
                 };
-                line.writes.request(id, insert).await
+                line.writes.request(id, None, insert).await
             }
         });
         wire::read_inserted(record?, item.document)
@@ -170,13 +170,15 @@ impl Engine for Remote {
         let record = self.line.complete(|line| {
             let (collection, key, to) = (name.to_owned(), key.to_owned(), line.leader_of(name));
             let document = Some(wire::document(&document));
-            let put = v1::PutRequest { collection, key, document, expect, ..Default::default() };
             async move {
                 let put = |id| {
-                    let put = v1::PutRequest { request: Some(id), ..put };
+                    let (collection, key) = (collection.clone(), key.clone());
+                    let (transaction, request) = (None, Some(id));
+                    let put =
+                        v1::PutRequest { collection, key, document, expect, transaction, request };
                     line.call(line.deadline(), Repeat::Safe, &to, calling!(put, put))
                 };
-                line.writes.request(id, put).await
+                line.writes.request(id, Some((&collection, &key)), put).await
             }
         });
         wire::read_record(record?)

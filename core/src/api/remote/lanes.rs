@@ -3,6 +3,9 @@
 //!
 //! A write that was given up can arrive late, or wait in the server. So each call names such writes, and the server refuses
 //! them, at the latest when they hold their locks. The header has ranges, which only writes in progress divide. So it stays short.
+//!
+//! A new leader or an earlier server does not know these ranges, but refuses a lower number on a lane. Only a `put` can replace
+//! a later write. So the next `put` of a key also takes the lane of one that was given up.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,6 +13,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use blockdb_proto::v1;
 use parking_lot::Mutex;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::api::remote::line::is_passing;
 use crate::api::remote::wire;
@@ -26,6 +30,8 @@ pub const GIVEN_UP: &str = "blockdb-given-up";
 pub const WRITE: &str = "blockdb-write";
 /// Bounds in a header, which then has about 5 KB. Older ranges are joined, so the writes in progress between them fail.
 const BOUNDS_MAX: usize = 2000;
+/// With more puts than this, the lanes of those that were given up are forgotten. A client has fewer calls in progress.
+const PUTS_MAX: usize = 16_384;
 
 /// The id of the client that has a lane. The last four bytes distinguish the lanes of one client.
 pub fn client_of(lane: [u8; 16]) -> u128 {
@@ -53,6 +59,8 @@ struct State {
     last: u64,
     /// Whether each write was given up. A cancelled call sets its flag at once, before its caller can make the next call.
     open: BTreeMap<u64, Arc<AtomicBool>>,
+    /// The numbers of the puts that the server may still execute, by the hash of their key and their lane.
+    puts: BTreeMap<(u64, u32), u64>,
     free_lanes: Vec<u32>,
     lanes: u32,
 }
@@ -65,29 +73,46 @@ impl Writes {
 
     /// Numbers a write. It is given up when `is_cancelled` is set, or when it is dropped before [`Sent::end`].
     pub fn begin(self: &Arc<Self>, is_cancelled: Arc<AtomicBool>) -> Sent {
-        let state = &mut *self.0.lock();
-        let lane = state.free_lanes.pop().unwrap_or_else(|| {
-            state.lanes = state.lanes.wrapping_add(1);
-            state.lanes
+        self.begin_for(None, is_cancelled)
+    }
+
+    fn begin_for(self: &Arc<Self>, key: Option<u64>, is_cancelled: Arc<AtomicBool>) -> Sent {
+        let State { client, last, open, puts, free_lanes, lanes } = &mut *self.0.lock();
+        let is_awaited = |put: &u64| open.get(put).is_some_and(|it| !it.load(Ordering::Acquire));
+        let mut of_key = key.iter().flat_map(|key| puts.range((*key, 0)..=(*key, u32::MAX)));
+        let taken = of_key.find(|(_, put)| !is_awaited(put)).map(|(at, _)| at.1);
+        let lane = taken.or_else(|| free_lanes.pop()).unwrap_or_else(|| {
+            *lanes = lanes.wrapping_add(1);
+            *lanes
         });
-        state.last += 1;
-        state.open.insert(state.last, is_cancelled);
-        Sent { writes: self.clone(), client: state.client, lane, number: state.last }
+        if puts.len() >= PUTS_MAX {
+            puts.retain(|_, put| is_awaited(put));
+        }
+        *last += 1;
+        open.insert(*last, is_cancelled);
+        puts.extend(key.map(|key| ((key, lane), *last)));
+        let (writes, keeps_lane) = (self.clone(), taken.is_some());
+        Sent { writes, client: *client, lane, number: *last, key, keeps_lane }
     }
 
     /// Runs `act` with the caller's request id, or else with a new one. After a temporary error, the write is given up. The
-    /// first step must run on the caller's thread, because it takes the flag of the call.
+    /// first step must run on the caller's thread, because it takes the flag of the call. `put` has the collection and the key of a put.
     pub async fn request<T, F: Future<Output = Result<T>>>(
         self: &Arc<Self>,
         given: Option<RequestId>,
+        put: Option<(&str, &str)>,
         act: impl FnOnce(v1::RequestId) -> F,
     ) -> Result<T> {
         if let Some(id) = given {
             return act(wire::request(&id)).await;
         }
-        let sent = self.begin(suspension::stop_flag());
+        let key =
+            put.map(|(name, key)| xxh3_64_with_seed(key.as_bytes(), xxh3_64(name.as_bytes())));
+        let mut sent = self.begin_for(key, suspension::stop_flag());
         let lane = ((sent.client << 32) | u128::from(sent.lane)).to_be_bytes();
         let done = act(wire::request(&RequestId::new(lane, sent.number, KEEP_SECONDS))).await;
+        // The server does not store errors, so a put that has failed does not exclude the earlier one.
+        sent.keeps_lane &= done.is_err();
         if !done.as_ref().is_err_and(is_passing) {
             sent.end();
         }
@@ -125,6 +150,10 @@ pub struct Sent {
     pub(super) client: u128,
     lane: u32,
     pub(super) number: u64,
+    /// The hash of its key, if it is a put.
+    key: Option<u64>,
+    /// Whether an earlier put on its lane can still take effect.
+    keeps_lane: bool,
 }
 
 impl Sent {
@@ -132,7 +161,12 @@ impl Sent {
     /// was cancelled before stays given up.
     pub fn end(self) {
         let mut state = self.writes.0.lock();
-        state.free_lanes.push(self.lane);
+        let put = self.key.map(|key| (key, self.lane));
+        // A later put may have the lane by now.
+        if !self.keeps_lane && put.is_none_or(|put| state.puts.get(&put) == Some(&self.number)) {
+            put.and_then(|put| state.puts.remove(&put));
+            state.free_lanes.push(self.lane);
+        }
         if state.open.get(&self.number).is_some_and(|flag| !flag.load(Ordering::Acquire)) {
             state.open.remove(&self.number);
         }
@@ -159,8 +193,12 @@ mod tests {
 
     /// Makes a request whose result is already known. Returns its id.
     fn request(writes: &Arc<Writes>, result: Result<()>) -> v1::RequestId {
+        put(writes, None, result)
+    }
+
+    fn put(writes: &Arc<Writes>, key: Option<&str>, result: Result<()>) -> v1::RequestId {
         let used = Cell::new(None);
-        let mut request = pin!(writes.request(None, |id| {
+        let mut request = pin!(writes.request(None, key.map(|key| ("notes", key)), |id| {
             used.set(Some(id));
             ready(result)
         }));
@@ -189,6 +227,30 @@ mod tests {
             assert_eq!(request(&writes, Ok(())).lane == first.lane, is_final, "{code:?}");
             assert_eq!(writes.header().is_none(), is_final, "{code:?}");
         }
+    }
+
+    #[test]
+    fn the_next_put_of_a_key_takes_the_lane_of_one_that_was_given_up() {
+        let writes = Arc::<Writes>::default();
+        let lane = |key, code: Option<Code>| {
+            put(&writes, Some(key), code.map_or(Ok(()), |it| Err(Error::new(it, "no")))).lane
+        };
+        let first = lane("a", Some(Code::Timeout));
+        assert_ne!(lane("b", None), first);
+        assert_eq!(lane("a", Some(Code::SchemaViolation)), first);
+        assert_ne!(lane("b", None), first);
+        assert_eq!(lane("a", None), first);
+        assert_eq!(lane("b", None), first, "the lane is free again");
+
+        let is_cancelled = Arc::<AtomicBool>::default();
+        let begin = |flag| writes.begin_for(Some(1), flag);
+        let (earlier, concurrent) = (begin(is_cancelled.clone()), begin(Arc::default()));
+        assert_ne!(earlier.lane, concurrent.lane);
+        is_cancelled.store(true, Ordering::Release);
+        let later = begin(Arc::default());
+        assert_eq!(later.lane, earlier.lane);
+        earlier.end();
+        assert_ne!(writes.begin(Arc::default()).lane, later.lane);
     }
 
     fn bounds(writes: &Writes) -> Vec<u64> {
