@@ -72,7 +72,16 @@ impl Life {
                 let decided_us = node.machine.clock.wall_us();
                 node.participant().resolve(terms(n).txn, verdict, decided_us).map(drop)
             }
-            Step::Close(n) => node.close_transfer(terms(n), &legs(n), &others).map(drop),
+            Step::Close(n) => match node.shard().snapshot().two_phase.get(terms(n).txn) {
+                None => node.close_transfer(terms(n), &legs(n), &others).map(drop),
+                // The crash has cut the log between the three entries of this step.
+                Some(own) => {
+                    let shares = vec![Share { shard: 0, digest: Some(own.digest) }, others[0]];
+                    let (home, txn) = (node.participant(), terms(n).txn);
+                    let (verdict, time_us) = home.decide(txn, Verdict::Commit, 1, shares)?;
+                    home.resolve(txn, verdict, time_us).map(drop)
+                }
+            },
             Step::Acknowledge(n) => node.participant().acknowledge(terms(n).txn),
             Step::RestartPoint => node.db().make_restart_point(),
             Step::Settle => node.db().settle(),
