@@ -130,7 +130,7 @@ fn a_node_joins_takes_the_lead_and_leaves_and_nothing_is_lost() {
     shell.ok(&format!("blockdb --db {} cluster leave", joined.url));
     let status = shell.ok(&format!("blockdb --db {} cluster status", joined.url));
     // The node itself may not know it yet.
-    let says_it = ["node 4 answers, but it was removed", "node 4 was removed"];
+    let says_it = ["node 4 responds, but it was removed", "node 4 was removed"];
     assert!(says_it.iter().any(|sentence| status.contains(sentence)), "{status}");
     let begun = Instant::now();
     while !joined.log().contains("node 4 was removed from its cluster") {

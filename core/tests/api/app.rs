@@ -46,7 +46,8 @@ fn a_write_that_is_cancelled_before_it_has_its_lock_cannot_replace_a_later_one()
         call.cancel();
         let newer = notes(&db).put("n", doc! { "text": "new" }, None).unwrap();
         go.send(()).unwrap();
-        assert_eq!(has_ended.recv().unwrap().unwrap_err().code(), Code::Timeout);
+        let refusal = if is_transaction { Code::PreconditionFailed } else { Code::Timeout };
+        assert_eq!(has_ended.recv().unwrap().unwrap_err().code(), refusal);
         assert_eq!(notes(&db).get("n").unwrap().unwrap().seq, newer.seq);
     }
 }
