@@ -3,6 +3,7 @@
 use blockdb::proof::answer::followed::Gap;
 use blockdb::{Code, Collection, Db, Result, Timestamp, doc};
 
+use crate::history::followed::Followed;
 use crate::history::journal::Journal;
 use crate::history::{ENDED, periods, target};
 
@@ -44,10 +45,20 @@ impl Origin {
         };
         let mut warnings: Vec<String> =
             gaps.iter().filter(overlaps).map(|gap| format!("{name} has {gap}")).collect();
+        let journal = self.journal()?;
+        if let Some(journal) = &journal {
+            let periods = permitted(journal.alterations(name))?;
+            warnings.extend(periods.iter().filter(overlaps).filter_map(|period| {
+                let until = period.until.map_or("the end of its copy".to_owned(), |it| it.to_string());
+                let since = period.since?;
+                Some(format!("a migration has changed rows of {name} after {since}; they can have their earlier values until {until}"))
+            }));
+        }
         let Some(last) = last else { return Ok(warnings) };
+        let passed = journal.and_then(|it| it.position.time_us).map(Timestamp::from_micros);
         if last < self.created {
             warnings.push(format!("the history of {name} only begins at {}", self.created));
-        } else if let Some(reached) = self.reached()?.filter(|reached| *reached < last) {
+        } else if let Some(reached) = self.reached(passed)?.filter(|reached| *reached < last) {
             warnings.push(format!(
                 "the follower of {name} has the commits up to {reached}; if it is stopped or behind, later changes are missing"
             ));
@@ -55,9 +66,13 @@ impl Origin {
         Ok(warnings)
     }
 
-    /// The time of the last commit that the follower has passed, in any table.
-    fn reached(&self) -> Result<Option<Timestamp>> {
-        let mut reached = permitted(periods::newest(&self.collection, None))?;
+    /// The time of the last commit that the follower has `passed` in any table, or stored in this collection.
+    fn reached(&self, passed: Option<Timestamp>) -> Result<Option<Timestamp>> {
+        Ok(permitted(periods::newest(&self.collection, None))?.max(passed).or(Some(self.created)))
+    }
+
+    /// The journal of its follower.
+    fn journal(&self) -> Result<Option<Journal<'_>>> {
         let names = permitted(self.db.collections(""))?.into_iter().map(|info| info.name);
         for name in names.filter(|name| name.contains("postgres.")) {
             let journal = match Journal::load(&self.db, name) {
@@ -65,13 +80,12 @@ impl Origin {
                 Err(error) if error.code() == Code::PreconditionFailed => None,
                 loaded => permitted(loaded.map(Some))?,
             };
-            if let Some(Journal { source, position, .. }) = journal
-                && source.active().any(|it| it.collection == self.collection.name())
-            {
-                reached = reached.max(position.time_us.map(Timestamp::from_micros));
+            let is_own = |it: &Followed| it.collection == self.collection.name();
+            if journal.as_ref().is_some_and(|it| it.source.active().any(is_own)) {
+                return Ok(journal);
             }
         }
-        Ok(reached.or(Some(self.created)))
+        Ok(None)
     }
 }
 

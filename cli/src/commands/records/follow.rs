@@ -192,7 +192,7 @@ impl Compare {
                 printed.map_err(|error| Error::storage("write", "standard output".as_ref(), error))
             })
         })?;
-        let Comparison { rows, tables, differences, erased, pending, .. } = totals;
+        let Comparison { rows, tables, differences, erased, pending, unfollowed, .. } = totals;
         if erased > 0 {
             note(
                 format,
@@ -211,10 +211,15 @@ impl Compare {
                 .line(&format!("tables: {tables}, rows: {rows}, differences: {differences}"))?,
         }
         output.flush()?;
-        if differences == 0 {
-            return Ok(());
-        }
-        let detail = "rows differ from their history; find the cause, and then store them with blockdb follow --resync";
+        let detail = match (differences, unfollowed) {
+            (0, 0) => return Ok(()),
+            (0, _) => {
+                "a table with a history is not followed now, so its rows were not compared; see the note above"
+            }
+            _ => {
+                "rows differ from their history; find the cause, and then store them with blockdb follow --resync"
+            }
+        };
         Err(Failure::Alarm(Error::new(Code::IntegrityViolation, detail)))
     }
 }

@@ -34,6 +34,10 @@ const SETTINGS: &[(&str, u32)] = &[
     ("row_security = off", 90_500),
 ];
 
+/// The timeline of a primary in SQL, or 0 on a standby.
+pub(crate) const TIMELINE: &str = "CASE WHEN pg_is_in_recovery() THEN 0 \
+    ELSE ('x' || left(pg_walfile_name(pg_current_wal_lsn()), 8))::bit(32)::int8 END";
+
 /// What a connection is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
@@ -76,6 +80,15 @@ impl Connection {
             && !connection.query("SELECT WHERE pg_catalog.pg_is_in_recovery()")?.is_empty()
         {
             return Err(Error::new(Code::Unavailable, format!("{address} is a standby")));
+        }
+        let is_former =
+            format!("SELECT WHERE {TIMELINE} BETWEEN 1 AND {} - 1", address.timeline_min);
+        if address.timeline_min > 1 && !connection.query(&is_former)?.is_empty() {
+            let detail = format!(
+                "{address} has an earlier timeline than the history, like a former primary; if it is the right server, run \
+                 follow once with --resync"
+            );
+            return Err(Error::new(Code::Unavailable, detail));
         }
         Ok(connection)
     }

@@ -20,6 +20,7 @@ mod tls;
 mod wire;
 
 pub use address::Address;
+pub(crate) use connection::TIMELINE;
 pub use connection::{Connection, Mode};
 
 /// Quotes the name of a table, a column or another object.

@@ -76,6 +76,8 @@ pub struct Comparison {
     pub erased: u64,
     /// Rows that were not compared, because no follower runs and their changes are still in the slot.
     pub pending: u64,
+    /// Listed tables that have a history, and cannot be followed now. They were not compared.
+    pub unfollowed: u64,
 }
 
 /// Calls `report` for each row that differs from its history, in the order of tables and keys. Without tables in
@@ -89,6 +91,7 @@ pub fn compare(
     mut report: impl FnMut(Difference) -> Result<()>,
 ) -> Result<Comparison> {
     settings.validate_names()?;
+    let settings = &Journal::narrow(db, settings)?;
     let mut sql = connect(&settings.address, Mode::Sql)?;
     let deadline_us = progress.now_us() + PATIENCE_US;
     let (server, stop) = (&Server::read(&mut sql)?, &AtomicBool::new(false));
@@ -112,7 +115,7 @@ pub fn compare(
 }
 
 fn compare_at(
-    Moment { db, tables, snapshot, backlog, unfollowed }: Moment,
+    Moment { db, tables, snapshot, backlog, unfollowed, stopped }: Moment,
     reading: &mut Connection,
     progress: &Progress,
     mut report: impl FnMut(Difference) -> Result<()>,
@@ -124,6 +127,7 @@ fn compare_at(
     let mut totals = Comparison {
         lsn: snapshot.lsn.to_string(),
         tables: tables.len() as u64,
+        unfollowed: stopped,
         ..Default::default()
     };
     for ((followed, size), described) in tables.iter().zip(&snapshot.tables) {
@@ -140,6 +144,11 @@ fn compare_at(
                 return Ok(());
             }
             match past.difference(pair, &mut totals.erased) {
+                Ok(Some(Difference { kind: DifferenceKind::Inserted, key, .. }))
+                    if target::has_erased(&db, &followed.predecessors, &key)? =>
+                {
+                    totals.erased += 1
+                }
                 Ok(Some(difference)) => {
                     totals.differences += 1;
                     let is_absent = difference.revision.is_none();
@@ -171,6 +180,8 @@ struct Moment {
     backlog: Backlog,
     /// Why listed tables have no history now.
     unfollowed: Vec<String>,
+    /// See [`Comparison::unfollowed`].
+    stopped: u64,
 }
 
 impl Moment {
@@ -272,8 +283,16 @@ impl Moment {
                 Backlog::read(sql, &name, server, &journal, snapshot.lsn, progress)?
             };
             if let Some(backlog) = backlog {
-                let unfollowed = journal.source.unfollowed.into_values().collect();
-                return Ok(Some(Moment { db, tables, snapshot, backlog, unfollowed }));
+                let Source { tables: known, unfollowed, .. } = journal.source;
+                let names = known.into_iter().map(|it| it.table.name);
+                let is_meant = |name: &TableName| {
+                    settings.tables.is_empty() && unfollowed.contains_key(&name.to_string())
+                };
+                let names = Vec::from_iter(names.filter(is_meant));
+                let search = catalog::Search { names, ..Default::default() };
+                let stopped = search.run(sql, server)?.len() as u64;
+                let unfollowed = unfollowed.into_values().collect();
+                return Ok(Some(Moment { db, tables, snapshot, backlog, unfollowed, stopped }));
             }
             let now_us = progress.now_us();
             if position.replace(journal.position) != Some(journal.position) {

@@ -188,10 +188,14 @@ impl Copier<'_> {
         let columns: Vec<&Column> = followed.stored(table).collect();
         let query = range_query(table, &columns, task.after.as_deref(), task.limit);
 
-        // The statements are one transaction, which ends without another message. The rows are converted after it.
+        // The transaction ends before the first row is sent. So a follower that stops reading holds no lock.
+        let query = format!(
+            "CLOSE ALL; {} DECLARE found NO SCROLL CURSOR WITH HOLD FOR {query}; COMMIT; FETCH ALL found",
+            described.lock()
+        );
         let (mut rows, mut bytes, begun_us) =
             (Vec::<Vec<Option<Vec<u8>>>>::new(), 0, progress.now_us());
-        let read = sql.query_each(&format!("{} {query}", described.lock()), |row| {
+        let read = sql.query_each(&query, |row| {
             if bytes < RANGE_BYTES {
                 bytes += row
                     .iter()

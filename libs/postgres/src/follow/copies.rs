@@ -17,6 +17,7 @@ use crate::history::merge::Pages;
 use crate::history::revision::{
     Revision, carry, columns, differing, document, key_fields, missing,
 };
+use crate::history::target::has_erased;
 
 /// The records that one step of a sweep examines.
 const SWEEP_RECORDS: usize = 8192;
@@ -206,13 +207,17 @@ impl Run {
         let mut revisions = Vec::new();
         for ((key, row), record) in range.rows.iter().zip(records) {
             let expect = Some(record.as_ref().map_or(0, |record| record.revision));
+            let was_erased = || has_erased(db, &followed.predecessors, key);
             let document = match record {
                 None => (!self.is_erased(db, followed, key)?).then(|| row.clone()),
                 Some(record) if record.seq >= copy.size && copy.repeats => None,
                 Some(record) if record.seq >= copy.size => {
                     completed(&record.document, row, &range.change)?
                 }
-                Some(record) if record.document.get(ENDED)?.is_some() => Some(row.clone()),
+                Some(_) if followed.has_other_rows && was_erased()? => None,
+                Some(record) if record.document.get(ENDED)?.is_some() => {
+                    (!was_erased()?).then(|| row.clone())
+                }
                 Some(record) => {
                     let (new, stored) = (row.try_to_object()?, record.document.try_to_object()?);
                     let differs = differing(&new, &stored).next().is_some()
@@ -240,14 +245,7 @@ impl Run {
             return Ok(true);
         }
         let own = self.has_erased.then_some(&followed.collection);
-        for collection in own.into_iter().chain(&followed.predecessors) {
-            match db.collection(collection).get(key) {
-                Err(error) if error.code() == Code::Erased => return Ok(true),
-                Err(error) if error.code() == Code::CollectionNotFound => {}
-                found => drop(found?),
-            }
-        }
-        Ok(false)
+        has_erased(db, own.into_iter().chain(&followed.predecessors), key)
     }
 
     fn finish(
@@ -264,6 +262,7 @@ impl Run {
             let gap = (followed.is_audited && revisions > 0).then_some(gap);
             (followed.rows, followed.copy, followed.is_audited) = (Rows::Current, None, false);
             followed.stale_columns.clear();
+            followed.has_other_rows = false;
             let event = Event::about("snapshot", followed).with("rows", rows as i64);
             let event = event.with("time", &self.time);
             gap.into_iter().chain([event.with("revisions", revisions as i64)]).collect()

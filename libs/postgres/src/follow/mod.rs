@@ -11,6 +11,7 @@ mod erasures;
 mod prepare;
 mod reader;
 mod refresh;
+mod rollback;
 mod selection;
 mod standby;
 mod stream;
@@ -74,12 +75,13 @@ impl<'a> Follower<'a> {
                 // A request to stop cancels statements, which then fail.
                 _ => return Ok(()),
             };
-            if !error.retryable() {
+            // The next session names the remedy for a dropped collection.
+            let is_dropped = error.code() == Code::CollectionNotFound && self.was_following();
+            if !error.retryable() && !is_dropped {
                 return Err(error);
             }
-            let was_following =
-                matches!(self.progress.status().state, Phase::Following | Phase::Copying);
-            delay_ms = if was_following { PAUSE_MS_MIN } else { PAUSE_MS_MAX.min(delay_ms * 2) };
+            delay_ms =
+                if self.was_following() { PAUSE_MS_MIN } else { PAUSE_MS_MAX.min(delay_ms * 2) };
             self.progress.hold(Phase::Connecting, &format!("{}; trying again", error.detail()));
             self.pause(delay_ms);
         }
@@ -87,14 +89,22 @@ impl<'a> Follower<'a> {
 
     /// Returns `Ok` only after a request to stop.
     fn session(self, resync: &mut Resync, copies: &mut Copies) -> Result<()> {
+        let settings = &match resync {
+            Resync::No => Journal::narrow(self.db, self.settings)?,
+            _ => self.settings.clone(),
+        };
+        Follower { settings, ..self }.connected(resync, copies)
+    }
+
+    fn connected(self, resync: &mut Resync, copies: &mut Copies) -> Result<()> {
         let mut sql = connect(&self.settings.address, Mode::Sql)?;
         self.check_obstacle(&mut sql)?;
         standby::wait(self, &mut sql, resync)?;
-        let mut notes = Vec::new();
+        let (mut notes, mut is_first) = (Vec::new(), true);
         while !self.is_stopped() {
             self.check_obstacle(&mut sql)?;
-            let mut prepared = prepare::prepare(self, &mut sql, *resync != Resync::No)?;
-            *resync = Resync::No;
+            let mut prepared = prepare::prepare(self, &mut sql, *resync != Resync::No, is_first)?;
+            (*resync, is_first) = (Resync::No, false);
             prepared
                 .notes
                 .iter()
@@ -115,6 +125,10 @@ impl<'a> Follower<'a> {
             stream::measure(self.progress, sql, &self.settings.slot())?;
         }
         server.obstacle().map_or(Ok(()), |obstacle| Err(passing(obstacle)))
+    }
+
+    fn was_following(self) -> bool {
+        matches!(self.progress.status().state, Phase::Following | Phase::Copying)
     }
 
     fn is_stopped(self) -> bool {

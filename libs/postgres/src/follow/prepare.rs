@@ -3,8 +3,8 @@
 
 use blockdb::{Code, Error, Result};
 
-use super::Follower;
-use super::selection::{Selection, Wanted, search};
+use super::selection::{Selection, Wanted, copy_problem, search};
+use super::{Follower, rollback};
 use crate::client::Connection;
 use crate::history::followed::{Followed, Rows};
 use crate::history::gaps::Replication;
@@ -65,6 +65,7 @@ pub(super) fn prepare<'a>(
     follower: Follower<'a>,
     sql: &mut Connection,
     resync: bool,
+    has_reconnected: bool,
 ) -> Result<Prepared<'a>> {
     let Follower { db, settings, .. } = follower;
     let mut journal = Journal::load(db, settings.journal())?;
@@ -73,7 +74,10 @@ pub(super) fn prepare<'a>(
     let dropped = check_collections(&journal, settings, &mut selection)?;
 
     // Find the gaps. A follower that has just lost its lock can still have moved both the slot and the position.
-    let slot_gap = replication.slot_gap(&catalog.server, &journal);
+    let mut slot_gap = replication.slot_gap(&catalog.server, &journal);
+    if slot_gap.is_none() && has_reconnected {
+        slot_gap = rollback::gap(follower, &catalog.server, sql, journal.position)?;
+    }
     if slot_gap.is_some() && Journal::load(db, settings.journal())?.position != journal.position {
         return Err(passing("another follower has moved the position"));
     }
@@ -83,7 +87,8 @@ pub(super) fn prepare<'a>(
     if let Some(reason) = unexplained.filter(|_| !resync) {
         let warning = match replication.is_ahead_of(&journal) {
             true => {
-                ". Do not do this in a trial restore, because it takes the slot from the original"
+                ". After a restore, repeat each --exclude and each erasure since the backup. Do not do this in a trial \
+                 restore, because it takes the slot from the original"
             }
             false => "",
         };
@@ -249,8 +254,17 @@ fn check_collections(
             && !journal.source.tables.iter().any(is_ours)
         {
             problems.push(format!(
-                "the collection {name} has records that this follower did not write; add a --prefix, such as pg."
+                "the collection {name} has records that this follower did not write; if the database was renamed, add \
+                 --name blockdb_OLD with its old name, and otherwise a --prefix, such as pg."
             ));
+        }
+        let table = &wanted.described.table;
+        for original in journal.source.tables.iter().filter(|_| wanted.is_stranger) {
+            if marks::escapes(journal.db, original, table)? {
+                let protection = "has personal data or erased rows";
+                problems.push(copy_problem(&table.name, &original.table.name, protection));
+                break;
+            }
         }
         // The changes of a followed table wait in the slot until the operator has corrected its collection.
         if let Some(earlier) = journal.source.active().find(|it| it.collection == *name) {
@@ -258,6 +272,9 @@ fn check_collections(
             dropped.extend((!is_ours(earlier)).then(|| name.clone()));
         }
         selection.admit(wanted, problems);
+    }
+    if journal.is_new() && selection.wanted.is_empty() {
+        selection.refusals.extend(selection.unfollowed.values().cloned());
     }
     refuse(&selection.refusals).map(|()| dropped)
 }

@@ -11,7 +11,7 @@ use super::Follower;
 use super::stream::Link;
 use super::transaction::{AUTHOR, Item, Target, Transaction};
 use crate::client::{Connection, Mode};
-use crate::history::followed::Verdict;
+use crate::history::followed::{Followed, Verdict};
 use crate::history::journal::{Position, Source};
 use crate::history::layout::Layout;
 use crate::lsn::Lsn;
@@ -32,6 +32,8 @@ const QUEUE_BYTES_MAX: usize = 4 << 20;
 const REPORT_INTERVAL_US: u64 = 250_000;
 /// The server answers each report, unless it is busy with a large transaction.
 const SILENCE_US_MAX: u64 = 120_000_000;
+const UNTRANSLATABLE: &str = "PostgreSQL cannot send this change, nor skip it; correct the value, run follow once with \
+    --remove, and start it again, which records a gap";
 
 /// Items, and their size in bytes.
 pub(super) type Chunk = (Vec<Item>, usize);
@@ -51,6 +53,8 @@ pub(super) struct Reader<'a> {
     definitions: HashMap<u32, (Lsn, Option<Table>)>,
     /// By OID. `None` for a table whose changes are not stored, and an error while they cannot be.
     targets: HashMap<u32, Option<(usize, Result<Target>)>>,
+    /// A partitioned table that was just described. The description of the partition with the next change follows.
+    root: Option<usize>,
     transaction: Option<Transaction>,
     /// The last boundary that was passed on.
     received: Lsn,
@@ -79,6 +83,7 @@ impl<'a> Reader<'a> {
             lookup: None,
             definitions: HashMap::new(),
             targets: HashMap::new(),
+            root: None,
             transaction: None,
             received: start.lsn.unwrap_or_default(),
             reported_us: 0,
@@ -89,7 +94,10 @@ impl<'a> Reader<'a> {
         let result = self.read();
         // The transactions before an error are still stored.
         self.pass_on();
-        result
+        result.map_err(|error| match self.connection.last_sqlstate() {
+            Some("22P05") => error.note(UNTRANSLATABLE),
+            _ => error,
+        })
     }
 
     fn read(&mut self) -> Result<()> {
@@ -156,17 +164,26 @@ impl<'a> Reader<'a> {
                     Some(Transaction::begin(transaction, commit, time_us, self.start.partial));
             }
             Message::Commit { end, time_us } => {
-                let is_urgent = self.transaction.take().ok_or_else(outside)?.is_urgent;
+                let transaction = self.transaction.take().ok_or_else(outside)?;
                 // Both times are the server's, so a difference between the clocks has no effect.
                 let committed_us =
                     self.follower.progress.now_us() as i64 - (sent_us - time_us).max(0);
-                self.boundary(end, Some((time_us, committed_us)), is_urgent);
+                self.boundary(
+                    end,
+                    Some(((transaction.commit(), time_us), committed_us)),
+                    transaction.is_urgent,
+                );
             }
             Message::Relation(relation) => {
-                let target = self
-                    .source
-                    .receiver(relation.oid)
-                    .map(|index| self.target(index, &relation).map(|it| (index, it)));
+                let receiver = self.source.receiver(relation.oid);
+                if let Some(table) = self.root.filter(|_| receiver.is_none())
+                    && !self.source.tables[table].table.has_partition(relation.oid)
+                {
+                    self.chunk.0.push(Item::Partition { table, oid: relation.oid });
+                }
+                self.root = receiver.filter(|at| self.source.tables[*at].table.is_partitioned);
+                let target =
+                    receiver.map(|index| self.target(index, &relation).map(|it| (index, it)));
                 self.targets.insert(relation.oid, target.transpose()?);
             }
             Message::Insert { table, new } => self.change(table, "insert", None, Some(&new))?,
@@ -175,6 +192,7 @@ impl<'a> Reader<'a> {
             }
             Message::Delete { table, old } => self.change(table, "delete", Some(&old), None)?,
             Message::Truncate { tables } => {
+                self.root = None;
                 let transaction = self.transaction.as_mut().ok_or_else(outside)?;
                 if let Some(before) = transaction.count() {
                     let tables =
@@ -198,12 +216,12 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    fn boundary(&mut self, end: Lsn, times: Option<(i64, i64)>, is_urgent: bool) {
-        let (time_us, committed_us) = times.unzip();
+    fn boundary(&mut self, end: Lsn, times: Option<((Lsn, i64), i64)>, is_urgent: bool) {
+        let (last, committed_us) = times.unzip();
         // The server reports earlier positions while it reads the WAL before the start.
         self.received = self.until.map_or(end, |until| end.min(until)).max(self.received);
         let is_urgent = is_urgent || Some(self.received) == self.until;
-        self.chunk.0.push(Item::Boundary { end: self.received, time_us, committed_us, is_urgent });
+        self.chunk.0.push(Item::Boundary { end: self.received, last, committed_us, is_urgent });
     }
 
     fn change(
@@ -213,6 +231,7 @@ impl<'a> Reader<'a> {
         old: Option<&[Cell<'_>]>,
         new: Option<&[Cell<'_>]>,
     ) -> Result<()> {
+        self.root = None;
         let transaction = self.transaction.as_mut().ok_or_else(outside)?;
         let target =
             self.targets.get(&oid).ok_or_else(|| malformed("a change precedes its table"))?;
@@ -252,8 +271,17 @@ impl<'a> Reader<'a> {
         }
         let current = self.definitions[&relation.oid].1.clone();
         let replaced = followed.replaced(relation, current.as_ref());
+        // The journal gets the exclusions of an attached table only with the next look at the catalog.
+        let is_attached =
+            |it: &&Followed| current.iter().any(|now| now.has_partition(it.table.oid));
+        let attached: Vec<&Followed> = self.source.tables.iter().filter(is_attached).collect();
         let current = if is_known { Some(followed.table.clone()) } else { current };
-        let verdicts = followed.verdicts(relation, current.as_ref());
+        let mut verdicts = followed.verdicts(relation, current.as_ref());
+        for (verdict, sent) in verdicts.iter_mut().zip(&relation.columns) {
+            if attached.iter().any(|it| it.excluded_names.contains(&sent.name)) {
+                *verdict = Verdict::Excluded;
+            }
+        }
         let is_explained = |sent: &SentColumn| {
             let has_it = |table: &Table| {
                 table.sent().any(|c| c.name == sent.name && c.type_oid == sent.type_oid)

@@ -1,7 +1,7 @@
 //! The second step of a session: creates the slot, and lets the stream pass each changed definition and each gap. Only then
 //! does the journal adopt the definition, and a copy begins.
 
-use blockdb::Result;
+use blockdb::{Result, Timestamp};
 
 use super::Follower;
 use super::copies::Copies;
@@ -14,6 +14,9 @@ use crate::history::target;
 use crate::source::table::{Drift, Table};
 use crate::source::{server, slot};
 
+/// How far the stream can have passed a migration before the catalog is read.
+const UNNOTICED_US_MAX: i64 = 30_000_000;
+
 /// Returns false if the stream can run with the journal as it is.
 pub(super) fn refresh(
     follower: Follower<'_>,
@@ -22,6 +25,7 @@ pub(super) fn refresh(
     copies: &mut Copies,
 ) -> Result<bool> {
     let Prepared { catalog, journal, .. } = &*prepared;
+    let since = journal.position.time_us.map(|us| Timestamp::from_micros(us - UNNOTICED_US_MAX));
     let is_due = |it: &Followed| it.awaits_copy() || it.drift(&catalog.of(it).table) != Drift::None;
     let (lsn, is_due) = match journal.position.lsn {
         Some(lsn) if !journal.source.active().any(is_due) => (lsn, false),
@@ -42,7 +46,8 @@ pub(super) fn refresh(
     let (mut source, mut events) = (journal.source.clone(), Vec::new());
     for followed in source.tables.iter_mut().filter(|it| it.membership.is_some()) {
         let table = &catalog.of(followed).table;
-        events.extend(alteration(followed, table));
+        let since = since.filter(|_| followed.drift(table) == Drift::Rows);
+        events.extend(alteration(followed, table).map(|event| event.with("since", since)));
         followed.adopt(table);
         if followed.awaits_copy() {
             let (size, has_records) = target::settled_size(follower.db, &followed.collection)?;

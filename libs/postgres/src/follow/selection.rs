@@ -20,6 +20,8 @@ pub(super) struct Wanted {
     pub followed: Followed,
     /// Whether the settings name it for the first time.
     pub is_newly_named: bool,
+    /// Whether it has appeared in a followed schema, and the journal knows nothing about its rows.
+    pub is_stranger: bool,
 }
 
 #[derive(Default)]
@@ -71,13 +73,22 @@ impl Selection {
                 problems.extend(read_problem(&followed, described, server));
             }
             if head.is_none() && !is_newly_named {
-                problems.extend(known.active().find_map(|it| twin_problem(it, &followed, table)));
+                problems
+                    .extend(known.tables.iter().find_map(|it| twin_problem(it, &followed, table)));
+            }
+            let is_stranger = head.is_none() && !is_newly_named && followed.predecessors.is_empty();
+            if is_stranger && !known.tables.is_empty() {
+                let mut skipped =
+                    found.iter().map(|it| &it.table).filter(|it| selection.is_skipped(it));
+                let original = skipped.find(|it| it.resembles(table));
+                problems.extend(original.map(|it| copy_problem(name, &it.name, "is excluded")));
             }
             if is_newly_named {
                 let stored = table.sent().filter(|column| !followed.is_excluded(column));
                 problems.extend(stored.filter_map(|column| name_problem(name, &column.name)));
             }
-            let wanted = Wanted { described: (*described).clone(), followed, is_newly_named };
+            let wanted =
+                Wanted { described: (*described).clone(), followed, is_newly_named, is_stranger };
             selection.admit(wanted, problems);
         }
         for (table, column) in &listing.columns {
@@ -242,16 +253,22 @@ impl Selection {
 
 /// An online migration fills a new table from `original`, so it gets the values of excluded columns too.
 fn twin_problem(original: &Followed, followed: &Followed, table: &Table) -> Option<String> {
-    let columns = &original.table.columns;
-    let common = columns.iter().filter(|it| table.columns.iter().any(|new| new.name == it.name));
     let column = followed.stored(table).find(|it| original.excluded_names.contains(&it.name))?;
     let (name, other, column) = (&table.name, &original.table.name, shown(&column.name));
-    (common.count() * 2 > columns.len()).then(|| {
+    (!original.table.shared_columns(table).is_empty()).then(|| {
         format!(
             "it looks like a copy of {other}, whose column {column} is excluded; exclude {name}.{column} too, or name \
              {name} in the list of tables to store this column"
         )
     })
+}
+
+/// The problem of a new table that may have the rows of `original`, which has a `protection`.
+pub(super) fn copy_problem(name: &TableName, original: &TableName, protection: &str) -> String {
+    format!(
+        "it looks like a copy of {original}, which {protection}; exclude {name}.*, or name {name} in the list of tables to \
+         store all its rows"
+    )
 }
 
 /// For each table, the entry whose collection it continues. A collection stays with its name if a table has that name, as
@@ -280,7 +297,8 @@ fn heads<'k>(
     heads
 }
 
-/// The journal's entry for a table. It inherits the exclusions of its collection, and of all entries with its OID.
+/// The journal's entry for a table. It inherits the exclusions of its collection, and of all entries that have had rows of it:
+/// those with its OID, those from which it was detached, and those that are attached to it.
 fn entry(
     settings: &Settings,
     known: &Source,
@@ -298,6 +316,7 @@ fn entry(
             renames: head.renames.clone(),
             predecessors: head.predecessors.clone(),
             has_personal_keys: head.has_personal_keys,
+            has_other_rows: true,
             ..Followed::new(table.clone(), head.collection.clone())
         },
         None => Followed::new(table.clone(), table.name.collection(&settings.prefix)),
@@ -306,9 +325,11 @@ fn entry(
     if name != table.name && !followed.aliases.contains(&name) {
         followed.aliases.push(name);
     }
-    for entry in known.tables.iter().filter(is_same) {
+    let is_part =
+        |it: &Followed| it.table.has_partition(table.oid) || table.has_partition(it.table.oid);
+    for entry in known.tables.iter().filter(|it| is_same(it) || has_same_oids && is_part(it)) {
         followed.excluded_names.extend(entry.excluded_names.iter().cloned());
-        followed.excluded_numbers.extend(&entry.excluded_numbers);
+        followed.excluded_numbers.extend(entry.excluded_numbers.iter().filter(|_| is_same(&entry)));
         followed.renames.extend(entry.renames.iter().cloned());
         followed.has_personal_keys |= entry.has_personal_keys;
         let collections = entry.predecessors.iter().chain([&entry.collection]);

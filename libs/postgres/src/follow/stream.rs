@@ -127,7 +127,7 @@ pub(super) fn stream(
     Ok(())
 }
 
-fn start_replication(
+pub(super) fn start_replication(
     follower: Follower<'_>,
     server: &Server,
     sql: &mut Connection,

@@ -29,10 +29,11 @@ pub(super) enum Item {
         tables: Vec<usize>,
         change: Object,
     },
-    /// All transactions before `end` were passed. `time_us` is the time of the last one, and `committed_us` the same on the local clock.
+    /// All transactions before `end` were passed. `last` has the position and the time of the last commit, and `committed_us` is
+    /// this time on the local clock.
     Boundary {
         end: Lsn,
-        time_us: Option<i64>,
+        last: Option<(Lsn, i64)>,
         committed_us: Option<i64>,
         is_urgent: bool,
     },
@@ -40,6 +41,11 @@ pub(super) enum Item {
     Irregular {
         table: usize,
         columns: Vec<String>,
+    },
+    /// The next change is in a partition that the known definition lacks.
+    Partition {
+        table: usize,
+        oid: u32,
     },
     /// A change cannot be stored, for example because its table had no key.
     Lost {

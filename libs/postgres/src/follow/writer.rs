@@ -69,9 +69,9 @@ pub(super) struct Writer<'a, 'j> {
     indexed: usize,
     /// By table.
     erasures: HashMap<usize, Erasures>,
-    /// The end of the whole transactions, and PostgreSQL's time of the last one.
+    /// The end of the whole transactions, and the position and PostgreSQL's time of the last commit.
     reached: Lsn,
-    reached_us: Option<i64>,
+    last: (Option<Lsn>, Option<i64>),
     oldest_us: Option<i64>,
     is_urgent: bool,
     committed_us: u64,
@@ -90,7 +90,7 @@ impl<'a, 'j> Writer<'a, 'j> {
             follower,
             link,
             reached: journal.position.lsn.unwrap_or_default(),
-            reached_us: journal.position.time_us,
+            last: (journal.position.commit, journal.position.time_us),
             erasures: HashMap::new(),
             journal,
             is_bounded,
@@ -212,7 +212,7 @@ impl<'a, 'j> Writer<'a, 'j> {
                 tables.retain(|table| self.receives(*table, before));
                 tables.into_iter().try_for_each(|table| self.truncate(before, table, &change))?;
             }
-            Item::Boundary { end, time_us, committed_us, is_urgent } => {
+            Item::Boundary { end, last, committed_us, is_urgent } => {
                 let open = std::mem::take(&mut self.open);
                 self.cuts.clear();
                 self.whole =
@@ -221,7 +221,8 @@ impl<'a, 'j> Writer<'a, 'j> {
                 let ends_parts =
                     self.journal.position.partial.is_some_and(|partial| partial.lsn < end);
                 self.is_urgent |= is_urgent || ends_parts;
-                (self.reached, self.reached_us) = (end, time_us.or(self.reached_us));
+                (self.reached, self.last) =
+                    (end, if last.is_some() { last.unzip() } else { self.last });
                 if self.whole.reaches(BATCH) {
                     self.commit_whole()?;
                 }
@@ -234,6 +235,14 @@ impl<'a, 'j> Writer<'a, 'j> {
                     followed.pass(columns.clone());
                     vec![Event::about("table_altered", followed).with("columns", texts(columns))]
                 })?;
+            }
+            Item::Partition { table, oid } => {
+                self.amend(table, |followed| {
+                    followed.new_partitions.insert(oid);
+                    Vec::new()
+                })?;
+                // The catalog looks unchanged if the partition is gone already.
+                self.must_restart |= self.journal.source.tables[table].membership.is_some();
             }
             Item::Lost { table, reason, .. } => {
                 let followed = &self.journal.source.tables[table];
@@ -424,7 +433,8 @@ impl<'a, 'j> Writer<'a, 'j> {
     }
 
     fn commit(&mut self, count: usize, partial: Option<Partial>) -> Result<()> {
-        let position = Position { lsn: Some(self.reached), partial, time_us: self.reached_us };
+        let (commit, time_us) = self.last;
+        let position = Position { lsn: Some(self.reached), partial, time_us, commit };
         self.erasures.values_mut().for_each(|erasures| erasures.is_fresh = false);
         if count == 0 && position == self.journal.position {
             return Ok(());

@@ -36,6 +36,12 @@ pub(crate) struct Followed {
     /// Other collections that have had this table. Their marks and erasures still apply.
     #[serde(default)]
     pub predecessors: BTreeSet<String>,
+    /// Whether the records are still those of the table that had the collection before.
+    #[serde(default)]
+    pub has_other_rows: bool,
+    /// The partitions that only the stream has shown. If one of them is gone, so are its rows.
+    #[serde(default)]
+    pub new_partitions: BTreeSet<u32>,
     /// Changes that are committed from this position on are not stored.
     #[serde(default)]
     pub retired_at: Option<Lsn>,
@@ -103,6 +109,8 @@ impl Followed {
             renames: BTreeSet::new(),
             aliases: Vec::new(),
             predecessors: BTreeSet::new(),
+            has_other_rows: false,
+            new_partitions: BTreeSet::new(),
             retired_at: None,
             stale_columns: BTreeSet::new(),
             is_audited: false,
@@ -157,18 +165,31 @@ impl Followed {
     }
 
     pub fn drift(&self, new: &Table) -> Drift {
-        self.table.drift(new, &self.former_names)
+        if self.has_lost_partition(new) {
+            Drift::Rows
+        } else {
+            self.table.drift(new, &self.former_names)
+        }
+    }
+
+    fn has_lost_partition(&self, new: &Table) -> bool {
+        !self.new_partitions.iter().all(|oid| new.has_partition(*oid))
     }
 
     /// Continues with a later definition, which the stream has passed.
     pub fn adopt(&mut self, new: &Table) {
         if self.drift(new) == Drift::Rows {
-            self.read_again(if self.table.has_keys_of(new) {
+            self.read_again(if self.table.has_keys_of(new) && !self.has_lost_partition(new) {
                 Rows::OtherColumns
             } else {
                 Rows::Altered
             });
             self.stale_columns.extend(self.outdated(new));
+        }
+        // Another collation changes the order in which the copy continues.
+        let mut key = self.table.columns.iter().filter(|it| self.table.key.contains(&it.name));
+        if self.copy.is_some() && key.any(|old| new.column(old.number) != Some(old)) {
+            self.read_again(self.rows);
         }
         for old in &self.table.columns {
             let renamed = new.column(old.number).filter(|new| new.name != old.name);
@@ -178,6 +199,7 @@ impl Followed {
         self.former_names
             .extend(self.table.columns.iter().filter(is_gone).map(|old| old.name.clone()));
         self.bind_exclusions(new);
+        self.new_partitions.clear();
         self.table = new.clone();
     }
 

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use blockdb::proof::answer::followed::Gap;
 use blockdb::{
     Code, CollectionOptions, Db, Document, Error, Object, OperationList, Record, Result,
     TransactionOptions, Value,
@@ -16,7 +17,7 @@ use super::followed::{Followed, Rows};
 use super::revision::{Revision, hash_unsummable};
 use super::{periods, target};
 use crate::lsn::Lsn;
-use crate::settings::TableName;
+use crate::settings::{Settings, TableName};
 use crate::source::timeline::Timeline;
 
 const POSITION: &str = "position";
@@ -33,6 +34,9 @@ pub(crate) struct Position {
     /// PostgreSQL's time of the last commit before `lsn`, in microseconds since 1970.
     #[serde(default)]
     pub time_us: Option<i64>,
+    /// The position of that commit.
+    #[serde(default)]
+    pub commit: Option<Lsn>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
@@ -163,6 +167,14 @@ impl<'a> Journal<'a> {
         Ok(journal)
     }
 
+    /// The settings with an address that passes over a former primary, which can return with its outdated rows.
+    pub fn narrow(db: &Db, settings: &Settings) -> Result<Settings> {
+        let (timelines, mut settings) =
+            (Journal::load(db, settings.journal())?.source.timelines, settings.clone());
+        settings.address.timeline_min = timelines.last().map_or(0, |timeline| timeline.id);
+        Ok(settings)
+    }
+
     fn get(&self, key: &str) -> Result<Record> {
         let found = match self.db.collection(&self.name).get(key) {
             Err(error) if error.code() == Code::Erased => None,
@@ -199,6 +211,26 @@ impl<'a> Journal<'a> {
             self.db.collection(&self.name).get_many(&[&cursor_key(followed)])?.pop().flatten();
         let cursor: Option<Cursor> = found.map(|record| self.read(&record.document)).transpose()?;
         Ok(cursor.filter(|it| it.copy == copy).unwrap_or(Cursor { copy, ..Cursor::default() }))
+    }
+
+    /// The periods from a migration to the end of its copy, unless this copy has found no difference.
+    pub fn alterations(&self, collection: &str) -> Result<Vec<Gap>> {
+        let (mut periods, mut since) = (Vec::new(), None);
+        // The keys of the events grow with time, and precede the other keys.
+        for record in self.db.collection(&self.name).scan("0".."a").iter()? {
+            let event = record?.document.to_object();
+            let text = |name: &str| event.get(name).and_then(Value::as_str);
+            let time = |name: &str| event.get(name).and_then(Value::as_timestamp);
+            match text("event").filter(|_| text("collection") == Some(collection)) {
+                Some("table_altered") => since = since.or(time("since")),
+                Some("snapshot") if event.get("revisions") == Some(&Value::Int(0)) => since = None,
+                Some("snapshot") => periods.push(Gap { since: since.take(), until: time("time") }),
+                _ => {}
+            }
+        }
+        periods.push(Gap { since, until: None });
+        periods.retain(|period| period.since.is_some());
+        Ok(periods)
     }
 
     /// Commits revisions together with the position after them, and with the progress of the copy of a table.

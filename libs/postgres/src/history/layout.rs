@@ -103,13 +103,7 @@ impl Layout {
     }
 
     fn value(&self, field: &Field, text: &[u8]) -> Result<Value> {
-        let value = match &field.kind {
-            Some(kind) => kind.value(text),
-            None => std::str::from_utf8(text)
-                .map(Value::from)
-                .map_err(|_| malformed("a value is not UTF-8")),
-        };
-        value.map_err(|error| {
+        field.kind.as_ref().unwrap_or(&Kind::Text).value(text).map_err(|error| {
             error.note(format!("in the column {}.{}", self.table, shown(&field.name)))
         })
     }

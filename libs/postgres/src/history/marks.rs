@@ -1,10 +1,11 @@
-//! Keeps the marks of personal data with a column or a table that has got another name.
+//! Keeps the marks of personal data with a column or a table that has got another name, and with rows that move to another table.
 
-use blockdb::{Db, Document, Result};
+use blockdb::{Db, Document, LogBound, Result};
 use serde_json::{Map, Value};
 
 use super::followed::Followed;
 use super::target::describe;
+use crate::source::table::Table;
 
 /// Adds to the schema of the collection the marks of its predecessors, and those of the other names of each column. Marks
 /// apply to all revisions, so a mark of the new name must also reach the old one.
@@ -38,6 +39,18 @@ pub(crate) fn carry(db: &Db, followed: &Followed) -> Result<()> {
         db.collection(&followed.collection).set_schema(&schema)?;
     }
     Ok(())
+}
+
+/// Whether `table` looks like a copy of `original`, and so may have rows that are erased there, or that an erasure would not find.
+pub(crate) fn escapes(db: &Db, original: &Followed, table: &Table) -> Result<bool> {
+    let (name, shared) = (&original.collection, original.table.shared_columns(table));
+    let info = if shared.is_empty() { None } else { describe(db, name)? };
+    let Some(info) = info else { return Ok(false) };
+    let has_mark =
+        |column: &&str| info.schema.iter().any(|it| is_marked(&it.source["properties"][*column]));
+    Ok(shared.iter().any(has_mark)
+        || original.table.resembles(table)
+            && !db.collection(name).erasures(LogBound::Open, LogBound::Open)?.is_empty())
 }
 
 /// Gives a field without marks the `rule`, if that has any. Returns whether it has.

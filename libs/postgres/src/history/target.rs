@@ -21,6 +21,22 @@ pub(crate) fn settled_size(db: &Db, name: &str) -> Result<(u64, bool)> {
     collection.describe().map(|info| (info.size, info.records > 0))
 }
 
+/// Whether one of the collections has erased `key`.
+pub(crate) fn has_erased<'n>(
+    db: &Db,
+    names: impl IntoIterator<Item = &'n String>,
+    key: &str,
+) -> Result<bool> {
+    for name in names {
+        match db.collection(name).get(key) {
+            Err(error) if error.code() == Code::Erased => return Ok(true),
+            Err(error) if error.code() == Code::CollectionNotFound => {}
+            found => drop(found?),
+        }
+    }
+    Ok(false)
+}
+
 /// The settings that could refuse, change or remove rows, with the commands that help.
 pub(crate) fn problems(info: &CollectionInfo) -> Vec<String> {
     let (name, settings) = (&info.name, &info.settings);

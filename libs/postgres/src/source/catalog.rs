@@ -14,6 +14,15 @@ use crate::settings::TableName;
 /// generated column that is not sent.
 pub(crate) const GENERATED_VERSION: u32 = 180_000;
 
+/// The query for [`Column::labels`] of the attribute `a`. The types of PostgreSQL itself have lower OIDs.
+const LABELS: &str = "WITH RECURSIVE nested (oid) AS (SELECT a.atttypid WHERE a.atttypid >= 16384
+        UNION SELECT part FROM nested JOIN pg_type t USING (oid), LATERAL (VALUES (t.typelem), (t.typbasetype)
+            UNION ALL SELECT rngsubtype FROM pg_range WHERE t.oid IN (rngtypid, rngmultitypid)
+            UNION ALL SELECT f.atttypid FROM pg_attribute f WHERE f.attrelid = t.typrelid) parts (part) WHERE part >= 16384)
+    SELECT hashtextextended(string_agg(label, ' ' ORDER BY label), 0) FROM nested JOIN pg_type t USING (oid), LATERAL (
+        SELECT e.oid || ' ' || enumlabel FROM pg_enum e WHERE enumtypid = t.oid
+        UNION ALL SELECT f.attnum || ' ' || f.atttypid FROM pg_attribute f WHERE f.attrelid = t.typrelid) labels (label)";
+
 /// A table, and what the catalog knows about its use.
 #[derive(Clone, Debug)]
 pub(crate) struct Described {
@@ -165,8 +174,7 @@ fn members(sql: &mut Connection, condition: &str) -> Result<Vec<Member>> {
             ARRAY(SELECT attname {live} AND atthasmissing) AS filled,
             ARRAY(SELECT json_build_object('number', attnum, 'name', attname, 'type_oid', atttypid::int8,
                 'type_name', format_type(atttypid, atttypmod), 'is_sent', attgenerated <> {unsent}, 'fills_old_rows', false,
-                'changed_by', a.xmin::text, 'labels', (SELECT hashtextextended(string_agg(e.oid || ' ' || enumlabel, ' ' ORDER BY e.oid), 0)
-                    FROM pg_type t JOIN pg_enum e ON enumtypid IN (t.oid, t.typelem, t.typbasetype) WHERE t.oid = atttypid))
+                'changed_by', a.xmin::text, 'labels', ({LABELS}))
                 {live} AND c.oid = root ORDER BY attnum) AS columns,
             ARRAY(SELECT attname {live} AND c.oid = root AND NOT has_column_privilege(c.oid, attnum, 'SELECT')) AS unreadable,
             ARRAY(SELECT json_build_object('schema', hn.nspname, 'table', h.relname) FROM pg_inherits

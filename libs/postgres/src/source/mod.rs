@@ -18,10 +18,11 @@ use crate::client::{Address, Connection, Mode};
 const VERSION_MIN: u32 = 140_000;
 
 /// The keep-alive probes end the session of a follower whose machine has failed, so that another follower gets its lock.
-/// A sender may be silent for half of its timeout.
+/// A sender may be silent for half of its timeout. A database without an encoding would refuse to send invalid UTF-8.
 const SESSION: &str = "SET default_transaction_read_only = off; SET default_transaction_isolation = 'read committed'; \
     SET synchronous_commit = local; SET jit = off; SET wal_sender_timeout = '60s'; \
-    SET tcp_keepalives_idle = 15; SET tcp_keepalives_interval = 5; SET tcp_keepalives_count = 3";
+    SET tcp_keepalives_idle = 15; SET tcp_keepalives_interval = 5; SET tcp_keepalives_count = 3; \
+    SELECT set_config('client_encoding', 'SQL_ASCII', false) WHERE current_setting('server_encoding') = 'SQL_ASCII'";
 
 pub(crate) fn connect(address: &Address, mode: Mode) -> Result<Connection> {
     let mut connection = Connection::connect(address, mode)?;

@@ -4,7 +4,7 @@ use blockdb::Result;
 use serde::Deserialize;
 
 use super::{evaluate, passing, select, unexpected};
-use crate::client::{Connection, literal};
+use crate::client::{Connection, TIMELINE, literal};
 use crate::lsn::Lsn;
 
 /// The prefix of the message that asks a follower to store its position at once.
@@ -32,20 +32,21 @@ pub(crate) struct Server {
 
 impl Server {
     pub fn read(sql: &mut Connection) -> Result<Server> {
-        let query = "SELECT (SELECT system_identifier FROM pg_control_system()) || '/' || d.oid AS identity, \
+        let query = format!(
+            "SELECT (SELECT system_identifier FROM pg_control_system()) || '/' || d.oid AS identity, \
             quote_ident(current_user) AS role, quote_ident(d.datname) AS database, \
             has_database_privilege(d.oid, 'CREATE') AS may_create, \
             current_setting('wal_level') AS wal_level, pg_is_in_recovery() AS is_standby, \
-            CASE WHEN pg_is_in_recovery() THEN 0 \
-                ELSE ('x' || left(pg_walfile_name(pg_current_wal_lsn()), 8))::bit(32)::int8 END AS timeline, \
+            {TIMELINE} AS timeline, \
             EXISTS (SELECT FROM pg_roles WHERE rolname = current_user AND (rolsuper OR rolreplication) \
                 OR rolname = 'rds_replication' AND pg_has_role(oid, 'USAGE')) AS may_replicate, \
             current_setting('max_replication_slots')::int AS slots_max, \
             (SELECT count(*) FROM pg_replication_slots) AS slots_used, \
             current_setting('max_wal_senders')::int AS senders_max, \
             current_setting('synchronous_standby_names') AS synchronous \
-            FROM pg_database d WHERE datname = current_database()";
-        select(sql, query)?.pop().ok_or_else(|| unexpected(&"the database is not in pg_database"))
+            FROM pg_database d WHERE datname = current_database()"
+        );
+        select(sql, &query)?.pop().ok_or_else(|| unexpected(&"the database is not in pg_database"))
     }
 
     /// Fails if the session `other` is connected to another server, as it can be after a failover.

@@ -39,7 +39,7 @@ pub(crate) struct Column {
     /// The transaction that last changed its definition. Earlier versions did not store it, nor `labels`.
     #[serde(default)]
     pub changed_by: Option<String>,
-    /// A hash of the values of its enum.
+    /// A hash of the values of the enums in its type, and of the fields of the composite types in it.
     #[serde(default)]
     pub labels: Option<i64>,
 }
@@ -72,6 +72,24 @@ impl Table {
     /// The columns that the stream has.
     pub fn sent(&self) -> impl Iterator<Item = &Column> {
         self.columns.iter().filter(|column| column.is_sent)
+    }
+
+    pub fn has_partition(&self, oid: u32) -> bool {
+        self.partitions.iter().any(|partition| partition.oid == oid)
+    }
+
+    /// The names of the columns that `other` has too, if these are most of its own. Otherwise none.
+    pub fn shared_columns(&self, other: &Table) -> Vec<&str> {
+        let names = self.columns.iter().map(|column| column.name.as_str());
+        let shared =
+            Vec::from_iter(names.filter(|name| other.columns.iter().any(|it| it.name == *name)));
+        if shared.len() * 2 > self.columns.len() { shared } else { Vec::new() }
+    }
+
+    /// Whether both have nearly the same columns, and not only a key.
+    pub fn resembles(&self, other: &Table) -> bool {
+        self.shared_columns(other).len() * 4
+            > 3 * self.columns.len().max(other.columns.len()).max(2)
     }
 
     /// The table in a `FROM` clause. The stream lacks the rows of tables that inherit from it.

@@ -37,10 +37,10 @@ pub enum Kind {
 
 impl Kind {
     /// The value whose text is `text`. Fails only for a text that PostgreSQL does not print for this
-    /// type. The error does not quote it, because it can be confidential.
+    /// type. The error does not quote it, because it can be confidential. Invalid UTF-8 stays binary.
     pub fn value(&self, text: &[u8]) -> Result<Value> {
-        let value = std::str::from_utf8(text).ok().and_then(|text| self.read(text));
-        value.ok_or_else(|| {
+        let Ok(text) = std::str::from_utf8(text) else { return Ok(Value::Binary(text.to_vec())) };
+        self.read(text).ok_or_else(|| {
             let length = text.len();
             Error::invalid(format!(
                 "PostgreSQL has sent {length} bytes that are an invalid {self:?} value"

@@ -133,7 +133,7 @@ fn money_has_the_decimals_of_its_currency() {
 fn a_text_of_another_type_is_an_error() {
     let array = Kind::Array { element: Box::new(Kind::Integer), delimiter: b',' };
     for kind in [Kind::Bool, Kind::Integer, Kind::Float, Kind::Binary, array] {
-        for text in [&b""[..], b"{1,", b"{1}x", b"\\x0", b"\xff", b"{\"1"] {
+        for text in [&b""[..], b"{1,", b"{1}x", b"\\x0", b"{\"1"] {
             assert!(kind.value(text).is_err(), "{kind:?} {text:?}");
         }
     }

@@ -150,3 +150,51 @@ fn a_migration_that_keeps_the_types_is_noticed_if_it_changes_rows() {
         );
     }
 }
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn changes_that_leave_no_trace_in_the_definition_are_noticed() {
+    let pair = Pair::with(
+        "CREATE TYPE state AS ENUM ('payed'); CREATE DOMAIN known AS state; CREATE TYPE pair AS (a int);
+        CREATE TABLE nested (id int PRIMARY KEY, s known[]); INSERT INTO nested VALUES (1, '{payed}');
+        CREATE TABLE pairs (id int PRIMARY KEY, p pair); INSERT INTO pairs VALUES (1, ROW(1));
+        CREATE TABLE parted (id int PRIMARY KEY) PARTITION BY LIST (id); CREATE TABLE keyed (id int PRIMARY KEY)",
+    );
+    let mut running = pair.follow("public.*");
+    pair.change(
+        &mut running,
+        "ALTER TYPE state RENAME VALUE 'payed' TO 'paid'; ALTER TYPE pair ADD ATTRIBUTE b int;
+        BEGIN; CREATE TABLE brief PARTITION OF parted DEFAULT; INSERT INTO parted VALUES (1); DROP TABLE brief; COMMIT",
+    );
+    pair.assert_equal();
+    assert_eq!(pair.ops("parted", "1"), "insert snapshot");
+    assert_eq!(pair.row("nested", "1")["s"], json!(["paid"]));
+
+    // A comparison does not pass over a table that has dropped out.
+    pair.sql("ALTER TABLE keyed DROP CONSTRAINT keyed_pkey");
+    running.until(|status| status.error.is_some());
+    assert_eq!(pair.compare().1.unfollowed, 1);
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_database_without_an_encoding_can_have_any_bytes() {
+    let pair = Pair::with("");
+    let insert =
+        |id: u32| format!(r"INSERT INTO t VALUES ({id}, convert_from('\xe9ff', 'SQL_ASCII'))");
+    pair.sql(&format!(
+        "\\c template1\nDROP DATABASE postgres; CREATE DATABASE postgres ENCODING 'SQL_ASCII' LOCALE 'C' TEMPLATE template0;
+        \\c postgres\nCREATE TABLE t (id int PRIMARY KEY, v text); {}",
+        insert(1)
+    ));
+    let mut running = pair.follow("t");
+    pair.change(&mut running, &insert(2));
+    for key in ["1", "2"] {
+        let record = pair.db.collection("t").get(key).unwrap().unwrap();
+        assert_eq!(
+            record.document.get("v").unwrap(),
+            Some(blockdb::Value::Binary(vec![0xe9, 0xff]))
+        );
+    }
+    pair.assert_equal();
+}

@@ -186,3 +186,23 @@ fn another_table_does_not_continue_a_collection_that_has_its_name() {
     drop(pair.follow(r#""a+b""#));
     assert_has(&pair.refusal(pair.settings(r#""a b""#)), &["would both be stored in a_b"]);
 }
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_server_that_was_reset_to_a_copy_of_its_disk_is_a_gap() {
+    let mut pair = Pair::with(SCHEMA);
+    drop(pair.follow("t"));
+    pair.postgres.stop();
+    let (data, copy) = (pair.postgres.data(), pair.postgres.folder().join("copy"));
+    let status = std::process::Command::new("cp").arg("-Rp").args([&data, &copy]).status();
+    assert!(status.unwrap().success());
+    pair.postgres.restart();
+    pair.change(&mut pair.follow("t"), "INSERT INTO t VALUES (3, 0)");
+    pair.postgres.stop();
+    std::fs::remove_dir_all(&data).unwrap();
+    std::fs::rename(copy, data).unwrap();
+    pair.postgres.restart();
+    pair.sql("INSERT INTO t VALUES (4, 0); INSERT INTO other SELECT generate_series(100, 9000)");
+    assert_gap(&pair, "reset to an earlier state");
+    assert_eq!([pair.ops("t", "3"), pair.ops("t", "4")], ["insert snapshot", "snapshot"]);
+}

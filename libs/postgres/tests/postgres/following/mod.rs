@@ -8,6 +8,7 @@ mod copying;
 mod definitions;
 mod failovers;
 mod gaps;
+mod protections;
 mod reading;
 mod resuming;
 mod schemas;

@@ -93,6 +93,15 @@ fn earlier_states_and_proofs_have_the_times_and_gaps_of_postgres() {
         assert!(claim.facts.followed_until > Some(times[1]));
         assert_eq!(assessment.warnings().count(), usize::from(history));
     }
+    let hidden = t.erase(&[GAPS_KEY], &all_revisions());
+    assert_eq!(hidden.unwrap_err().code(), Code::PreconditionFailed);
+
+    // The history gets the values of a migration only with its copy.
+    let migrated = commit(&pair, "ALTER TABLE t ALTER n TYPE int USING n * 100");
+    pair.released();
+    drop(pair.follow("t"));
+    assert_has(&warnings(migrated), &["a migration has changed rows of t"]);
+    assert!(!warnings(commit(&pair, "SELECT")).contains("a migration"));
 }
 
 #[test]

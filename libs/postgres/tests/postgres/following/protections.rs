@@ -1,0 +1,82 @@
+//! Exclusions, marks and erasures stay with rows that a migration moves to another table.
+
+use blockdb::{EraseOptions, ErasedRevisions, doc};
+use blockdb_postgres::Settings;
+use serde_json::json;
+
+use super::{Pair, Running};
+
+impl Pair {
+    /// Whether any revision of any collection has `text`.
+    fn stores(&self, text: &str) -> bool {
+        let names = self.db.collections("").unwrap().into_iter().map(|info| info.name);
+        let mut records =
+            names.flat_map(|name| self.db.collection(&name).changes(None, None).unwrap());
+        records.any(|record| record.is_ok_and(|it| it.document.to_json().contains(text)))
+    }
+}
+
+fn await_twin(running: &mut Running, table: &str, protection: &str) {
+    let parts = [format!("{table} is not followed"), protection.to_owned()];
+    running
+        .until(|status| status.error.iter().any(|it| parts.iter().all(|part| it.contains(part))));
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn excluded_values_stay_out_when_partitions_are_attached_or_detached() {
+    let pair = Pair::with(
+        "CREATE TABLE u (id int PRIMARY KEY, pw text); INSERT INTO u VALUES (1, 'SECRET');
+        CREATE TABLE everyone (LIKE u INCLUDING ALL) PARTITION BY LIST (id);
+        CREATE TABLE tokens (n int PRIMARY KEY, token text) PARTITION BY LIST (n);
+        CREATE TABLE tokens_1 PARTITION OF tokens FOR VALUES IN (1); INSERT INTO tokens VALUES (1, 'SECRET')",
+    );
+    let exclude = vec!["u.pw".into(), "tokens.*".into()];
+    let mut running = pair.follow_with(Settings { exclude, ..pair.settings("public.*") });
+    pair.sql(
+        "ALTER TABLE everyone ATTACH PARTITION u FOR VALUES IN (1, 2); INSERT INTO everyone VALUES (2, 'SECRET');
+        ALTER TABLE tokens DETACH PARTITION tokens_1",
+    );
+    await_twin(&mut running, "tokens_1", "is excluded");
+    running.until(|_| !pair.document("everyone", "1").is_null());
+    pair.catch_up(&mut running);
+    assert_eq!(pair.row("everyone", "2"), json!({"id": 2}));
+    assert!(!pair.stores("SECRET"));
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn an_erased_person_does_not_return_through_another_table() {
+    let pair = Pair::with(
+        "CREATE TABLE p (id int PRIMARY KEY, email text) PARTITION BY LIST (id); CREATE TABLE p1 PARTITION OF p DEFAULT;
+        INSERT INTO p VALUES (1, 'ada@example.org'), (2, 'bob@example.org');
+        CREATE TABLE u (n int PRIMARY KEY, name text); INSERT INTO u VALUES (1, 'Lovelace'), (2, 'Hopper');
+        CREATE TABLE w (LIKE u INCLUDING ALL); INSERT INTO w VALUES (1, 'Other')",
+    );
+    let mut running = pair.follow("public.*");
+    let marks = doc! { "properties": { "email": { "x-subject": true } } };
+    pair.db.collection("p").set_schema(&marks).unwrap();
+    pair.db.erase_subject("ada@example.org", "first").unwrap();
+    let all = EraseOptions {
+        revisions: ErasedRevisions::All,
+        reason: "second".into(),
+        ..Default::default()
+    };
+    pair.db.collection("u").erase(&["1"], &all).unwrap();
+
+    pair.sql(
+        "CREATE TABLE p_new (LIKE p INCLUDING ALL, added int); INSERT INTO p_new TABLE p;
+        CREATE TABLE u_new (LIKE u INCLUDING ALL); INSERT INTO u_new TABLE u",
+    );
+    await_twin(&mut running, "p_new", "personal data");
+    await_twin(&mut running, "u_new", "erased rows");
+    pair.sql(
+        "BEGIN; ALTER TABLE p DETACH PARTITION p1;
+        ALTER TABLE u RENAME TO x; ALTER TABLE w RENAME TO u; ALTER TABLE x RENAME TO w; COMMIT",
+    );
+    running.until(|_| !pair.document("p1", "2").is_null() && !pair.document("w", "2").is_null());
+    pair.assert_equal();
+    assert!(!pair.stores("ada@") && !pair.stores("Lovelace"));
+    pair.db.erase_subject("bob@example.org", "third").unwrap();
+    assert!(!pair.stores("bob@"));
+}
