@@ -1,4 +1,4 @@
-//! Tests of databases in which the ledger of one collection is damaged.
+//! Tests of databases in which the ledger of one collection is damaged, or whose process was killed.
 
 use std::sync::Arc;
 
@@ -108,4 +108,24 @@ fn one_wrong_byte_that_prevents_writes_is_corrected_and_reported() {
         assert!(db.verify(&Default::default(), &|_, _| {}).unwrap().is_clean());
         db.close().unwrap();
     }
+}
+
+#[test]
+fn a_process_that_is_killed_again_and_again_signs_its_blocks() {
+    let (clock, mut disk) = (SimClock::new(0), SimDisk::new());
+    for seed in 0..30 {
+        let db = options(disk.clone(), &clock, seed).open("/db").unwrap();
+        let records = db.create_collection("c", CollectionOptions::new().if_not_exists(true));
+        let records = records.unwrap();
+        for _ in 0..3 {
+            records.insert(doc! {}).unwrap();
+            records.seal().unwrap();
+            clock.advance_us(SIGN_INTERVAL_US / 12);
+            db.run_background().unwrap();
+        }
+        disk = disk.process_crash_image();
+    }
+    let db = options(disk, &clock, 30).read_only(true).open("/db").unwrap();
+    let report = db.verify(&Default::default(), &|_, _| {}).unwrap();
+    assert!(report.faults.is_empty(), "{:?}", report.faults);
 }

@@ -24,7 +24,7 @@ use std::sync::Arc;
 use crate::collection::{CollectionId, Status};
 use crate::error::{Code, Error, Result};
 use crate::host::sync::Mutex;
-use crate::host::sync::atomic::Ordering;
+use crate::host::sync::atomic::{AtomicBool, Ordering};
 use crate::proof::{self, Checkpoint, Note};
 use crate::shard::Shard;
 use crate::shard::background::scope::Scope;
@@ -40,6 +40,8 @@ pub use crate::shard::signing::note_file::{note_path, stored_note};
 
 /// Maximum time between writing a block and signing a checkpoint that contains it.
 pub const SIGN_INTERVAL_US: u64 = 60_000_000;
+/// The same for the first signature after a crash. A process that is killed once a minute would otherwise never sign.
+const AFTER_CRASH_US: u64 = 3_000_000;
 /// Number of leaves up to which damaged tiles are rebuilt while a signature waits for them. This takes about a second.
 const REBUILT_AT_ONCE_MAX: u64 = 1 << 20;
 
@@ -76,6 +78,8 @@ pub struct Signing {
     signer: Mutex<Option<Arc<dyn CheckpointSigner>>>,
     /// Held while checkpoints are signed, so that only one thread signs at a time.
     turn: Mutex<()>,
+    /// Whether a crash has left leaves that are still not signed.
+    is_late: AtomicBool,
 }
 
 impl Signing {
@@ -105,6 +109,10 @@ impl Signing {
                 shard.sealer.note_unsynced_note(&view.core);
             }
             let is_live = view.descriptor.status == Status::Live;
+            if has_crashed && is_live && view.end_seq > view.signed.map_or(0, |signed| signed.size)
+            {
+                self.is_late.store(true, Ordering::Relaxed);
+            }
             if (is_live && is_new) || (may_be_lost && self.is_note_lost(&shard.env, view)) {
                 shard.sealer.note_unsigned(&shard.env, *id);
             }
@@ -125,10 +133,13 @@ impl Signing {
             return Ok(None);
         }
         let since_us = waiting_in(shard, scope).into_values().min();
-        match since_us.map(|since_us| since_us + SIGN_INTERVAL_US) {
+        let is_late = self.is_late.load(Ordering::Relaxed);
+        let wait_us = if is_late { AFTER_CRASH_US } else { SIGN_INTERVAL_US };
+        match since_us.map(|since_us| since_us + wait_us) {
             None => Ok(None),
             Some(due_us) if due_us > now_us => Ok(Some(due_us)),
             Some(_) => {
+                self.is_late.store(false, Ordering::Relaxed);
                 // One entry for all is cheaper than one for each.
                 self.sign_waiting(shard, scope, u64::MAX)?;
                 Ok(Some(now_us + SIGN_INTERVAL_US))
