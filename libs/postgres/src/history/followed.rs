@@ -273,7 +273,19 @@ impl Followed {
             first += usize::from(is_always_sent);
             last += usize::from(is_ever_sent);
         }
+        // A migration can move the values of an excluded column to a new one, which then gets its name.
+        let is_new =
+            |now: &Column| self.is_excluded(now) && self.table.column(now.number).is_none();
+        let has_successor = current.is_some_and(|table| table.columns.iter().any(is_new));
         for (verdict, sent) in verdicts.iter_mut().zip(&relation.columns) {
+            let lacks_it = |table: &Table| table.columns.iter().all(|it| it.name != sent.name);
+            if has_successor
+                && lacks_it(&self.table)
+                && current.is_some_and(lacks_it)
+                && *verdict == Verdict::Stored
+            {
+                *verdict = Verdict::Doubtful;
+            }
             let is_same = |now: &Column| now.name == sent.name && self.is_excluded(now);
             if self.excluded_names.contains(&sent.name)
                 || current.is_some_and(|t| t.columns.iter().any(is_same))

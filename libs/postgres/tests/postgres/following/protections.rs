@@ -41,6 +41,11 @@ fn excluded_values_stay_out_when_partitions_are_attached_or_detached() {
     running.until(|_| !pair.document("everyone", "1").is_null());
     pair.catch_up(&mut running);
     assert_eq!(pair.row("everyone", "2"), json!({"id": 2}));
+    pair.change(
+        &mut running,
+        "BEGIN; ALTER TABLE everyone ADD next text; UPDATE everyone SET next = pw; ALTER TABLE everyone DROP pw;
+        ALTER TABLE everyone RENAME next TO pw; COMMIT",
+    );
     assert!(!pair.stores("SECRET"));
 }
 
