@@ -107,6 +107,18 @@ pub(super) fn prepare<'a>(
     let publication = publish(sql, &replication, &mut catalog, &mut selection, &mut log.notes)?;
     let end = evaluate(sql, "pg_current_wal_insert_lsn()")?;
     let mut tables = log.retire(&journal.source, &catalog.server, &selection, end);
+    let fork = replication.fork(&catalog.server, &journal);
+    let gap_event = |followed: &Followed, reason: &str| match fork {
+        Some(fork) => Event::gap(followed, reason).with("fork", fork.to_string()),
+        None => Event::gap(followed, reason),
+    };
+    // No copy ends the gap of a table that is gone.
+    let is_gone = |it: &&Followed| {
+        selection.wanted.iter().all(|new| new.followed.collection != it.collection)
+    };
+    for followed in journal.source.active().filter(is_gone) {
+        log.events.extend(slot_gap.iter().map(|reason| gap_event(followed, reason)));
+    }
     for Wanted { described, followed, .. } in &selection.wanted {
         let (mut followed, table) = (followed.clone(), &described.table);
         target::prepare(db, &mut followed)?;
@@ -124,11 +136,7 @@ pub(super) fn prepare<'a>(
             Some(reason) => {
                 log.notes
                     .push(format!("recorded a gap in {}, because {reason}", followed.collection));
-                let event = Event::gap(&followed, &reason);
-                log.events.push(match replication.fork(&catalog.server, &journal) {
-                    Some(fork) => event.with("fork", fork.to_string()),
-                    None => event,
-                });
+                log.events.push(gap_event(&followed, &reason));
                 followed.read_again(Rows::AfterGap);
             }
             None if resync => followed.audit(),

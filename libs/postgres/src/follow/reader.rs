@@ -96,6 +96,8 @@ impl<'a> Reader<'a> {
         self.pass_on();
         result.map_err(|error| match self.connection.last_sqlstate() {
             Some("22P05") => error.note(UNTRANSLATABLE),
+            // The publication is gone, and the next session names the remedy.
+            Some("42704") => passing(error.detail()),
             _ => error,
         })
     }

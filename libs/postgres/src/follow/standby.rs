@@ -44,9 +44,15 @@ pub(super) fn wait(
             return Ok(());
         }
         check_owner(&name, slot.as_ref(), &journal)?;
+        let differs = !journal.is_new() && check_same_tables(settings, &journal.source).is_err();
+        let until = if differs {
+            ". Until then, its tables and exclusions apply, and not these"
+        } else {
+            ""
+        };
         progress.hold(
             Phase::Standby,
-            &format!("another follower has the slot {name}; waiting for its end"),
+            &format!("another follower has the slot {name}; waiting for its end{until}"),
         );
         if *resync == Resync::Wanted && !journal.is_new() {
             check_same_tables(settings, &journal.source)?;

@@ -197,7 +197,8 @@ fn a_server_that_was_reset_to_a_copy_of_its_disk_is_a_gap() {
     let status = std::process::Command::new("cp").arg("-Rp").args([&data, &copy]).status();
     assert!(status.unwrap().success());
     pair.postgres.restart();
-    pair.change(&mut pair.follow("t"), "INSERT INTO t VALUES (3, 0)");
+    pair.sql("CREATE TABLE lost (id int PRIMARY KEY); INSERT INTO lost VALUES (1)");
+    pair.change(&mut pair.follow("t,lost"), "INSERT INTO t VALUES (3, 0)");
     pair.postgres.stop();
     std::fs::remove_dir_all(&data).unwrap();
     std::fs::rename(copy, data).unwrap();
@@ -205,4 +206,5 @@ fn a_server_that_was_reset_to_a_copy_of_its_disk_is_a_gap() {
     pair.sql("INSERT INTO t VALUES (4, 0); INSERT INTO other SELECT generate_series(100, 9000)");
     assert_gap(&pair, "reset to an earlier state");
     assert_eq!([pair.ops("t", "3"), pair.ops("t", "4")], ["insert snapshot", "snapshot"]);
+    assert_eq!(pair.gaps(), ["lost", "t"]);
 }
