@@ -4,7 +4,7 @@ use blockdb::{EraseOptions, ErasedRevisions, doc};
 use blockdb_postgres::Settings;
 use serde_json::json;
 
-use super::{Pair, Running};
+use super::{Pair, Running, wait};
 
 impl Pair {
     /// Whether any revision of any collection has `text`.
@@ -16,10 +16,9 @@ impl Pair {
     }
 }
 
-fn await_twin(running: &mut Running, table: &str, protection: &str) {
-    let parts = [format!("{table} is not followed"), protection.to_owned()];
-    running
-        .until(|status| status.error.iter().any(|it| parts.iter().all(|part| it.contains(part))));
+fn await_twin(running: &Running, table: &str, original: &str) {
+    let note = format!("{table} is not followed: it looks like a copy of {original},");
+    wait(|| running.notes().contains(&note));
 }
 
 #[test]
@@ -37,7 +36,7 @@ fn excluded_values_stay_out_when_partitions_are_attached_or_detached() {
         "ALTER TABLE everyone ATTACH PARTITION u FOR VALUES IN (1, 2); INSERT INTO everyone VALUES (2, 'SECRET');
         ALTER TABLE tokens DETACH PARTITION tokens_1",
     );
-    await_twin(&mut running, "tokens_1", "is excluded");
+    await_twin(&running, "tokens_1", "tokens");
     running.until(|_| !pair.document("everyone", "1").is_null());
     pair.catch_up(&mut running);
     assert_eq!(pair.row("everyone", "2"), json!({"id": 2}));
@@ -73,8 +72,8 @@ fn an_erased_person_does_not_return_through_another_table() {
         "CREATE TABLE p_new (LIKE p INCLUDING ALL, added int); INSERT INTO p_new TABLE p;
         CREATE TABLE u_new (LIKE u INCLUDING ALL); INSERT INTO u_new TABLE u",
     );
-    await_twin(&mut running, "p_new", "personal data");
-    await_twin(&mut running, "u_new", "erased rows");
+    await_twin(&running, "p_new", "p");
+    await_twin(&running, "u_new", "u");
     pair.sql(
         "BEGIN; ALTER TABLE p DETACH PARTITION p1;
         ALTER TABLE u RENAME TO x; ALTER TABLE w RENAME TO u; ALTER TABLE x RENAME TO w; COMMIT",
