@@ -46,15 +46,16 @@ impl Origin {
         let mut warnings: Vec<String> =
             gaps.iter().filter(overlaps).map(|gap| format!("{name} has {gap}")).collect();
         let journal = self.journal()?;
-        if let Some(journal) = &journal {
+        if let Some(journal) = journal.as_ref().filter(|_| first.or(last).is_some()) {
             let periods = permitted(journal.alterations(name))?;
             warnings.extend(periods.iter().filter(overlaps).filter_map(|period| {
                 let until = period.until.map_or("the end of its copy".to_owned(), |it| it.to_string());
                 let since = period.since?;
-                Some(format!("a migration has changed rows of {name} after {since}; they can have their earlier values until {until}"))
+                Some(format!("a migration may have changed rows of {name} after {since}; they can have their earlier values until {until}"))
             }));
         }
         let Some(last) = last else { return Ok(warnings) };
+        let journal = journal.filter(|it| it.source.active().any(|it| it.collection == name));
         let passed = journal.and_then(|it| it.position.time_us).map(Timestamp::from_micros);
         if last < self.created {
             warnings.push(format!("the history of {name} only begins at {}", self.created));
@@ -81,7 +82,7 @@ impl Origin {
                 loaded => permitted(loaded.map(Some))?,
             };
             let is_own = |it: &Followed| it.collection == self.collection.name();
-            if journal.as_ref().is_some_and(|it| it.source.active().any(is_own)) {
+            if journal.as_ref().is_some_and(|it| it.source.tables.iter().any(is_own)) {
                 return Ok(journal);
             }
         }

@@ -99,8 +99,8 @@ pub struct Address {
     others: Vec<Host>,
     /// Whether a standby is passed over. In a list, it always is.
     pub(super) wants_primary: bool,
-    /// A primary with an earlier timeline is passed over.
-    pub(crate) timeline_min: u32,
+    /// A system identifier and a timeline. A primary of this system with an earlier timeline is passed over.
+    pub(crate) timeline_min: Option<(i64, u32)>,
     database: String,
     user: String,
     pub(super) password: Option<Zeroizing<String>>,
@@ -168,7 +168,7 @@ impl Address {
                     return Err(one_of("target_session_attrs", "any, read-write or primary"));
                 }
             },
-            timeline_min: 0,
+            timeline_min: None,
             others,
             database: get("dbname").unwrap_or(&user).to_owned(),
             user,

@@ -81,9 +81,14 @@ impl Connection {
         {
             return Err(Error::new(Code::Unavailable, format!("{address} is a standby")));
         }
-        let is_former =
-            format!("SELECT WHERE {TIMELINE} BETWEEN 1 AND {} - 1", address.timeline_min);
-        if address.timeline_min > 1 && !connection.query(&is_former)?.is_empty() {
+        let is_former = |(system, timeline): (i64, u32)| {
+            format!(
+                "SELECT FROM pg_control_system() WHERE system_identifier = '{system}' AND {TIMELINE} BETWEEN 1 AND {timeline} - 1"
+            )
+        };
+        if let Some(query) = address.timeline_min.map(is_former)
+            && !connection.query(&query)?.is_empty()
+        {
             let detail = format!(
                 "{address} has an earlier timeline than the history, like a former primary; if it is the right server, run \
                  follow once with --resync"

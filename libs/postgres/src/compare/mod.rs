@@ -284,13 +284,12 @@ impl Moment {
             };
             if let Some(backlog) = backlog {
                 let Source { tables: known, unfollowed, .. } = journal.source;
-                let names = known.into_iter().map(|it| it.table.name);
-                let is_meant = |name: &TableName| {
-                    settings.tables.is_empty() && unfollowed.contains_key(&name.to_string())
-                };
-                let names = Vec::from_iter(names.filter(is_meant));
-                let search = catalog::Search { names, ..Default::default() };
-                let stopped = search.run(sql, server)?.len() as u64;
+                let (oids, listing) =
+                    (known.iter().map(|it| it.table.oid).collect(), settings.listing()?);
+                let mut found = catalog::Search { oids, ..Default::default() }.run(sql, server)?;
+                found.retain(|it| unfollowed.contains_key(&it.table.name.to_string()));
+                found.retain(|it| settings.tables.is_empty() || listing.has(&it.table.name));
+                let stopped = found.len() as u64;
                 let unfollowed = unfollowed.into_values().collect();
                 return Ok(Some(Moment { db, tables, snapshot, backlog, unfollowed, stopped }));
             }

@@ -213,7 +213,8 @@ impl Copier<'_> {
         if is_locked_out(sql) || !catalog::by_oid(sql, table.oid)?.is_some_and(is_same) {
             return Ok(None);
         }
-        read?;
+        // The cursor may have exceeded `temp_file_limit`.
+        read.inspect_err(|_| task.limit = task.limit.div_ceil(8))?;
         let time_us = evaluate(sql, "(extract(epoch FROM now()) * 1000000)::int8")?;
         let mark = server::mark(sql)?;
         let is_last = rows.len() < task.limit && bytes < RANGE_BYTES;

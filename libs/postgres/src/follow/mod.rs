@@ -89,15 +89,22 @@ impl<'a> Follower<'a> {
 
     /// Returns `Ok` only after a request to stop.
     fn session(self, resync: &mut Resync, copies: &mut Copies) -> Result<()> {
-        let settings = &match resync {
-            Resync::No => Journal::narrow(self.db, self.settings)?,
-            _ => self.settings.clone(),
-        };
-        Follower { settings, ..self }.connected(resync, copies)
+        let settings = &Journal::narrow(self.db, self.settings)?;
+        match connect(&settings.address, Mode::Sql) {
+            // On request, the history continues with a server of an earlier timeline.
+            Err(_) if *resync != Resync::No => {
+                self.connected(connect(&self.settings.address, Mode::Sql)?, resync, copies)
+            }
+            sql => Follower { settings, ..self }.connected(sql?, resync, copies),
+        }
     }
 
-    fn connected(self, resync: &mut Resync, copies: &mut Copies) -> Result<()> {
-        let mut sql = connect(&self.settings.address, Mode::Sql)?;
+    fn connected(
+        self,
+        mut sql: Connection,
+        resync: &mut Resync,
+        copies: &mut Copies,
+    ) -> Result<()> {
         self.check_obstacle(&mut sql)?;
         standby::wait(self, &mut sql, resync)?;
         let (mut notes, mut is_first) = (Vec::new(), true);
@@ -186,7 +193,10 @@ pub struct Removed {
 /// in `db` records the end. A later [`follow`] records a gap. Errors: `unavailable` while a follower runs.
 pub fn remove(db: Option<&Db>, settings: &Settings) -> Result<Removed> {
     settings.validate_names()?;
-    let (mut sql, name) = (connect(&settings.address, Mode::Sql)?, settings.slot());
+    let current =
+        db.and_then(|db| connect(&Journal::narrow(db, settings).ok()?.address, Mode::Sql).ok());
+    let mut sql = current.map_or_else(|| connect(&settings.address, Mode::Sql), Ok)?;
+    let name = settings.slot();
     let mut waited_ms = 0;
     while !server::try_lock(&mut sql, &name)? {
         if waited_ms >= RELEASE_MS_MAX {

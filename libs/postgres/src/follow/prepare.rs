@@ -3,7 +3,7 @@
 
 use blockdb::{Code, Error, Result};
 
-use super::selection::{Selection, Wanted, copy_problem, search};
+use super::selection::{Selection, Wanted, search};
 use super::{Follower, rollback};
 use crate::client::Connection;
 use crate::history::followed::{Followed, Rows};
@@ -156,6 +156,7 @@ pub(super) fn prepare<'a>(
         timelines: replication.timelines,
         listed: settings.listing()?.tables(),
         skipped: selection.skipped,
+        twins: selection.twins,
         unfollowed: selection.unfollowed,
     };
     log.conclude(&journal.source, &source);
@@ -269,8 +270,9 @@ fn check_collections(
         let table = &wanted.described.table;
         for original in journal.source.tables.iter().filter(|_| wanted.is_stranger) {
             if marks::escapes(journal.db, original, table)? {
-                let protection = "has personal data or erased rows";
-                problems.push(copy_problem(&table.name, &original.table.name, protection));
+                let original =
+                    format!("{}, which has personal data or erased rows", original.table.name);
+                problems.push(selection.note_twin(table, original));
                 break;
             }
         }

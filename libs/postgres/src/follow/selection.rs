@@ -27,8 +27,9 @@ pub(super) struct Wanted {
 #[derive(Default)]
 pub(super) struct Selection {
     pub wanted: Vec<Wanted>,
-    /// See [`Source::unfollowed`] and [`Source::skipped`].
+    /// See [`Source::unfollowed`], [`Source::twins`] and [`Source::skipped`].
     pub unfollowed: BTreeMap<String, String>,
+    pub twins: BTreeSet<(u32, String)>,
     pub skipped: BTreeSet<(TableName, u32)>,
     /// The problems that prevent the start.
     pub refusals: Vec<String>,
@@ -80,8 +81,12 @@ impl Selection {
             if is_stranger && !known.tables.is_empty() {
                 let mut skipped =
                     found.iter().map(|it| &it.table).filter(|it| selection.is_skipped(it));
-                let original = skipped.find(|it| it.resembles(table));
-                problems.extend(original.map(|it| copy_problem(name, &it.name, "is excluded")));
+                let excluded = skipped.find(|it| it.resembles(table));
+                let earlier = known.twins.iter().find(|it| has_same_oids && it.0 == table.oid);
+                let original = earlier.map(|it| it.1.clone());
+                let original =
+                    original.or(excluded.map(|it| format!("{}, which is excluded", it.name)));
+                problems.extend(original.map(|it| selection.note_twin(table, it)));
             }
             if is_newly_named {
                 let stored = table.sent().filter(|column| !followed.is_excluded(column));
@@ -115,6 +120,16 @@ impl Selection {
         } else {
             self.leave_out(&wanted.described.table.name, &problems.join("; "));
         }
+    }
+
+    /// Remembers a new table that may have the protected rows of `original`, and returns its problem.
+    pub fn note_twin(&mut self, table: &Table, original: String) -> String {
+        let name = &table.name;
+        let advice =
+            format!("exclude {name}.*, or name {name} in the list of tables to store all its rows");
+        let problem = format!("it looks like a copy of {original}; {advice}");
+        self.twins.insert((table.oid, original));
+        problem
     }
 
     pub fn leave_out(&mut self, name: &TableName, reason: &str) {
@@ -261,14 +276,6 @@ fn twin_problem(original: &Followed, followed: &Followed, table: &Table) -> Opti
              {name} in the list of tables to store this column"
         )
     })
-}
-
-/// The problem of a new table that may have the rows of `original`, which has a `protection`.
-pub(super) fn copy_problem(name: &TableName, original: &TableName, protection: &str) -> String {
-    format!(
-        "it looks like a copy of {original}, which {protection}; exclude {name}.*, or name {name} in the list of tables to \
-         store all its rows"
-    )
 }
 
 /// For each table, the entry whose collection it continues. A collection stays with its name if a table has that name, as

@@ -65,6 +65,9 @@ pub(crate) struct Source {
     /// The names and OIDs of the tables that are excluded from their schemas.
     #[serde(default)]
     pub skipped: BTreeSet<(TableName, u32)>,
+    /// The OIDs of the tables that have looked like copies, each with its original. Later migrations do not change this.
+    #[serde(default)]
+    pub twins: BTreeSet<(u32, String)>,
     /// The listed tables that cannot be followed now, with the reasons.
     #[serde(default)]
     pub unfollowed: BTreeMap<String, String>,
@@ -169,9 +172,11 @@ impl<'a> Journal<'a> {
 
     /// The settings with an address that passes over a former primary, which can return with its outdated rows.
     pub fn narrow(db: &Db, settings: &Settings) -> Result<Settings> {
-        let (timelines, mut settings) =
-            (Journal::load(db, settings.journal())?.source.timelines, settings.clone());
-        settings.address.timeline_min = timelines.last().map_or(0, |timeline| timeline.id);
+        let (source, mut settings) =
+            (Journal::load(db, settings.journal())?.source, settings.clone());
+        let system = source.identity.split('/').next().and_then(|text| text.parse().ok());
+        let timeline = source.timelines.last().map(|it| it.id).filter(|id| *id > 1);
+        settings.address.timeline_min = system.zip(timeline);
         Ok(settings)
     }
 
@@ -213,7 +218,7 @@ impl<'a> Journal<'a> {
         Ok(cursor.filter(|it| it.copy == copy).unwrap_or(Cursor { copy, ..Cursor::default() }))
     }
 
-    /// The periods from a migration to the end of its copy, unless this copy has found no difference.
+    /// The periods from a migration to the end of its copy.
     pub fn alterations(&self, collection: &str) -> Result<Vec<Gap>> {
         let (mut periods, mut since) = (Vec::new(), None);
         // The keys of the events grow with time, and precede the other keys.
@@ -223,7 +228,6 @@ impl<'a> Journal<'a> {
             let time = |name: &str| event.get(name).and_then(Value::as_timestamp);
             match text("event").filter(|_| text("collection") == Some(collection)) {
                 Some("table_altered") => since = since.or(time("since")),
-                Some("snapshot") if event.get("revisions") == Some(&Value::Int(0)) => since = None,
                 Some("snapshot") => periods.push(Gap { since: since.take(), until: time("time") }),
                 _ => {}
             }

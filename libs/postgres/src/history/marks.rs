@@ -5,7 +5,7 @@ use serde_json::{Map, Value};
 
 use super::followed::Followed;
 use super::target::describe;
-use crate::source::table::Table;
+use crate::source::table::{Column, Table};
 
 /// Adds to the schema of the collection the marks of its predecessors, and those of the other names of each column. Marks
 /// apply to all revisions, so a mark of the new name must also reach the old one.
@@ -43,14 +43,13 @@ pub(crate) fn carry(db: &Db, followed: &Followed) -> Result<()> {
 
 /// Whether `table` looks like a copy of `original`, and so may have rows that are erased there, or that an erasure would not find.
 pub(crate) fn escapes(db: &Db, original: &Followed, table: &Table) -> Result<bool> {
-    let (name, shared) = (&original.collection, original.table.shared_columns(table));
-    let info = if shared.is_empty() { None } else { describe(db, name)? };
+    let (name, known) = (&original.collection, &original.table);
+    let info = if known.shared_columns(table).is_empty() { None } else { describe(db, name)? };
     let Some(info) = info else { return Ok(false) };
     let has_mark =
-        |column: &&str| info.schema.iter().any(|it| is_marked(&it.source["properties"][*column]));
-    Ok(shared.iter().any(has_mark)
-        || original.table.resembles(table)
-            && !db.collection(name).erasures(LogBound::Open, LogBound::Open)?.is_empty())
+        |it: &Column| info.schema.iter().any(|own| is_marked(&own.source["properties"][&it.name]));
+    let erasures = || db.collection(name).erasures(LogBound::Open, LogBound::Open);
+    Ok(table.columns.iter().any(has_mark) || known.resembles(table) && !erasures()?.is_empty())
 }
 
 /// Gives a field without marks the `rule`, if that has any. Returns whether it has.

@@ -78,18 +78,25 @@ impl Table {
         self.partitions.iter().any(|partition| partition.oid == oid)
     }
 
-    /// The names of the columns that `other` has too, if these are most of its own. Otherwise none.
-    pub fn shared_columns(&self, other: &Table) -> Vec<&str> {
-        let names = self.columns.iter().map(|column| column.name.as_str());
-        let shared =
-            Vec::from_iter(names.filter(|name| other.columns.iter().any(|it| it.name == *name)));
-        if shared.len() * 2 > self.columns.len() { shared } else { Vec::new() }
+    /// The names of the columns other than the key and times, which most tables have in common.
+    fn distinctive(&self) -> impl Iterator<Item = &str> {
+        let is_time = |column: &Column| matches!(column.type_oid, 1114 | 1184);
+        let columns =
+            self.columns.iter().filter(move |it| !is_time(it) && !self.key.contains(&it.name));
+        columns.map(|column| column.name.as_str())
     }
 
-    /// Whether both have nearly the same columns, and not only a key.
+    /// The distinctive columns that `other` has too, if these are most of its own. Otherwise none.
+    pub fn shared_columns(&self, other: &Table) -> Vec<&str> {
+        let is_shared = |name: &&str| other.columns.iter().any(|it| it.name == *name);
+        let shared = Vec::from_iter(self.distinctive().filter(is_shared));
+        if shared.len() * 2 > self.distinctive().count() { shared } else { Vec::new() }
+    }
+
+    /// Whether `other` has nearly all distinctive columns of this table, and at most as many more.
     pub fn resembles(&self, other: &Table) -> bool {
-        self.shared_columns(other).len() * 4
-            > 3 * self.columns.len().max(other.columns.len()).max(2)
+        let shared = self.shared_columns(other).len();
+        shared * 4 > self.distinctive().count() * 3 && shared * 2 >= other.distinctive().count()
     }
 
     /// The table in a `FROM` clause. The stream lacks the rows of tables that inherit from it.

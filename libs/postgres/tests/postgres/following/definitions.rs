@@ -171,7 +171,7 @@ fn changes_that_leave_no_trace_in_the_definition_are_noticed() {
     assert_eq!(pair.row("nested", "1")["s"], json!(["paid"]));
 
     // A comparison does not pass over a table that has dropped out.
-    pair.sql("ALTER TABLE keyed DROP CONSTRAINT keyed_pkey");
+    pair.sql("BEGIN; ALTER TABLE keyed DROP CONSTRAINT keyed_pkey; ALTER TABLE keyed RENAME TO bare; COMMIT");
     running.until(|status| status.error.is_some());
     assert_eq!(pair.compare().1.unfollowed, 1);
 }

@@ -93,7 +93,7 @@ fn a_switchover_loses_nothing_and_a_fork_is_a_recorded_gap() {
     // The former primary returns as it was, and is the first in the list.
     drop(running);
     standby.restart();
-    running = pair.follow_with(pair.listing(&standby, "t"));
+    running = pair.follow_with(Settings { resync: true, ..pair.listing(&standby, "t") });
     pair.change(&mut running, "INSERT INTO t VALUES (5)");
     assert_eq!((pair.ops("t", "5"), pair.gaps().len()), ("insert".to_owned(), 1));
 

@@ -74,6 +74,13 @@ fn an_erased_person_does_not_return_through_another_table() {
     );
     await_twin(&running, "p_new", "p");
     await_twin(&running, "u_new", "u");
+    // A copy stays one when its original changes, and common columns do not make one.
+    pair.sql("ALTER TABLE p ADD a int, ADD b int, ADD name text, ADD at timestamptz");
+    running.until(|_| !pair.events("table_altered").is_empty());
+    pair.sql(
+        "CREATE TABLE other (id int PRIMARY KEY, email text, at timestamptz, a int); INSERT INTO other VALUES (1)",
+    );
+    running.until(|_| !pair.document("other", "1").is_null());
     pair.sql(
         "BEGIN; ALTER TABLE p DETACH PARTITION p1;
         ALTER TABLE u RENAME TO x; ALTER TABLE w RENAME TO u; ALTER TABLE x RENAME TO w; COMMIT",

@@ -100,7 +100,7 @@ fn earlier_states_and_proofs_have_the_times_and_gaps_of_postgres() {
     let migrated = commit(&pair, "ALTER TABLE t ALTER n TYPE int USING n * 100");
     pair.released();
     drop(pair.follow("t"));
-    assert_has(&warnings(migrated), &["a migration has changed rows of t"]);
+    assert_has(&warnings(migrated), &["a migration may have changed rows of t"]);
     assert!(!warnings(commit(&pair, "SELECT")).contains("a migration"));
 }
 
