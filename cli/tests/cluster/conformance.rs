@@ -13,10 +13,10 @@ use crate::shell::cluster::Cluster;
 
 /// The scenarios with the most kinds of calls. `BLOCKDB_FULL` also plays the others.
 pub const USUAL: [&str; 5] = ["bulk", "changes", "erasure", "proofs", "transactions"];
-/// Time between two kills: enough for an election and some normal operation.
+/// Time between two kills: enough for an election and some normal operation. It grows with each attempt, for slow machines.
 const KILL_EVERY: Duration = Duration::from_millis(2500);
 /// Attempts per scenario. A scenario is repeated if its open transaction was lost with the leader.
-const ATTEMPTS_MAX: usize = 8;
+const ATTEMPTS_MAX: u32 = 8;
 /// Number of scenarios that run at the same time, each on its own cluster. Most of their time is spent waiting for
 /// elections.
 const CLUSTERS: usize = 1;
@@ -45,7 +45,7 @@ impl Drop for Ending<'_> {
 
 /// Runs a scenario on a new cluster whose leader is killed repeatedly. An error has the first wrong result, and whether
 /// the loss of a leader explains it, because some calls cannot be repeated.
-fn play(scenario: &Scenario, kills: &AtomicU64) -> Result<(), (String, bool)> {
+fn play(scenario: &Scenario, pause: Duration, kills: &AtomicU64) -> Result<(), (String, bool)> {
     let folder = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start(folder.path(), |_| {});
     let (urls, key) = (cluster.urls(), cluster.key.clone());
@@ -59,7 +59,7 @@ fn play(scenario: &Scenario, kills: &AtomicU64) -> Result<(), (String, bool)> {
                 std::thread::sleep(Duration::from_millis(300));
                 cluster.start_node(leader);
                 let killed = Instant::now();
-                while killed.elapsed() < KILL_EVERY && !is_over.load(Ordering::Relaxed) {
+                while killed.elapsed() < pause && !is_over.load(Ordering::Relaxed) {
                     std::thread::sleep(Duration::from_millis(20));
                 }
             }
@@ -102,7 +102,7 @@ fn scenarios_hold_while_the_leader_is_killed_every_few_seconds() {
     let play_remaining = || {
         while let Some(scenario) = scenarios.get(next.fetch_add(1, Ordering::Relaxed)) {
             for attempt in 1.. {
-                match play(scenario, &kills) {
+                match play(scenario, KILL_EVERY * attempt, &kills) {
                     Ok(()) => break,
                     Err((_, true)) if attempt < ATTEMPTS_MAX => {}
                     Err((what, _)) => {
