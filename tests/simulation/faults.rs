@@ -137,10 +137,13 @@ fn steps(session: &mut Session, script: &Script, fault: Fault) -> Result<usize, 
     Ok(failed)
 }
 
-/// A failing disk must be reported as a storage failure, not as damage or as an internal error.
+/// A failing disk must be reported as a storage failure, not as damage or as an internal error. Only a folder of optional
+/// files counts as damaged then, so that writes continue.
 fn check_code(error: &blockdb::Error) -> Result<(), String> {
+    let is_optional = |path: &std::path::Path| path.ends_with("maps") || path.ends_with("columns");
     match error.code() {
         Code::StorageFailed | Code::StorageFull => Ok(()),
+        Code::Corrupt if error.place().is_some_and(|(path, _)| is_optional(path)) => Ok(()),
         _ => Err(format!("the disk failed and the code is not storage_failed: {error}")),
     }
 }

@@ -225,6 +225,8 @@ fn copy_dir(from: &Path, to: &Path) {
         let target = to.join(entry.file_name());
         match entry.file_type().map(|kind| kind.is_dir()) {
             Ok(true) => copy_dir(&entry.path(), &target),
+            // One that is signed during the copy would be newer than the copied log. A crash can lose it too.
+            _ if entry.file_name() == "checkpoint" => {}
             _ => drop(std::fs::copy(entry.path(), target)),
         }
     }

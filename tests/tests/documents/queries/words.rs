@@ -5,10 +5,10 @@ use super::*;
 const DOCUMENTS: usize = 500;
 const SEARCHED: [&str; 3] = ["description", "depends", "tags"];
 
-/// Creates the table `texts`, with a row for each text of a document.
+/// Creates the table `texts`, with a row for each text and number of a document.
 fn add_texts(sqlite: &Connection) {
     let sql = "CREATE VIRTUAL TABLE texts USING fts5(owner UNINDEXED, path UNINDEXED, text);
-               INSERT INTO texts SELECT t.key, e.fullkey, e.atom FROM t, json_tree(doc) e WHERE e.type = 'text'";
+               INSERT INTO texts SELECT t.key, e.fullkey, e.atom FROM t, json_tree(doc) e WHERE e.type IN ('text', 'integer')";
     sqlite.execute_batch(sql).expect("SQLite has FTS5");
 }
 

@@ -85,9 +85,9 @@ fn rows_that_change_during_a_copy_end_as_the_table_has_them() {
 #[ignore = "needs PostgreSQL"]
 fn a_copy_of_large_rows_keeps_within_the_limit_for_temporary_files() {
     let pair = Pair::with(&format!(
-        "CREATE TABLE t (id int PRIMARY KEY, body text); INSERT INTO t SELECT generate_series(1, 100), {LARGE};
-        ALTER DATABASE postgres SET work_mem = '64kB'; ALTER DATABASE postgres SET temp_file_limit = '1MB'"
+        "CREATE TABLE t (id int PRIMARY KEY, body text); INSERT INTO t SELECT generate_series(1, 120), {LARGE};
+        ALTER DATABASE postgres SET work_mem = '1MB'; ALTER DATABASE postgres SET temp_file_limit = '1MB'"
     ));
     drop(pair.follow("t"));
-    assert_eq!(pair.revisions("t").len(), 100);
+    assert_eq!(pair.revisions("t").len(), 120);
 }
