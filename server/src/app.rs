@@ -340,7 +340,7 @@ impl App {
         };
         let state = self.engine.shard.snapshot();
         if self.is_whole()
-            || state.by_name(&record.collection).is_ok_and(|view| view.core.has_personal_keys)
+            || state.by_name(&record.collection).is_ok_and(|view| view.collection.has_personal_keys)
         {
             // Another record can have the key and the revision by now.
             let seq = decode_leaf(&Receipt::decode(&receipt)?.leaf)?.seq;

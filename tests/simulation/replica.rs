@@ -46,8 +46,8 @@ pub fn committed(database: &Database) -> Result<BTreeMap<[u8; 16], Committed>, S
                 _ => None,
             });
         }
-        for block in 0..view.core.ledger.position().blocks {
-            let header = view.core.ledger.header(block);
+        for block in 0..view.collection.ledger.position().blocks {
+            let header = view.collection.ledger.header(block);
             let (header, hash) = header
                 .map_err(|error| format!("collection {id}: {error}"))?
                 .ok_or_else(|| format!("collection {id} has no block {block}"))?;

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use blockdb::cluster::data::receiving::ReceivingFolder;
 use blockdb::cluster::membership::founding;
-use blockdb::cluster::peer::{identity_target, line};
+use blockdb::cluster::peer::{client, identity_target};
 use blockdb::cluster::{LogId, Member, Membership, MissingEntries, Vote};
 use blockdb::{CollectionOptions, ConnectOptions, Db, Options, Reads, VerifyOptions, doc};
 use blockdb_proto::cluster as wire;
@@ -117,7 +117,7 @@ fn a_node_that_copies_data_can_be_stopped() {
         vote: Some(wire::Vote { term: 1000, node: 2, committed: true }),
         deleted: Some(wire::LogId { term: 1000, index: 1_000_000 }),
     };
-    let requested = async { line(&ports[2], None).unwrap().copy_needed(request).await };
+    let requested = async { client(&ports[2], None).unwrap().copy_needed(request).await };
     tokio::runtime::Runtime::new().unwrap().block_on(requested).unwrap();
     // The other node does not run, so this one tries to reach it again and again.
     let begun = Instant::now();

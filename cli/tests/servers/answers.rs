@@ -232,20 +232,24 @@ pub fn state_without(shell: &Shell, key: &str) {
     let omitted = Positions::from_iter([payments.get(key).unwrap().unwrap().seq]);
     payments.checkpoint().unwrap();
     let view = shard.snapshot().by_name("payments").unwrap().clone();
-    let (core, end) = (&view.core, view.end_seq);
+    let (collection, end) = (&view.collection, view.end_seq);
     // The folder of the maps must not be read while it has these runs.
     payments.describe().unwrap();
     let (mut maps, mut files) = (Vec::new(), Vec::new());
     for definition in view.descriptor.maps().unwrap() {
-        let builder =
-            Builder::new((&core.ledger, &core.maps.folder), &definition, &omitted, &|| Ok(()));
+        let builder = Builder::new(
+            (&collection.ledger, &collection.maps.folder),
+            &definition,
+            &omitted,
+            &|| Ok(()),
+        );
         let run = builder.make(0..end, &[]).unwrap();
         files.push(run.path.clone());
         maps.push(stated(&definition, &[run]));
     }
     let body = Statement { end, erased: 0, maps }.to_document().unwrap();
     Act::begin(shard).unwrap().record(&view.descriptor, Some((LeafKind::Settings, &body))).unwrap();
-    let folder = core.maps.folder.dir().to_owned();
+    let folder = collection.maps.folder.dir().to_owned();
     db.close().unwrap();
     // The name of a run counts the erased records that it leaves out.
     for (serial, file) in (100..).zip(files) {

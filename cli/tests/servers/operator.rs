@@ -62,7 +62,7 @@ pub fn withhold(db: &Db, name: &str, key: &str) {
     collection.checkpoint().unwrap();
     let positions = Positions::from_iter([collection.get(key).unwrap().unwrap().seq]);
     let state = db.database().shard.snapshot();
-    let ledger = &state.by_name(name).unwrap().core.ledger;
+    let ledger = &state.by_name(name).unwrap().collection.ledger;
     ledger.hide(&positions);
     ledger.erase(&positions, &|| {}).unwrap();
 }

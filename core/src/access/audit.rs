@@ -142,7 +142,7 @@ impl AuditLog {
     /// `None` if this node does not know the collection.
     pub(super) fn has_personal_keys(&self, collection: &str) -> Option<bool> {
         let state = self.database.shard.snapshot();
-        let own = state.by_name(collection).ok().map(|view| view.core.has_personal_keys);
+        let own = state.by_name(collection).ok().map(|view| view.collection.has_personal_keys);
         let own =
             own.or_else(|| Some(state.light.as_ref()?.by_name(collection)?.settings.personal_keys));
         let directory = state.groups().filter(|directory| directory.is_elsewhere(collection));

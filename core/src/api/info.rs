@@ -85,7 +85,7 @@ pub struct MapInfo {
 impl MapInfo {
     fn of(view: &View) -> Vec<MapInfo> {
         let info = |map: &Definition| {
-            let MapProgress { built, bytes, problem } = view.core.map_progress(map);
+            let MapProgress { built, bytes, problem } = view.collection.map_progress(map);
             let fields =
                 map.fields().chain(map.is_of_keys().then_some("$key")).map(str::to_owned).collect();
             MapInfo { fields, sum: map.sum().map(str::to_owned), built, bytes, problem }
@@ -239,7 +239,7 @@ impl SettingsInfo {
 impl CollectionInfo {
     pub(crate) fn of(view: &View) -> Self {
         let (descriptor, settings) = (&view.descriptor, &view.descriptor.settings);
-        let position = view.core.ledger.position();
+        let position = view.collection.ledger.position();
         // A damaged collection must be described, too. The reader has noted the damage, and health checks report it.
         let last_changed_us = view.last_changed_us().unwrap_or_default();
         CollectionInfo {

@@ -128,8 +128,8 @@ impl Database {
             // Counting can take long, so writers continue meanwhile. `act` excludes other changes of the descriptor.
             check_harmless(&view, &descriptor, &self.shard)?;
         }
-        let _gate = view.core.gate.write();
-        self.shard.readers().refuse_prepared(view.core.id, name)?;
+        let _gate = view.collection.gate.write();
+        self.shard.readers().refuse_prepared(view.collection.id, name)?;
         if descriptor.settings == view.descriptor.settings {
             return Ok(descriptor);
         }
@@ -163,18 +163,18 @@ impl Database {
         }
         let act = Act::requested(&self.shard, actor)?;
         let view = self.shard.snapshot().by_name(name)?.clone();
-        let gate = view.core.gate.write();
-        self.shard.readers().refuse_prepared(view.core.id, name)?;
+        let gate = view.collection.gate.write();
+        self.shard.readers().refuse_prepared(view.collection.id, name)?;
         // Records may have been written before the gate was closed.
         Retention::now(self.shard.snapshot().by_name(name)?, &self.shard)?.check_all()?;
-        self.shard.seal(view.core.id)?;
-        self.wait_for_ledger(view.core.id)?;
-        self.shard.signing.sign_if_possible(&self.shard, &[view.core.id])?;
-        let position = view.core.ledger.position();
+        self.shard.seal(view.collection.id)?;
+        self.wait_for_ledger(view.collection.id)?;
+        self.shard.signing.sign_if_possible(&self.shard, &[view.collection.id])?;
+        let position = view.collection.ledger.position();
         let tombstone = Tombstone {
             dropped_us: self.shard.env.times.now_us(),
             size: position.end_seq,
-            root: proof::root_at(&view.core.ledger.tiles(), position.end_seq)?,
+            root: proof::root_at(&view.collection.ledger.tiles(), position.end_seq)?,
             erased: false,
         };
         let mut descriptor = Descriptor::clone(&view.descriptor);
@@ -184,10 +184,10 @@ impl Database {
         if !purge {
             return Ok(tombstone);
         }
-        let purged = self.shard.purges.purge(&self.shard, view.core.id);
+        let purged = self.shard.purges.purge(&self.shard, view.collection.id);
         let erased = self.shard.erasure.erase_log(&self.shard)?;
         drop((gate, act));
-        let archived = self.shard.finish_archived_purge(view.core.id);
+        let archived = self.shard.finish_archived_purge(view.collection.id);
         purged.and(archived).map(|()| Tombstone { erased, ..tombstone })
     }
 
@@ -234,8 +234,8 @@ impl Database {
 
     /// Blocks until every sealed block of a collection is in the ledger.
     pub fn wait_for_ledger(&self, id: CollectionId) -> Result<()> {
-        let core = self.shard.core(id)?;
-        let look = || Ok(core.sealing.lock().is_empty().then_some(()));
+        let collection = self.shard.collection(id)?;
+        let look = || Ok(collection.sealing.lock().is_empty().then_some(()));
         let write = || self.shard.write_blocks().map(drop);
         self.shard.env.wait_for_workers("a block to be written", look, write)
     }

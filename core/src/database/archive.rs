@@ -48,7 +48,7 @@ pub struct ArchiveInfo {
 impl ArchiveInfo {
     /// The archived part of a collection. `None` if all of it is local.
     pub fn of(view: &View) -> Result<Option<ArchiveInfo>> {
-        let ledger = &view.core.ledger;
+        let ledger = &view.collection.ledger;
         Ok(ledger.archived()?.map(|part| ArchiveInfo {
             place: part.place,
             size: part.end_seq,
@@ -123,7 +123,7 @@ impl Database {
             // If the leaf is damaged, the age of the folder proves nothing.
             1 => self
                 .uses_archive()
-                .then(|| system.core.read(0).ok())
+                .then(|| system.collection.read(0).ok())
                 .flatten()
                 .map(|leaf| leaf.time_us),
             restored_ms => Some(restored_ms as i64 * 1000),

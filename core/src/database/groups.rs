@@ -320,7 +320,7 @@ impl Database {
 
     fn leaves_in_blocks(&self) -> u64 {
         let state = self.shard.snapshot();
-        state.collections.values().map(|view| view.core.ledger.position().end_seq).sum()
+        state.collections.values().map(|view| view.collection.ledger.position().end_seq).sum()
     }
 }
 

@@ -67,7 +67,7 @@ impl Database {
         refuse_system(name, "given a schema")?;
         let schema = Schema::compile(source)?;
         let changes_of = |view: &View| {
-            let running = view.core.schema.load();
+            let running = view.collection.schema.load();
             Schema::incompatibilities(running.as_ref().map(|old| &old.schema), &schema)
         };
         let check = |view: &View, from_seq: u64, changes: &[Violation]| match &check_documents(
@@ -81,7 +81,7 @@ impl Database {
         // Check existing records while writes and other administrative operations continue. Records
         // that arrive meanwhile are checked below.
         let view = self.shard.snapshot().by_name(name)?.clone();
-        let (id, mut seen_seq, changes) = (view.core.id, 0, changes_of(&view));
+        let (id, mut seen_seq, changes) = (view.collection.id, 0, changes_of(&view));
         let is_known = |old: &SchemaVersion| old.source == *source;
         if !changes.is_empty() && !view.descriptor.schema.as_ref().is_some_and(is_known) {
             supervision::begin_long_work()?;
@@ -98,12 +98,12 @@ impl Database {
         let changes = changes_of(&view);
         let fits = changes.is_empty();
         if !fits {
-            let from_seq = if view.core.id == id { seen_seq } else { 0 };
+            let from_seq = if view.collection.id == id { seen_seq } else { 0 };
             check(&view, from_seq, &changes)?;
         }
         let seen_seq = view.end_seq;
-        let _gate = view.core.gate.write();
-        self.shard.readers().refuse_prepared(view.core.id, name)?;
+        let _gate = view.collection.gate.write();
+        self.shard.readers().refuse_prepared(view.collection.id, name)?;
         let view = self.shard.snapshot().by_name(name)?.clone();
         if !fits {
             check(&view, seen_seq, &changes)?;
@@ -158,7 +158,7 @@ impl Database {
                 && (there.unique, there.sparse) == (options.unique, options.sparse)
                 && there.is_live();
             return match options.if_not_exists && same {
-                true => Ok(view.core.id),
+                true => Ok(view.collection.id),
                 false => Err(Error::invalid(format!(
                     "collection {name:?} has an index {index_name:?} on {} ({}); drop it first",
                     there.fields.join(","),
@@ -173,8 +173,8 @@ impl Database {
         }
         // The collection lock ensures that no write is in progress. Every record from here on is
         // indexed when it is written.
-        let _gate = view.core.gate.write();
-        self.shard.readers().refuse_prepared(view.core.id, name)?;
+        let _gate = view.collection.gate.write();
+        self.shard.readers().refuse_prepared(view.collection.id, name)?;
         let view = self.shard.snapshot().by_name(name)?.clone();
         let mut descriptor = Descriptor::clone(&view.descriptor);
         descriptor.next_index_id += 1;
@@ -193,7 +193,7 @@ impl Database {
         let body = Document::from_value(&index.to_object())?;
         descriptor.indexes.push(index);
         act.record(&descriptor, Some((LeafKind::Settings, &body)))?;
-        Ok(view.core.id)
+        Ok(view.collection.id)
     }
 
     fn wait_for_index(&self, id: CollectionId, index_name: &str) -> Result<IndexProgress> {
@@ -235,12 +235,12 @@ impl Database {
             let view = self.shard.snapshot().by_name(name)?.clone();
             let index = view.descriptor.index(index_name);
             let number = index.ok_or_else(|| no_index(name, index_name))?.id;
-            let _gate = view.core.gate.write();
-            self.shard.readers().refuse_prepared(view.core.id, name)?;
+            let _gate = view.collection.gate.write();
+            self.shard.readers().refuse_prepared(view.collection.id, name)?;
             let mut descriptor = Descriptor::clone(&view.descriptor);
             descriptor.indexes.retain(|index| index.id != number);
             act.record(&descriptor, None)?;
-            (view.core.id, number)
+            (view.collection.id, number)
         };
         self.shard.tables.forget_index(&self.shard, id, number)
     }
@@ -262,7 +262,7 @@ impl Database {
 
 /// The progress of `index`.
 pub fn progress_of(view: &View, index: &IndexDescriptor) -> IndexProgress {
-    let running = view.core.index(index.id);
+    let running = view.collection.index(index.id);
     let (mut built, mut entries, mut bytes, mut uses) = (0.0, 0, 0, 0);
     if let Some(running) = &running {
         let tables = running.tables.load();

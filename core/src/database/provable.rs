@@ -33,10 +33,10 @@ impl Database {
         let view = self.shard.snapshot().by_name(name)?.clone();
         if check_records(&view, index_name, sum, &mut seen)?.is_some() {
             let act = Act::begin(&self.shard)?.by(actor);
-            let core = self.shard.snapshot().by_name(name)?.core.clone();
-            let _gate = core.gate.write();
-            self.shard.readers().refuse_prepared(core.id, name)?;
-            let view = self.shard.snapshot().view_of(&core, name)?.clone();
+            let collection = self.shard.snapshot().by_name(name)?.collection.clone();
+            let _gate = collection.gate.write();
+            self.shard.readers().refuse_prepared(collection.id, name)?;
+            let view = self.shard.snapshot().view_of(&collection, name)?.clone();
             if let Some(index) = check_records(&view, index_name, sum, &mut seen)? {
                 let (body, mut descriptor) = (
                     Document::from_value(&index.to_object())?,
@@ -80,7 +80,9 @@ fn check_records(
         return Ok(None);
     };
     let from_seq = match seen.take() {
-        Some((earlier, checked)) if earlier.core.id == view.core.id && checked == definition => {
+        Some((earlier, checked))
+            if earlier.collection.id == view.collection.id && checked == definition =>
+        {
             earlier.end_seq
         }
         _ => supervision::begin_long_work().map(|()| 0)?,

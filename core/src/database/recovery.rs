@@ -224,8 +224,9 @@ fn can_write_later(shard: &Shard) -> bool {
     // opening must find all records in the ledger.
     let is_complete = |view: &View| {
         let signed_size = view.signed.map_or(0, |signed| signed.size);
-        signed_size <= view.core.ledger.position().end_seq
-            && (view.descriptor.status != Status::Purged || view.core.sealing.lock().is_empty())
+        signed_size <= view.collection.ledger.position().end_seq
+            && (view.descriptor.status != Status::Purged
+                || view.collection.sealing.lock().is_empty())
     };
     shard.snapshot().collections.values().all(is_complete)
 }

@@ -169,7 +169,7 @@ impl Database {
         let env = &self.shard.env;
         let (cache_hits, cache_misses) = env.cache.hits_and_misses();
         let state = self.shard.snapshot();
-        let level0_tables = state.collections.values().map(|view| view.core.level0_tables());
+        let level0_tables = state.collections.values().map(|view| view.collection.level0_tables());
         Ok(DatabaseStats {
             collections: state.names.keys().filter(|name| !is_reserved(name)).count() as u64,
             durability: env.durability.to_string(),
@@ -202,10 +202,10 @@ impl Database {
 
 /// Statistics of one collection at `now_us`, in microseconds since the epoch.
 pub fn collection_stats(view: &View, now_us: i64) -> Result<CollectionStats> {
-    let core = &view.core;
-    let progress = *core.progress.lock();
-    let tables = core.tables.load();
-    let (validation_accepted, validation_rejected) = core.operations.validation();
+    let collection = &view.collection;
+    let progress = *collection.progress.lock();
+    let tables = collection.tables.load();
+    let (validation_accepted, validation_rejected) = collection.operations.validation();
     let table_bytes: Vec<u64> = tables.tables().map(|table| table.meta().file_bytes).collect();
     Ok(CollectionStats {
         collection: view.descriptor.name.clone(),
@@ -213,19 +213,19 @@ pub fn collection_stats(view: &View, now_us: i64) -> Result<CollectionStats> {
         records: view.records,
         leaves: view.end_seq,
         growth: GrowthStats::at(view, now_us)?,
-        blocks: core.ledger.position().blocks,
+        blocks: collection.ledger.position().blocks,
         pending: progress.next_seq - progress.unsealed_first,
         document_bytes: view.body_bytes,
-        ledger_bytes: core.ledger.bytes_on_disk(),
+        ledger_bytes: collection.ledger.bytes_on_disk(),
         table_bytes: table_bytes.iter().sum(),
         tables: table_bytes.len() as u64,
         memtable_bytes: tables.memtables().iter().map(|memtable| memtable.bytes()).sum::<u64>()
-            + core.indexes.load().iter().map(|index| index.memtable_bytes()).sum::<u64>(),
+            + collection.indexes.load().iter().map(|index| index.memtable_bytes()).sum::<u64>(),
         validation_accepted,
         validation_rejected,
         operations: Counted::ALL
             .iter()
-            .map(|operation| (operation.as_str().to_owned(), core.operations.of(*operation)))
+            .map(|operation| (operation.as_str().to_owned(), collection.operations.of(*operation)))
             .collect(),
         indexes: view
             .descriptor

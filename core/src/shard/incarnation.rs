@@ -76,7 +76,7 @@ pub enum Beginning {
 fn replaced_records(view: &View, erased: &Positions) -> Result<HashSet<u64>> {
     let mut replaced = HashSet::new();
     let first = erased.first().unwrap_or(view.end_seq);
-    for leaf in view.core.ledger.iter(first, false).for_hashing() {
+    for leaf in view.collection.ledger.iter(first, false).for_hashing() {
         replaced.extend(leaf?.prev_seq.filter(|seq| erased.contains(*seq)));
     }
     Ok(replaced)
@@ -149,7 +149,7 @@ fn record_all_incarnations(shard: &Shard, incarnation: u64) -> Result<()> {
         .filter(|view| view.descriptor.incarnation() < incarnation)
         .collect();
     // The system collection comes first, because the descriptors of the others are records of it.
-    due.cold_sort_by_key(|view| (view.core.id != state.system, view.core.id));
+    due.cold_sort_by_key(|view| (view.collection.id != state.system, view.collection.id));
     for views in due.chunks(COLLECTIONS_OF_ENTRY_MAX) {
         record_incarnations(&act, views, incarnation, Cause::Restore, &lost)?;
     }
@@ -160,8 +160,9 @@ fn record_all_incarnations(shard: &Shard, incarnation: u64) -> Result<()> {
     for view in gathered.filter(|view| view.descriptor.tombstone.is_some()) {
         act.record(&view.descriptor, None)?;
     }
-    let is_lost =
-        |view: &&View| view.descriptor.status == Status::Purged && lost.contains_key(&view.core.id);
+    let is_lost = |view: &&View| {
+        view.descriptor.status == Status::Purged && lost.contains_key(&view.collection.id)
+    };
     let purged: Vec<&View> = state.collections.values().filter(is_lost).collect();
     purged
         .chunks(COLLECTIONS_OF_ENTRY_MAX)
@@ -174,14 +175,14 @@ fn record_all_incarnations(shard: &Shard, incarnation: u64) -> Result<()> {
 fn record_lost_ends(act: &Act<'_>) -> Result<()> {
     let state = act.shard.snapshot();
     let mut views: Vec<&View> = state.collections.values().collect();
-    views.cold_sort_by_key(|view| view.core.id);
+    views.cold_sort_by_key(|view| view.collection.id);
     for view in views.into_iter().filter(|view| view.descriptor.status.is_own()) {
         let mut descriptor = Descriptor::clone(&view.descriptor);
         // A backup contains the last checkpoint of a dropped log, and all its leaves.
         let is_cut = |it: &&mut Tombstone| it.size > view.end_seq && view.signed.is_none();
         let Some(tombstone) = descriptor.tombstone.as_mut().filter(is_cut) else { continue };
         tombstone.size = view.end_seq;
-        tombstone.root = proof::root_at(&view.core.ledger.tiles(), view.end_seq)?;
+        tombstone.root = proof::root_at(&view.collection.ledger.tiles(), view.end_seq)?;
         act.record(&descriptor, None)?;
     }
     Ok(())
@@ -196,7 +197,7 @@ pub(in crate::shard) fn record_lost_purges(act: &Act<'_>, views: &[&View]) -> Re
             Descriptor { status: Status::Purged, ..Descriptor::clone(&view.descriptor) };
         if descriptor.tombstone.is_none() {
             let (dropped_us, size) = (act.shard.env.times.now_us(), view.end_seq);
-            let root = proof::root_at(&view.core.ledger.tiles(), size)?;
+            let root = proof::root_at(&view.collection.ledger.tiles(), size)?;
             descriptor.tombstone = Some(Tombstone { dropped_us, size, root, erased: false });
         }
         act.add_system_record(&mut batch, &descriptor.key(), &descriptor.to_document()?)?;
@@ -215,7 +216,7 @@ pub(in crate::shard) fn record_incarnations(
     let system = act.shard.env.database_id;
     let mut batch = BatchBuilder::new(act.permit, None);
     batch.part(system);
-    for view in views.iter().filter(|view| view.core.id == system) {
+    for view in views.iter().filter(|view| view.collection.id == system) {
         add_incarnation(&act.shard.env, &mut batch, view, incarnation, cause)?;
     }
     for view in views {
@@ -225,10 +226,10 @@ pub(in crate::shard) fn record_incarnations(
         descriptor.recovered_from = (cause == Cause::Recovery).then(|| view.descriptor.lineage());
         act.add_system_record(&mut batch, &descriptor.key(), &descriptor.to_document()?)?;
     }
-    for view in views.iter().filter(|view| view.core.id != system) {
-        batch.part(view.core.id);
+    for view in views.iter().filter(|view| view.collection.id != system) {
+        batch.part(view.collection.id);
         add_incarnation(&act.shard.env, &mut batch, view, incarnation, cause)?;
-        if let Some(positions) = lost.get(&view.core.id) {
+        if let Some(positions) = lost.get(&view.collection.id) {
             add_lost_erasure(&act.shard.env, &mut batch, view, positions, cause)?;
         }
     }
@@ -244,15 +245,15 @@ fn add_lost_erasure(
     positions: &Positions,
     cause: Cause,
 ) -> Result<()> {
-    let known = view.core.erasures.load_full();
+    let known = view.collection.erasures.load_full();
     let mut lost = positions.clone();
     lost.remove(&known.positions);
-    let replaced = match view.core.has_personal_keys {
+    let replaced = match view.collection.has_personal_keys {
         true => replaced_records(view, &lost)?,
         false => HashSet::new(),
     };
     let (mut records, mut keys) = (0, 0);
-    let mut reader = view.core.ledger.reader();
+    let mut reader = view.collection.ledger.reader();
     for seq in lost.iter() {
         let leaf = match reader.read_leaf(seq) {
             // A restore has kept this hole.
@@ -262,7 +263,7 @@ fn add_lost_erasure(
         let Some(leaf) = leaf.filter(|leaf| leaf.kind == LeafKind::Record) else { continue };
         records += 1;
         keys += u64::from(match &leaf.key {
-            Some(key) => view.core.is_newest_of(key, seq, view.end_seq)?,
+            Some(key) => view.collection.is_newest_of(key, seq, view.end_seq)?,
             // The erasure has removed the key too.
             None => !replaced.contains(&seq),
         });
@@ -286,7 +287,7 @@ fn add_incarnation(
     incarnation: u64,
     cause: Cause,
 ) -> Result<()> {
-    let root = proof::root_at(&view.core.ledger.tiles(), view.end_seq)?;
+    let root = proof::root_at(&view.collection.ledger.tiles(), view.end_seq)?;
     let now_us = env.times.now_us();
     let mut object = Object::new();
     object.insert("incarnation", Value::Int(incarnation as i64));

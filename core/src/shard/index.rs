@@ -19,8 +19,8 @@ use crate::host::sync::Mutex;
 use crate::host::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use crate::host::sync::{ArcSwap, ArcSwapOption};
 use crate::proof::answer::Definition;
-use crate::shard::core::Core;
 use crate::shard::environment::Environment;
+use crate::shard::open_collection::OpenCollection;
 use crate::table::manifest::IndexTables;
 use crate::table::{Manifest, MemTable, TableFiles, TableSet};
 
@@ -71,11 +71,15 @@ pub type RecordKeys = Vec<(u32, IndexKeys)>;
 
 impl Index {
     /// Creates an empty index.
-    pub fn new(env: &Environment, core: &Core, descriptor: &IndexDescriptor) -> Result<Self> {
+    pub fn new(
+        env: &Environment,
+        collection: &OpenCollection,
+        descriptor: &IndexDescriptor,
+    ) -> Result<Self> {
         let fields: Vec<&str> = descriptor.fields.iter().map(String::as_str).collect();
         let fields = IndexFields::parse(&fields)?;
-        let dir = core.dir.join("indexes");
-        let files = TableFiles::index(env.pool.clone(), &dir, core.id.0, &descriptor.name)
+        let dir = collection.dir.join("indexes");
+        let files = TableFiles::index(env.pool.clone(), &dir, collection.id.0, &descriptor.name)
             .with_repeats(fields.words().is_some());
         let tables = TableSet::default().with_memtable(Arc::new(MemTable::new()));
         Ok(Index {
@@ -188,7 +192,7 @@ impl Index {
     /// one below `end_seq`. `own_key` is the key of the record that is being written.
     pub fn conflict(
         &self,
-        core: &Core,
+        collection: &OpenCollection,
         key: &[u8],
         own_key: &[u8],
         revisions: bool,
@@ -202,20 +206,20 @@ impl Index {
         let Some(hit) = tables.newest(key, end_seq)? else { return Ok(None) };
         // Of several records with the same values, only the newest can have a document. The exception are values in the
         // objects of arrays and behind names with dots, which earlier versions did not check.
-        let needs_older = revisions || (self.fields.is_nested() && core.is_erased(hit.seq));
+        let needs_older = revisions || (self.fields.is_nested() && collection.is_erased(hit.seq));
         if !needs_older {
-            return Ok((!core.is_erased(hit.seq)).then_some(hit.seq));
+            return Ok((!collection.is_erased(hit.seq)).then_some(hit.seq));
         }
         let tables = tables.clone();
         for entry in tables.scan(Bound::Included(key), Bound::Included(key), end_seq, false) {
             let seq = entry?.seq;
-            if core.is_erased(seq) {
+            if collection.is_erased(seq) {
                 continue;
             }
-            let leaf = core.read_leaf(seq)?;
+            let leaf = collection.read_leaf(seq)?;
             let others = leaf.key.as_deref().filter(|key| *key != own_key);
             if let Some(key) = others
-                && core.is_newest_of(key, seq, end_seq)?
+                && collection.is_newest_of(key, seq, end_seq)?
             {
                 return Ok(Some(seq));
             }

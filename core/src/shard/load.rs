@@ -16,10 +16,10 @@ use crate::ledger::{LedgerPosition, Slot, StoredLeaf};
 use crate::proof::LeafKind;
 use crate::shard::Shard;
 use crate::shard::columns;
-use crate::shard::core::Core;
 use crate::shard::derived::{DerivedFiles, Tables};
 use crate::shard::environment::Environment;
 use crate::shard::index::{Index, enter_recovered};
+use crate::shard::open_collection::OpenCollection;
 use crate::shard::opening::Opening;
 use crate::shard::pending;
 use crate::shard::repair::rebuild::{
@@ -44,48 +44,63 @@ impl Opening {
         if !env.has_unsynced_ledgers || !self.is_running() {
             return Ok(durable);
         }
-        let core = Core::new(env, id, &descriptor.settings, durable);
-        match core.ledger.extend_from_disk() {
+        let collection = OpenCollection::new(env, id, &descriptor.settings, durable);
+        match collection.ledger.extend_from_disk() {
             // The log restores the blocks that cannot be read, and the damage concerns only this collection.
             Err(error) if error.code() == Code::Corrupt => Ok(durable),
-            extended => extended.map(|_| core.ledger.position()),
+            extended => extended.map(|_| collection.ledger.position()),
         }
     }
 
     /// Loads a collection. If one of its files is damaged, a writer first corrects or rebuilds this file. If that is not
     /// possible, the collection is loaded as far as it can be read, and it accepts no writes. All others are unaffected.
     /// The system collection lists the others, so its damage is returned as an error.
-    pub(super) fn load(&self, shard: &Shard, core: &Core, descriptor: &Descriptor) -> Result<()> {
+    pub(super) fn load(
+        &self,
+        shard: &Shard,
+        collection: &OpenCollection,
+        descriptor: &Descriptor,
+    ) -> Result<()> {
         let repairs = shard.env.repair.as_ref().is_some_and(|scope| scope.covers(descriptor));
-        if repairs && core.ledger.position().end_seq > 0 && !has_copied_tables(&shard.env, core)? {
+        if repairs
+            && collection.ledger.position().end_seq > 0
+            && !has_copied_tables(&shard.env, collection)?
+        {
             // If documents of a copied database are damaged, their keys are recovered below.
-            match self.rebuild(shard, core, descriptor) {
+            match self.rebuild(shard, collection, descriptor) {
                 Err(error) if error.code() == Code::Corrupt => {
-                    self.note_repaired(RepairedCollection::unreadable(core, descriptor, &error));
+                    self.note_repaired(RepairedCollection::unreadable(
+                        collection, descriptor, &error,
+                    ));
                 }
                 rebuilt => rebuilt?,
             }
         }
         let mut corrected = BTreeSet::new();
         let error = loop {
-            let error = match self.load_files(shard, core, descriptor, false) {
+            let error = match self.load_files(shard, collection, descriptor, false) {
                 Err(error) if error.code() == Code::Corrupt => error,
                 loaded => return loaded,
             };
             shard.env.pool.damages().note(&error);
             let is_new = corrected.insert(error.place().map(|(file, _)| file.to_owned()));
-            if shard.env.read_only || !is_new || !self.correct(shard, core, descriptor, &error)? {
+            if shard.env.read_only
+                || !is_new
+                || !self.correct(shard, collection, descriptor, &error)?
+            {
                 break error;
             }
         };
-        if core.id == shard.env.database_id || is_behind_tables(&shard.env, core) {
+        if collection.id == shard.env.database_id || is_behind_tables(&shard.env, collection) {
             return Err(error);
         }
-        match self.load_files(shard, core, descriptor, true) {
+        match self.load_files(shard, collection, descriptor, true) {
             Err(error) if error.code() == Code::Corrupt => {
-                core.tables.store(Arc::new(TableSet::default().with_memtable(Arc::default())));
-                core.indexes.store(Arc::default());
-                core.lose_keys(error);
+                collection
+                    .tables
+                    .store(Arc::new(TableSet::default().with_memtable(Arc::default())));
+                collection.indexes.store(Arc::default());
+                collection.lose_keys(error);
                 Ok(())
             }
             loaded => loaded,
@@ -96,15 +111,15 @@ impl Opening {
     fn correct(
         &self,
         shard: &Shard,
-        core: &Core,
+        collection: &OpenCollection,
         descriptor: &Descriptor,
         error: &Error,
     ) -> Result<bool> {
         let Some((file, _)) = error.place() else { return Ok(false) };
-        match Tables.owns(core, file) {
-            true if is_behind_tables(&shard.env, core) => Ok(false),
-            true => Ok(!is_damaged(self.rebuild_tables(shard, core, descriptor))?),
-            false => core.ledger.mend(error),
+        match Tables.owns(collection, file) {
+            true if is_behind_tables(&shard.env, collection) => Ok(false),
+            true => Ok(!is_damaged(self.rebuild_tables(shard, collection, descriptor))?),
+            false => collection.ledger.mend(error),
         }
     }
 
@@ -114,61 +129,69 @@ impl Opening {
     fn load_files(
         &self,
         shard: &Shard,
-        core: &Core,
+        collection: &OpenCollection,
         descriptor: &Descriptor,
         is_tolerant: bool,
     ) -> Result<()> {
         // Read the manifest before the ledger. If another process is writing, the ledger then contains at least the
         // records that the manifest covers.
-        let mut manifest = match Manifest::load(&shard.env.pool, &core.dir, core.id.0) {
+        let mut manifest = match Manifest::load(&shard.env.pool, &collection.dir, collection.id.0) {
             // All keys are read from the ledger.
             Err(error) if is_tolerant && error.code() == Code::Corrupt => None,
             manifest => manifest?,
         };
         // If leaves are damaged, a rebuild fails. Then the keys are recovered below, with more memory.
-        if manifest.is_none() && !is_tolerant && has_lost_tables(&shard.env, core, descriptor) {
-            self.rebuild_tables(shard, core, descriptor)?;
-            manifest = Manifest::load(&shard.env.pool, &core.dir, core.id.0)?;
+        if manifest.is_none() && !is_tolerant && has_lost_tables(&shard.env, collection, descriptor)
+        {
+            self.rebuild_tables(shard, collection, descriptor)?;
+            manifest = Manifest::load(&shard.env.pool, &collection.dir, collection.id.0)?;
         }
         let mut manifest = manifest.unwrap_or_default();
         if !is_tolerant && !shard.env.read_only && has_outdated_index(descriptor, &manifest) {
-            manifest = self.renew_indexes(shard, core, descriptor, manifest)?;
+            manifest = self.renew_indexes(shard, collection, descriptor, manifest)?;
         }
         let entries = match shard.env.read_only {
-            true => extend(&shard.env, core).map(|()| Vec::new())?,
-            false => cut(&shard.env, core)?,
+            true => extend(&shard.env, collection).map(|()| Vec::new())?,
+            false => cut(&shard.env, collection)?,
         };
-        let manifest = without_dropped(&shard.env, core, descriptor, manifest)?;
+        let manifest = without_dropped(&shard.env, collection, descriptor, manifest)?;
         if descriptor.status.is_emptied() {
-            remove_orphans(&shard.env, core, &manifest, &entries)?;
-            core.table_work.lock().manifest = manifest;
+            remove_orphans(&shard.env, collection, &manifest, &entries)?;
+            collection.table_work.lock().manifest = manifest;
             return Ok(());
         }
-        check_watermark(core, &manifest)?;
+        check_watermark(collection, &manifest)?;
         // A repair can meet files from before an erasure, so it repeats all removals.
         let is_repaired = accepts_losses(&shard.env)
             && shard.env.repair.as_ref().is_some_and(|scope| scope.covers(descriptor));
-        let removed_seq = if is_repaired { 0 } else { self.removed_seq(core.id) };
-        core.load_erasures(manifest.erasures.clone(), removed_seq)?;
-        load_indexes(&shard.env, core, descriptor, &manifest)?;
+        let removed_seq = if is_repaired { 0 } else { self.removed_seq(collection.id) };
+        collection.load_erasures(manifest.erasures.clone(), removed_seq)?;
+        load_indexes(&shard.env, collection, descriptor, &manifest)?;
         let memtable = Arc::new(MemTable::new());
-        let counted =
-            rebuild_memtables(core, removed_seq, &memtable, manifest.watermark_seq, is_tolerant)?;
-        let tables = TableSet::open(&core.files, &shard.env.cache, &manifest.tables)?;
+        let counted = rebuild_memtables(
+            collection,
+            removed_seq,
+            &memtable,
+            manifest.watermark_seq,
+            is_tolerant,
+        )?;
+        let tables = TableSet::open(&collection.files, &shard.env.cache, &manifest.tables)?;
         if counted > 0 {
-            let of_indexes = core.indexes.load().iter().map(|index| index.memtable_bytes()).sum();
-            core.count_memtable(&shard.env, u64::saturating_add(memtable.bytes(), of_indexes));
+            let of_indexes =
+                collection.indexes.load().iter().map(|index| index.memtable_bytes()).sum();
+            collection
+                .count_memtable(&shard.env, u64::saturating_add(memtable.bytes(), of_indexes));
             let now_us = shard.env.host.clock.monotonic_us();
-            core.memtable_since_us.store(now_us.max(1), Ordering::Relaxed);
+            collection.memtable_since_us.store(now_us.max(1), Ordering::Relaxed);
         }
-        if core.lost_keys.get().is_none() {
+        if collection.lost_keys.get().is_none() {
             // Otherwise the files may help a later repair.
-            remove_orphans(&shard.env, core, &manifest, &entries)?;
+            remove_orphans(&shard.env, collection, &manifest, &entries)?;
         }
-        core.tables.store(Arc::new(tables.with_memtable(memtable)));
-        core.count_unmerged(&core.flushing.lock());
-        core.table_work.lock().manifest = manifest;
-        shard.tables.queue_compaction(core.id);
+        collection.tables.store(Arc::new(tables.with_memtable(memtable)));
+        collection.count_unmerged(&collection.flushing.lock());
+        collection.table_work.lock().manifest = manifest;
+        shard.tables.queue_compaction(collection.id);
         Ok(())
     }
 
@@ -177,19 +200,19 @@ impl Opening {
     fn renew_indexes(
         &self,
         shard: &Shard,
-        core: &Core,
+        collection: &OpenCollection,
         descriptor: &Descriptor,
         old: Manifest,
     ) -> Result<Manifest> {
         // New tables would hide that records are missing.
-        check_watermark(core, &old)?;
-        match self.rebuild_tables(shard, core, descriptor) {
+        check_watermark(collection, &old)?;
+        match self.rebuild_tables(shard, collection, descriptor) {
             // The collection works without the index, and the next opening tries again.
             Err(error) if error.code() == Code::StorageFull => {}
             Err(error) if error.code() == Code::Corrupt => shard.env.pool.damages().note(&error),
             rebuilt => rebuilt?,
         }
-        Ok(Manifest::load(&shard.env.pool, &core.dir, core.id.0)?.unwrap_or(old))
+        Ok(Manifest::load(&shard.env.pool, &collection.dir, collection.id.0)?.unwrap_or(old))
     }
 
     /// Creates an index that a log entry adds. While the log is replayed, the manifest may already contain its tables.
@@ -198,15 +221,15 @@ impl Opening {
     pub(super) fn bring_up_index(
         &self,
         env: &Environment,
-        core: &Core,
+        collection: &OpenCollection,
         wanted: &IndexDescriptor,
     ) -> Result<Arc<Index>> {
-        let index = Index::new(env, core, wanted)?;
+        let index = Index::new(env, collection, wanted)?;
         if !self.is_running() {
             return Ok(Arc::new(index));
         }
         let (stored, watermark_seq) = {
-            let work = core.table_work.lock();
+            let work = collection.table_work.lock();
             // Without an entry in the manifest, all records are indexed again.
             let is_stored = work.manifest.indexes.iter().any(|stored| stored.id == wanted.id);
             let is_outdated = is_stored && is_outdated(wanted, &work.manifest);
@@ -228,9 +251,9 @@ impl Opening {
             }
             _ => Ok(()),
         };
-        let read = core.ledger.iter(from_seq, true).try_for_each(|leaf| put(&leaf?));
+        let read = collection.ledger.iter(from_seq, true).try_for_each(|leaf| put(&leaf?));
         index.damaged.store(is_damaged(read)?, Ordering::Release);
-        for part in core.pending.from(from_seq) {
+        for part in collection.pending.from(from_seq) {
             for leaf in pending::stored(&part).filter(|leaf| leaf.seq >= from_seq) {
                 put(&leaf)?;
             }
@@ -243,11 +266,12 @@ impl Opening {
 }
 
 /// Whether a collection was copied with its tables, because new ones would need all of its archive.
-fn has_copied_tables(env: &Environment, core: &Core) -> Result<bool> {
+fn has_copied_tables(env: &Environment, collection: &OpenCollection) -> Result<bool> {
     let is_copied = env.repair == Some(RepairScope::Restored);
     Ok(is_copied
-        && core.ledger.archived_end()? > 0
-        && Manifest::load(&env.pool, &core.dir, core.id.0).is_ok_and(|found| found.is_some()))
+        && collection.ledger.archived_end()? > 0
+        && Manifest::load(&env.pool, &collection.dir, collection.id.0)
+            .is_ok_and(|found| found.is_some()))
 }
 
 /// Moves entries (key, rank, sequence number) to a memtable.
@@ -276,14 +300,14 @@ fn has_outdated_index(descriptor: &Descriptor, manifest: &Manifest) -> bool {
 }
 
 /// Fails if the manifest covers records that are not in the ledger.
-fn check_watermark(core: &Core, manifest: &Manifest) -> Result<()> {
-    let end_seq = core.ledger.position().end_seq;
+fn check_watermark(collection: &OpenCollection, manifest: &Manifest) -> Result<()> {
+    let end_seq = collection.ledger.position().end_seq;
     let built_seq = manifest.indexes.iter().map(|index| index.built_seq).max().unwrap_or(0);
     let covered_seq = manifest.watermark_seq.max(built_seq);
     match covered_seq > end_seq {
         false => Ok(()),
         true => {
-            let path = core.dir.join("MANIFEST");
+            let path = collection.dir.join("MANIFEST");
             let detail =
                 format!("the manifest covers leaf {covered_seq}, but the ledger ends at {end_seq}");
             Err(Error::corrupt(&path, 0, detail))
@@ -302,10 +326,10 @@ fn is_damaged(read: Result<()>) -> Result<bool> {
 
 /// Whether the tables contain records that are not in the ledger. Then the restart point or the ledger is an old
 /// copy. New tables would hide that records are missing.
-fn is_behind_tables(env: &Environment, core: &Core) -> bool {
-    let manifest = Manifest::load(&env.pool, &core.dir, core.id.0);
+fn is_behind_tables(env: &Environment, collection: &OpenCollection) -> bool {
+    let manifest = Manifest::load(&env.pool, &collection.dir, collection.id.0);
     manifest.is_ok_and(|manifest| {
-        manifest.is_some_and(|manifest| check_watermark(core, &manifest).is_err())
+        manifest.is_some_and(|manifest| check_watermark(collection, &manifest).is_err())
     })
 }
 
@@ -313,7 +337,7 @@ fn is_behind_tables(env: &Environment, core: &Core) -> bool {
 /// index was dropped and before its tables were removed.
 fn without_dropped(
     env: &Environment,
-    core: &Core,
+    collection: &OpenCollection,
     descriptor: &Descriptor,
     mut manifest: Manifest,
 ) -> Result<Manifest> {
@@ -324,20 +348,20 @@ fn without_dropped(
             || descriptor.indexes.iter().any(|index| index.id == tables.id && index.is_live())
     });
     if manifest.indexes.len() < before && !env.read_only {
-        core.store_manifest(env, &manifest)?;
+        collection.store_manifest(env, &manifest)?;
     }
     Ok(manifest)
 }
 
 fn load_indexes(
     env: &Environment,
-    core: &Core,
+    collection: &OpenCollection,
     descriptor: &Descriptor,
     manifest: &Manifest,
 ) -> Result<()> {
     let mut indexes = Vec::new();
     for wanted in descriptor.indexes.iter().filter(|index| index.is_live()) {
-        let index = Index::new(env, core, wanted)?;
+        let index = Index::new(env, collection, wanted)?;
         let stored = manifest.index(wanted.id);
         let tables = TableSet::open(&index.files, &env.cache, &stored.tables)?;
         index.tables.store(Arc::new(tables.with_memtable(Arc::new(MemTable::new()))));
@@ -345,7 +369,7 @@ fn load_indexes(
         index.outdated.store(is_outdated(wanted, manifest), Ordering::Release);
         indexes.push(Arc::new(index));
     }
-    core.indexes.store(Arc::new(indexes));
+    collection.indexes.store(Arc::new(indexes));
     Ok(())
 }
 
@@ -353,13 +377,13 @@ fn load_indexes(
 /// records. If `is_tolerant` is set, leaves out what is damaged: the entries of a damaged document in the indexes,
 /// which are marked as damaged, and damaged keys.
 fn rebuild_memtables(
-    core: &Core,
+    collection: &OpenCollection,
     removed_seq: u64,
     memtable: &MemTable,
     watermark_seq: u64,
     is_tolerant: bool,
 ) -> Result<u64> {
-    let indexes: Vec<(Arc<Index>, Arc<MemTable>, u64)> = core
+    let indexes: Vec<(Arc<Index>, Arc<MemTable>, u64)> = collection
         .indexes
         .load()
         .iter()
@@ -367,26 +391,30 @@ fn rebuild_memtables(
         .collect();
     let mut counted = 0;
     let mut entries = Vec::new();
-    let mut leaves = core.ledger.iter(watermark_seq, !indexes.is_empty());
+    let mut leaves = collection.ledger.iter(watermark_seq, !indexes.is_empty());
     while let Some(leaf) = leaves.next() {
         let leaf = match leaf {
             Err(error) if is_tolerant && error.code() == Code::Corrupt => {
                 let damaged = leaves.skip_damage()?;
                 indexes.iter().for_each(|(index, ..)| index.damaged.store(true, Ordering::Release));
                 // If only the document is damaged, the key is known.
-                match core.ledger.read_leaf(damaged.start) {
+                match collection.ledger.read_leaf(damaged.start) {
                     Ok(Some(leaf)) => leaf,
                     _ => {
-                        core.lose_keys(error);
+                        collection.lose_keys(error);
                         continue;
                     }
                 }
             }
             leaf => leaf?,
         };
-        core.load_leaf(&leaf, removed_seq)?;
+        collection.load_leaf(&leaf, removed_seq)?;
         if let (LeafKind::Record, Some(key)) = (leaf.kind, &leaf.key) {
-            entries.push((key.clone(), core.rank(leaf.revision.unwrap_or(1), leaf.seq), leaf.seq));
+            entries.push((
+                key.clone(),
+                collection.rank(leaf.revision.unwrap_or(1), leaf.seq),
+                leaf.seq,
+            ));
             counted += 1;
         }
         if entries.len() == REBUILT_AT_ONCE {
@@ -401,31 +429,31 @@ fn rebuild_memtables(
 }
 
 /// Cuts the ledger at its durable end. Returns the entries of the collection's folder.
-fn cut(env: &Environment, core: &Core) -> Result<Vec<DirEntry>> {
-    let entries = match env.host.vfs.list(&core.dir) {
+fn cut(env: &Environment, collection: &OpenCollection) -> Result<Vec<DirEntry>> {
+    let entries = match env.host.vfs.list(&collection.dir) {
         Ok(entries) => entries,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-            return match core.ledger.position().end_seq {
+            return match collection.ledger.position().end_seq {
                 0 => Ok(Vec::new()),
-                _ => Err(Error::corrupt(&core.dir, 0, "the collection's folder is missing")),
+                _ => Err(Error::corrupt(&collection.dir, 0, "the collection's folder is missing")),
             };
         }
-        Err(error) => return Err(Error::storage("list", &core.dir, error)),
+        Err(error) => return Err(Error::storage("list", &collection.dir, error)),
     };
-    core.folder_made.store(true, Ordering::Relaxed);
+    collection.folder_made.store(true, Ordering::Relaxed);
     if entries.iter().any(|entry| entry.is_dir && entry.name == columns::FOLDER) {
-        core.columns.note_folder();
+        collection.columns.note_folder();
     }
-    core.ledger.cut_listed(&entries, env.is_untouched)?;
+    collection.ledger.cut_listed(&entries, env.is_untouched)?;
     Ok(entries)
 }
 
 /// For a read-only database: reads blocks after the restart point, which another process has appended.
-fn extend(env: &Environment, core: &Core) -> Result<()> {
+fn extend(env: &Environment, collection: &OpenCollection) -> Result<()> {
     if env.beside_writer {
-        core.ledger.extend_from_disk()?;
-        let position = core.ledger.position();
-        let mut progress = core.progress.lock();
+        collection.ledger.extend_from_disk()?;
+        let position = collection.ledger.position();
+        let mut progress = collection.progress.lock();
         progress.next_seq = position.end_seq;
         progress.unsealed_first = position.end_seq;
         progress.keys = position.keys;
@@ -439,29 +467,33 @@ fn extend(env: &Environment, core: &Core) -> Result<()> {
 /// the manifest. `entries` are those of the folder, or none if the database is read-only.
 fn remove_orphans(
     env: &Environment,
-    core: &Core,
+    collection: &OpenCollection,
     manifest: &Manifest,
     entries: &[DirEntry],
 ) -> Result<()> {
     let live = manifest.tables.iter().map(|meta| meta.number).collect();
-    core.files.remove_unlisted(&live, entries)?;
+    collection.files.remove_unlisted(&live, entries)?;
     match entries.iter().any(|entry| entry.is_dir && entry.name == "indexes") {
-        true => remove_index_orphans(env, core, manifest),
+        true => remove_index_orphans(env, collection, manifest),
         false => Ok(()),
     }
 }
 
 /// Removes index files that are not in the manifest, including those of dropped indexes.
-fn remove_index_orphans(env: &Environment, core: &Core, manifest: &Manifest) -> Result<()> {
-    let dir = core.dir.join("indexes");
+fn remove_index_orphans(
+    env: &Environment,
+    collection: &OpenCollection,
+    manifest: &Manifest,
+) -> Result<()> {
+    let dir = collection.dir.join("indexes");
     let entries = env.host.vfs.list(&dir).during("list", &dir)?;
-    core.index_folder_made.store(true, Ordering::Relaxed);
+    collection.index_folder_made.store(true, Ordering::Relaxed);
     let tables = manifest.indexes.iter().flat_map(|index| &index.tables);
     let live: BTreeSet<u32> = tables.map(|meta| meta.number).collect();
     let mut unlisted = entries.iter().map(|entry| dir.join(&entry.name)).peekable();
     if unlisted.peek().is_some() {
         // The rename that put this manifest in place may not be durable yet.
-        env.host.vfs.sync_dir(&core.dir).during("sync folder", &core.dir)?;
+        env.host.vfs.sync_dir(&collection.dir).during("sync folder", &collection.dir)?;
     }
     for path in unlisted {
         if TableFiles::index_number(&path).is_none_or(|number| live.contains(&number)) {

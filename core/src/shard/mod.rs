@@ -55,7 +55,6 @@ pub mod collections;
 pub mod columns;
 pub mod commit;
 pub mod context;
-pub mod core;
 pub(crate) mod derived;
 pub mod environment;
 pub mod erasure;
@@ -63,6 +62,7 @@ pub mod incarnation;
 pub mod index;
 pub mod load;
 pub mod maps;
+pub mod open_collection;
 mod opening;
 pub mod operations;
 pub mod pending;
@@ -92,12 +92,12 @@ use crate::shard::background::table_workers::TableWorkers;
 use crate::shard::collections::Collections;
 use crate::shard::commit::committer::{Committer, Work};
 use crate::shard::context::Context;
-use crate::shard::core::Core;
 use crate::shard::environment::Environment;
 use crate::shard::erasure::expiry::Expiring;
 use crate::shard::erasure::log::LogCleaner;
 use crate::shard::erasure::purge::Purges;
 use crate::shard::erasure::removal::Removals;
+use crate::shard::open_collection::OpenCollection;
 use crate::shard::opening::Opening;
 use crate::shard::repair::heal::Heals;
 use crate::shard::replica::epoch::{Epoch, OwnEpoch, Permit};
@@ -324,10 +324,10 @@ impl Shard {
     }
 
     /// Returns a collection by id. Fails with `collection_not_found` if it does not exist.
-    pub fn core(&self, id: CollectionId) -> Result<Arc<Core>> {
+    pub fn collection(&self, id: CollectionId) -> Result<Arc<OpenCollection>> {
         let state = self.snapshot();
         let view = state.collections.get(&id);
-        view.map(|view| view.core.clone())
+        view.map(|view| view.collection.clone())
             .ok_or_else(|| Error::new(Code::CollectionNotFound, format!("no collection {id}")))
     }
 
@@ -342,7 +342,7 @@ impl Shard {
         // After a failure, the memtable may contain a part of an entry.
         self.env.check_healthy()?;
         if let Some(view) = commit_state.state.collections.get(&id) {
-            view.core.rotate_wanted.store(true, Ordering::Relaxed);
+            view.collection.rotate_wanted.store(true, Ordering::Relaxed);
         }
         self.rotate_group(&mut commit_state, &[id])
     }
@@ -381,8 +381,8 @@ impl Shard {
             && self.removals.is_idle()
             && !self.env.pool.damages().has_new()
             && self.snapshot().collections.values().all(|view| {
-                view.core.flushing.lock().units.is_empty()
-                    && view.core.table_work.lock().busy.is_empty()
+                view.collection.flushing.lock().units.is_empty()
+                    && view.collection.table_work.lock().busy.is_empty()
             })
     }
 }

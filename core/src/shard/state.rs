@@ -15,7 +15,7 @@ use crate::error::{Code, Error, Reason, Result};
 use crate::host::sync::atomic::Ordering;
 use crate::shard::collections::Collections;
 use crate::shard::commit::requests::Requests;
-use crate::shard::core::Core;
+use crate::shard::open_collection::OpenCollection;
 use crate::shard::placement::directory::Directory;
 use crate::shard::replica::epoch::Epoch;
 use crate::shard::replica::light::Light;
@@ -27,7 +27,7 @@ use crate::sorting::ColdSort;
 #[derive(Clone, Debug, blockdb_derive::ThreadSafe)]
 pub struct View {
     /// State at run time, shared by all views of the collection.
-    pub core: Arc<Core>,
+    pub collection: Arc<OpenCollection>,
     /// The descriptor as of this entry.
     pub descriptor: Arc<Descriptor>,
     /// The last checkpoint that was signed or is about to be signed.
@@ -80,8 +80,8 @@ impl View {
     /// records may be deleted at any time.
     #[inline]
     pub fn check_live(&self) -> Result<()> {
-        match self.core.dropped.load(Ordering::Acquire) {
-            true if self.core.has_moved() => Err(elsewhere(&self.descriptor.name)),
+        match self.collection.dropped.load(Ordering::Acquire) {
+            true if self.collection.has_moved() => Err(elsewhere(&self.descriptor.name)),
             true => Err(collection_not_found(&self.descriptor.name)),
             false => Ok(()),
         }
@@ -122,12 +122,15 @@ impl ShardState {
         view.ok_or_else(|| self.missing(name))
     }
 
-    /// Returns the view of the collection of `core`, whose name is `name`. Fails if it is not live. It also fails if the
-    /// collection has moved away and come back, because `core` then lacks its newest records.
+    /// Returns the view of the collection of `collection`, whose name is `name`. Fails if it is not live. It also fails if the
+    /// collection has moved away and come back, because `collection` then lacks its newest records.
     #[inline]
-    pub fn view_of(&self, core: &Core, name: &str) -> Result<&View> {
-        let view = self.live(core.id).filter(|view| std::ptr::eq(&*view.core, core));
-        view.ok_or_else(|| if core.has_moved() { elsewhere(name) } else { self.missing(name) })
+    pub fn view_of(&self, collection: &OpenCollection, name: &str) -> Result<&View> {
+        let view =
+            self.live(collection.id).filter(|view| std::ptr::eq(&*view.collection, collection));
+        view.ok_or_else(
+            || if collection.has_moved() { elsewhere(name) } else { self.missing(name) },
+        )
     }
 
     /// Returns the error for a name without a live collection: `not_leader` if another group may have one, so that the request
@@ -152,15 +155,18 @@ impl ShardState {
     /// Returns the last index up to which all records are in the ledgers. Only the sealer may rely on it, because only the
     /// sealer moves records to the ledgers.
     pub(super) fn covered(&self) -> u64 {
-        let first_pending =
-            self.collections.values().filter_map(|view| view.core.pending.first_index()).min();
+        let first_pending = self
+            .collections
+            .values()
+            .filter_map(|view| view.collection.pending.first_index())
+            .min();
         first_pending.map_or(self.applied, |index| (index - 1).min(self.applied))
     }
 
     /// Returns the collections that have records in no block.
     pub(super) fn unsealed(&self) -> Vec<CollectionId> {
         let pending = self.collections.iter().filter(|(_, view)| {
-            let progress = view.core.progress.lock();
+            let progress = view.collection.progress.lock();
             progress.next_seq > progress.unsealed_first
         });
         let mut ids: Vec<CollectionId> = pending.map(|(id, _)| *id).collect();
@@ -175,7 +181,7 @@ impl ShardState {
 
     /// Returns the collection whose folder contains `file`.
     pub(super) fn owner_of(&self, file: &Path) -> Option<&View> {
-        self.collections.values().find(|view| file.starts_with(&view.core.dir))
+        self.collections.values().find(|view| file.starts_with(&view.collection.dir))
     }
 
     /// Whether `file` belongs to a collection that was purged or has moved away. Such a file can be deleted while it is

@@ -8,8 +8,8 @@ use crate::host::suspension;
 use crate::host::sync::RwLockReadGuard;
 use crate::ledger::Slot;
 use crate::shard::Shard;
-use crate::shard::core::{Core, Gate};
 use crate::shard::index::Index;
+use crate::shard::open_collection::{Gate, OpenCollection};
 use crate::transaction::locks::{Deadline, LockManager, Mode, Owner, Wanted, lock_of};
 use crate::transaction::prepare::{Item, Ready};
 
@@ -48,7 +48,7 @@ struct Suspended {
 /// Parameters of acquiring the locks for a write into one collection.
 pub(super) struct Admission<'a> {
     pub shard: &'a Shard,
-    pub core: &'a Core,
+    pub collection: &'a OpenCollection,
     /// The collection's name.
     pub name: &'a str,
     /// Whether the write may replace a document, as a put does.
@@ -91,7 +91,7 @@ impl<'a> Admission<'a> {
                 }
                 Ok(None) => {
                     owner.restart();
-                    *ready = Ready::of(self.shard, self.core, items, ready.writers.clone());
+                    *ready = Ready::of(self.shard, self.collection, items, ready.writers.clone());
                 }
                 Err(error) if error.code() == Code::Deadlock && admissions < ADMISSIONS_MAX => {
                     admissions += 1;
@@ -108,7 +108,7 @@ impl<'a> Admission<'a> {
     /// Describes the lock that timed out, using only keys and values of the caller's own document,
     /// so that no other client's data leaks.
     fn told(&self, wanted: &Wanted, items: &[Item], ready: &Ready) -> String {
-        let (name, id) = (self.name, self.core.id);
+        let (name, id) = (self.name, self.collection.id);
         let key = match wanted {
             Wanted::Lock(lock) => {
                 let item = items.iter().find(|item| lock_of(id, item.key.as_bytes()) == *lock);
@@ -132,7 +132,7 @@ impl<'a> Admission<'a> {
     /// The unique index that a lock on one of its values belongs to.
     fn unique_index<'r>(&self, wanted: &Wanted, ready: &'r Ready) -> Option<&'r Index> {
         let Wanted::Lock(lock) = wanted else { return None };
-        let values = ready.values(self.core).find(|(_, value)| value == lock);
+        let values = ready.values(self.collection).find(|(_, value)| value == lock);
         values.map(|(index, _)| index)
     }
 
@@ -147,17 +147,17 @@ impl<'a> Admission<'a> {
         ready: &Ready,
         deadline: Deadline,
     ) -> Result<Option<(RwLockReadGuard<'a, ()>, usize)>> {
-        let core = self.core;
-        let locks = ready.locks(core, items);
+        let collection = self.collection;
+        let locks = ready.locks(collection, items);
         let wanted = locks.len();
         owner.lock_all(locks, Mode::Exclusive, deadline)?;
         let mut replaced: Option<Vec<(&[u8], Document)>> = (!self.replaces).then(Vec::new);
         loop {
-            let gate = core.gate.read();
-            if !ready.model.is_current(core) {
+            let gate = collection.gate.read();
+            if !ready.model.is_current(collection) {
                 return Ok(None);
             }
-            if !owner.may_be_covered(core.id) {
+            if !owner.may_be_covered(collection.id) {
                 return Ok(Some((gate, wanted)));
             }
             let accepted = items.iter().zip(&ready.items).filter(|(_, prepared)| prepared.is_ok());
@@ -170,7 +170,7 @@ impl<'a> Admission<'a> {
             };
             let entering = accepted.iter().map(|item| (item.key.as_bytes(), &item.document));
             let leaving = replaced.iter().map(|(key, document)| (*key, document));
-            match owner.check_writes(core.id, entering.chain(leaving)) {
+            match owner.check_writes(collection.id, entering.chain(leaving)) {
                 Ok(()) => return Ok(Some((gate, wanted))),
                 Err(blocked) => {
                     drop(gate);
@@ -183,12 +183,12 @@ impl<'a> Admission<'a> {
     /// Reads the committed documents that `items` replace, with their keys.
     fn replaced<'i>(&self, items: &[&'i Item]) -> Result<Vec<(&'i [u8], Document)>> {
         let state = self.shard.snapshot();
-        let view = state.live(self.core.id);
+        let view = state.live(self.collection.id);
         let mut replaced = Vec::new();
-        let (Some(view), core) = (view, self.core) else { return Ok(replaced) };
+        let (Some(view), collection) = (view, self.collection) else { return Ok(replaced) };
         for key in items.iter().map(|item| item.key.as_bytes()) {
-            let Some(hit) = core.newest(key, view.end_seq)? else { continue };
-            if let Slot::Live { body, .. } = core.read(hit.seq)?.slot {
+            let Some(hit) = collection.newest(key, view.end_seq)? else { continue };
+            if let Slot::Live { body, .. } = collection.read(hit.seq)?.slot {
                 replaced.push((key, Document::from_trusted(body)));
             }
         }

@@ -20,11 +20,11 @@ impl Session {
     pub fn check_branch(&self) -> Result<()> {
         self.run(|inner| {
             inner.parts.retain_written();
-            let cores = inner.parts.cores();
-            let _gates = self.pass_all(inner, &cores).map_err(moved)?;
+            let collections = inner.parts.collections();
+            let _gates = self.pass_all(inner, &collections).map_err(moved)?;
             for part in inner.parts.iter() {
                 let replaced = self.replaced(part)?;
-                inner.owner.hold_writes(part.core.id, part.writes_and(&replaced));
+                inner.owner.hold_writes(part.collection.id, part.writes_and(&replaced));
             }
             Ok(())
         })
@@ -79,8 +79,8 @@ impl Session {
         request: Option<Mark>,
         log: impl FnOnce(Proposal, Owner) -> Result<Committed>,
     ) -> Result<Commit> {
-        let cores = inner.parts.cores();
-        let _gates: Vec<_> = cores.iter().map(|core| core.gate.read()).collect();
+        let collections = inner.parts.collections();
+        let _gates: Vec<_> = collections.iter().map(|collection| collection.gate.read()).collect();
         // Other groups may have released what the transaction has read, so it cannot take further locks.
         if !self.is_current(inner).map_err(moved)? {
             let detail = "the schema or indexes of a collection changed during the commit";

@@ -1,7 +1,7 @@
 //! Commits a transaction as one log entry with all its records, from any number of collections.
 //!
 //! The locks of all keys are already held. The commit then does three things:
-//! - It acquires the locks of its collections (`Core::gate`, shared) in ascending order of their
+//! - It acquires the locks of its collections (`OpenCollection::gate`, shared) in ascending order of their
 //!   ids, so that no administrative operation can run in between.
 //! - It checks that schema and indexes are still those that the documents were checked against.
 //! - It checks that no other transaction has read a range or filter that the writes would change.
@@ -20,7 +20,7 @@ use crate::shard::commit::committer::{Committed, Work};
 use crate::shard::commit::entry::{BatchBuilder, Proposal};
 use crate::shard::commit::requests::Mark;
 use crate::shard::commit::throttle::throttle;
-use crate::shard::core::Core;
+use crate::shard::open_collection::OpenCollection;
 use crate::shard::sessions::Ending;
 use crate::shard::state::collection_not_found;
 use crate::transaction::expect::no_revisions;
@@ -124,8 +124,8 @@ impl Session {
             self.check_places(inner, &self.shard.current())?;
             return Ok(Commit::default());
         }
-        let cores = inner.parts.cores();
-        let gates = self.pass_all(inner, &cores).map_err(moved)?;
+        let collections = inner.parts.collections();
+        let gates = self.pass_all(inner, &collections).map_err(moved)?;
         suspension::check_wanted()?;
         let proposal = self.encode(inner).named(request);
         let committed = self.shard.commit(Work::Write(proposal)).map_err(moved)?;
@@ -133,19 +133,19 @@ impl Session {
         Ok(Commit::of(inner, committed))
     }
 
-    /// Returns the gates of the collections `cores` when nothing is in the way of the writes any more.
+    /// Returns the gates of the collections `collections` when nothing is in the way of the writes any more.
     pub(super) fn pass_all<'c>(
         &self,
         inner: &mut Inner,
-        cores: &'c [Arc<Core>],
+        collections: &'c [Arc<OpenCollection>],
     ) -> Result<Vec<RwLockReadGuard<'c, ()>>> {
         let bytes = || {
             let writes = inner.parts.iter().flat_map(|part| &part.writes);
             writes.map(|staged| staged.item.document.as_bytes().len() as u64).sum()
         };
-        throttle(&self.shard, cores.iter().map(|core| &**core), bytes)?;
+        throttle(&self.shard, collections.iter().map(|collection| &**collection), bytes)?;
         loop {
-            match self.pass(inner, cores)? {
+            match self.pass(inner, collections)? {
                 Passed::Yes(gates) => return Ok(gates),
                 // This cannot run again from its beginning.
                 Passed::Outdated => suspension::blocking(|| self.renew(inner))?,
@@ -159,11 +159,11 @@ impl Session {
         let state = self.shard.snapshot();
         self.check_places(inner, &state)?;
         for part in inner.parts.iter() {
-            let view = state.view_of(&part.core, &part.name)?;
+            let view = state.view_of(&part.collection, &part.name)?;
             if !view.descriptor.settings.revisions && part.has_further_revisions() {
                 return Err(no_revisions(&part.name));
             }
-            if !part.model.is_current(&part.core) {
+            if !part.model.is_current(&part.collection) {
                 return Ok(false);
             }
         }
@@ -182,26 +182,33 @@ impl Session {
 
     /// Acquires all gates. Waits for transactions that have read a range or filter the writes would
     /// change.
-    fn pass<'c>(&self, inner: &mut Inner, cores: &'c [Arc<Core>]) -> Result<Passed<'c>> {
+    fn pass<'c>(
+        &self,
+        inner: &mut Inner,
+        collections: &'c [Arc<OpenCollection>],
+    ) -> Result<Passed<'c>> {
         let deadline = self.wait_until();
         let mut replaced = BTreeMap::new();
         loop {
-            let gates: Vec<_> = cores.iter().map(|core| core.gate.read()).collect();
+            let gates: Vec<_> =
+                collections.iter().map(|collection| collection.gate.read()).collect();
             if !self.is_current(inner)? {
                 return Ok(Passed::Outdated);
             }
             let covered =
-                inner.parts.iter().filter(|part| inner.owner.may_be_covered(part.core.id));
+                inner.parts.iter().filter(|part| inner.owner.may_be_covered(part.collection.id));
             let covered: Vec<&Part> = covered.collect();
-            if let Some(part) = covered.iter().find(|part| !replaced.contains_key(&part.core.id)) {
+            if let Some(part) =
+                covered.iter().find(|part| !replaced.contains_key(&part.collection.id))
+            {
                 // They can be archived. The locks of their keys keep them the newest ones.
                 drop(gates);
-                replaced.insert(part.core.id, self.replaced(part)?);
+                replaced.insert(part.collection.id, self.replaced(part)?);
                 continue;
             }
             let blocked = covered.iter().find_map(|part| {
-                let writes = part.writes_and(&replaced[&part.core.id]);
-                let checked = inner.owner.check_writes(part.core.id, writes.iter().copied());
+                let writes = part.writes_and(&replaced[&part.collection.id]);
+                let checked = inner.owner.check_writes(part.collection.id, writes.iter().copied());
                 checked.err().map(|blocked| (&part.name, blocked))
             });
             let Some((name, blocked)) = blocked else { return Ok(Passed::Yes(gates)) };
@@ -218,7 +225,7 @@ impl Session {
         let mut replaced = Vec::new();
         for staged in &part.writes {
             let Some(seq) = staged.prev_seq else { continue };
-            if let Slot::Live { body, .. } = part.core.read(seq)?.slot {
+            if let Slot::Live { body, .. } = part.collection.read(seq)?.slot {
                 replaced.push((staged.item.key.as_bytes(), Document::from_trusted(body)));
             }
         }
@@ -228,17 +235,17 @@ impl Session {
     /// Checks the writes again after the schema or the indexes of a collection were changed. A
     /// write that fails now is reported as a conflict with that change.
     fn renew(&self, inner: &mut Inner) -> Result<()> {
-        let ids: Vec<_> = inner.parts.iter().map(|part| part.core.id).collect();
+        let ids: Vec<_> = inner.parts.iter().map(|part| part.collection.id).collect();
         for id in ids {
             let part = inner.parts.entered_mut(id);
-            if part.model.is_current(&part.core) {
+            if part.model.is_current(&part.collection) {
                 continue;
             }
             // Prepare all writes for the current schema and indexes.
-            let model = Model::of(&part.core);
+            let model = Model::of(&part.collection);
             let anew = |(item, salt): (&Item, [u8; 16])| {
                 let mut item = item.clone();
-                prepare(&part.core, &model, &mut item, self.actor.as_deref(), salt)
+                prepare(&part.collection, &model, &mut item, self.actor.as_deref(), salt)
                     .map(|prepared| (item, prepared))
             };
             let writes = part.writes.iter().map(|one| (&one.item, one.prepared.salt));
@@ -246,10 +253,10 @@ impl Session {
                 .map(anew)
                 .collect::<Result<_>>()
                 .map_err(|error| changed(&part.name, error))?;
-            let (core, name) = (part.core.clone(), part.name.clone());
+            let (collection, name) = (part.collection.clone(), part.name.clone());
             part.adopt(model, renewed);
             let view = self.view(&name)?;
-            if view.core.id != core.id {
+            if view.collection.id != collection.id {
                 return Err(collection_not_found(&name));
             }
             // Lock and check the unique values of the newest writes, which may have changed.

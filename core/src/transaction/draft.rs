@@ -16,7 +16,7 @@ use crate::proof::LeafKind;
 use crate::shard::Shard;
 use crate::shard::commit::entry::{Actor, BatchBuilder, NewRecord, Proposal};
 use crate::shard::commit::throttle::throttle;
-use crate::shard::core::Core;
+use crate::shard::open_collection::OpenCollection;
 use crate::shard::replica::epoch::Permit;
 use crate::shard::state::View;
 use crate::transaction::admission::Admitted;
@@ -32,7 +32,7 @@ const RESERVED_BYTES_MAX: usize = 1 << 20;
 /// A batch whose items are added one by one.
 pub struct Draft<'a> {
     shard: &'a Shard,
-    core: &'a Core,
+    collection: &'a OpenCollection,
     /// The authenticated principal.
     actor: Actor,
     model: Model,
@@ -45,10 +45,15 @@ pub struct Draft<'a> {
 
 impl<'a> Draft<'a> {
     /// Begins a batch of about `records` records.
-    pub fn new(shard: &'a Shard, core: &'a Core, actor: Actor, records: usize) -> Self {
-        let model = Model::of(core);
-        let encoded = model.is_empty().then(|| Encoded::new(core, &actor, records));
-        Draft { shard, core, actor, model, items: Vec::new(), encoded, salts: Vec::new() }
+    pub fn new(
+        shard: &'a Shard,
+        collection: &'a OpenCollection,
+        actor: Actor,
+        records: usize,
+    ) -> Self {
+        let model = Model::of(collection);
+        let encoded = model.is_empty().then(|| Encoded::new(collection, &actor, records));
+        Draft { shard, collection, actor, model, items: Vec::new(), encoded, salts: Vec::new() }
     }
 
     /// Adds an item.
@@ -59,7 +64,7 @@ impl<'a> Draft<'a> {
             self.shard.env.host.random.fill(self.salts.as_flattened_mut());
         }
         let salt = self.salts.pop().expect("salts were just drawn");
-        encoded.add(self.core.id, &item, salt);
+        encoded.add(self.collection.id, &item, salt);
     }
 
     /// Removes all items. Do not add others afterwards.
@@ -76,7 +81,7 @@ impl<'a> Draft<'a> {
                 encoded.batch.shrink();
                 Ready { model: self.model, items: Vec::new(), writers }
             }
-            None => Ready::of(self.shard, self.core, &mut self.items, writers),
+            None => Ready::of(self.shard, self.collection, &mut self.items, writers),
         };
         PreparedBatch { items: self.items, ready, encoded: self.encoded, actor: self.actor }
     }
@@ -95,10 +100,10 @@ pub(super) struct Encoded {
 }
 
 impl Encoded {
-    fn new(core: &Core, actor: &Actor, records: usize) -> Self {
+    fn new(collection: &OpenCollection, actor: &Actor, records: usize) -> Self {
         // The permit is obtained when the batch is checked.
         let mut batch = BatchBuilder::new(Permit::to_read(), None).by(actor.clone());
-        batch.part_of(core);
+        batch.part_of(collection);
         Encoded { batch, locks: Vec::with_capacity(records), smallest: Vec::new(), records }
     }
 
@@ -136,7 +141,7 @@ impl Encoded {
 
     /// Whether the collection contains one of the keys.
     fn has_stored_key(&self, view: &View) -> Result<bool> {
-        let tables = view.core.tables.load();
+        let tables = view.collection.tables.load();
         // Keys often grow, and then the smallest one is enough. The batch was encoded by another
         // thread, so reading all keys would take a cache miss for each.
         let is_less = |stored: &[u8]| stored < &self.smallest[..];
@@ -147,7 +152,7 @@ impl Encoded {
         let keys: Vec<&[u8]> = self.batch.contents().map(|(key, _)| key).collect();
         let stored = tables.may_contain_each(&keys)?;
         for (key, _) in keys.iter().zip(stored).filter(|(_, stored)| *stored) {
-            if view.core.newest(key, view.end_seq)?.is_some() {
+            if view.collection.newest(key, view.end_seq)?.is_some() {
                 return Ok(true);
             }
         }
@@ -181,12 +186,12 @@ pub(super) fn admit<'v>(
     locks: &LockManager,
     view: &'v View,
 ) -> Result<Option<(Permit, Admitted<'v>)>> {
-    let core = &view.core;
+    let collection = &view.collection;
     if batches.iter().any(|(batch, _)| batch.count() > BATCH_RECORDS_MAX) {
         return Ok(None);
     }
     let bytes = || batches.iter().map(|(batch, _)| batch.bytes() as u64).sum();
-    throttle(shard, std::iter::once(&**core), bytes)?;
+    throttle(shard, std::iter::once(&**collection), bytes)?;
     // The permit must be taken before the state is read (`shard/replica/epoch.rs`).
     let permit = shard.permit()?;
     let count: usize = batches.iter().map(|(batch, _)| batch.count()).sum();
@@ -196,13 +201,13 @@ pub(super) fn admit<'v>(
     if owner.lock_all(wanted, Mode::Exclusive, locks.deadline_in_ms(0)).is_err() {
         return Ok(None);
     }
-    let gate = core.gate.read();
-    let is_usual = batches.iter().all(|(_, model)| model.is_current(core))
-        && !owner.may_be_covered(core.id)
+    let gate = collection.gate.read();
+    let is_usual = batches.iter().all(|(_, model)| model.is_current(collection))
+        && !owner.may_be_covered(collection.id)
         && owner.held_count() == count;
     // The locks are held from here on, so the state of these keys cannot change.
     let state = shard.snapshot();
-    let newest = state.view_of(core, &view.descriptor.name)?;
+    let newest = state.view_of(collection, &view.descriptor.name)?;
     if !is_usual {
         return Ok(None);
     }

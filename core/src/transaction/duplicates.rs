@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use crate::error::{Error, Reason, Result};
 use crate::ledger::Slot;
-use crate::shard::core::Core;
 use crate::shard::index::{Index, RecordKeys};
+use crate::shard::open_collection::OpenCollection;
 use crate::shard::state::View;
 use crate::table::Hit;
 use crate::transaction::expect::Expect;
@@ -29,12 +29,12 @@ pub(super) struct Accepted<'a> {
 
 impl<'a> Accepted<'a> {
     /// Begins to check `items`, whose keys are locked.
-    pub fn new(core: &Core, items: &[Item], distinct: bool) -> Result<Self> {
+    pub fn new(collection: &OpenCollection, items: &[Item], distinct: bool) -> Result<Self> {
         let stored = match items.len() < LOOKUP_ITEMS_MIN {
             true => Vec::new(),
             false => {
                 let keys: Vec<&[u8]> = items.iter().map(|item| item.key.as_bytes()).collect();
-                core.tables.load().may_contain_each(&keys)?
+                collection.tables.load().may_contain_each(&keys)?
             }
         };
         Ok(Accepted { stored, distinct, ..Accepted::default() })
@@ -54,10 +54,10 @@ impl<'a> Accepted<'a> {
         self.check_key(item)?;
         let newest = match self.stored.get(place) {
             Some(false) => None,
-            _ => view.core.newest(item.key.as_bytes(), view.end_seq)?,
+            _ => view.collection.newest(item.key.as_bytes(), view.end_seq)?,
         };
         let revision = newest.as_ref().map_or(0, |hit| hit.rank);
-        expect.check(&view.core, item, revision, newest.as_ref())?;
+        expect.check(&view.collection, item, revision, newest.as_ref())?;
         self.check_unique(view, indexes, item, keys)?;
         self.note(item, indexes, keys);
         Ok(newest)
@@ -95,9 +95,10 @@ impl<'a> Accepted<'a> {
                         return Err(not_unique(index, item, other));
                     }
                     let own = item.key.as_bytes();
-                    let found = index.conflict(&view.core, key, own, revisions, view.end_seq)?;
+                    let found =
+                        index.conflict(&view.collection, key, own, revisions, view.end_seq)?;
                     if let Some(seq) = found {
-                        return Err(not_unique(index, item, &view.core.key_at(seq)?));
+                        return Err(not_unique(index, item, &view.collection.key_at(seq)?));
                     }
                 }
             }
@@ -146,8 +147,8 @@ fn repeated_key(first: &Item, item: &Item) -> Error {
 }
 
 /// Builds the `duplicate_key` error for an item whose key exists already, in the record at `hit`.
-pub(super) fn duplicate(core: &Core, hit: &Hit, item: &Item) -> Result<Error> {
-    let identical = match core.read(hit.seq)?.slot {
+pub(super) fn duplicate(collection: &OpenCollection, hit: &Hit, item: &Item) -> Result<Error> {
+    let identical = match collection.read(hit.seq)?.slot {
         Slot::Live { body, .. } => body == item.document.as_bytes(),
         Slot::Erased(_) => {
             let detail = format!(

@@ -15,8 +15,8 @@ use crate::shard::Shard;
 use crate::shard::commit::acts::add_own_leaf;
 use crate::shard::commit::committer::Work;
 use crate::shard::commit::entry::BatchBuilder;
-use crate::shard::core::Core;
 use crate::shard::erasure::retention::Retention;
+use crate::shard::open_collection::OpenCollection;
 use crate::shard::replica::level::Level;
 use crate::shard::state::View;
 use crate::table::Entry;
@@ -83,7 +83,7 @@ pub fn erase(
     caller: Caller,
 ) -> Result<LoggedErasure> {
     check_limit("the number of keys in an erasure", keys.len(), BATCH_RECORDS_MAX)?;
-    let core = &view.core;
+    let collection = &view.collection;
     // The permit must be taken before the state is read (`shard/replica/epoch.rs`).
     let permit = shard.permit()?;
     shard.check_all_read(Level::Archives, "an erasure")?;
@@ -92,12 +92,12 @@ pub fn erase(
     let look = || {
         // The locks are held, so the state of these keys cannot change.
         let state = shard.snapshot();
-        let view = state.view_of(core, &view.descriptor.name)?;
+        let view = state.view_of(collection, &view.descriptor.name)?;
         find(view, keys, chosen, &Retention::now(view, shard)?)
     };
     let (mut attempts, mut releases) = (1, 0);
     let (gate, found) = loop {
-        let gate = match enter(shard, core, &mut owner, keys, deadline) {
+        let gate = match enter(shard, collection, &mut owner, keys, deadline) {
             Err(error) if error.code() == Code::Deadlock && attempts < ATTEMPTS_MAX => {
                 attempts += 1;
                 owner.restart();
@@ -109,7 +109,7 @@ pub fn erase(
         // Writers must not wait for archived records.
         match found {
             Some(found) => break (gate, found),
-            None => match core.gate.released(gate, look) {
+            None => match collection.gate.released(gate, look) {
                 Some(found) => break found,
                 None => releases += 1,
             },
@@ -124,9 +124,9 @@ pub fn erase(
         return Ok(LoggedErasure { retained, ..LoggedErasure::default() });
     }
     let erasure = Erasure { reason: reason.to_owned(), ..found };
-    core.check_end()?;
+    collection.check_end()?;
     let mut batch = BatchBuilder::new(permit, None).by(caller.actor);
-    batch.part(core.id);
+    batch.part(collection.id);
     add_own_leaf(&shard.env, &mut batch, LeafKind::Erasure, &erasure.to_document()?);
     let committed = shard.commit(Work::Write(batch.finish().named(caller.request)))?;
     drop((gate, owner));
@@ -148,27 +148,27 @@ pub fn plan_erasure(
 /// Locks the keys, waits until no other transaction depends on their documents, and takes the collection lock.
 fn enter<'c>(
     shard: &Shard,
-    core: &'c Core,
+    collection: &'c OpenCollection,
     owner: &mut Owner,
     keys: &[&str],
     deadline: Deadline,
 ) -> Result<RwLockReadGuard<'c, ()>> {
-    let wanted = keys.iter().map(|key| lock_of(core.id, key.as_bytes())).collect();
+    let wanted = keys.iter().map(|key| lock_of(collection.id, key.as_bytes())).collect();
     owner.lock_all(wanted, Mode::Exclusive, deadline)?;
     let mut leaving: Option<Vec<(&str, Document)>> = None;
     loop {
-        let gate = core.gate.read();
-        if !owner.may_be_covered(core.id) {
+        let gate = collection.gate.read();
+        if !owner.may_be_covered(collection.id) {
             return Ok(gate);
         }
         let Some(leaving) = &leaving else {
             // They can be archived.
             drop(gate);
-            leaving = Some(documents(shard, core, keys)?);
+            leaving = Some(documents(shard, collection, keys)?);
             continue;
         };
         let leaving = leaving.iter().map(|(key, document)| (key.as_bytes(), document));
-        match owner.check_writes(core.id, leaving) {
+        match owner.check_writes(collection.id, leaving) {
             Ok(()) => return Ok(gate),
             Err(blocked) => {
                 drop(gate);
@@ -179,9 +179,13 @@ fn enter<'c>(
 }
 
 /// The newest documents of `keys`.
-fn documents<'k>(shard: &Shard, core: &Core, keys: &[&'k str]) -> Result<Vec<(&'k str, Document)>> {
+fn documents<'k>(
+    shard: &Shard,
+    collection: &OpenCollection,
+    keys: &[&'k str],
+) -> Result<Vec<(&'k str, Document)>> {
     let state = shard.snapshot();
-    let Some(view) = state.live(core.id) else { return Ok(Vec::new()) };
+    let Some(view) = state.live(collection.id) else { return Ok(Vec::new()) };
     let mut found = Vec::with_capacity(keys.len());
     for key in keys {
         if let Some(leaf) = view.get(key.as_bytes(), None)?
@@ -200,23 +204,23 @@ fn find(
     chosen: Chosen<'_>,
     retention: &Retention<'_>,
 ) -> Result<(Erasure, u64)> {
-    let (core, name) = (&view.core, &view.descriptor.name);
-    core.check_keys()?;
-    let erasures = core.erasures.load_full();
+    let (collection, name) = (&view.collection, &view.descriptor.name);
+    collection.check_keys()?;
+    let erasures = collection.erasures.load_full();
     let (mut erased, mut newest_erased, mut retained) = (Vec::new(), 0, 0);
     for key in keys.iter().collect::<BTreeSet<_>>() {
         let found = view.revisions(key.as_bytes())?;
         let newest = match (found.first(), chosen) {
             (Some(newest), _) => newest.seq,
             // Another call has erased the personal key since the caller has found it.
-            (None, Chosen::Matching(_)) if core.has_personal_keys => continue,
+            (None, Chosen::Matching(_)) if collection.has_personal_keys => continue,
             (None, _) => {
                 let detail = format!("collection {name:?} has no key {key:?}");
                 return Err(Error::new(Code::NotFound, detail));
             }
         };
         let seqs = match chosen {
-            Chosen::Matching(matches) if core.has_personal_keys => {
+            Chosen::Matching(matches) if collection.has_personal_keys => {
                 let (seqs, kept) = up_to_match(&found, matches, retention)?;
                 retained += kept;
                 newest_erased += u64::from(seqs.last() == Some(&newest));
@@ -226,7 +230,7 @@ fn find(
             Chosen::Matching(_) => found.iter().map(|entry| entry.seq).collect(),
             Chosen::Revisions(revisions) => revisions_of(key, name, &found, revisions)?,
         };
-        if core.has_personal_keys {
+        if collection.has_personal_keys {
             check_order(key, &found, &seqs)?;
         }
         for seq in seqs.into_iter().filter(|seq| !erasures.contains(*seq)) {

@@ -1,7 +1,7 @@
 //! What a write requires of its key: an insert needs a new key, and a put can name the revision that it follows.
 
 use crate::error::{Code, Error, Result};
-use crate::shard::core::Core;
+use crate::shard::open_collection::OpenCollection;
 use crate::shard::state::View;
 use crate::table::Hit;
 use crate::transaction::duplicates::duplicate;
@@ -32,13 +32,13 @@ impl Expect {
     /// the newest committed record of the key. The caller holds the lock of the key.
     pub(super) fn check(
         self,
-        core: &Core,
+        collection: &OpenCollection,
         item: &Item,
         revision: u64,
         stored: Option<&Hit>,
     ) -> Result<()> {
         match (self, stored) {
-            (Expect::New, Some(hit)) => Err(duplicate(core, hit, item)?),
+            (Expect::New, Some(hit)) => Err(duplicate(collection, hit, item)?),
             (Expect::Revision(Some(expected)), _) if expected != revision => {
                 Err(wrong_revision(&item.key, revision, expected))
             }

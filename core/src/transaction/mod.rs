@@ -4,7 +4,7 @@
 //!
 //! A single operation is an implicit transaction. It runs in these steps:
 //! 1. Lock its keys and their values in unique indexes.
-//! 2. Acquire the collection lock (`Core::gate`), shared.
+//! 2. Acquire the collection lock (`OpenCollection::gate`), shared.
 //! 3. Read the current state and check the write against it.
 //! 4. Hold both until the shard has logged and applied the proposal, so that the next writer of the
 //!    key sees the result.

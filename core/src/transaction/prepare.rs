@@ -8,8 +8,8 @@ use crate::error::{Error, Result};
 use crate::host::suspension;
 use crate::shard::Shard;
 use crate::shard::commit::entry::Actor;
-use crate::shard::core::{CompiledSchema, Core};
 use crate::shard::index::{self, Index, RecordKeys, record_keys};
+use crate::shard::open_collection::{CompiledSchema, OpenCollection};
 use crate::transaction::locks::lock_of;
 
 /// A document to insert, with its final key.
@@ -37,9 +37,9 @@ pub(super) struct Model {
 }
 
 impl Model {
-    /// Loads the current schema and indexes of `core`.
-    pub fn of(core: &Core) -> Self {
-        Model { schema: core.schema.load_full(), indexes: core.indexes.load_full() }
+    /// Loads the current schema and indexes of `collection`.
+    pub fn of(collection: &OpenCollection) -> Self {
+        Model { schema: collection.schema.load_full(), indexes: collection.indexes.load_full() }
     }
 
     /// Whether there is neither a schema nor an index.
@@ -52,14 +52,14 @@ impl Model {
         self.schema.as_ref().map_or(0, |schema| schema.version)
     }
 
-    /// Whether `core` still has this schema and these indexes.
-    pub fn is_current(&self, core: &Core) -> bool {
-        let same_schema = match (&self.schema, &*core.schema.load()) {
+    /// Whether `collection` still has this schema and these indexes.
+    pub fn is_current(&self, collection: &OpenCollection) -> bool {
+        let same_schema = match (&self.schema, &*collection.schema.load()) {
             (Some(mine), Some(current)) => Arc::ptr_eq(mine, current),
             (None, None) => true,
             _ => false,
         };
-        same_schema && Arc::ptr_eq(&self.indexes, &core.indexes.load())
+        same_schema && Arc::ptr_eq(&self.indexes, &collection.indexes.load())
     }
 }
 
@@ -98,28 +98,33 @@ pub(super) struct Ready {
 
 impl Ready {
     /// Prepares `items` and fills the schema's defaults into them.
-    pub fn of(shard: &Shard, core: &Core, items: &mut [Item], writers: Writers) -> Self {
-        let model = Model::of(core);
+    pub fn of(
+        shard: &Shard,
+        collection: &OpenCollection,
+        items: &mut [Item],
+        writers: Writers,
+    ) -> Self {
+        let model = Model::of(collection);
         let prepare = |(at, item)| {
             let mut salt = [0; 16];
             shard.env.host.random.fill(&mut salt);
-            prepare(core, &model, item, writers.of_item(at), salt)
+            prepare(collection, &model, item, writers.of_item(at), salt)
         };
         let items = items.iter_mut().enumerate().map(prepare).collect();
         Ready { model, items, writers }
     }
 
     /// The locks that writing `items` needs: one per key and one per value in a unique index.
-    pub fn locks(&self, core: &Core, items: &[Item]) -> Vec<u64> {
+    pub fn locks(&self, collection: &OpenCollection, items: &[Item]) -> Vec<u64> {
         let mut locks: Vec<u64> =
-            items.iter().map(|item| lock_of(core.id, item.key.as_bytes())).collect();
-        locks.extend(self.values(core).map(|(_, lock)| lock));
+            items.iter().map(|item| lock_of(collection.id, item.key.as_bytes())).collect();
+        locks.extend(self.values(collection).map(|(_, lock)| lock));
         locks
     }
 
     /// The locks of the items' values in unique indexes, each with its index.
-    pub fn values(&self, core: &Core) -> impl Iterator<Item = (&Index, u64)> {
-        let (id, indexes) = (core.id, self.model.indexes.iter());
+    pub fn values(&self, collection: &OpenCollection) -> impl Iterator<Item = (&Index, u64)> {
+        let (id, indexes) = (collection.id, self.model.indexes.iter());
         indexes.filter(|index| index.unique).flat_map(move |index| {
             let prepared = self.items.iter().flatten().flat_map(|prepared| &prepared.keys);
             let keys = prepared.filter(|(of, _)| *of == index.id).flat_map(|(_, keys)| &keys.keys);
@@ -130,7 +135,7 @@ impl Ready {
 
 /// Validates an item, fills in the schema's defaults, and computes its index entries.
 pub(super) fn prepare(
-    core: &Core,
+    collection: &OpenCollection,
     model: &Model,
     item: &mut Item,
     actor: Option<&str>,
@@ -140,7 +145,7 @@ pub(super) fn prepare(
     if let Some(schema) = &model.schema {
         let checked = schema.schema.check(item.document.clone());
         if !suspension::is_resumed() {
-            core.operations.note_validation(checked.is_ok());
+            collection.operations.note_validation(checked.is_ok());
         }
         item.document = checked.map_err(|error| of_key(&item.key, error))?;
         version = schema.version;

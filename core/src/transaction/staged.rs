@@ -15,8 +15,8 @@ use crate::host::bugs::bug;
 use crate::ledger::{Slot, StoredLeaf};
 use crate::proof::{COMMITMENT_SHA256, LeafKind};
 use crate::shard::commit::entry::{BatchBuilder, NewRecord, own_seq};
-use crate::shard::core::Core;
 use crate::shard::index::Index;
+use crate::shard::open_collection::OpenCollection;
 use crate::transaction::prepare::{Item, Model, Prepared};
 
 /// First provisional sequence number.
@@ -43,7 +43,7 @@ pub(super) struct Parts(Vec<Part>);
 
 impl Parts {
     fn place(&self, id: CollectionId) -> Result<usize, usize> {
-        self.0.binary_search_by_key(&id, |part| part.core.id)
+        self.0.binary_search_by_key(&id, |part| part.collection.id)
     }
 
     /// The writes to a collection.
@@ -63,11 +63,11 @@ impl Parts {
     }
 
     /// Returns the writes to a collection. Adds an empty list if there is none yet.
-    pub fn enter(&mut self, core: &Arc<Core>, name: &str) -> &mut Part {
-        let at = match self.place(core.id) {
+    pub fn enter(&mut self, collection: &Arc<OpenCollection>, name: &str) -> &mut Part {
+        let at = match self.place(collection.id) {
             Ok(at) => at,
             Err(at) => {
-                self.0.insert(at, Part::new(core.clone(), name));
+                self.0.insert(at, Part::new(collection.clone(), name));
                 at
             }
         };
@@ -81,8 +81,8 @@ impl Parts {
     }
 
     /// The collections, sorted by id.
-    pub fn cores(&self) -> Vec<Arc<Core>> {
-        self.0.iter().map(|part| part.core.clone()).collect()
+    pub fn collections(&self) -> Vec<Arc<OpenCollection>> {
+        self.0.iter().map(|part| part.collection.clone()).collect()
     }
 
     /// Whether no collection was entered.
@@ -103,7 +103,7 @@ impl Parts {
 
 /// The uncommitted writes to one collection.
 pub(super) struct Part {
-    pub core: Arc<Core>,
+    pub collection: Arc<OpenCollection>,
     /// The collection's name.
     pub name: String,
     /// The schema and the indexes that the records were prepared for.
@@ -118,10 +118,10 @@ pub(super) struct Part {
 }
 
 impl Part {
-    pub fn new(core: Arc<Core>, name: &str) -> Self {
-        let model = Model::of(&core);
+    pub fn new(collection: Arc<OpenCollection>, name: &str) -> Self {
+        let model = Model::of(&collection);
         Part {
-            core,
+            collection,
             name: name.to_owned(),
             model,
             writes: Vec::new(),
@@ -233,7 +233,7 @@ impl Part {
 
     /// Adds the records and their index entries to a batch.
     pub fn encode(&mut self, batch: &mut BatchBuilder) {
-        batch.part_of(&self.core);
+        batch.part_of(&self.collection);
         let indexed = !self.model.indexes.is_empty();
         for staged in &mut self.writes {
             let prepared = &mut staged.prepared;

@@ -40,7 +40,7 @@ impl Room {
     }
 
     fn lock_of(&self, key: &str) -> u64 {
-        lock_of(self.view.core.id, key.as_bytes())
+        lock_of(self.view.collection.id, key.as_bytes())
     }
 
     fn until_waiting(&self, count: usize) {
@@ -53,7 +53,7 @@ impl Room {
 
     /// Whether the collection's gate can be acquired exclusively.
     fn gate_is_open(&self) -> bool {
-        self.view.core.gate.opens_within(Duration::from_secs(60))
+        self.view.collection.gate.opens_within(Duration::from_secs(60))
     }
 }
 
@@ -78,7 +78,7 @@ fn an_insert_waits_for_a_predicate_without_holding_the_collection_lock() {
     let room = room();
     let mut owner = room.locks().begin();
     let covers = |key: &[u8], _: &Document| *key >= *b"m".as_slice();
-    owner.add_predicate(room.view.core.id, Arc::new(covers)).expect("no waiting writes");
+    owner.add_predicate(room.view.collection.id, Arc::new(covers)).expect("no waiting writes");
     room.events.insert(("a", doc! {})).expect("not covered");
     std::thread::scope(|scope| {
         let insert = scope.spawn(|| room.events.insert(("z", doc! {})));
@@ -113,7 +113,7 @@ fn on_a_host_with_one_thread_an_insert_that_would_wait_is_refused() {
     let host = Host::simulated(Arc::new(SimDisk::new()), SimClock::new(0), 1);
     let db = Options::new().host(host).open("/db").expect("a database");
     let events = db.create_collection("events", CollectionOptions::new()).expect("a collection");
-    let id = db.database().shard.snapshot().by_name("events").expect("just made").core.id;
+    let id = db.database().shard.snapshot().by_name("events").expect("just made").collection.id;
     let mut owner = db.database().locks.begin();
     owner.lock(lock_of(id, b"k"), Mode::Exclusive, Deadline::NEVER).expect("free");
     let error = events.insert(("k", doc! {})).expect_err("no thread can release the lock");
@@ -136,7 +136,7 @@ fn a_put_waits_for_readers_of_the_revision_that_it_replaces() {
     let open = Filter::parse(&doc! { "state": "open" }.to_object()).expect("a filter");
     let mut reader = room.locks().begin();
     let scanned = Scanned::everything().matching(open);
-    reader.add_predicate(room.view.core.id, Arc::new(scanned)).expect("no waiting writes");
+    reader.add_predicate(room.view.collection.id, Arc::new(scanned)).expect("no waiting writes");
     room.events.put("other", doc! { "state": "closed" }, None).expect("never matched the filter");
     std::thread::scope(|scope| {
         let put = scope.spawn(|| room.events.put("k", doc! { "state": "closed" }, None));
@@ -163,11 +163,11 @@ fn an_insert_that_waited_is_checked_by_a_unique_index_made_meanwhile() {
         assert_eq!(error.code(), Code::DuplicateKey);
     });
     let value = crate::shard::index::lock_of;
-    let index = room.view.core.indexes.load()[0].clone();
+    let index = room.view.collection.indexes.load()[0].clone();
     let document = doc! { "n": 2 }.to_object();
     let keys = index.fields.keys(&document).expect("short").keys;
     let mut owner = room.locks().begin();
-    let lock = value(room.view.core.id, index.id, &keys[0]);
+    let lock = value(room.view.collection.id, index.id, &keys[0]);
     owner.lock(lock, Mode::Exclusive, Deadline::NEVER).expect("free");
     std::thread::scope(|scope| {
         let third = scope.spawn(|| room.events.insert(("third", doc! { "n": 2 })));
@@ -185,7 +185,7 @@ fn batches_are_committed_together_up_to_the_size_of_one_batch() {
     let shard = &room.db.database().shard;
     let document = doc! { "text": "x".repeat(12 << 20) };
     let batch = |name: &str, documents: usize| {
-        let mut draft = Draft::new(shard, &room.view.core, None, documents);
+        let mut draft = Draft::new(shard, &room.view.collection, None, documents);
         for number in 0..documents {
             draft.add(Item { key: format!("{name}{number}"), document: document.clone() });
         }

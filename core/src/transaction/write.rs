@@ -10,7 +10,7 @@ use crate::shard::commit::committer::{Committed, Work};
 use crate::shard::commit::entry::{Actor, BatchBuilder, NewRecord};
 use crate::shard::commit::requests::Mark;
 use crate::shard::commit::throttle::{may_wait_for_archive, throttle};
-use crate::shard::core::Core;
+use crate::shard::open_collection::OpenCollection;
 use crate::shard::replica::epoch::Permit;
 use crate::shard::state::View;
 use crate::table::Hit;
@@ -56,7 +56,7 @@ pub fn write_one(
     proceed: fn() -> Result<()>,
 ) -> Result<Written> {
     let mut items = vec![item];
-    let ready = Ready::of(shard, &view.core, &mut items, Writers::One(caller.actor.clone()));
+    let ready = Ready::of(shard, &view.collection, &mut items, Writers::One(caller.actor.clone()));
     let (on_error, wait_ms) = (OnError::Stop, LOCK_WAIT_MS_MAX);
     let rule = Rule { expect, on_error, wait_ms, throttles: true, is_shared: false };
     let mut evaluated = rule.evaluate(shard, locks, view, items, ready)?;
@@ -93,11 +93,11 @@ pub fn insert_each(
     callers: Vec<Caller>,
     proceed: &dyn Fn() -> Result<()>,
 ) -> Result<Vec<Outcome>> {
-    if may_wait_for_archive(shard, &view.core) {
+    if may_wait_for_archive(shard, &view.collection) {
         return Ok(items.iter().map(|_| None).collect());
     }
     let writers = Writers::Each(callers.iter().map(|caller| caller.actor.clone()).collect());
-    let ready = Ready::of(shard, &view.core, &mut items, writers);
+    let ready = Ready::of(shard, &view.collection, &mut items, writers);
     let rule = Rule {
         expect: Expect::New,
         on_error: OnError::Skip,
@@ -153,7 +153,7 @@ pub(super) struct Rule {
 /// committed.
 pub(super) struct Evaluated<'a> {
     permit: Permit,
-    core: &'a Core,
+    collection: &'a OpenCollection,
     pub admitted: Admitted<'a>,
     pub model: Model,
     /// The items, with the schema's defaults filled in.
@@ -195,15 +195,15 @@ impl Rule {
             let (limit, found) = ("the number of records in a batch", items.len() as u64);
             return Err(Error::too_large(limit, found, BATCH_RECORDS_MAX as u64));
         }
-        let (core, name) = (&view.core, &view.descriptor.name);
+        let (collection, name) = (&view.collection, &view.descriptor.name);
         if throttles {
             let bytes = || items.iter().map(|item| item.document.as_bytes().len() as u64).sum();
-            throttle(shard, std::iter::once(&**core), bytes)?;
+            throttle(shard, std::iter::once(&**collection), bytes)?;
         }
         // The permit must be taken before the state is read (`shard/replica/epoch.rs`).
         let permit = shard.permit()?;
         let replaces = expect != Expect::New;
-        let admission = Admission { shard, core, name, replaces, wait_ms };
+        let admission = Admission { shard, collection, name, replaces, wait_ms };
         let mut releases = 0;
         loop {
             let admitted = admission.admit(locks, &mut items, &mut ready)?;
@@ -212,25 +212,39 @@ impl Rule {
             let distinct = admitted.distinct;
             let judge = |items: &[Item], prepared| {
                 let state = shard.current();
-                self.judge(state.view_of(core, name)?, &model, items, prepared, distinct)
+                self.judge(state.view_of(collection, name)?, &model, items, prepared, distinct)
             };
             let verdicts = match releases < RELEASES_MAX {
                 true => offline::attempt(|| judge(&items, prepared)),
                 false => Some(judge(&items, prepared)),
             };
             if let Some(verdicts) = verdicts {
-                return Ok(Evaluated { permit, core, admitted, model, items, verdicts: verdicts? });
+                return Ok(Evaluated {
+                    permit,
+                    collection,
+                    admitted,
+                    model,
+                    items,
+                    verdicts: verdicts?,
+                });
             }
 
             // The check needs an archived record. Other writers must not wait for it.
             let Ready { items: prepared, writers, .. } =
-                Ready::of(shard, core, &mut items, writers);
+                Ready::of(shard, collection, &mut items, writers);
             if let Some((admitted, verdicts)) =
-                admitted.without_gate(&core.gate, || judge(&items, prepared))
+                admitted.without_gate(&collection.gate, || judge(&items, prepared))
             {
-                return Ok(Evaluated { permit, core, admitted, model, items, verdicts: verdicts? });
+                return Ok(Evaluated {
+                    permit,
+                    collection,
+                    admitted,
+                    model,
+                    items,
+                    verdicts: verdicts?,
+                });
             }
-            ready = Ready::of(shard, core, &mut items, writers);
+            ready = Ready::of(shard, collection, &mut items, writers);
             releases += 1;
         }
     }
@@ -245,7 +259,7 @@ impl Rule {
         distinct: bool,
     ) -> Result<Vec<Verdict>> {
         let Rule { expect, on_error, is_shared, .. } = self;
-        let mut accepted = Accepted::new(&view.core, items, distinct)?;
+        let mut accepted = Accepted::new(&view.collection, items, distinct)?;
         let mut verdicts = Vec::with_capacity(items.len());
         for (place, (item, prepared)) in items.iter().zip(prepared).enumerate() {
             let judge = || {
@@ -279,7 +293,7 @@ impl Evaluated<'_> {
     /// Begins a log entry for some of the items.
     pub fn begin(&self, actor: Actor) -> BatchBuilder {
         let mut batch = BatchBuilder::new(self.permit, None).by(actor);
-        batch.part_of(self.core);
+        batch.part_of(self.collection);
         batch
     }
 

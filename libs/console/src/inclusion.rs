@@ -50,7 +50,7 @@ pub fn of(database: &Database, name: &str, seq: u64) -> Result<Inclusion> {
     let signed = database.last_checkpoint(name)?.map(|note| note.signed);
     let signed = signed.filter(|signed| signed.size > seq);
     let view = database.shard.snapshot().by_name(name)?.clone();
-    let tiles = view.core.ledger.tiles();
+    let tiles = view.collection.ledger.tiles();
     let size = signed.map_or(tiles.size(), |signed| signed.size);
     if seq >= size {
         let detail = match seq < view.end_seq {

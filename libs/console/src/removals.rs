@@ -24,20 +24,22 @@ pub fn of(database: &Database, name: &str, key: Option<&str>) -> Result<Removals
     }
     let revisions = key.map(|key| view.revisions(key.as_bytes())).transpose()?;
     let mut removals = Removals::default();
-    for leaf in view.core.erasures.load_full().leaves.iter().filter(|it| it.seq < view.end_seq) {
+    for leaf in
+        view.collection.erasures.load_full().leaves.iter().filter(|it| it.seq < view.end_seq)
+    {
         supervision::check()?;
         let seqs = revisions.iter().flatten().map(|entry| entry.seq);
         if key.is_some() && !seqs.clone().any(|seq| (leaf.first..=leaf.last).contains(&seq)) {
             continue;
         }
         let (mut erasure, stored) =
-            (view.core.erasure_at(leaf.seq)?, view.core.read_leaf(leaf.seq)?);
+            (view.collection.erasure_at(leaf.seq)?, view.collection.read_leaf(leaf.seq)?);
         if key.is_some() {
             erasure.records = seqs.filter(|it| erasure.positions.contains(*it)).count() as u64;
         }
         let mut youngest_us = None;
         match erasure.positions.last().filter(|_| expiry_days(&erasure.reason).is_some()) {
-            Some(seq) => youngest_us = Some(view.core.read_leaf(seq)?.time_us),
+            Some(seq) => youngest_us = Some(view.collection.read_leaf(seq)?.time_us),
             None => erasure.reason.clear(),
         }
         if erasure.records > 0 {

@@ -34,7 +34,7 @@ impl Identity {
     pub fn of(database: &Database) -> Self {
         let state = database.shard.snapshot();
         let system = state.by_name(SYSTEM_NAME).expect("every database has a system collection");
-        let id = HeaderValue::try_from(system.core.id.to_string());
+        let id = HeaderValue::try_from(system.collection.id.to_string());
         Identity(id.expect("an id has only letters, digits and dashes"))
     }
 

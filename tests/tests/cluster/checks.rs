@@ -99,7 +99,7 @@ impl World {
         let mut ids: Vec<_> = state.collections.keys().collect();
         ids.sort();
         let roots = ids.into_iter().map(|id| {
-            let ledger = &state.collections[id].core.ledger;
+            let ledger = &state.collections[id].collection.ledger;
             let size = ledger.position().end_seq;
             blockdb::proof::root_at(&ledger.tiles(), size).map(|root| (size, root))
         });

@@ -314,7 +314,7 @@ impl World {
     fn evaluate(&self, node: usize, key: &str) -> Result<(PrepareTerms, Proposal, Owner)> {
         let database = self.dbs[node].database();
         let (shard, locks) = (&database.shard, &database.locks);
-        let things = shard.snapshot().by_name("things")?.core.id;
+        let things = shard.snapshot().by_name("things")?.collection.id;
         let permit = shard.permit()?;
         let mut owner = locks.begin();
         let lock = lock_of(things, key.as_bytes());
@@ -372,8 +372,8 @@ impl World {
             member.shard.env.check_healthy().map_err(name)?;
             let state = member.shard.snapshot();
             let view = state.by_name("things").map_err(name)?;
-            let tiles = view.core.ledger.tiles();
-            let size = view.core.ledger.position().end_seq;
+            let tiles = view.collection.ledger.tiles();
+            let size = view.collection.ledger.position().end_seq;
             let root = blockdb::proof::root_at(&tiles, size).map_err(name)?;
             ends.push((size, root));
             let mut found: BTreeMap<String, i64> = BTreeMap::new();

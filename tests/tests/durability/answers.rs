@@ -243,9 +243,9 @@ fn an_erasure_removes_the_value_and_its_hash_from_all_runs_and_ends_cursors() {
     make_provable(&payments);
     add(&payments, 0..140);
     let before = payments.prove_find(doc! { "$key": "k7" }, &Default::default()).unwrap();
-    let core = db.database().shard.snapshot().by_name("payments").unwrap().core.clone();
+    let collection = db.database().shard.snapshot().by_name("payments").unwrap().collection.clone();
     let (seq, mut chains) = (payments.history("k7").unwrap()[0].seq, Vec::new());
-    for run in core.statements().unwrap()[0].runs[1..].iter().flatten() {
+    for run in collection.statements().unwrap()[0].runs[1..].iter().flatten() {
         let mut scan = Scan::new(run).unwrap();
         while scan.advance().unwrap() {
             chains.extend(

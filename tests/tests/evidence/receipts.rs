@@ -224,7 +224,7 @@ fn a_new_collection_of_an_old_name_is_another_log() {
     let db = filled(&machine, 3);
     let first = checkpoint(&db.collection("c").checkpoint().expect("signed"));
     db.collection("c").insert(("last", doc! {})).expect("new");
-    let folder = db.database().shard.snapshot().by_name("c").expect("there").core.dir.clone();
+    let folder = db.database().shard.snapshot().by_name("c").expect("there").collection.dir.clone();
     let end = db.drop_collection("c", true).expect("drops");
     let note = machine.disk.read_file(folder.join("checkpoint"));
     let last = checkpoint(&String::from_utf8(note).expect("text"));

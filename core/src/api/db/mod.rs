@@ -333,7 +333,7 @@ impl Db {
     pub fn rotate(&self, name: &str) -> Result<()> {
         let shard = &self.embedded()?.shard;
         let view = shard.snapshot().by_name(name)?.clone();
-        shard.rotate(view.core.id)
+        shard.rotate(view.collection.id)
     }
 
     /// A handle of an open database, for the server.

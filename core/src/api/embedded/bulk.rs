@@ -139,7 +139,7 @@ impl<'a> Bulk<'a> {
         &mut self,
         items: &mut dyn Iterator<Item = Incoming>,
     ) -> Option<(PreparedBatch, Places)> {
-        let (target, core) = (self.target, self.view.core.clone());
+        let (target, collection) = (self.target, self.view.collection.clone());
         let size = self.options.batch.max(1);
         let expected = items.size_hint().1.unwrap_or(usize::MAX).min(size).min(4096);
         let (indexes, refused) = (Vec::with_capacity(expected), Vec::new());
@@ -152,7 +152,8 @@ impl<'a> Bulk<'a> {
             memory: LargeMemory::default(),
             end_in_pause: false,
         };
-        let mut draft = Draft::new(&target.database.shard, &core, target.actor.clone(), expected);
+        let mut draft =
+            Draft::new(&target.database.shard, &collection, target.actor.clone(), expected);
         while places.count < size as u64
             && places.bytes < BATCH_BYTES_MAX / 2
             && let Some(next) = items.next()

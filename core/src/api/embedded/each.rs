@@ -86,7 +86,7 @@ fn try_each(
         let Some(written) = outcome else { continue };
         let target = Target { actor: &inserts[place].1, ..*target };
         results[place] = Some(written.map(|written| target.record(written)));
-        let operations = &view.core.operations;
+        let operations = &view.collection.operations;
         let timed = operations.begin(Counted::Insert, clock).map(|_| begun_us);
         operations.end(Counted::Insert, timed, clock);
     }

@@ -85,10 +85,10 @@ pub fn watch(
     let view = target.view()?;
     let time = view.descriptor.settings.event_time()?;
     let filter = filter.map(|filter| filter.with_event_time(time.as_ref()));
-    let scope = Scope::One { id: view.core.id, name: target.name.to_owned() };
+    let scope = Scope::One { id: view.collection.id, name: target.name.to_owned() };
     let mut feed = Feed::new(target.database, scope, filter);
     let from_seq = first_after(target.database, &view, after, view.end_seq)?;
-    feed.positions.insert(view.core.id, from_seq);
+    feed.positions.insert(view.collection.id, from_seq);
     Ok(Box::new(feed))
 }
 
@@ -102,9 +102,9 @@ pub fn events_after(
     let mut streams = Vec::new();
     for view in matching(state, prefix, None) {
         // Most collections have no new records, which needs no search.
-        let end = view.core.ledger.position();
+        let end = view.collection.ledger.position();
         if end.end_seq < view.end_seq || end.last_time_us >= mark.time_us {
-            streams.push((view.core.id, Changes::new(view, mark.first_behind(view)?)));
+            streams.push((view.collection.id, Changes::new(view, mark.first_behind(view)?)));
         }
     }
     let mut batch = Batch::of(streams)?;
@@ -114,7 +114,7 @@ pub fn events_after(
 impl Mark {
     /// Returns the first sequence number of a collection after this mark.
     fn first_behind(&self, view: &View) -> Result<u64> {
-        match self.id.cmp(&view.core.id) {
+        match self.id.cmp(&view.collection.id) {
             std::cmp::Ordering::Equal => Ok(self.seq.saturating_add(1)),
             std::cmp::Ordering::Less => view.seq_at(self.time_us),
             std::cmp::Ordering::Greater => view.seq_at(self.time_us.saturating_add(1)),
@@ -184,7 +184,7 @@ impl Feed {
                 (None, Start::Now) => view.end_seq,
                 (None, _) => 0,
             };
-            Ok((view.core.id, next_seq))
+            Ok((view.collection.id, next_seq))
         });
         self.positions = positions.collect::<Result<_>>()?;
         Ok(())
@@ -212,10 +212,10 @@ impl Feed {
         let mut streams = Vec::new();
         let mut ends = Vec::new();
         for view in self.views(&state)? {
-            let next_seq = self.positions.get(&view.core.id).copied().unwrap_or(0);
+            let next_seq = self.positions.get(&view.collection.id).copied().unwrap_or(0);
             if next_seq < view.end_seq {
-                streams.push((view.core.id, Changes::new(view, next_seq)));
-                ends.push((view.core.id, view.end_seq));
+                streams.push((view.collection.id, Changes::new(view, next_seq)));
+                ends.push((view.collection.id, view.end_seq));
             }
         }
         self.positions.extend(ends);

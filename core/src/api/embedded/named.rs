@@ -43,7 +43,7 @@ fn record(database: &Database, id: CollectionId, seq: u64) -> Result<Record> {
     let state = database.shard.snapshot();
     // The results of requests move with their collection, so its next group can answer.
     let view = state.live(id).ok_or_else(|| state.moved(id).unwrap_or_else(gone))?;
-    let record = Record::from_leaf(&view.descriptor.name, view.core.read(seq)?)?;
+    let record = Record::from_leaf(&view.descriptor.name, view.collection.read(seq)?)?;
     record.ok_or_else(gone)
 }
 

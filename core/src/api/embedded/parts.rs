@@ -61,22 +61,22 @@ impl Snapshot {
 
     /// Returns the cursor of this state.
     pub fn cursor(&self) -> Result<String> {
-        let core = &self.view.core;
-        let mut reader = core.ledger.reader();
+        let collection = &self.view.collection;
+        let mut reader = collection.ledger.reader();
         // The last leaf can be the header of a block that this node or another one has not written yet. Its time
         // is not known there. The leaf before it identifies the same records.
         let is_known = |leaf: &StoredLeaf| leaf.kind != LeafKind::BlockHeader;
         let newest = (0..self.view.end_seq)
             .rev()
             .find_map(|seq| {
-                let leaf = core.look_with(&mut reader, seq);
+                let leaf = collection.look_with(&mut reader, seq);
                 leaf.map(|leaf| leaf.filter(is_known)).transpose()
             })
             .transpose()?;
         let newest = newest.ok_or_else(|| {
             Error::new(Code::Corrupt, format!("the log of collection {:?} is empty", self.name))
         })?;
-        Ok(Mark { time_us: newest.time_us, id: core.id, seq: newest.seq }.encode())
+        Ok(Mark { time_us: newest.time_us, id: collection.id, seq: newest.seq }.encode())
     }
 }
 
@@ -105,8 +105,8 @@ impl Revisions {
         let mut returned = 0;
         let last = cursor.map(|cursor| seq_of(database, &view, cursor)).transpose()?;
         // If a personal key was erased with a revision, only later ones are left, and they were not returned yet.
-        if let Some(last) = last.filter(|last| !view.core.is_key_erased(*last)) {
-            let last = view.core.read_leaf(last)?;
+        if let Some(last) = last.filter(|last| !view.collection.is_key_erased(*last)) {
+            let last = view.collection.read_leaf(last)?;
             if last.key.as_deref() != Some(key.as_bytes()) {
                 return Err(Error::invalid(format!(
                     "the cursor belongs to another key, not to {key:?}; repeat the request without one"
@@ -114,8 +114,9 @@ impl Revisions {
             }
             returned = last.revision.unwrap_or(1);
         }
-        let newest = view.core.newest(key.as_bytes(), view.end_seq)?.map_or(0, |hit| hit.rank);
-        let has_personal_keys = view.core.has_personal_keys;
+        let newest =
+            view.collection.newest(key.as_bytes(), view.end_seq)?.map_or(0, |hit| hit.rank);
+        let has_personal_keys = view.collection.has_personal_keys;
         let personal = has_personal_keys.then(|| view.revisions(key.as_bytes())).transpose()?;
         let (name, key) = (name.to_owned(), key.to_owned());
         Ok(Revisions { name, key, view, left: returned + 1..=newest, personal })
@@ -128,7 +129,7 @@ impl Revisions {
 
     /// Returns the cursor of the record with this sequence number and commit time.
     pub fn cursor_of(&self, seq: u64, time_us: i64) -> String {
-        Mark { time_us, id: self.view.core.id, seq }.encode()
+        Mark { time_us, id: self.view.collection.id, seq }.encode()
     }
 
     /// Returns a revision. `None` if it is erased.
@@ -138,7 +139,7 @@ impl Revisions {
             Some(found) => {
                 let place = found.binary_search_by(|entry| revision.cmp(&entry.rank));
                 let Ok(place) = place else { return Ok(None) };
-                Some(self.view.core.read(found[place].seq)?)
+                Some(self.view.collection.read(found[place].seq)?)
             }
         };
         if leaf.as_ref().is_some_and(StoredLeaf::is_erased) {
@@ -201,7 +202,7 @@ fn read_again(database: &Arc<Database>, released: &Record) -> Result<Record> {
     let name = released.collection.as_str();
     let view = Target { database, name, actor: &None }.view()?;
     let stored = match released.seq < view.end_seq {
-        true => Record::from_leaf(name, view.core.read(released.seq)?)?,
+        true => Record::from_leaf(name, view.collection.read(released.seq)?)?,
         false => None,
     };
     // Another log can have the name now.

@@ -46,7 +46,7 @@ pub fn first_behind(
         LogBound::Place(Place::Time(time)) => return view.seq_at(time.micros().saturating_add(1)),
         LogBound::Place(Place::Seq(seq)) => Ok(seq),
         LogBound::Record { seq, time } => check_record(database, view, seq, time.micros()),
-        LogBound::Event(mark) if mark.id == view.core.id => {
+        LogBound::Event(mark) if mark.id == view.collection.id => {
             check_record(database, view, mark.seq, mark.time_us)
         }
         LogBound::Event(mark) => {
@@ -101,8 +101,8 @@ fn find_mark(state: &ShardState, seq: u64, time: Timestamp) -> Result<Option<Mar
     let time_us = time.micros();
     let mut found: Option<CollectionId> = None;
     let live = state.collections.values().filter(|view| view.descriptor.status == Status::Live);
-    for view in live.filter(|view| view.core.id != state.system && seq < view.end_seq) {
-        if view.time_at(seq)? == time_us && found.replace(view.core.id).is_some() {
+    for view in live.filter(|view| view.collection.id != state.system && seq < view.end_seq) {
+        if view.time_at(seq)? == time_us && found.replace(view.collection.id).is_some() {
             return Err(Error::invalid(format!(
                 "several collections have a record {seq} of {time}; use the cursor of an event"
             )));
@@ -151,7 +151,7 @@ fn check_end(database: &Arc<Database>, view: &View, seq: u64, time_us: Option<i6
             return Ok(());
         }
         let state = newest.shard.snapshot();
-        end_seq = state.collections.get(&view.core.id).map_or(0, |view| view.end_seq);
+        end_seq = state.collections.get(&view.collection.id).map_or(0, |view| view.end_seq);
     }
     if seq < end_seq {
         return Ok(());

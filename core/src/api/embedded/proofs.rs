@@ -18,6 +18,6 @@ pub fn export_tlog(
     let note = database.checkpoint(name)?;
     let (shard, signed) = (&database.shard, &note.signed);
     let view = shard.snapshot().by_name(name)?.clone();
-    let (ledger, vfs) = (&view.core.ledger, &*shard.env.host.vfs);
+    let (ledger, vfs) = (&view.collection.ledger, &*shard.env.host.vfs);
     export_tlog::export_tlog(ledger, &note.text, signed.size, &signed.root, vfs, dir, progress)
 }

@@ -36,7 +36,7 @@ fn missing_at(target: Target<'_>, as_of: LogBound) -> Result<Vec<LeftOut>> {
 /// Finds the records that match.
 pub fn find(target: Target<'_>, query: &FindQuery) -> Result<Records> {
     let view = view_of(target, query.as_of, query.all_revisions)?;
-    view.core.operations.count(Counted::Find);
+    view.collection.operations.count(Counted::Find);
     Ok(Box::new(Answer::new(target, view, query)?))
 }
 
@@ -89,13 +89,13 @@ pub fn page(
     // A cursor contains its moment.
     let as_of = if cursor.is_some() { LogBound::Open } else { query.as_of };
     let view = view_of(target, as_of, query.all_revisions)?;
-    view.core.operations.count(Counted::Find);
+    view.collection.operations.count(Counted::Find);
     let mut query = query.clone();
     if query.query.sort.is_empty() {
         query.query.sort = Sort::parse(&["$seq".to_owned()])?;
     }
     // After a restore, the log is another one, but the collection keeps its id.
-    let mut scope = view.core.id.0.to_vec();
+    let mut scope = view.collection.id.0.to_vec();
     scope.extend_from_slice(&view.descriptor.incarnation().to_le_bytes());
     scope.extend_from_slice(query.as_of.to_string().as_bytes());
     if query.all_revisions {
@@ -159,7 +159,7 @@ pub fn explain(target: Target<'_>, query: &FindQuery) -> Result<Explain> {
         plan.insert("columns", columns.fields);
         plan.insert("column_rows", Value::try_from(columns.rows)?);
     }
-    if let Some(archived) = view.core.ledger.archived()? {
+    if let Some(archived) = view.collection.ledger.archived()? {
         let (Traffic { requests, bytes }, mut archive) = (before.since(), Object::new());
         archive.insert("place", archived.place);
         archive.insert("size", Value::try_from(archived.end_seq)?);

@@ -148,11 +148,11 @@ impl Target<'_> {
             return act();
         }
         let clock = &*self.database.shard.env.host.clock;
-        let begun_us = view.core.operations.begin(operation, clock);
+        let begun_us = view.collection.operations.begin(operation, clock);
         let result = act();
         match quick::has_failed() {
-            true => view.core.operations.take_back(operation),
-            false => view.core.operations.end(operation, begun_us, clock),
+            true => view.collection.operations.take_back(operation),
+            false => view.collection.operations.end(operation, begun_us, clock),
         }
         result
     }
@@ -304,7 +304,7 @@ impl Target<'_> {
     /// Returns the records in a range of keys.
     pub fn scan(&self, range: &KeyRange, limit: Option<u64>, as_of: LogBound) -> Result<Records> {
         let view = self.settled_as_of(Reach::Range(range), as_of)?;
-        view.core.operations.count(Counted::Scan);
+        view.collection.operations.count(Counted::Scan);
         let (name, ended) = (self.name.to_owned(), Ended::of(&view)?);
         let mut leaves = view.scan(range).expecting(limit);
         let records =
@@ -321,7 +321,7 @@ impl Target<'_> {
         visit: Visit<'_>,
     ) -> Result<()> {
         let view = self.settled_as_of(Reach::Range(range), as_of)?;
-        view.core.operations.count(Counted::Scan);
+        view.collection.operations.count(Counted::Scan);
         let mut leaves = view.scan(range).expecting(limit);
         let (ended, mut left) = (Ended::of(&view)?, limit.unwrap_or(u64::MAX));
         while left > 0 {
@@ -354,9 +354,9 @@ impl Target<'_> {
     pub fn seal(&self) -> Result<Option<BlockInfo>> {
         self.database.check_writable()?;
         let view = self.view()?;
-        self.database.shard.seal(view.core.id)?;
-        self.database.wait_for_ledger(view.core.id)?;
-        match view.core.ledger.position().blocks.checked_sub(1) {
+        self.database.shard.seal(view.collection.id)?;
+        self.database.wait_for_ledger(view.collection.id)?;
+        match view.collection.ledger.position().blocks.checked_sub(1) {
             Some(newest) => self.block(newest).map(Some),
             None => Ok(None),
         }
@@ -365,10 +365,10 @@ impl Target<'_> {
     /// Returns the header of a block. If the block is sealed but not in the ledger yet, waits for it: after a
     /// crash, the caller may have seen it before.
     pub fn block(&self, id: u64) -> Result<BlockInfo> {
-        let (core, shard) = (self.view()?.core, &self.database.shard);
-        let mut header = core.ledger.header(id)?;
-        if header.is_none() && !shard.env.read_only && id < core.sealed_blocks() {
-            let look = || core.ledger.header(id);
+        let (collection, shard) = (self.view()?.collection, &self.database.shard);
+        let mut header = collection.ledger.header(id)?;
+        if header.is_none() && !shard.env.read_only && id < collection.sealed_blocks() {
+            let look = || collection.ledger.header(id);
             let write = || shard.write_blocks().map(drop);
             header = Some(shard.env.wait_for_workers("a block to be written", look, write)?);
         }

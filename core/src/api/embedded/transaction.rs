@@ -104,7 +104,7 @@ impl EmbeddedSession {
         let view = self.view(name)?;
         repeatable(|| {
             if !suspension::is_resumed() {
-                view.core.operations.count(kind);
+                view.collection.operations.count(kind);
             }
             read(&view)
         })

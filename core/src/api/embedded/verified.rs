@@ -76,7 +76,7 @@ pub fn scan(
         Some(last) => {
             let (view, note) = target.database.signed_beyond(&view, last)?;
             let checkpoint = observe(target.database, trust, &view, &note)?.checkpoint().clone();
-            let leaves = view.core.ledger.iter(first, true);
+            let leaves = view.collection.ledger.iter(first, true);
             Some(VerifiedScan {
                 database: target.database.clone(),
                 trust: trust.clone(),
@@ -127,9 +127,9 @@ impl VerifiedScan {
             let leaf = leaf.ok_or_else(|| violation(format!("leaf {seq} is missing")))?;
             leaves.push(leaf);
         }
-        let hashes = hash_leaves(self.view.core.id.0, &leaves)?;
+        let hashes = hash_leaves(self.view.collection.id.0, &leaves)?;
         let (size, root) = (self.checkpoint.size, &self.checkpoint.root);
-        let tiles = self.view.core.ledger.tiles();
+        let tiles = self.view.collection.ledger.tiles();
         let range = proof::range_proof(&tiles.path(), self.next, self.next + count, size)?;
         proof::verify_range(self.next, &hashes, size, &range, root)?;
         self.next += count;
@@ -145,10 +145,10 @@ impl VerifiedScan {
         if missing.is_empty() {
             return Ok(());
         }
-        let (core, descriptor) = (self.view.core.clone(), self.view.descriptor.clone());
-        for leaf in &core.erasures_for_table().leaves {
+        let (collection, descriptor) = (self.view.collection.clone(), self.view.descriptor.clone());
+        for leaf in &collection.erasures_for_table().leaves {
             if missing.meets(leaf.first, leaf.last + 1) && self.proven.insert(leaf.seq) {
-                let named = core.erasure_at(leaf.seq)?.positions;
+                let named = collection.erasure_at(leaf.seq)?.positions;
                 match self.prove_erasure(leaf.seq) {
                     // A read-only handle cannot sign the newest erasures.
                     Err(error) if error.code() == Code::ReadOnly => {
@@ -164,10 +164,10 @@ impl VerifiedScan {
         }
         if !missing.is_empty() {
             // The collection may have been purged meanwhile, or another process has erased records.
-            self.database.shard.snapshot().view_of(&core, &descriptor.name)?;
+            self.database.shard.snapshot().view_of(&collection, &descriptor.name)?;
             let newest = self.database.open_again()?.shard.snapshot();
             let view = newest.by_name(&descriptor.name)?;
-            let erased = view.core.erasures_for_table();
+            let erased = view.collection.erasures_for_table();
             if self.database.shard.env.read_only
                 && view.end_seq > self.view.end_seq
                 && missing.iter().all(|seq| erased.contains(seq))
@@ -184,9 +184,9 @@ impl VerifiedScan {
         let (view, note) = self.database.signed_beyond(&self.view, seq)?;
         let verified = observe(&self.database, &self.trust, &view, &note)?;
         let Checkpoint { size, root, .. } = verified.checkpoint();
-        let leaf = view.core.read(seq)?;
-        let hashes = hash_leaves(view.core.id.0, std::slice::from_ref(&leaf))?;
-        let path = proof::inclusion_path(&view.core.ledger.tiles().path(), seq, *size)?;
+        let leaf = view.collection.read(seq)?;
+        let hashes = hash_leaves(view.collection.id.0, std::slice::from_ref(&leaf))?;
+        let path = proof::inclusion_path(&view.collection.ledger.tiles().path(), seq, *size)?;
         proof::verify_inclusion(&hashes[0], seq, *size, &path, root)?;
         match (leaf.kind, leaf.slot) {
             (LeafKind::Erasure, Slot::Live { body, .. }) => self.erasures.add(seq, body),

@@ -34,14 +34,14 @@ impl Version {
     fn of(view: &View, record: &Record) -> Version {
         let Record { seq, revision, .. } = *record;
         let incarnation = view.descriptor.incarnation();
-        Version { collection: view.core.id, incarnation, seq, revision }
+        Version { collection: view.collection.id, incarnation, seq, revision }
     }
 
     /// Whether the revision number means the same record in the log of `view`. After a personal key was erased, another
     /// record can have it.
     fn is_in(&self, view: &View) -> bool {
-        (self.collection, self.incarnation) == (view.core.id, view.descriptor.incarnation())
-            && !view.core.is_key_erased(self.seq)
+        (self.collection, self.incarnation) == (view.collection.id, view.descriptor.incarnation())
+            && !view.collection.is_key_erased(self.seq)
     }
 }
 
@@ -113,7 +113,7 @@ pub fn of_written(database: &Database, record: &Record) -> Option<Version> {
         return None;
     }
     // Two logs that have had the same name never have the same commit times.
-    let leaf = view.core.read_leaf(record.seq).ok()?;
+    let leaf = view.collection.read_leaf(record.seq).ok()?;
     (leaf.time_us == record.timestamp.micros()).then(|| Version::of(view, record))
 }
 
@@ -158,7 +158,7 @@ pub fn put(
 /// allowed.
 fn expected_revision(view: &View, key: &str, expected: &Expected) -> Result<Option<u64>> {
     let newest = || -> Result<u64> {
-        Ok(view.core.newest(key.as_bytes(), view.end_seq)?.map_or(0, |hit| hit.rank))
+        Ok(view.collection.newest(key.as_bytes(), view.end_seq)?.map_or(0, |hit| hit.rank))
     };
     let refuse = |detail: String| Err(Error::new(Code::PreconditionFailed, detail));
     let in_this_log = |known: &[Known]| -> Vec<u64> {

@@ -94,7 +94,7 @@ impl Operation for ListErased {
         let end_seq = first_behind(on.database, &view, LogBound::parse_given(until)?, u64::MAX)?;
         let of_key = self.key.as_ref().map(|key| view.revisions(key.as_bytes())).transpose()?;
         let (mut page, mut left) = (ErasedPage::default(), PAGE_RECORDS_MAX);
-        let erasures = view.core.erasures.load_full();
+        let erasures = view.collection.erasures.load_full();
         let leaves = first_seq.max(self.from_erasure)..view.end_seq;
         for leaf in erasures.leaves.iter().filter(|leaf| leaves.contains(&leaf.seq)) {
             supervision::check()?;
@@ -108,7 +108,7 @@ impl Operation for ListErased {
                 return Ok(ErasedPage { next: Some((leaf.seq, from_seq)), ..page });
             }
             let (erasure, stored) =
-                (view.core.erasure_at(leaf.seq)?, view.core.read_leaf(leaf.seq)?);
+                (view.collection.erasure_at(leaf.seq)?, view.collection.read_leaf(leaf.seq)?);
             let whole = ErasureInfo {
                 collection: self.collection.clone(),
                 seq: leaf.seq,
@@ -149,13 +149,13 @@ impl Operation for ListErased {
 /// Divides an erasure by the keys of the records at `seqs`.
 fn by_key(view: &View, whole: &ErasureInfo, seqs: &[u64]) -> Result<Vec<ErasureInfo>> {
     let mut keys: BTreeMap<Option<String>, Vec<u64>> = BTreeMap::new();
-    let mut reader = view.core.ledger.reader();
+    let mut reader = view.collection.ledger.reader();
     for seq in seqs {
         // The positions of an erasure can include headers of blocks.
-        let leaf = view.core.look_with(&mut reader, *seq)?;
+        let leaf = view.collection.look_with(&mut reader, *seq)?;
         let Some(leaf) = leaf.filter(|leaf| leaf.kind == LeafKind::Record) else { continue };
         // A personal key can still be in a file, until the background work has removed it.
-        let key = leaf.key.as_deref().filter(|_| !view.core.has_personal_keys);
+        let key = leaf.key.as_deref().filter(|_| !view.collection.has_personal_keys);
         let key = key.map(|key| String::from_utf8_lossy(key).into_owned());
         keys.entry(key).or_default().push(leaf.revision.unwrap_or(1));
     }

@@ -11,10 +11,10 @@ use crate::api::place::LogBound;
 use crate::api::remote::dialing::Dial;
 use crate::api::remote::greeting::{greet, greeting};
 use crate::api::remote::identity::split_database;
-use crate::api::remote::line::{Line, Repeat, ask};
 use crate::api::remote::reads::Reads;
 use crate::api::remote::security::Security;
 use crate::api::remote::shared::SharedCalls;
+use crate::api::remote::transport::{Repeat, Transport, ask};
 use crate::api::remote::verified::Searched;
 use crate::collection::query::Aggregate;
 use crate::document::{Object, Timestamp, Value};
@@ -25,7 +25,7 @@ use crate::host::{Random, suspension};
 /// The client of a server's database.
 #[derive(Debug)]
 pub struct Remote {
-    pub(super) line: Arc<Line>,
+    pub(super) transport: Arc<Transport>,
     pub(super) shared: Arc<SharedCalls>,
     /// Whether the server is known to read earlier states ([`Remote::require_as_of`]).
     reads_past: AtomicBool,
@@ -45,17 +45,17 @@ impl Remote {
         random: &dyn Random,
         starts_within: Duration,
     ) -> Result<Remote> {
-        let line = Arc::new(Line::new(urls, timeout, reads, security)?);
+        let transport = Arc::new(Transport::new(urls, timeout, reads, security)?);
         let needs_leader = !matches!(reads, Some(Reads::Local | Reads::Session));
-        let greeted =
-            greet(&line, needs_leader, starts_within).and_then(|()| line.compare_databases());
+        let greeted = greet(&transport, needs_leader, starts_within)
+            .and_then(|()| transport.compare_databases());
         let addresses =
             split_database(urls)?.0.split(',').map(|url| url.trim().trim_end_matches('/'));
         greeted.map_err(|error| match addresses.clone().any(|url| error.shows(url)) {
             true => error,
             false => error.note(format!("address: {urls}")),
         })?;
-        Ok(Remote::over(line, random))
+        Ok(Remote::over(transport, random))
     }
 
     /// Connects to a server without an address.
@@ -64,9 +64,9 @@ impl Remote {
         timeout: Duration,
         random: &dyn Random,
     ) -> Result<Remote> {
-        let line = Arc::new(Line::dialing(server, timeout)?);
-        greet(&line, true, Duration::MAX)?;
-        Ok(Remote::over(line, random))
+        let transport = Arc::new(Transport::dialing(server, timeout)?);
+        greet(&transport, true, Duration::MAX)?;
+        Ok(Remote::over(transport, random))
     }
 
     /// Like [`Remote::dialing`], but the first call connects.
@@ -75,20 +75,20 @@ impl Remote {
         timeout: Duration,
         random: &dyn Random,
     ) -> Result<Remote> {
-        Ok(Remote::over(Arc::new(Line::dialing(server, timeout)?), random))
+        Ok(Remote::over(Arc::new(Transport::dialing(server, timeout)?), random))
     }
 
-    pub(super) fn over(line: Arc<Line>, random: &dyn Random) -> Remote {
-        line.writes.draw_client(random);
+    pub(super) fn over(transport: Arc<Transport>, random: &dyn Random) -> Remote {
+        transport.writes.draw_client(random);
         let (shared, searched) = (Arc::default(), Arc::default());
         let (reads_past, reads_revisions) = Default::default();
-        Remote { line, shared, reads_past, reads_revisions, searched }
+        Remote { transport, shared, reads_past, reads_revisions, searched }
     }
 
     /// The same client, for an iterator that makes further calls.
     pub(super) fn share(&self) -> Remote {
         Remote {
-            line: self.line.clone(),
+            transport: self.transport.clone(),
             shared: self.shared.clone(),
             reads_past: AtomicBool::new(false),
             reads_revisions: AtomicBool::new(false),
@@ -146,9 +146,9 @@ impl Remote {
 
     /// Gets the current position in the log of a cluster, because the answers in a stream do not include it.
     pub(super) fn note_written(&self) {
-        if self.line.is_spread() {
+        if self.transport.is_spread() {
             // If no node answers within the timeout, reads fail as well.
-            let _ = ask!(self.line, Repeat::Safe, list_collections, greeting());
+            let _ = ask!(self.transport, Repeat::Safe, list_collections, greeting());
         }
     }
 }

@@ -14,10 +14,10 @@ use tonic::transport::{Channel, Endpoint};
 
 use crate::api::remote::dialing::{Dial, Dialer};
 use crate::api::remote::identity::{Identity, STREAMS};
-use crate::api::remote::line::Act;
 use crate::api::remote::pool::{Placed, Pool, Use, connection_window_bytes};
 use crate::api::remote::security::Security;
 use crate::api::remote::status::{of_connection, of_dialled, status_of};
+use crate::api::remote::transport::Act;
 use crate::error::Result;
 
 /// Flow-control window of a stream. It is large, so that scans and imports do not wait for round trips.

@@ -11,7 +11,7 @@ use tokio::task::spawn_blocking;
 use tonic::codegen::http::Uri;
 use tonic::codegen::{Service, StdError};
 
-use crate::api::remote::line::Act;
+use crate::api::remote::transport::Act;
 use crate::database::Database;
 use crate::error::{Code, Error, Result};
 
@@ -71,8 +71,8 @@ mod tests {
     use blockdb_proto::v1;
 
     use super::*;
-    use crate::api::remote::line::{Line, Repeat, calling};
     use crate::api::remote::routes::Destination;
+    use crate::api::remote::transport::{Repeat, Transport, calling};
 
     /// A folder whose owner does not answer, except that the third connection finds no database.
     #[derive(Debug)]
@@ -99,9 +99,9 @@ mod tests {
         }
     }
 
-    fn count(line: &Arc<Line>, repeat: Repeat) -> Code {
+    fn count(transport: &Arc<Transport>, repeat: Repeat) -> Code {
         let count = calling!(count, v1::CountRequest::default());
-        line.ask(line.deadline(), repeat, Destination::CURRENT, count).unwrap_err().code()
+        transport.ask(transport.deadline(), repeat, Destination::CURRENT, count).unwrap_err().code()
     }
 
     #[test]
@@ -113,8 +113,8 @@ mod tests {
             (Repeat::Never, Code::Unavailable),
         ] {
             let folder = Folder { dials: AtomicU32::new(0), dialled: channel().0 };
-            let line = Line::dialing(Arc::new(folder), Duration::from_secs(60)).unwrap();
-            assert_eq!(count(&Arc::new(line), repeat), code, "{repeat:?}");
+            let transport = Transport::dialing(Arc::new(folder), Duration::from_secs(60)).unwrap();
+            assert_eq!(count(&Arc::new(transport), repeat), code, "{repeat:?}");
         }
     }
 
@@ -122,12 +122,12 @@ mod tests {
     fn a_call_that_is_repeated_ends_when_its_client_is_closed() {
         let (dialled, dials) = channel();
         let folder = Folder { dials: AtomicU32::new(3), dialled };
-        let line = Line::dialing(Arc::new(folder), Duration::from_secs(3600)).unwrap();
-        let line = Arc::new(line);
+        let transport = Transport::dialing(Arc::new(folder), Duration::from_secs(3600)).unwrap();
+        let transport = Arc::new(transport);
         std::thread::scope(|scope| {
-            let call = scope.spawn(|| count(&line, Repeat::Safe));
+            let call = scope.spawn(|| count(&transport, Repeat::Safe));
             dials.recv().unwrap();
-            line.close().unwrap();
+            transport.close().unwrap();
             assert_eq!(call.join().unwrap(), Code::Closed);
         });
     }

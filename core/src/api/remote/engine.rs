@@ -22,9 +22,9 @@ use crate::api::range::Keyed;
 use crate::api::record::Record;
 use crate::api::remote::client::Remote;
 use crate::api::remote::feed::{Feed, Scope};
-use crate::api::remote::line::{Client, Repeat, ask, calling, read};
 use crate::api::remote::session::RemoteSession;
 use crate::api::remote::stream::RecordStream;
+use crate::api::remote::transport::{Client, Repeat, ask, calling, read};
 use crate::api::remote::{import, parts, perform, verified, wire};
 use crate::api::request::RequestId;
 use crate::api::results::{BulkResult, InsertMany};
@@ -49,25 +49,26 @@ impl Remote {
     where
         F: Future<Output = Result<Response<Streaming<v1::Records>>, Status>> + Send + 'static,
     {
-        let to = self.line.reader_of(name);
-        Ok(Box::new(RecordStream::begin(&self.line, Repeat::Safe, to, ask)?))
+        let to = self.transport.reader_of(name);
+        Ok(Box::new(RecordStream::begin(&self.transport, Repeat::Safe, to, ask)?))
     }
 }
 
 impl Engine for Remote {
     fn perform(&self, execution: &dyn Execution) -> Result<()> {
-        perform::perform(&self.line, execution)
+        perform::perform(&self.transport, execution)
     }
 
     fn collections(&self, prefix: &str, last: Option<&str>) -> Result<CollectionInfos> {
         let prefix = prefix.to_owned();
-        let mut infos = self.line.complete(|line| parts::collections(line, prefix))?;
+        let mut infos =
+            self.transport.complete(|transport| parts::collections(transport, prefix))?;
         infos.retain(|info| last.is_none_or(|last| info.name.as_str() > last));
         Ok(Box::new(infos.into_iter().map(Ok)))
     }
 
     fn begin(&self, options: TransactionOptions) -> Result<Box<dyn Session>> {
-        RemoteSession::begin(&self.line, self.line.deadline(), options, None)
+        RemoteSession::begin(&self.transport, self.transport.deadline(), options, None)
     }
 
     fn run(
@@ -76,13 +77,13 @@ impl Engine for Remote {
         options: TransactionOptions,
         request: Option<&RequestId>,
     ) -> Result<OperationResults> {
-        let (writes, id) = (self.line.writes.clone(), request.copied());
-        let done = self.line.complete(|line| {
+        let (writes, id) = (self.transport.writes.clone(), request.copied());
+        let done = self.transport.complete(|transport| {
             let (operations, options) = (list.to_json(), Some(wire::options(&options)));
             async move {
                 let transact = |id| {
                     let request = v1::TransactRequest { operations, options, request: Some(id) };
-                    parts::transact(line, request)
+                    parts::transact(transport, request)
                 };
                 writes.request(id, None, transact).await
             }
@@ -110,49 +111,49 @@ impl Engine for Remote {
 
     fn changes_of(&self, prefix: &str, cursor: Option<&str>) -> Result<Events> {
         let scope = Scope::Prefix(prefix.to_owned(), cursor.map(str::to_owned));
-        Feed::begin(self.line.clone(), scope, None, false).map(|feed| Box::new(feed) as Events)
+        Feed::begin(self.transport.clone(), scope, None, false).map(|feed| Box::new(feed) as Events)
     }
 
     fn watch_of(&self, prefix: &str, cursor: Option<&str>) -> Result<Box<dyn Follow>> {
         let scope = Scope::Prefix(prefix.to_owned(), cursor.map(str::to_owned));
-        Ok(Box::new(Feed::begin(self.line.clone(), scope, None, true)?))
+        Ok(Box::new(Feed::begin(self.transport.clone(), scope, None, true)?))
     }
 
     fn backup(&self, dir: &Path) -> Result<BackupReport> {
         // The other process can have another working directory.
-        let absolute = self.line.is_local().then(|| std::path::absolute(dir)).transpose();
+        let absolute = self.transport.is_local().then(|| std::path::absolute(dir)).transpose();
         let absolute = absolute.map_err(|error| Error::storage("find", dir, error))?;
         let dir = absolute.as_deref().unwrap_or(dir);
         let folder =
             dir.to_str().ok_or_else(|| Error::invalid("the folder's name is not UTF-8"))?;
         let request = v1::BackupRequest { folder: folder.to_owned() };
-        wire::read_told(&ask!(self.line, Repeat::UntilSentWithoutLimit, backup, request)?.json)
+        wire::read_told(&ask!(self.transport, Repeat::UntilSentWithoutLimit, backup, request)?.json)
     }
 
     fn database_id(&self) -> Option<CollectionId> {
-        self.line.identity.id()
+        self.transport.identity.id()
     }
 
     fn shared_folder(&self) -> Option<OpenFiles<'_>> {
-        let server = self.line.local_server()?;
+        let server = self.transport.local_server()?;
         Some(Box::new(move || server.open_files()))
     }
 
     fn close(&self) -> Result<()> {
-        self.line.close()
+        self.transport.close()
     }
 
     fn insert(&self, name: &str, item: Keyed, request: Option<&RequestId>) -> Result<Record> {
         let (shared, id) = (self.shared.clone(), request.copied());
-        let record = self.line.complete(|line| {
+        let record = self.transport.complete(|transport| {
             let (collection, item) = (name.to_owned(), Some(wire::item(&item)));
             async move {
                 let insert = async |id| {
                     let (transaction, request) = (None, Some(id));
                     let insert = v1::InsertRequest { collection, item, transaction, request };
-                    shared.insert(&line, insert).await
+                    shared.insert(&transport, insert).await
                 };
-                line.writes.request(id, None, insert).await
+                transport.writes.request(id, None, insert).await
             }
         });
         wire::read_inserted(record?, item.document)
@@ -167,8 +168,9 @@ impl Engine for Remote {
         request: Option<&RequestId>,
     ) -> Result<Record> {
         let id = request.copied();
-        let record = self.line.complete(|line| {
-            let (collection, key, to) = (name.to_owned(), key.to_owned(), line.leader_of(name));
+        let record = self.transport.complete(|transport| {
+            let (collection, key, to) =
+                (name.to_owned(), key.to_owned(), transport.leader_of(name));
             let document = Some(wire::document(&document));
             async move {
                 let put = |id| {
@@ -176,9 +178,9 @@ impl Engine for Remote {
                     let (transaction, request) = (None, Some(id));
                     let put =
                         v1::PutRequest { collection, key, document, expect, transaction, request };
-                    line.call(line.deadline(), Repeat::Safe, &to, calling!(put, put))
+                    transport.call(transport.deadline(), Repeat::Safe, &to, calling!(put, put))
                 };
-                line.writes.request(id, Some((&collection, &key)), put).await
+                transport.writes.request(id, Some((&collection, &key)), put).await
             }
         });
         wire::read_record(record?)
@@ -197,10 +199,10 @@ impl Engine for Remote {
 
     fn get(&self, name: &str, key: &str, revision: Option<u64>) -> Result<Option<Record>> {
         let shared = self.shared.clone();
-        let found = self.line.complete(|line| {
+        let found = self.transport.complete(|transport| {
             let (collection, key) = (name.to_owned(), key.to_owned());
             let request = v1::GetRequest { collection, key, revision, ..Default::default() };
-            async move { shared.get(&line, request).await }
+            async move { shared.get(&transport, request).await }
         });
         found?.record.map(wire::read_record).transpose()
     }
@@ -213,18 +215,19 @@ impl Engine for Remote {
             as_of: wire::place(as_of),
             ..Default::default()
         };
-        read!(self.line, name, get, request)?.record.map(wire::read_record).transpose()
+        read!(self.transport, name, get, request)?.record.map(wire::read_record).transpose()
     }
 
     fn get_many(&self, name: &str, keys: &[&str]) -> Result<Vec<Option<Record>>> {
-        self.line.complete(|line| {
+        self.transport.complete(|transport| {
             let keys = keys.iter().map(|key| (*key).to_owned()).collect();
-            parts::get_many(line, name.to_owned(), keys)
+            parts::get_many(transport, name.to_owned(), keys)
         })
     }
 
     fn history(&self, name: &str, key: &str) -> Result<Vec<Record>> {
-        self.line.complete(|line| parts::history(line, name.to_owned(), key.to_owned()))
+        self.transport
+            .complete(|transport| parts::history(transport, name.to_owned(), key.to_owned()))
     }
 
     fn scan(
@@ -251,8 +254,8 @@ impl Engine for Remote {
     fn find(&self, name: &str, query: &FindQuery) -> Result<Records> {
         self.require_options(name, query)?;
         let (to, ask) =
-            (self.line.reader_of(name), calling!(find, wire::query(name, query, None)?));
-        let records = RecordStream::begin(&self.line, Repeat::Safe, to, ask)?;
+            (self.transport.reader_of(name), calling!(find, wire::query(name, query, None)?));
+        let records = RecordStream::begin(&self.transport, Repeat::Safe, to, ask)?;
         Ok(Box::new(records.tallying(query.tally.clone(), query.limit_of())))
     }
 
@@ -266,13 +269,13 @@ impl Engine for Remote {
         self.require_options(name, query)?;
         let tally = query.tally.clone();
         let (query, cursor) = (wire::query(name, query, None)?, cursor.map(str::to_owned));
-        self.line.complete(|line| parts::page(line, (query, tally), limit, cursor))
+        self.transport.complete(|transport| parts::page(transport, (query, tally), limit, cursor))
     }
 
     fn explain(&self, name: &str, query: &FindQuery) -> Result<Explain> {
         self.require_options(name, query)?;
         let request = wire::query(name, query, None)?;
-        wire::read_told(&read!(self.line, name, explain, request)?.json)
+        wire::read_told(&read!(self.transport, name, explain, request)?.json)
     }
 
     fn count(&self, name: &str, query: Option<&FindQuery>) -> Result<u64> {
@@ -286,7 +289,7 @@ impl Engine for Remote {
             all_revisions: query.is_some_and(|query| query.all_revisions),
             count_left_out: query.is_some_and(|query| query.tally.is_some()),
         };
-        let counted = read!(self.line, name, count, request)?;
+        let counted = read!(self.transport, name, count, request)?;
         wire::read_left_out(counted.left_out, query.and_then(|query| query.tally.as_ref()));
         Ok(counted.count)
     }
@@ -308,7 +311,7 @@ impl Engine for Remote {
     ) -> Result<Box<dyn Follow>> {
         let filter = filter.map(wire::object).transpose()?;
         let scope = Scope::Collection(name.to_owned(), after);
-        Ok(Box::new(Feed::begin(self.line.clone(), scope, filter, true)?))
+        Ok(Box::new(Feed::begin(self.transport.clone(), scope, filter, true)?))
     }
 
     fn get_verified(&self, name: &str, key: &str, trust: &Trust) -> Result<Record> {

@@ -14,9 +14,9 @@ use tonic::{Status, Streaming};
 
 use crate::api::engine::Follow;
 use crate::api::place::{Event, LogBound, Place};
-use crate::api::remote::line::{Act, Line, Repeat, broken, calling, is_passing};
 use crate::api::remote::routes::Destination;
 use crate::api::remote::status::error_of;
+use crate::api::remote::transport::{Act, Repeat, Transport, broken, calling, is_passing};
 use crate::api::remote::waiting::{step, waker};
 use crate::api::remote::wire;
 use crate::api::watch::Stopper;
@@ -51,7 +51,7 @@ type Heard = (Streaming<v1::Events>, Option<Result<Option<v1::Events>, Status>>)
 
 /// A feed of events.
 pub struct Feed {
-    line: Arc<Line>,
+    transport: Arc<Transport>,
     scope: Scope,
     filter: Option<v1::Document>,
     /// True if the feed continues with new commits, false if it ends at the present.
@@ -62,7 +62,7 @@ pub struct Feed {
     /// An error that the next call returns.
     failed: Option<Error>,
     stopper: Stopper,
-    /// Notified by the stopper. If the line is closed, [`Line::closing`] reports it instead.
+    /// Notified by the stopper. If the transport is closed, [`Transport::closing`] reports it instead.
     stopped: Arc<Notify>,
 }
 
@@ -92,19 +92,20 @@ fn hear(
 /// event is missed. If it ends the feed instead, because it is stopping, another server or the next one at this address
 /// continues it. The first past event can take longer to find.
 async fn open(
-    line: Arc<Line>,
+    transport: Arc<Transport>,
     request: v1::FeedRequest,
     deadline: Instant,
 ) -> Result<(Streaming<v1::Events>, Option<v1::Events>)> {
-    let to = Destination::any(line.is_spread());
+    let to = Destination::any(transport.is_spread());
     loop {
-        let feed = line.call(deadline, Repeat::Safe, &to, calling!(feed, request.clone()));
+        let feed = transport.call(deadline, Repeat::Safe, &to, calling!(feed, request.clone()));
         let mut stream = feed.await?;
         if !request.follow {
             let first = stream.message().await.map_err(|status| error_of(&status))?;
             return Ok((stream, first));
         }
-        let first = timeout_at(deadline, stream.message()).await.map_err(|_| line.too_late())?;
+        let first =
+            timeout_at(deadline, stream.message()).await.map_err(|_| transport.too_late())?;
         let error = match first {
             Ok(Some(events)) => return Ok((stream, Some(events))),
             Ok(None) => broken("the beginning of the feed"),
@@ -121,7 +122,7 @@ async fn open(
 impl Feed {
     /// Begins a feed.
     pub fn begin(
-        line: Arc<Line>,
+        transport: Arc<Transport>,
         scope: Scope,
         filter: Option<v1::Document>,
         follows: bool,
@@ -132,7 +133,7 @@ impl Feed {
         let stopper = Stopper::new(move || wake.notify_one());
         let (hearing, failed) = (None, None);
         let mut feed =
-            Feed { line, scope, filter, follows, hearing, ready, failed, stopper, stopped };
+            Feed { transport, scope, filter, follows, hearing, ready, failed, stopper, stopped };
         feed.connect()?;
         Ok(feed)
     }
@@ -153,8 +154,9 @@ impl Feed {
                 request.cursor = cursor.clone();
             }
         }
-        let deadline = self.line.deadline();
-        let (stream, first) = self.line.complete(|line| open(line, request, deadline))?;
+        let deadline = self.transport.deadline();
+        let (stream, first) =
+            self.transport.complete(|transport| open(transport, request, deadline))?;
         self.take((stream, Some(Ok(first)))).map(drop)
     }
 
@@ -162,13 +164,13 @@ impl Feed {
     /// stopped. Fails with `closed` if the client was closed.
     fn take(&mut self, (stream, heard): Heard) -> Result<bool> {
         match heard {
-            None => self.line.check_open().map(|()| false),
+            None => self.transport.check_open().map(|()| false),
             Some(Ok(Some(events))) => {
                 if let Some(time_us) = events.begins_us {
                     self.scope.begin(Timestamp::from_micros(time_us));
                 }
                 self.ready = events.events.into_iter();
-                self.hearing = Some(hear(stream, self.stopped.clone(), self.line.closing()));
+                self.hearing = Some(hear(stream, self.stopped.clone(), self.transport.closing()));
                 Ok(true)
             }
             Some(Ok(None)) if self.follows => {
@@ -185,11 +187,11 @@ impl Feed {
         let Some(mut hearing) = self.hearing.take() else { return Ok(None) };
         let call = suspension::here().filter(|_| left != Some(Duration::ZERO));
         let heard = if call.is_some() || left == Some(Duration::ZERO) {
-            let _context = self.line.enter();
+            let _context = self.transport.enter();
             step(&mut hearing, &call.as_ref().map_or(Waker::noop().clone(), waker))
         } else {
             let heard;
-            (heard, hearing) = self.line.wait(async move {
+            (heard, hearing) = self.transport.wait(async move {
                 let heard = match left {
                     Some(left) => timeout(left, &mut hearing).await.ok(),
                     None => Some((&mut hearing).await),
@@ -233,7 +235,7 @@ impl Follow for Feed {
         repeatable(|| {
             let until = match suspension::take() {
                 Some(WaitsUntil(until)) => until,
-                None => self.line.now().checked_add(timeout),
+                None => self.transport.now().checked_add(timeout),
             };
             let next = self.next_until(until);
             if suspension::is_suspended() {
@@ -255,11 +257,11 @@ impl Feed {
             if let Some(event) = self.ready() {
                 return event.map(Some);
             }
-            self.line.check_open()?;
+            self.transport.check_open()?;
             if let Some(error) = earlier {
                 return Err(error);
             }
-            let left = until.map(|until| until.saturating_duration_since(self.line.now()));
+            let left = until.map(|until| until.saturating_duration_since(self.transport.now()));
             let is_over = left == Some(Duration::ZERO);
             if is_over && (self.hearing.is_none() || self.failed.is_some()) {
                 return Ok(None);

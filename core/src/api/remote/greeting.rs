@@ -8,9 +8,9 @@ use blockdb_proto::v1;
 use tokio::time::{Instant, timeout_at};
 use tonic::Status;
 
-use crate::api::remote::line::{Client, Line, is_passing};
 use crate::api::remote::routes::Destination;
 use crate::api::remote::status::{error_of, is_lasting, is_of_server, is_unknown_method};
+use crate::api::remote::transport::{Client, Transport, is_passing};
 use crate::error::{Code, Error, Result};
 
 /// Pause after all addresses have failed.
@@ -23,20 +23,24 @@ pub fn greeting() -> v1::ListCollectionsRequest {
     v1::ListCollectionsRequest { prefix: "~".to_owned(), ..Default::default() }
 }
 
-/// Greets the addresses of `line` in turn until one answers, at most for the timeout of a call. If the client does not
+/// Greets the addresses of `transport` in turn until one answers, at most for the timeout of a call. If the client does not
 /// need the leader of a cluster, any answer of a node is enough. An address where no server listens is reported after
 /// `starts_within`.
-pub fn greet(line: &Arc<Line>, needs_leader: bool, starts_within: Duration) -> Result<()> {
-    let (count, begun, deadline) = (line.addresses(), line.now(), line.deadline());
+pub fn greet(
+    transport: &Arc<Transport>,
+    needs_leader: bool,
+    starts_within: Duration,
+) -> Result<()> {
+    let (count, begun, deadline) = (transport.addresses(), transport.now(), transport.deadline());
     let (mut reason, mut hopeless) = (None, 0);
     for greeting in 1.. {
-        let (at, now) = (line.at(), line.now());
+        let (at, now) = (transport.at(), transport.now());
         let until = if count > 1 { deadline.min(now + ANSWERED_WITHIN) } else { deadline };
-        let Some(greeted) = ask(line, until) else {
+        let Some(greeted) = ask(transport, until) else {
             if until == deadline {
                 break;
             }
-            line.move_on(at);
+            transport.move_on(at);
             continue;
         };
         let Err(status) = greeted else { return Ok(()) };
@@ -56,26 +60,27 @@ pub fn greet(line: &Arc<Line>, needs_leader: bool, starts_within: Duration) -> R
             reason = Some((is_answer, error));
         }
         let has_asked_all = greeting % count == 0;
-        if hopeless == count || (has_asked_all && line.now() + LOOK_AGAIN >= deadline) {
+        if hopeless == count || (has_asked_all && transport.now() + LOOK_AGAIN >= deadline) {
             break;
         }
         if has_asked_all {
-            line.pause(LOOK_AGAIN);
+            transport.pause(LOOK_AGAIN);
         }
     }
     Err(match reason {
         Some((_, error)) => error,
         None => {
-            let detail = format!("no server responded within {} ms", line.timeout().as_millis());
+            let detail =
+                format!("no server responded within {} ms", transport.timeout().as_millis());
             Error::new(Code::Unavailable, detail)
         }
     })
 }
 
 /// Greets one address. `None` if it does not answer before `deadline`.
-fn ask(line: &Arc<Line>, deadline: Instant) -> Option<Result<(), Status>> {
-    let asked = line.clone();
-    line.wait(async move {
+fn ask(transport: &Arc<Transport>, deadline: Instant) -> Option<Result<(), Status>> {
+    let asked = transport.clone();
+    transport.wait(async move {
         let greeted = async {
             if !asked.is_spread() {
                 let list =

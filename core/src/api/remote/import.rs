@@ -10,8 +10,8 @@ use tokio_stream::wrappers::ReceiverStream;
 use crate::api::engine::Committed;
 use crate::api::incoming::Incoming;
 use crate::api::remote::client::Remote;
-use crate::api::remote::line::{Client, Repeat, broken};
 use crate::api::remote::status::error_of;
+use crate::api::remote::transport::{Client, Repeat, broken};
 use crate::api::remote::{inside, wire};
 use crate::api::results::{BulkResult, InsertMany};
 use crate::error::{Error, Result};
@@ -51,11 +51,11 @@ pub fn insert_many(
         let request = inside::request(ReceiverStream::new(take));
         async move { client.insert_many(request).await }
     };
-    let to = remote.line.leader_of(name);
-    let mut answers = remote.line.ask(remote.line.deadline(), Repeat::Safe, to, begin)?;
+    let to = remote.transport.leader_of(name);
+    let mut answers = remote.transport.ask(remote.transport.deadline(), Repeat::Safe, to, begin)?;
     let give = opened.lock().take().expect("the call has begun");
     let (told, tell) = std::sync::mpsc::channel();
-    remote.line.leave(async move {
+    remote.transport.leave(async move {
         while let Some(answer) = answers.message().await.transpose() {
             let ends = answer.is_err();
             if told.send(answer).is_err() || ends {
@@ -79,7 +79,7 @@ pub fn insert_many(
         }
         let give = give.clone();
         // A closed channel means that the server has sent its final answer, which is read below.
-        if !remote.line.wait(async move { give.send(message).await.is_ok() }) {
+        if !remote.transport.wait(async move { give.send(message).await.is_ok() }) {
             break;
         }
     }

@@ -15,7 +15,7 @@ use blockdb_proto::v1;
 use parking_lot::Mutex;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use crate::api::remote::line::is_passing;
+use crate::api::remote::transport::is_passing;
 use crate::api::remote::wire;
 use crate::api::request::RequestId;
 use crate::error::Result;

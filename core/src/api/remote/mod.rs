@@ -1,7 +1,7 @@
 //! A server's database, as an implementation of [`Engine`](crate::api::engine::Engine) over gRPC.
 //!
 //! ```text
-//!   Db::connect ──▶ Remote ──▶ Line: one runtime, and connections to each address
+//!   Db::connect ──▶ Remote ──▶ Transport: one runtime, and connections to each address
 //!                     │          ├─ a call is repeated after a temporary error if that is safe,
 //!                     │          │  until the timeout
 //!                     │          ├─ routes: a call on a collection goes to the leader of its group
@@ -27,7 +27,6 @@ pub mod identity;
 mod import;
 pub mod inside;
 pub mod lanes;
-mod line;
 mod parts;
 mod perform;
 pub mod pool;
@@ -38,6 +37,7 @@ mod session;
 mod shared;
 pub mod status;
 mod stream;
+mod transport;
 mod verified;
 mod verify;
 mod waiting;
@@ -184,8 +184,9 @@ impl ConnectOptions {
     pub fn connect_later(&self, urls: &str, security: &Security) -> Result<Db> {
         let trust = self.surroundings.trust()?;
         let timeout = Duration::from_millis(self.timeout_ms.max(1));
-        let line = line::Line::new(&addresses(urls).join(","), timeout, self.reads, security)?;
-        let remote = Remote::over(Arc::new(line), &*self.surroundings.host.random);
+        let transport =
+            transport::Transport::new(&addresses(urls).join(","), timeout, self.reads, security)?;
+        let remote = Remote::over(Arc::new(transport), &*self.surroundings.host.random);
         Ok(Db { engine: Arc::new(remote), trust })
     }
 }

@@ -11,9 +11,9 @@ use tonic::{Response, Status, Streaming};
 use crate::api::find::Page;
 use crate::api::info::CollectionInfo;
 use crate::api::record::Record;
-use crate::api::remote::line::{Client, Line, Repeat, calling};
 use crate::api::remote::routes::Destination;
 use crate::api::remote::status::is_unknown_method;
+use crate::api::remote::transport::{Client, Repeat, Transport, calling};
 use crate::api::remote::{inside, wire};
 use crate::collection::query::Tally;
 use crate::error::{Code, Error, Result};
@@ -24,14 +24,14 @@ const ATTEMPTS_MAX: usize = 3;
 
 /// Makes the calls of one list.
 struct Asking {
-    line: Arc<Line>,
+    transport: Arc<Transport>,
     /// How often the list was read from its beginning.
     attempts: usize,
 }
 
 impl Asking {
-    fn new(line: Arc<Line>) -> Self {
-        Asking { line, attempts: 0 }
+    fn new(transport: Arc<Transport>) -> Self {
+        Asking { transport, attempts: 0 }
     }
 
     /// Makes a call that only reads the collection `name`. Each has the timeout of a call.
@@ -40,8 +40,8 @@ impl Asking {
         T: Send + 'static,
         F: Future<Output = Result<Response<T>, Status>> + Send + 'static,
     {
-        let deadline = Instant::now() + self.line.timeout();
-        self.line.call(deadline, Repeat::Safe, &self.line.reader_of(name), ask).await
+        let deadline = Instant::now() + self.transport.timeout();
+        self.transport.call(deadline, Repeat::Safe, &self.transport.reader_of(name), ask).await
     }
 
     /// Whether to read the list again from its beginning, because the server has refused its cursor. This happens if the
@@ -55,11 +55,11 @@ impl Asking {
 
 /// Returns the newest revisions of `keys`, all from one state of the collection.
 pub async fn get_many(
-    line: Arc<Line>,
+    transport: Arc<Transport>,
     name: String,
     keys: Vec<String>,
 ) -> Result<Vec<Option<Record>>> {
-    let mut asking = Asking::new(line);
+    let mut asking = Asking::new(transport);
     loop {
         let found = get_all(&asking, &name, &keys).await;
         if !asking.begins_again(&found) {
@@ -99,8 +99,8 @@ async fn get_all(asking: &Asking, name: &str, keys: &[String]) -> Result<Vec<Opt
 }
 
 /// Returns all revisions of `key`, the oldest first.
-pub async fn history(line: Arc<Line>, name: String, key: String) -> Result<Vec<Record>> {
-    let mut asking = Asking::new(line);
+pub async fn history(transport: Arc<Transport>, name: String, key: String) -> Result<Vec<Record>> {
+    let mut asking = Asking::new(transport);
     loop {
         let revisions = all_revisions(&asking, &name, &key).await;
         if !asking.begins_again(&revisions) {
@@ -128,12 +128,12 @@ async fn all_revisions(asking: &Asking, name: &str, key: &str) -> Result<Vec<Rec
 /// Returns a page of a query. It has at least as many records as that of an embedded database, which can need
 /// several messages.
 pub async fn page(
-    line: Arc<Line>,
+    transport: Arc<Transport>,
     (query, tally): (v1::FindRequest, Option<Tally>),
     limit: u64,
     mut cursor: Option<String>,
 ) -> Result<Page> {
-    let asking = Asking::new(line);
+    let asking = Asking::new(transport);
     let (mut records, mut bytes) = (Vec::new(), 0);
     loop {
         let limit_left = limit - records.len() as u64;
@@ -155,13 +155,13 @@ pub async fn page(
 }
 
 /// Describes the collections whose names begin with `prefix`, ordered by name.
-pub async fn collections(line: Arc<Line>, prefix: String) -> Result<Vec<CollectionInfo>> {
+pub async fn collections(transport: Arc<Transport>, prefix: String) -> Result<Vec<CollectionInfo>> {
     let (mut infos, mut cursor) = (Vec::new(), None);
     loop {
         let request = v1::ListCollectionsRequest { prefix: prefix.clone(), in_parts: true, cursor };
-        let deadline = Instant::now() + line.timeout();
+        let deadline = Instant::now() + transport.timeout();
         let list = calling!(list_collections, request);
-        let part = line.call(deadline, Repeat::Safe, &Destination::CURRENT, list).await?;
+        let part = transport.call(deadline, Repeat::Safe, &Destination::CURRENT, list).await?;
         for json in &part.json {
             infos.push(wire::read_told(json)?);
         }
@@ -172,22 +172,27 @@ pub async fn collections(line: Arc<Line>, prefix: String) -> Result<Vec<Collecti
     }
 }
 
-/// `in_parts!(line, method_in_parts, method, request, join)` makes a call whose answer comes in several messages, which `join`
+/// `in_parts!(transport, method_in_parts, method, request, join)` makes a call whose answer comes in several messages, which `join`
 /// puts together. A server of an earlier version only knows `method`, which returns a single message.
 macro_rules! in_parts {
-    ($line:expr, $method_in_parts:ident, $method:ident, $request:expr, $join:expr) => {{
-        let (line, request) = ($line, $request);
-        let deadline = Instant::now() + line.timeout();
+    ($transport:expr, $method_in_parts:ident, $method:ident, $request:expr, $join:expr) => {{
+        let (transport, request) = ($transport, $request);
+        let deadline = Instant::now() + transport.timeout();
         let asked = request.clone();
-        let whole =
-            line.call(deadline, Repeat::Safe, &Destination::CURRENT, move |mut client: Client| {
+        let whole = transport.call(
+            deadline,
+            Repeat::Safe,
+            &Destination::CURRENT,
+            move |mut client: Client| {
                 let request = inside::request(asked.clone());
                 async move { joined(client.$method_in_parts(request).await, $join).await }
-            });
+            },
+        );
         match whole.await? {
             Some(whole) => Ok(whole),
             None => {
-                line.call(deadline, Repeat::Safe, &Destination::CURRENT, calling!($method, request))
+                transport
+                    .call(deadline, Repeat::Safe, &Destination::CURRENT, calling!($method, request))
                     .await
             }
         }
@@ -196,21 +201,24 @@ macro_rules! in_parts {
 
 /// Executes a list of operations.
 pub async fn transact(
-    line: Arc<Line>,
+    transport: Arc<Transport>,
     request: v1::TransactRequest,
 ) -> Result<v1::TransactResponse> {
     let join = |whole: &mut v1::TransactResponse, part: v1::TransactResponse| {
         whole.results.extend(part.results);
     };
-    in_parts!(line, transact_in_parts, transact, request, join)
+    in_parts!(transport, transact_in_parts, transact, request, join)
 }
 
 /// Commits a transaction.
-pub async fn commit(line: Arc<Line>, request: v1::CommitRequest) -> Result<v1::CommitResponse> {
+pub async fn commit(
+    transport: Arc<Transport>,
+    request: v1::CommitRequest,
+) -> Result<v1::CommitResponse> {
     let join = |whole: &mut v1::CommitResponse, part: v1::CommitResponse| {
         whole.records.extend(part.records);
     };
-    in_parts!(line, commit_in_parts, commit, request, join)
+    in_parts!(transport, commit_in_parts, commit, request, join)
 }
 
 /// Joins the messages of an answer. Returns `None` if the server has not executed the call, because it is of an
@@ -242,16 +250,16 @@ mod tests {
 
     #[test]
     fn a_list_whose_log_is_replaced_is_read_from_its_beginning() {
-        // The line is never used, so it opens no connection.
+        // The transport is never used, so it opens no connection.
         let (timeout, security) = (Duration::from_secs(60), Security::default());
-        let line = Line::new("http://127.0.0.1:1", timeout, None, &security).unwrap();
-        let line = Arc::new(line);
+        let transport = Transport::new("http://127.0.0.1:1", timeout, None, &security).unwrap();
+        let transport = Arc::new(transport);
         let refused: Result<()> = Err(Error::new(Code::PreconditionFailed, "no"));
-        let mut asking = Asking::new(line.clone());
+        let mut asking = Asking::new(transport.clone());
         let again = [(); 3].map(|()| asking.begins_again(&refused));
         assert_eq!(again, [true, true, false]);
-        assert!(!Asking::new(line.clone()).begins_again(&Ok(())));
+        assert!(!Asking::new(transport.clone()).begins_again(&Ok(())));
         let other: Result<()> = Err(Error::new(Code::NotFound, "no"));
-        assert!(!Asking::new(line).begins_again(&other));
+        assert!(!Asking::new(transport).begins_again(&other));
     }
 }

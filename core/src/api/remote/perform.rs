@@ -9,15 +9,15 @@ use tonic::{Response, Streaming};
 use crate::api::operation::Execution;
 use crate::api::remote::inside;
 use crate::api::remote::lanes::{Sent, WRITE};
-use crate::api::remote::line::{Client, Line, Repeat, broken};
 use crate::api::remote::routes::Destination;
 use crate::api::remote::status::{error_of, is_unknown_method};
+use crate::api::remote::transport::{Client, Repeat, Transport, broken};
 use crate::api::remote::wire;
 use crate::error::{Code, Error, Result};
 use crate::host::suspension;
 
 /// Executes an operation on the server.
-pub fn perform(line: &Arc<Line>, execution: &dyn Execution) -> Result<()> {
+pub fn perform(transport: &Arc<Transport>, execution: &dyn Execution) -> Result<()> {
     let facts = execution.facts();
     let request = v1::PerformRequest {
         operation: execution.path(),
@@ -28,9 +28,9 @@ pub fn perform(line: &Arc<Line>, execution: &dyn Execution) -> Result<()> {
     let is_whole = !facts.reports_progress;
     let is_of_node = facts.is_of_node;
     let collection = execution.collection().filter(|_| !is_of_node);
-    let to = collection.map_or(Destination::CURRENT, |name| line.leader_of(name));
-    let write = facts.writes.then(|| (line.writes.clone(), suspension::stop_flag()));
-    let begun = line.ask(line.deadline(), repeat, to, move |mut client: Client| {
+    let to = collection.map_or(Destination::CURRENT, |name| transport.leader_of(name));
+    let write = facts.writes.then(|| (transport.writes.clone(), suspension::stop_flag()));
+    let begun = transport.ask(transport.deadline(), repeat, to, move |mut client: Client| {
         let mut request = inside::request(request.clone());
         // After any error it counts as given up, which does no harm if the server has ended it.
         let sent = write.as_ref().map(|(writes, is_cancelled)| writes.begin(is_cancelled.clone()));
@@ -63,7 +63,7 @@ pub fn perform(line: &Arc<Line>, execution: &dyn Execution) -> Result<()> {
         return Err(Error::new(Code::Unsupported, detail));
     };
     if !is_whole {
-        json = follow(line, execution, parts)?;
+        json = follow(transport, execution, parts)?;
     }
     sent.into_iter().for_each(Sent::end);
     if json.is_empty() {
@@ -74,7 +74,7 @@ pub fn perform(line: &Arc<Line>, execution: &dyn Execution) -> Result<()> {
 
 /// Reports the progress of an operation to the caller, and returns the answer.
 fn follow(
-    line: &Line,
+    transport: &Transport,
     execution: &dyn Execution,
     parts: Streaming<v1::PerformResponse>,
 ) -> Result<String> {
@@ -82,7 +82,7 @@ fn follow(
     let parts = Arc::new(Mutex::new(parts));
     loop {
         let next = parts.clone();
-        let part = line.wait(async move { next.lock().await.message().await });
+        let part = transport.wait(async move { next.lock().await.message().await });
         let Some(part) = part.map_err(|status| error_of(&status))? else { return Ok(json) };
         json.push_str(&part.answer);
         if part.total > 0 {

@@ -15,10 +15,10 @@ use crate::api::range::Keyed;
 use crate::api::record::Record;
 use crate::api::remote::greeting::greeting;
 use crate::api::remote::lanes::Writes;
-use crate::api::remote::line::{Client, Line, Repeat, ask, calling};
 use crate::api::remote::routes::Destination;
 use crate::api::remote::status::error_of;
 use crate::api::remote::stream::RecordStream;
+use crate::api::remote::transport::{Client, Repeat, Transport, ask, calling};
 use crate::api::remote::{inside, parts, wire};
 use crate::api::request::RequestId;
 use crate::api::retries::Pace;
@@ -37,7 +37,7 @@ const RENEWED_EVERY: Duration = Duration::from_secs(3);
 /// executed them.
 #[derive(Debug)]
 pub struct RemoteSession {
-    line: Arc<Line>,
+    transport: Arc<Transport>,
     id: String,
     started_us: i64,
     options: TransactionOptions,
@@ -51,13 +51,13 @@ pub struct RemoteSession {
 
 /// Renews the lease of a transaction. The server rolls a transaction back if it gets no request for it. In a shared folder, its
 /// function may take as long as with an embedded database, unless the process has ended.
-async fn renew(line: Weak<Line>, id: String) {
+async fn renew(transport: Weak<Transport>, id: String) {
     loop {
         sleep(RENEWED_EVERY).await;
-        let Some(line) = line.upgrade() else { return };
+        let Some(transport) = transport.upgrade() else { return };
         let request = inside::request_within(&id, greeting());
         let list = |mut client: Client| async move { client.list_collections(request).await };
-        let renewed = line.ask_once(&Destination::CURRENT, list).await;
+        let renewed = transport.ask_once(&Destination::CURRENT, list).await;
         // The next owner does not know the transaction.
         if renewed.is_err_and(|status| error_of(&status).code() != Code::RateLimited) {
             return;
@@ -69,8 +69,8 @@ async fn renew(line: Weak<Line>, id: String) {
 /// process that had a shared folder open, has written nothing. So the error becomes `conflict`, after which the function
 /// of the transaction runs again. After the commit has begun, the error stays as it is, because a second run could write
 /// everything twice.
-fn before_commit(line: &Line, is_committing: &AtomicBool, error: Error) -> Error {
-    let is_safe = line.has_successors() && !is_committing.load(Ordering::Acquire);
+fn before_commit(transport: &Transport, is_committing: &AtomicBool, error: Error) -> Error {
+    let is_safe = transport.has_successors() && !is_committing.load(Ordering::Acquire);
     match error.code() {
         Code::Unavailable | Code::NotLeader if is_safe => {
             let detail = format!("the transaction has lost its server: {}", error.detail());
@@ -83,20 +83,21 @@ fn before_commit(line: &Line, is_committing: &AtomicBool, error: Error) -> Error
 impl RemoteSession {
     /// Begins a transaction before `deadline`. `again` is the id of the previous attempt, whose age the new one keeps.
     pub fn begin(
-        line: &Arc<Line>,
+        transport: &Arc<Transport>,
         deadline: Instant,
         options: TransactionOptions,
         again: Option<String>,
     ) -> Result<Box<dyn Session>> {
         let request = v1::BeginRequest { options: Some(wire::options(&options)), again };
         let repeat = if request.again.is_none() { Repeat::Safe } else { Repeat::Never };
-        let begun = line.ask(deadline, repeat, Destination::CURRENT, calling!(begin, request))?;
-        let renewing = line.is_local().then(|| {
-            let renew = renew(Arc::downgrade(line), begun.transaction.clone());
-            line.spawn(Box::pin(renew))
+        let begun =
+            transport.ask(deadline, repeat, Destination::CURRENT, calling!(begin, request))?;
+        let renewing = transport.is_local().then(|| {
+            let renew = renew(Arc::downgrade(transport), begun.transaction.clone());
+            transport.spawn(Box::pin(renew))
         });
         Ok(Box::new(RemoteSession {
-            line: line.clone(),
+            transport: transport.clone(),
             id: begun.transaction,
             started_us: begun.started_us,
             options,
@@ -126,7 +127,8 @@ impl RemoteSession {
 
     /// [`RemoteSession::noted`] for a call before the commit.
     fn noted_before_commit<T>(&self, result: Result<T>) -> Result<T> {
-        self.noted(result).map_err(|error| before_commit(&self.line, &self.is_committing, error))
+        self.noted(result)
+            .map_err(|error| before_commit(&self.transport, &self.is_committing, error))
     }
 
     /// Returns the records of a scan or a query. The node can also be lost while they are read.
@@ -135,10 +137,10 @@ impl RemoteSession {
         F: Future<Output = Result<Response<Streaming<v1::Records>>, Status>> + Send + 'static,
     {
         self.check_writes()?;
-        let (line, is_committing) = (self.line.clone(), self.is_committing.clone());
-        let records = RecordStream::begin(&line, Repeat::Never, Destination::CURRENT, ask);
+        let (transport, is_committing) = (self.transport.clone(), self.is_committing.clone());
+        let records = RecordStream::begin(&transport, Repeat::Never, Destination::CURRENT, ask);
         let noted = move |record: Result<Record>| {
-            record.map_err(|error| before_commit(&line, &is_committing, error))
+            record.map_err(|error| before_commit(&transport, &is_committing, error))
         };
         Ok(Box::new(self.noted_before_commit(records)?.map(noted)))
     }
@@ -161,13 +163,13 @@ impl RemoteSession {
     where
         F: Future<Output = Result<Response<v1::Record>, Status>> + Send + 'static,
     {
-        let (deadline, to) = (self.line.deadline(), Destination::CURRENT);
-        let record = self.line.complete(|line| {
+        let (deadline, to) = (self.transport.deadline(), Destination::CURRENT);
+        let record = self.transport.complete(|transport| {
             // In this order, a write that is cancelled meanwhile is either not sent, or noticed by the next call.
             let (sent, checked) = (self.writes.begin(suspension::stop_flag()), self.check_writes());
             async move {
                 checked?;
-                let record = line.call(deadline, Repeat::Never, &to, ask).await;
+                let record = transport.call(deadline, Repeat::Never, &to, ask).await;
                 let code = record.as_ref().err().map(Error::code);
                 if !matches!(code, Some(Code::Timeout | Code::Unavailable)) {
                     sent.end();
@@ -230,7 +232,7 @@ impl Session for RemoteSession {
             for_update,
             as_of: None,
         };
-        let found = ask!(self.line, Repeat::Never, get, request);
+        let found = ask!(self.transport, Repeat::Never, get, request);
         self.noted_before_commit(found)?.record.map(wire::read_record).transpose()
     }
 
@@ -263,7 +265,7 @@ impl Session for RemoteSession {
             all_revisions: query.all_revisions,
             count_left_out: false,
         };
-        let counted = ask!(self.line, Repeat::Never, count, request);
+        let counted = ask!(self.transport, Repeat::Never, count, request);
         self.noted_before_commit(counted).map(|counted| counted.count)
     }
 
@@ -277,8 +279,8 @@ impl Session for RemoteSession {
         };
         // The server answers a repeated commit with the stored result.
         let committed = match told {
-            true => self.line.complete(|line| parts::commit(line, request)),
-            false => ask!(self.line, Repeat::Safe, commit, request),
+            true => self.transport.complete(|transport| parts::commit(transport, request)),
+            false => ask!(self.transport, Repeat::Safe, commit, request),
         };
         let committed = self.noted(committed)?;
         self.set(TransactionState::Committed);
@@ -297,18 +299,19 @@ impl Session for RemoteSession {
         let request = v1::TransactionRequest { transaction: self.id.clone() };
         // The state has changed already, so this must not run again because of a wait. If the request is lost, the server
         // ends the transaction when its lease expires.
-        let _ = suspension::blocking(|| ask!(self.line, Repeat::Never, rollback, request));
+        let _ = suspension::blocking(|| ask!(self.transport, Repeat::Never, rollback, request));
     }
 
     fn again(&self) -> Result<Box<dyn Session>> {
-        let deadline = self.line.deadline();
-        let next = RemoteSession::begin(&self.line, deadline, self.options, Some(self.id.clone()));
+        let deadline = self.transport.deadline();
+        let next =
+            RemoteSession::begin(&self.transport, deadline, self.options, Some(self.id.clone()));
         let is_lost = next.as_ref().is_err_and(|error| {
             matches!(error.code(), Code::Conflict | Code::Unavailable | Code::NotLeader)
         });
         match is_lost {
             // Another node or process serves the database now. It does not know this transaction and its age.
-            true => RemoteSession::begin(&self.line, deadline, self.options, None),
+            true => RemoteSession::begin(&self.transport, deadline, self.options, None),
             false => next,
         }
     }

@@ -28,9 +28,11 @@ use tokio::task::yield_now;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tonic::Status;
 
-use crate::api::remote::line::{Act, Client, Line, PAUSE_MIN, Repeat, calling, is_passing};
 use crate::api::remote::routes::{GROUPS_MAX, insert_bounded};
 use crate::api::remote::status::{decode_error, error_of, is_unknown_method};
+use crate::api::remote::transport::{
+    Act, Client, PAUSE_MIN, Repeat, Transport, calling, is_passing,
+};
 use crate::error::Result;
 use crate::host::arrivals;
 use crate::limits::ANSWER_BYTES_MAX;
@@ -68,59 +70,71 @@ impl Default for SharedCalls {
 
 impl SharedCalls {
     /// Inserts a record. The answer lacks the document if it is the one in the request.
-    pub async fn insert(&self, line: &Arc<Line>, request: v1::InsertRequest) -> Result<v1::Record> {
-        let deadline = Instant::now() + line.timeout();
-        let group = line.group_of(&request.collection);
+    pub async fn insert(
+        &self,
+        transport: &Arc<Transport>,
+        request: v1::InsertRequest,
+    ) -> Result<v1::Record> {
+        let deadline = Instant::now() + transport.timeout();
+        let group = transport.group_of(&request.collection);
         // Within the function of a transaction, the call needs a header of its own.
         if Running::remote().is_empty()
-            && let Some(record) = self.inserts.ask(line, group, &request, deadline).await?
+            && let Some(record) = self.inserts.ask(transport, group, &request, deadline).await?
         {
             return Ok(record);
         }
-        let to = line.leader_of(&request.collection);
-        line.call(deadline, Repeat::Safe, &to, calling!(insert, request)).await
+        let to = transport.leader_of(&request.collection);
+        transport.call(deadline, Repeat::Safe, &to, calling!(insert, request)).await
     }
 
     /// Reads a record.
-    pub async fn get(&self, line: &Arc<Line>, request: v1::GetRequest) -> Result<v1::GetResponse> {
-        let deadline = Instant::now() + line.timeout();
-        let group = line.group_of(&request.collection);
-        if let Some(found) = self.gets.ask(line, group, &request, deadline).await? {
+    pub async fn get(
+        &self,
+        transport: &Arc<Transport>,
+        request: v1::GetRequest,
+    ) -> Result<v1::GetResponse> {
+        let deadline = Instant::now() + transport.timeout();
+        let group = transport.group_of(&request.collection);
+        if let Some(found) = self.gets.ask(transport, group, &request, deadline).await? {
             return Ok(found);
         }
-        let to = line.reader_of(&request.collection);
-        line.call(deadline, Repeat::Safe, &to, calling!(get, request)).await
+        let to = transport.reader_of(&request.collection);
+        transport.call(deadline, Repeat::Safe, &to, calling!(get, request)).await
     }
 
     /// Requests the receipt of a record.
-    pub async fn prove(&self, line: &Arc<Line>, request: v1::ProveRequest) -> Result<v1::Receipt> {
-        let deadline = Instant::now() + line.timeout();
-        let group = line.group_of(&request.collection);
+    pub async fn prove(
+        &self,
+        transport: &Arc<Transport>,
+        request: v1::ProveRequest,
+    ) -> Result<v1::Receipt> {
+        let deadline = Instant::now() + transport.timeout();
+        let group = transport.group_of(&request.collection);
         if Running::remote().is_empty()
-            && let Some(receipt) = self.proofs.ask(line, group, &request, deadline).await?
+            && let Some(receipt) = self.proofs.ask(transport, group, &request, deadline).await?
         {
             return Ok(receipt);
         }
-        let to = line.leader_of(&request.collection);
-        line.call(deadline, Repeat::Safe, &to, calling!(prove, request)).await
+        let to = transport.leader_of(&request.collection);
+        transport.call(deadline, Repeat::Safe, &to, calling!(prove, request)).await
     }
 }
 
 /// Sends a single insert with `Insert`, and several with `InsertEach`.
-fn insert_all(line: Arc<Line>, inserts: Vec<v1::InsertRequest>) -> Exchanged<v1::Record> {
+fn insert_all(transport: Arc<Transport>, inserts: Vec<v1::InsertRequest>) -> Exchanged<v1::Record> {
     Box::pin(async move {
-        let to = line.leader_of(inserts.first().map_or("", |first| &first.collection));
+        let to = transport.leader_of(inserts.first().map_or("", |first| &first.collection));
         let inserts = match <[_; 1]>::try_from(inserts) {
             Err(inserts) => inserts,
             Ok([insert]) => {
                 let ask = |mut client: Client| async move { client.insert(insert).await };
-                let record = line.ask_once(&to, ask).await;
+                let record = transport.ask_once(&to, ask).await;
                 return Ok(vec![Some(record.map_err(|status| error_of(&status)))]);
             }
         };
         let request = v1::InsertEachRequest { inserts };
         let ask = |mut client: Client| async move { client.insert_each(request).await };
-        let results = line.ask_once(&to, ask).await?.results.into_iter();
+        let results = transport.ask_once(&to, ask).await?.results.into_iter();
         let answers = results.map(|result| {
             result.result.map(|result| match result {
                 Inserted::Record(record) => Ok(record),
@@ -132,39 +146,39 @@ fn insert_all(line: Arc<Line>, inserts: Vec<v1::InsertRequest>) -> Exchanged<v1:
 }
 
 /// Sends a single read with `Get`, and several with `GetEach`.
-fn get_all(line: Arc<Line>, gets: Vec<v1::GetRequest>) -> Exchanged<v1::GetResponse> {
+fn get_all(transport: Arc<Transport>, gets: Vec<v1::GetRequest>) -> Exchanged<v1::GetResponse> {
     Box::pin(async move {
-        let to = line.reader_of(gets.first().map_or("", |first| &first.collection));
+        let to = transport.reader_of(gets.first().map_or("", |first| &first.collection));
         let gets = match <[_; 1]>::try_from(gets) {
             Err(gets) => gets,
             Ok([get]) => {
                 let ask = |mut client: Client| async move { client.get(get).await };
-                let found = line.ask_once(&to, ask).await;
+                let found = transport.ask_once(&to, ask).await;
                 return Ok(vec![Some(found.map_err(|status| error_of(&status)))]);
             }
         };
         let request = v1::GetEachRequest { gets };
         let ask = |mut client: Client| async move { client.get_each(request).await };
-        let results = line.ask_once(&to, ask).await?.results.into_iter();
+        let results = transport.ask_once(&to, ask).await?.results.into_iter();
         Ok(results.map(|result| result.found.map(Ok)).collect())
     })
 }
 
 /// Sends a single request for a receipt with `Prove`, and several with `ProveEach`.
-fn prove_all(line: Arc<Line>, proofs: Vec<v1::ProveRequest>) -> Exchanged<v1::Receipt> {
+fn prove_all(transport: Arc<Transport>, proofs: Vec<v1::ProveRequest>) -> Exchanged<v1::Receipt> {
     Box::pin(async move {
-        let to = line.leader_of(proofs.first().map_or("", |first| &first.collection));
+        let to = transport.leader_of(proofs.first().map_or("", |first| &first.collection));
         let proofs = match <[_; 1]>::try_from(proofs) {
             Err(proofs) => proofs,
             Ok([proof]) => {
                 let ask = |mut client: Client| async move { client.prove(proof).await };
-                let receipt = line.ask_once(&to, ask).await;
+                let receipt = transport.ask_once(&to, ask).await;
                 return Ok(vec![Some(receipt.map_err(|status| error_of(&status)))]);
             }
         };
         let request = v1::ProveEachRequest { proofs };
         let ask = |mut client: Client| async move { client.prove_each(request).await };
-        let results = line.ask_once(&to, ask).await?.results.into_iter();
+        let results = transport.ask_once(&to, ask).await?.results.into_iter();
         Ok(results.map(|result| result.found.map(Ok)).collect())
     })
 }
@@ -179,20 +193,20 @@ struct SharedByGroup<Q, A> {
 }
 
 impl<Q: Message + Clone + 'static, A: Send + 'static> SharedByGroup<Q, A> {
-    fn by(exchange: fn(Arc<Line>, Vec<Q>) -> Exchanged<A>) -> Self {
+    fn by(exchange: fn(Arc<Transport>, Vec<Q>) -> Exchanged<A>) -> Self {
         SharedByGroup { ungrouped: Shared::by(exchange), groups: Mutex::default() }
     }
 
     /// [`Shared::ask`] with the queue of `group`.
     async fn ask(
         &self,
-        line: &Arc<Line>,
+        transport: &Arc<Transport>,
         group: Option<u32>,
         request: &Q,
         deadline: Instant,
     ) -> Result<Option<A>> {
         let of_group = group.map(|group| self.of_group(group));
-        of_group.as_ref().unwrap_or(&self.ungrouped).ask(line, request, deadline).await
+        of_group.as_ref().unwrap_or(&self.ungrouped).ask(transport, request, deadline).await
     }
 
     fn of_group(&self, group: u32) -> Arc<Shared<Q, A>> {
@@ -211,7 +225,7 @@ impl<Q: Message + Clone + 'static, A: Send + 'static> SharedByGroup<Q, A> {
 struct Shared<Q, A> {
     queue: Mutex<Queue<Q, A>>,
     /// Sends requests in one call.
-    exchange: fn(Arc<Line>, Vec<Q>) -> Exchanged<A>,
+    exchange: fn(Arc<Transport>, Vec<Q>) -> Exchanged<A>,
     /// Whether the server is of an earlier version, which does not know shared calls.
     is_unknown: AtomicBool,
 }
@@ -231,7 +245,7 @@ struct Queue<Q, A> {
 type Reply<A> = oneshot::Sender<Result<A>>;
 
 impl<Q: Message + Clone + 'static, A: Send + 'static> Shared<Q, A> {
-    fn by(exchange: fn(Arc<Line>, Vec<Q>) -> Exchanged<A>) -> Arc<Self> {
+    fn by(exchange: fn(Arc<Transport>, Vec<Q>) -> Exchanged<A>) -> Arc<Self> {
         let queue = Queue { waiting: VecDeque::new(), sent: 0, senders: 0, is_sending: false };
         Arc::new(Shared { queue: Mutex::new(queue), exchange, is_unknown: AtomicBool::new(false) })
     }
@@ -240,16 +254,16 @@ impl<Q: Message + Clone + 'static, A: Send + 'static> Shared<Q, A> {
     /// call itself.
     async fn ask(
         self: &Arc<Self>,
-        line: &Arc<Line>,
+        transport: &Arc<Transport>,
         request: &Q,
         deadline: Instant,
     ) -> Result<Option<A>> {
-        line.check_open()?;
+        transport.check_open()?;
         if self.is_unknown.load(Ordering::Relaxed) || request.encoded_len() > REQUEST_BYTES_MAX {
             return Ok(None);
         }
         let (reply, mut answer) = oneshot::channel();
-        let (number, mut sender) = self.enqueue(line, (request.clone(), reply));
+        let (number, mut sender) = self.enqueue(transport, (request.clone(), reply));
         let mut is_queued = true;
         loop {
             let patience = if is_queued { Instant::now() + PATIENCE } else { deadline };
@@ -260,42 +274,42 @@ impl<Q: Message + Clone + 'static, A: Send + 'static> Shared<Q, A> {
                 }
                 Ok(Ok(answer)) => return answer.map(Some),
                 Ok(Err(_)) => return Ok(None),
-                Err(_) if Instant::now() >= deadline => return Err(line.too_late()),
-                Err(_) => is_queued = self.hurry(line, number, &mut sender),
+                Err(_) if Instant::now() >= deadline => return Err(transport.too_late()),
+                Err(_) => is_queued = self.hurry(transport, number, &mut sender),
             }
         }
     }
 
     /// Adds a request to the queue. Returns its number, and that of the sender that will take it.
-    fn enqueue(self: &Arc<Self>, line: &Arc<Line>, waiting: (Q, Reply<A>)) -> (u64, u64) {
+    fn enqueue(self: &Arc<Self>, transport: &Arc<Transport>, waiting: (Q, Reply<A>)) -> (u64, u64) {
         let mut queue = self.queue.lock();
         queue.waiting.push_back(waiting);
         if !queue.is_sending {
-            self.start(line, &mut queue);
+            self.start(transport, &mut queue);
         }
         (queue.sent + queue.waiting.len() as u64, queue.senders)
     }
 
     /// Starts another sender if the request `number` still waits for `sender`, whose call is slow. Returns
     /// whether the request is in the queue.
-    fn hurry(self: &Arc<Self>, line: &Arc<Line>, number: u64, sender: &mut u64) -> bool {
+    fn hurry(self: &Arc<Self>, transport: &Arc<Transport>, number: u64, sender: &mut u64) -> bool {
         let mut queue = self.queue.lock();
         let is_queued = number > queue.sent;
         if is_queued && queue.senders == *sender {
-            self.start(line, &mut queue);
+            self.start(transport, &mut queue);
         }
         *sender = queue.senders;
         is_queued
     }
 
-    fn start(self: &Arc<Self>, line: &Arc<Line>, queue: &mut Queue<Q, A>) {
+    fn start(self: &Arc<Self>, transport: &Arc<Transport>, queue: &mut Queue<Q, A>) {
         queue.senders += 1;
         queue.is_sending = true;
-        line.leave(self.clone().send(line.clone(), queue.senders));
+        transport.leave(self.clone().send(transport.clone(), queue.senders));
     }
 
     /// Sends requests until the queue is empty, or until another sender has started.
-    async fn send(self: Arc<Self>, line: Arc<Line>, sender: u64) {
+    async fn send(self: Arc<Self>, transport: Arc<Transport>, sender: u64) {
         let mut last_call = 0;
         loop {
             if last_call > 1 {
@@ -305,8 +319,8 @@ impl<Q: Message + Clone + 'static, A: Send + 'static> Shared<Q, A> {
             self.gather(last_call);
             let Some((requests, replies)) = self.next(sender) else { return };
             last_call = requests.len();
-            let exchanged = (self.exchange)(line.clone(), requests);
-            match timeout(line.timeout(), exchanged).await {
+            let exchanged = (self.exchange)(transport.clone(), requests);
+            match timeout(transport.timeout(), exchanged).await {
                 Ok(Ok(answers)) => {
                     let answered = replies.into_iter().zip(answers);
                     for (reply, answer) in answered.filter_map(|(to, it)| Some((to, it?))) {
@@ -356,7 +370,7 @@ mod tests {
     const SLOW: u64 = 7;
 
     /// Answers each request with the number of requests in its call.
-    fn count_all(_: Arc<Line>, requests: Vec<v1::CountResponse>) -> Exchanged<usize> {
+    fn count_all(_: Arc<Transport>, requests: Vec<v1::CountResponse>) -> Exchanged<usize> {
         Box::pin(async move {
             let is_slow = requests.iter().any(|request| request.count == SLOW);
             tokio::time::sleep(Duration::from_millis(if is_slow { 1000 } else { 2 })).await;
@@ -367,19 +381,19 @@ mod tests {
 
     type Counting = Arc<Shared<v1::CountResponse, usize>>;
 
-    /// The line is never used, so it opens no connection.
-    fn counting() -> (Arc<Line>, Counting) {
+    /// The transport is never used, so it opens no connection.
+    fn counting() -> (Arc<Transport>, Counting) {
         let (timeout, security) = (Duration::from_secs(60), Security::default());
-        let line = Line::new("http://127.0.0.1:1", timeout, None, &security);
-        (Arc::new(line.unwrap()), Shared::by(count_all))
+        let transport = Transport::new("http://127.0.0.1:1", timeout, None, &security);
+        (Arc::new(transport.unwrap()), Shared::by(count_all))
     }
 
-    fn ask(counting: &(Arc<Line>, Counting), count: u64) -> usize {
-        let (line, shared) = counting;
+    fn ask(counting: &(Arc<Transport>, Counting), count: u64) -> usize {
+        let (transport, shared) = counting;
         let request = v1::CountResponse { count, left_out: Vec::new() };
-        let (shared, own) = (shared.clone(), line.clone());
+        let (shared, own) = (shared.clone(), transport.clone());
         let asked = async move { shared.ask(&own, &request, own.deadline()).await };
-        line.wait(asked).unwrap().unwrap()
+        transport.wait(asked).unwrap().unwrap()
     }
 
     #[test]

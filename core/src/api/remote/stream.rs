@@ -7,16 +7,16 @@ use blockdb_proto::v1;
 use tonic::{Response, Status, Streaming};
 
 use crate::api::record::Record;
-use crate::api::remote::line::{Client, Line, Repeat};
 use crate::api::remote::routes::Destination;
 use crate::api::remote::status::error_of;
+use crate::api::remote::transport::{Client, Repeat, Transport};
 use crate::api::remote::wire;
 use crate::collection::query::Tally;
 use crate::error::Result;
 
 /// Iterates over the records that a server sends.
 pub struct RecordStream {
-    line: Arc<Line>,
+    transport: Arc<Transport>,
     /// `None` after the last message.
     stream: Option<Streaming<v1::Records>>,
     ready: std::vec::IntoIter<v1::Record>,
@@ -28,10 +28,10 @@ pub struct RecordStream {
 }
 
 impl RecordStream {
-    /// Makes a call and waits for the first records. The other arguments are those of [`Line::call`]. The server may search
+    /// Makes a call and waits for the first records. The other arguments are those of [`Transport::call`]. The server may search
     /// for long, or wait for locks, so only the beginning of the answer has a time limit.
     pub fn begin<F>(
-        line: &Arc<Line>,
+        transport: &Arc<Transport>,
         repeat: Repeat,
         to: Destination,
         ask: impl Fn(Client) -> F + Send + Sync + 'static,
@@ -39,16 +39,23 @@ impl RecordStream {
     where
         F: Future<Output = Result<Response<Streaming<v1::Records>>, Status>> + Send + 'static,
     {
-        let deadline = line.deadline();
-        let (stream, first) = line.complete(|line| async move {
-            let mut stream = line.call(deadline, repeat, &to, ask).await?;
+        let deadline = transport.deadline();
+        let (stream, first) = transport.complete(|transport| async move {
+            let mut stream = transport.call(deadline, repeat, &to, ask).await?;
             let first = stream.message().await.map_err(|status| error_of(&status))?;
             Ok((stream, first))
         })?;
         let stream = first.is_some().then_some(stream);
         let v1::Records { records, left_out, .. } = first.unwrap_or_default();
         let ready = records.into_iter();
-        Ok(RecordStream { line: line.clone(), stream, ready, left_out, tally: None, left: None })
+        Ok(RecordStream {
+            transport: transport.clone(),
+            stream,
+            ready,
+            left_out,
+            tally: None,
+            left: None,
+        })
     }
 
     /// Passes what a query with this `limit` has left out to `tally`.
@@ -59,7 +66,8 @@ impl RecordStream {
 
     fn fetch(&mut self) -> Result<Option<v1::Records>> {
         let Some(mut stream) = self.stream.take() else { return Ok(None) };
-        let (message, stream) = self.line.wait(async move { (stream.message().await, stream) });
+        let (message, stream) =
+            self.transport.wait(async move { (stream.message().await, stream) });
         let mut message = message.map_err(|status| error_of(&status))?;
         let left_out = message.as_mut().map(|message| std::mem::take(&mut message.left_out));
         wire::read_left_out(left_out.unwrap_or_default(), self.tally.as_ref());

@@ -17,8 +17,8 @@ use crate::api::operation::proofs::{self, path_between};
 use crate::api::operation::{Control, perform};
 use crate::api::record::Record;
 use crate::api::remote::client::Remote;
-use crate::api::remote::line::{Repeat, calling};
 use crate::api::remote::status::error_of;
+use crate::api::remote::transport::{Repeat, calling};
 use crate::api::remote::wire;
 use crate::api::trust::Trust;
 use crate::document::{Document, Timestamp};
@@ -32,10 +32,10 @@ use crate::proof::{
 
 /// Returns the newest revision of a key that the server has, after verifying that it is in the log.
 pub fn get(remote: &Remote, name: &str, key: &str, trust: &Trust) -> Result<Record> {
-    let sent = remote.line.complete(|line| {
+    let sent = remote.transport.complete(|transport| {
         let (shared, collection, key) = (remote.shared.clone(), name.to_owned(), key.to_owned());
         let request = v1::ProveRequest { collection, key, ..Default::default() };
-        async move { shared.prove(&line, request).await }
+        async move { shared.prove(&transport, request).await }
     })?;
     let receipt = Receipt::decode(&sent.receipt)?;
     let proof = TlogProof::parse(&receipt.proof)?;
@@ -219,9 +219,9 @@ fn request(
     end_seq: u64,
 ) -> Result<(Option<v1::ProvenLeaves>, Streaming<v1::ProvenLeaves>)> {
     let request = v1::ProveRangeRequest { collection: name.to_owned(), first_seq, end_seq };
-    let (to, prove) = (remote.line.leader_of(name), calling!(prove_range, request));
-    let mut stream = remote.line.ask(remote.line.deadline(), Repeat::Safe, to, prove)?;
-    let (first, stream) = remote.line.wait(async move { (stream.message().await, stream) });
+    let (to, prove) = (remote.transport.leader_of(name), calling!(prove_range, request));
+    let mut stream = remote.transport.ask(remote.transport.deadline(), Repeat::Safe, to, prove)?;
+    let (first, stream) = remote.transport.wait(async move { (stream.message().await, stream) });
     Ok((first.map_err(|status| error_of(&status))?, stream))
 }
 
@@ -339,7 +339,7 @@ impl Scan {
         let stream = self.stream.take().filter(|_| self.next_seq < self.end_seq);
         let Some(mut stream) = stream else { return Ok(None) };
         let (message, stream) =
-            self.remote.line.wait(async move { (stream.message().await, stream) });
+            self.remote.transport.wait(async move { (stream.message().await, stream) });
         let message = message.map_err(|status| error_of(&status))?;
         let message = message.ok_or_else(|| missing(self.next_seq))?;
         self.stream = Some(stream);

@@ -9,14 +9,17 @@ use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 
 use crate::api::remote::inside::carried;
-use crate::api::remote::line::{Act, Line};
+use crate::api::remote::transport::{Act, Transport};
 use crate::error::{Code, Error, Result};
 use crate::host::suspension::{self, Resumable};
 
-impl Line {
+impl Transport {
     /// Runs an operation and returns its result. In a call that waits without a thread, an error means that the call has
     /// to run again. `operation` must then be the first one of the call: the call would repeat those before it.
-    pub fn complete<T, F>(self: &Arc<Self>, operation: impl FnOnce(Arc<Line>) -> F) -> Result<T>
+    pub fn complete<T, F>(
+        self: &Arc<Self>,
+        operation: impl FnOnce(Arc<Transport>) -> F,
+    ) -> Result<T>
     where
         T: Send + 'static,
         F: Future<Output = Result<T>> + Send + 'static,
@@ -55,13 +58,13 @@ struct Underway<T> {
 impl<T: Send + 'static> Underway<T> {
     /// Begins an operation that wakes `call` at its end.
     fn begin(
-        line: &Line,
+        transport: &Transport,
         call: &Arc<Resumable>,
         operation: impl Future<Output = Result<T>> + Send + 'static,
     ) -> Self {
         let result = Arc::new(Mutex::new(None));
         let given = Given { result: result.clone(), call: Arc::downgrade(call) };
-        let task = line.start(Box::pin(async move {
+        let task = transport.start(Box::pin(async move {
             let result = operation.await;
             *given.result.lock() = Some(result);
         }));
@@ -99,7 +102,7 @@ impl<T> Drop for Given<T> {
     }
 }
 
-impl Line {
+impl Transport {
     /// Runs a boxed future on the runtime. Its first step is taken on this thread, so that requests enter their queue
     /// before the runtime's thread continues.
     fn start(&self, mut future: Act<()>) -> Option<JoinHandle<()>> {

@@ -177,7 +177,7 @@ fn a_changed_byte_in_the_file_is_reported_and_the_file_is_not_used() {
     let peer = Peer::new("w1.example", &db);
     Witness::ask_all(&orders, &[peer.witness()], 1).unwrap();
     let view = db.database().shard.snapshot().by_name("orders").unwrap().clone();
-    let path_of_file = cosigned::path(&view.core.dir);
+    let path_of_file = cosigned::path(&view.collection.dir);
     db.close().unwrap();
     let file = Host::real().vfs.open(&path_of_file, Access::ReadWrite).unwrap();
     let mut bytes = vec![0; file.size().unwrap() as usize];

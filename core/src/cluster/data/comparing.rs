@@ -12,7 +12,7 @@ use crate::error::{Error, Result};
 pub fn ends(database: &Database) -> Vec<LedgerEnd> {
     let state = database.shard.snapshot();
     let end = |(id, view): (&CollectionId, &crate::shard::state::View)| {
-        let position = view.core.ledger.position();
+        let position = view.collection.ledger.position();
         let head = Bytes::copy_from_slice(&position.head);
         LedgerEnd { collection: id.0.to_vec().into(), end: position.end_seq, head }
     };
@@ -28,7 +28,7 @@ pub fn differing(database: &Database, ends: &[LedgerEnd]) -> Result<Vec<Bytes>> 
         let id = <[u8; 16]>::try_from(&collection[..])
             .map_err(|_| Error::invalid("a collection id must have 16 bytes"))?;
         let Some(view) = state.collections.get(&CollectionId(id)) else { continue };
-        let ledger = &view.core.ledger;
+        let ledger = &view.collection.ledger;
         if *end == 0 || ledger.position().end_seq < *end {
             continue;
         }

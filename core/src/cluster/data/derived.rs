@@ -15,8 +15,8 @@ use crate::collection::CollectionId;
 use crate::disk::found::list_found;
 use crate::error::{Code, Error, Result};
 use crate::shard::background::restart::RestartPoint;
-use crate::shard::core::Core;
 use crate::shard::environment::Environment;
+use crate::shard::open_collection::OpenCollection;
 use crate::shard::replica::level::Level;
 use crate::shard::{Shard, columns};
 use crate::sorting::ColdSort;
@@ -28,7 +28,7 @@ const ATTEMPTS_MAX: usize = 32;
 
 /// The derived files of one collection.
 pub struct Derived {
-    core: Arc<Core>,
+    collection: Arc<OpenCollection>,
     manifest: Manifest,
     /// Their files exist as long as these references do.
     tables: Vec<Arc<Table>>,
@@ -36,17 +36,17 @@ pub struct Derived {
 
 /// Returns the last restart point, and the derived files that belong to it.
 pub fn with_restart_point(shard: &Shard) -> Result<(RestartPoint, Vec<Derived>)> {
-    let mut cores = Vec::new();
+    let mut collections = Vec::new();
     for view in shard.snapshot().collections.values() {
-        if !view.descriptor.status.is_emptied() && view.core.ledger.archived_end()? > 0 {
-            cores.push(view.core.clone());
+        if !view.descriptor.status.is_emptied() && view.collection.ledger.archived_end()? > 0 {
+            collections.push(view.collection.clone());
         }
     }
-    cores.cold_sort_by_key(|core| core.id);
+    collections.cold_sort_by_key(|collection| collection.id);
     for _ in 0..ATTEMPTS_MAX {
-        let mut derived: Vec<Derived> = cores.iter().map(Derived::of).collect();
+        let mut derived: Vec<Derived> = collections.iter().map(Derived::of).collect();
         let restart = shard.restart_point();
-        if derived.iter().all(|taken| Derived::of(&taken.core).manifest == taken.manifest) {
+        if derived.iter().all(|taken| Derived::of(&taken.collection).manifest == taken.manifest) {
             // An earlier program refuses such a manifest, after it has deleted its own data. Without one, it rebuilds the tables.
             let has_new_words =
                 |taken: &Derived| taken.manifest.indexes.iter().any(|index| index.has_all_words);
@@ -58,19 +58,19 @@ pub fn with_restart_point(shard: &Shard) -> Result<(RestartPoint, Vec<Derived>)>
 }
 
 impl Derived {
-    fn of(core: &Arc<Core>) -> Derived {
+    fn of(collection: &Arc<OpenCollection>) -> Derived {
         // Manifest and tables change together under this lock.
-        let work = core.table_work.lock();
-        let (mut manifest, indexes) = (work.manifest.clone(), core.indexes.load_full());
+        let work = collection.table_work.lock();
+        let (mut manifest, indexes) = (work.manifest.clone(), collection.indexes.load_full());
         manifest.indexes.retain(|stored| indexes.iter().any(|index| index.id == stored.id));
-        let sets = indexes.iter().map(|index| &index.tables).chain([&core.tables]);
+        let sets = indexes.iter().map(|index| &index.tables).chain([&collection.tables]);
         let tables =
             sets.flat_map(|set| set.load().tables().cloned().collect::<Vec<_>>()).collect();
-        Derived { core: core.clone(), manifest, tables }
+        Derived { collection: collection.clone(), manifest, tables }
     }
 
     pub fn id(&self) -> CollectionId {
-        self.core.id
+        self.collection.id
     }
 
     /// Passes all files to `give`, in pieces.

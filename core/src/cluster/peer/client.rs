@@ -16,8 +16,8 @@ use openraft::{AnyError, OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 use tonic::transport::Channel;
 use tonic::{Request, Status};
 
+use super::channels::{Channels, NodeCertificate};
 use super::convert::{self, Recipient};
-use super::lines::{Lines, NodeCertificate};
 use super::questions::Asking;
 use super::sending::Sending;
 use crate::cluster::types::{Member, NodeId, TypeConfig, Vote};
@@ -36,7 +36,7 @@ pub struct Peers {
     certificate: Arc<ArcSwapOption<NodeCertificate>>,
     /// The connections for votes. They stay open between elections. A new connection needs several round trips, and in a slow
     /// network, an answer over it would come too late.
-    votes: Lines,
+    votes: Channels,
     /// Whether all other short messages use these connections too.
     is_sharing: bool,
 }
@@ -44,7 +44,7 @@ pub struct Peers {
 impl Peers {
     /// Creates the network for the node `own`. New connections use the newest `certificate`.
     pub fn new(own: Identity, certificate: Arc<ArcSwapOption<NodeCertificate>>) -> Self {
-        Peers { own: own.into(), certificate, votes: Lines::default(), is_sharing: false }
+        Peers { own: own.into(), certificate, votes: Channels::default(), is_sharing: false }
     }
 
     /// Sends all messages to the group with this number.
@@ -53,10 +53,10 @@ impl Peers {
         self
     }
 
-    /// Sends everything except log entries over `lines`. If the groups of a node share them, their heartbeats share system
+    /// Sends everything except log entries over `channels`. If the groups of a node share them, their heartbeats share system
     /// calls. Entries keep a connection of their own, because large ones would delay the heartbeats.
-    pub fn sharing(self, lines: Lines) -> Self {
-        Peers { votes: lines, is_sharing: true, ..self }
+    pub fn sharing(self, channels: Channels) -> Self {
+        Peers { votes: channels, is_sharing: true, ..self }
     }
 
     /// Creates a connection to the node `target` for short messages.
@@ -66,7 +66,7 @@ impl Peers {
             to: Recipient { node, ..self.own },
             address: member.peer_address().to_owned(),
             certificate: self.certificate.clone(),
-            line: if self.is_sharing { self.votes.clone() } else { Lines::default() },
+            client: if self.is_sharing { self.votes.clone() } else { Channels::default() },
             votes: self.votes.clone(),
             sending: Sending::default(),
             asking: Asking::default(),
@@ -79,7 +79,7 @@ impl RaftNetworkFactory<TypeConfig> for Peers {
     type Network = Peer;
 
     async fn new_client(&mut self, target: NodeId, member: &Member) -> Peer {
-        Peer { line: Lines::default(), ..self.peer(target, member) }
+        Peer { client: Channels::default(), ..self.peer(target, member) }
     }
 
     async fn new_heartbeat_client(&mut self, target: NodeId, member: &Member) -> Peer {
@@ -92,8 +92,8 @@ pub struct Peer {
     to: Recipient,
     pub(super) address: String,
     pub(super) certificate: Arc<ArcSwapOption<NodeCertificate>>,
-    line: Lines,
-    votes: Lines,
+    client: Channels,
+    votes: Channels,
     sending: Sending,
     pub(super) asking: Asking,
     /// The only collection that the node stores, if its last answer has named one.
@@ -118,8 +118,8 @@ impl Peer {
         self.to
     }
 
-    pub(super) fn line(&self) -> Result<PeerClient<Channel>, Unreachable<TypeConfig>> {
-        self.line.to(&self.address, self.certificate.load_full()).map_err(unreachable)
+    pub(super) fn client(&self) -> Result<PeerClient<Channel>, Unreachable<TypeConfig>> {
+        self.client.to(&self.address, self.certificate.load_full()).map_err(unreachable)
     }
 
     fn vote_line(&self) -> Result<PeerClient<Channel>, Unreachable<TypeConfig>> {
@@ -153,8 +153,8 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         }
         let bytes: usize = asked.entries.iter().map(|entry| entry.payload.len()).sum();
         let within = option.hard_ttl() + EACH_MIB.mul_f64(bytes as f64 / f64::from(1 << 20));
-        let (line, certificate) = (self.line()?, self.certificate.load_full());
-        let answer = self.sending.send(line, certificate, asked, within).await;
+        let (client, certificate) = (self.client()?, self.certificate.load_full());
+        let answer = self.sending.send(client, certificate, asked, within).await;
         let answer = answer.map_err(|status| refused(&status))?;
         self.only = <[u8; 16]>::try_from(&answer.only[..]).ok().map(CollectionId);
         convert::read_appended(&answer).map_err(|error| failed(&error))
@@ -186,8 +186,8 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         let deleted = snapshot.meta.last_log_id.as_ref();
         let mut asked = Request::new(convert::copy_needed(self.to, &leader, deleted));
         asked.set_timeout(option.hard_ttl());
-        let line = self.line().map_err(StreamingError::Unreachable);
-        let told = line?.copy_needed(asked).await;
+        let client = self.client().map_err(StreamingError::Unreachable);
+        let told = client?.copy_needed(asked).await;
         let what = match told {
             Ok(_) => "it copies the ledgers and starts again".to_owned(),
             Err(status) => status.message().to_owned(),

@@ -5,7 +5,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Response, Status, Streaming};
 
-use super::lines::{Certificates, Used, is_same};
+use super::channels::{Certificates, Used, is_same};
 
 /// The side of the call that asks. Dropping this value ends the call.
 pub(super) struct Dialogue<Q, A> {

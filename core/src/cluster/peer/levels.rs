@@ -7,9 +7,9 @@ use blockdb_proto::cluster::calls_client::CallsClient;
 use blockdb_proto::cluster::recall_response::Standing;
 use tonic::{Code as Answered, Request};
 
+use super::channels::channel;
 use super::client::Peer;
 use super::convert;
-use super::lines::channel;
 use crate::error::{Code, Error, Result};
 use crate::shard::replica::level::Level;
 use crate::shard::replica::member::Member;
@@ -34,8 +34,8 @@ impl Peer {
         let (target, name) = (Some(convert::target(self.recipient())), CALL_OF_ARCHIVES.to_owned());
         let mut request = Request::new(CallRequest { target, name, ..CallRequest::default() });
         request.set_timeout(ANSWER_WITHIN);
-        let line = channel(&self.address, self.certificate.load_full().as_deref())?;
-        match CallsClient::new(line).call(request).await {
+        let client = channel(&self.address, self.certificate.load_full().as_deref())?;
+        match CallsClient::new(client).call(request).await {
             Ok(_) => Ok(Level::Archives),
             Err(status) if status.code() == Answered::Unimplemented => Ok(Level::Records),
             Err(status) => Err(Error::new(Code::Unavailable, status.message())),

@@ -1,12 +1,12 @@
 //! Connections between the nodes of a cluster: gRPC on a separate port, so that client load cannot delay heartbeats. The
 //! protocol is `proto/blockdb/cluster/v1/cluster.proto`.
 
+mod channels;
 mod client;
 mod convert;
 mod dialogue;
 mod following;
 mod levels;
-mod lines;
 mod notes;
 mod questions;
 mod recalling;
@@ -14,9 +14,9 @@ mod sending;
 mod service;
 mod services;
 
+pub use channels::{Channels, NODE_NAME, NodeCertificate, channel, client};
 pub use client::{Peer, Peers};
 pub use convert::{Recipient, target as identity_target};
-pub use lines::{Lines, NODE_NAME, NodeCertificate, channel, line};
 pub use notes::Notes;
 pub use recalling::read_known;
 pub use service::{ENCRYPTED, PeerService, Wanted};

@@ -45,8 +45,8 @@ impl Peer {
     ) -> Result<A> {
         let mut request = Request::new(question);
         request.set_timeout(within);
-        let line = self.line().map_err(|error| failed(error.to_string()))?;
-        let answer = ask(line, request).await;
+        let client = self.client().map_err(|error| failed(error.to_string()))?;
+        let answer = ask(client, request).await;
         answer.map(Response::into_inner).map_err(|status| failed(status.message()))
     }
 
@@ -78,8 +78,8 @@ impl Peer {
         let support = support.map(|Support { node, term }| wire::Support { node, term });
         let question = wire::LatestRequest { target: self.target(), support, lease_ms };
         if !self.asking.is_unknown {
-            let mut line = self.line().map_err(|error| failed(error.to_string()))?;
-            let begin = move |questions| async move { line.latest_each(questions).await };
+            let mut client = self.client().map_err(|error| failed(error.to_string()))?;
+            let begin = move |questions| async move { client.latest_each(questions).await };
             // If the caller is cancelled, the call ends. So an answer never belongs to an earlier question.
             let asked = exchange(
                 self.asking.open.take(),
@@ -98,14 +98,14 @@ impl Peer {
                 answer => return answer.map_err(|status| failed(status.message())),
             }
         }
-        self.ask(question, LATEST_WITHIN, async |mut line, it| line.latest(it).await).await
+        self.ask(question, LATEST_WITHIN, async |mut client, it| client.latest(it).await).await
     }
 
     /// Asks this node to store an event of `user` in the audit log. The node must be the leader.
     pub async fn note(&self, event: Document, user: Option<&str>) -> Result<()> {
         let (target, user) = (self.target(), user.map(str::to_owned));
         let question = wire::NoteRequest { target, event: event.into_bytes(), user };
-        let noted = self.ask(question, ANSWER_WITHIN, async |mut line, it| line.note(it).await);
+        let noted = self.ask(question, ANSWER_WITHIN, async |mut client, it| client.note(it).await);
         noted.await.map(drop)
     }
 
@@ -113,7 +113,7 @@ impl Peer {
     pub async fn end_blocks(&self) -> Result<CommonEnd> {
         let question = wire::EndBlocksRequest { target: self.target() };
         let ended =
-            self.ask(question, ANSWER_WITHIN, async |mut line, it| line.end_blocks(it).await);
+            self.ask(question, ANSWER_WITHIN, async |mut client, it| client.end_blocks(it).await);
         let wire::EndBlocksResponse { applied, time_us, ends } = ended.await?;
         let end = |end: wire::LedgerEnd| {
             let id = <[u8; 16]>::try_from(&end.collection[..]);
@@ -127,7 +127,7 @@ impl Peer {
     pub async fn sign_logs(&self) -> Result<u64> {
         let question = wire::SignLogsRequest { target: self.target() };
         let signed =
-            self.ask(question, ANSWER_WITHIN, async |mut line, it| line.sign_logs(it).await);
+            self.ask(question, ANSWER_WITHIN, async |mut client, it| client.sign_logs(it).await);
         Ok(signed.await?.applied)
     }
 
@@ -135,14 +135,14 @@ impl Peer {
     /// node.
     pub async fn compare(&self, ends: Vec<wire::LedgerEnd>) -> Result<wire::CompareResponse> {
         let question = wire::CompareRequest { target: self.target(), ends };
-        self.ask(question, ANSWER_WITHIN, async |mut line, it| line.compare(it).await).await
+        self.ask(question, ANSWER_WITHIN, async |mut client, it| client.compare(it).await).await
     }
 
     /// Asks this node to transfer the lead to `node`. The node must be the leader.
     pub async fn want_lead(&self, node: u64) -> Result<()> {
         let question = wire::WantLeadRequest { target: self.target(), node };
         let given =
-            self.ask(question, ANSWER_WITHIN, async |mut line, it| line.want_lead(it).await);
+            self.ask(question, ANSWER_WITHIN, async |mut client, it| client.want_lead(it).await);
         given.await.map(drop)
     }
 }

@@ -91,8 +91,8 @@ impl Peer {
             level: Level::OWN.number(),
         });
         request.set_timeout(ANSWER_WITHIN);
-        let mut line = self.line().map_err(|error| failed(&error.to_string()))?;
-        match line.recall(request).await {
+        let mut client = self.client().map_err(|error| failed(&error.to_string()))?;
+        match client.recall(request).await {
             Ok(answer) => Ok(answer.into_inner()),
             Err(status) if status.code() == Answered::Unimplemented => Ok(Default::default()),
             Err(status) => Err(failed(status.message())),

@@ -14,8 +14,8 @@ use tokio::time::timeout;
 use tonic::Status;
 use tonic::transport::Channel;
 
+use super::channels::Certificates;
 use super::dialogue::{self, exchange};
-use super::lines::Certificates;
 
 type Answer = Result<wire::AppendResponse, Status>;
 
@@ -32,18 +32,18 @@ type Open = dialogue::Open<wire::AppendRequest, wire::AppendResponse>;
 type Running = Pin<Box<dyn Future<Output = (Open, Answer)> + Send>>;
 
 impl Sending {
-    /// Sends a request and returns the response. Before that, waits for the end of the last request. The call over `line`
+    /// Sends a request and returns the response. Before that, waits for the end of the last request. The call over `client`
     /// uses `certificates`.
     pub async fn send(
         &mut self,
-        mut line: PeerClient<Channel>,
+        mut client: PeerClient<Channel>,
         certificates: Certificates,
         request: wire::AppendRequest,
         within: Duration,
     ) -> Answer {
         let answer = timeout(within, async {
             self.finish().await;
-            let begin = move |requests| async move { line.append_each(requests).await };
+            let begin = move |requests| async move { client.append_each(requests).await };
             let running = exchange(self.open.take(), certificates, request, begin);
             *self.running.get_mut() = Some(Box::pin(running));
             self.finish().await.unwrap_or_else(|| Err(Status::internal("the request is gone")))

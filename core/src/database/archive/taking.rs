@@ -17,11 +17,11 @@ impl Database {
             for view in
                 state.collections.values().filter(|it| it.descriptor.status != Status::Moved)
             {
-                for shelf in view.core.ledger.shelves()? {
+                for shelf in view.collection.ledger.shelves()? {
                     let Some(address) = shelf.address.filter(|it| !all.contains(it)) else {
                         continue;
                     };
-                    let folder = format!("{}/{}", archive.folder(view.core.id), shelf.name);
+                    let folder = format!("{}/{}", archive.folder(view.collection.id), shelf.name);
                     let address = archive.place_of(&address, &folder)?.address().to_owned();
                     if !all.contains(&address) {
                         all.push(address);

@@ -115,13 +115,13 @@ impl Uses {
                 );
                 return Err(Error::new(Code::Unavailable, detail));
             }
-            for shelf in view.core.ledger.shelves()? {
+            for shelf in view.collection.ledger.shelves()? {
                 // Readers prefer the place of the settings if it has the shelf.
                 let also = (may_move || shelf.address.is_some()).then_some(own);
                 for address in shelf.address.iter().chain(also) {
                     self.insert(
                         address,
-                        &format!("{}/{}", archive.folder(view.core.id), shelf.name),
+                        &format!("{}/{}", archive.folder(view.collection.id), shelf.name),
                     );
                 }
             }
@@ -134,9 +134,10 @@ impl Uses {
         let state = shard.snapshot();
         let proceed = || supervision::check_rights().and_then(|()| shard.env.check_not_stopping());
         for view in state.collections.values().filter(|it| it.descriptor.status.is_complete()) {
-            let (shelves, count) = view.core.ledger.check_objects(mends, &proceed)?;
+            let (shelves, count) = view.collection.ledger.check_objects(mends, &proceed)?;
             for shelf in shelves {
-                let folder = format!("{}/{}", shard.env.archive.folder(view.core.id), shelf.name);
+                let folder =
+                    format!("{}/{}", shard.env.archive.folder(view.collection.id), shelf.name);
                 self.insert(&shelf.address.unwrap_or_default(), &folder);
             }
             self.checked += count;

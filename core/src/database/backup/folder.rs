@@ -62,7 +62,7 @@ impl<'a> FolderBackup<'a> {
 
         let mut sources = BTreeMap::new();
         for id in next.collections.keys() {
-            let source = &cut.state.collections[id].core.ledger;
+            let source = &cut.state.collections[id].collection.ledger;
             let end_seq = if refers { source.referable_end()? } else { 0 };
             if cut.state.collections[id].descriptor.status == Status::Purged {
                 source.note_purge();
@@ -109,7 +109,7 @@ impl<'a> FolderBackup<'a> {
             let view = &cut.state.collections[id];
             // The leaves of a purged collection have no bodies, and the run purges its copy.
             let is_purged = view.descriptor.status == Status::Purged;
-            if !is_purged && !view.core.erasures.load().leaves.is_empty() {
+            if !is_purged && !view.collection.erasures.load().leaves.is_empty() {
                 // If this run is interrupted, the next one erases the documents.
                 next.removed.insert(*id, self.before.removed.get(id).copied().unwrap_or(0));
             }
@@ -117,7 +117,7 @@ impl<'a> FolderBackup<'a> {
             if let Some(signed) = view.signed.filter(|_| view.descriptor.status != Status::Live) {
                 next.signed.insert(*id, signed);
                 if self.before.signed.get(id) != Some(&signed) {
-                    self.copy.take_note(*id, &view.core.dir)?;
+                    self.copy.take_note(*id, &view.collection.dir)?;
                 }
             }
         }
@@ -148,7 +148,7 @@ impl<'a> FolderBackup<'a> {
                 let is_optional = view.descriptor.status == Status::Purged && start.end_seq == 0;
                 // Only a copy shows whether all of it can be read. References may replace it afterwards.
                 let archived = if is_optional { Archived::Copied } else { archived };
-                let copied = copy.grow(*id, start, &view.core.ledger, *end_seq, archived);
+                let copied = copy.grow(*id, start, &view.collection.ledger, *end_seq, archived);
                 if is_optional && copied.as_ref().is_err_and(|error| is_damage_of(*id, error, dir))
                 {
                     copy.begin(*id, start)?;
@@ -164,7 +164,7 @@ impl<'a> FolderBackup<'a> {
                 ends.insert(*id, copied.end);
                 report.blocks += copied.blocks;
                 report.bytes += copied.bytes;
-                lacks_documents |= view.core.is_erased_later(start.end_seq..*end_seq)
+                lacks_documents |= view.collection.is_erased_later(start.end_seq..*end_seq)
                     || self.is_purged_after(&cut, *id)?;
             }
             if !lacks_documents {
@@ -194,7 +194,7 @@ impl<'a> FolderBackup<'a> {
             return Ok(false);
         };
         let system = &state.collections[&state.system];
-        let newest = system.core.newest(view.descriptor.key().as_bytes(), system.end_seq)?;
+        let newest = system.collection.newest(view.descriptor.key().as_bytes(), system.end_seq)?;
         Ok(newest.is_some_and(|hit| hit.seq >= cut.ends[&state.system]))
     }
 
@@ -224,15 +224,16 @@ impl<'a> FolderBackup<'a> {
     fn erase_in_copy(&self, cut: &Cut, next: &mut RestartPoint) -> Result<Result<()>> {
         let (copy, mut is_changed, mut outcome) = (&self.copy, false, Ok(()));
         for (id, removed_seq) in &mut next.removed {
-            let (core, Some(end)) = (&cut.state.collections[id].core, next.collections.get_mut(id))
+            let (collection, Some(end)) =
+                (&cut.state.collections[id].collection, next.collections.get_mut(id))
             else {
                 continue;
             };
-            let erasures = core.erasures.load_full();
+            let erasures = collection.erasures.load_full();
             let is_due = |seq: u64| seq >= *removed_seq && seq < end.end_seq;
             let mut due = Positions::default();
             for leaf in erasures.leaves.iter().filter(|leaf| is_due(leaf.seq)) {
-                due.add(&core.erasure_at(leaf.seq)?.positions);
+                due.add(&collection.erasure_at(leaf.seq)?.positions);
             }
             if !due.is_empty() && !bug!("backup_keeps_erased") {
                 match copy.erase(*id, *end, &due) {

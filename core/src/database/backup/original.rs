@@ -48,7 +48,7 @@ impl Original {
             if !view.descriptor.status.is_own() || (cut.state.is_part && *id == cut.state.system) {
                 continue;
             }
-            let head = view.core.ledger.chained_head(end_seq)?;
+            let head = view.collection.ledger.chained_head(end_seq)?;
             // The log of a dropped collection does not grow, so its last checkpoint stays valid.
             let note = match view.descriptor.status {
                 Status::Live => None,

@@ -56,11 +56,11 @@ pub(in crate::database) fn restored_at(
     view: &View,
     incarnation: u64,
 ) -> Result<Option<u64>> {
-    let seq = recorded(root, &log_key(view.core.id, incarnation))?;
+    let seq = recorded(root, &log_key(view.collection.id, incarnation))?;
     let seq = seq.as_ref().and_then(Value::as_i64).map(i64::unsigned_abs);
     // A later restore can have ended the log at an earlier block.
     let Some(seq) = seq.filter(|seq| *seq < view.end_seq) else { return Ok(None) };
-    Ok((view.core.read_leaf(seq)?.kind == LeafKind::Incarnation).then_some(seq))
+    Ok((view.collection.read_leaf(seq)?.kind == LeafKind::Incarnation).then_some(seq))
 }
 
 impl Options {

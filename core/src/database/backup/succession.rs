@@ -31,8 +31,9 @@ impl Database {
         // Usually the backup has the beginning of the own system collection, with its last restore. Then nothing is scanned.
         let state = self.shard.snapshot();
         let system = &state.collections[&state.system];
-        let restored = system.core.newest(system.descriptor.key().as_bytes(), system.end_seq)?;
-        let tiles = system.core.ledger.tiles();
+        let restored =
+            system.collection.newest(system.descriptor.key().as_bytes(), system.end_seq)?;
+        let tiles = system.collection.ledger.tiles();
         if restored.is_none_or(|hit| hit.seq < end.end_seq)
             && end.end_seq <= tiles.size()
             && proof::root_at(&tiles, end.end_seq)? == copied.root()?

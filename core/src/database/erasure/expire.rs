@@ -95,7 +95,7 @@ impl Eraser<'_> {
         drop(act);
         for view in state.names.values().filter_map(|id| state.live(*id)) {
             if view.descriptor.awaits_expiry() {
-                finish_erasures(shard, view.core.id)?;
+                finish_erasures(shard, view.collection.id)?;
             }
         }
         // A round passes over what it cannot read, because it also runs in the background.

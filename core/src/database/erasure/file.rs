@@ -126,7 +126,8 @@ impl Eraser<'_> {
         let act = Act::begin(self.shard)?;
         postpone(&act, view, new, REASON)?;
         erase_due(&act, id)?;
-        let kept = |all: &Positions| all.iter().filter(|seq| !view.core.is_erased(*seq)).count();
+        let kept =
+            |all: &Positions| all.iter().filter(|seq| !view.collection.is_erased(*seq)).count();
         applied.records += positions.count() - kept(&positions) as u64;
         let name = &view.descriptor.name;
         let (doubted, postponed) = (kept(&due.doubted), kept(&due.postponed));
@@ -154,24 +155,26 @@ impl Eraser<'_> {
 }
 
 fn list(view: &View) -> Result<ListedCollection> {
-    let (core, status) = (&view.core, view.descriptor.status);
+    let (collection, status) = (&view.collection, view.descriptor.status);
     let is_purged = status == Status::Purged;
     let mut runs = Vec::new();
     if is_purged {
         runs.push((0, view.end_seq));
     } else {
         // The leaves that the opening could not read may be erasures.
-        core.check_keys()?;
-        core.ledger.check_end()?;
-        for leaf in &core.erasures.load_full().leaves {
-            let erasure = core.erasure_at(leaf.seq)?;
-            if expiry_days(&erasure.reason).is_none() || core.read_leaf(leaf.seq)?.actor.is_some() {
+        collection.check_keys()?;
+        collection.ledger.check_end()?;
+        for leaf in &collection.erasures.load_full().leaves {
+            let erasure = collection.erasure_at(leaf.seq)?;
+            if expiry_days(&erasure.reason).is_none()
+                || collection.read_leaf(leaf.seq)?.actor.is_some()
+            {
                 runs.extend_from_slice(erasure.positions.runs());
             }
         }
     }
     let postponed = if is_purged { Positions::default() } else { postponed_positions(view)? };
-    let (ledger, erased) = (&core.ledger, Positions::from_runs(runs));
+    let (ledger, erased) = (&collection.ledger, Positions::from_runs(runs));
     let blocks = match blocks_of(ledger, &erased) {
         // The status is enough for a restore to name the purge, and the other collections must be listed.
         Err(error)
@@ -184,12 +187,12 @@ fn list(view: &View) -> Result<ListedCollection> {
         blocks => blocks?,
     };
     Ok(ListedCollection {
-        id: core.id,
+        id: collection.id,
         name: view.descriptor.name.clone(),
         status,
         lineage: Lineage::default(),
         blocks,
-        postponed: blocks_of(&core.ledger, &postponed)?,
+        postponed: blocks_of(&collection.ledger, &postponed)?,
     })
 }
 

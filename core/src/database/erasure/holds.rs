@@ -45,7 +45,7 @@ impl Eraser<'_> {
                     ));
                 }
                 let hold = Hold { set_us: now_us, ..hold };
-                descriptor.holds.push(match view.core.has_personal_keys {
+                descriptor.holds.push(match view.collection.has_personal_keys {
                     true => by_records(view, hold)?,
                     false => hold,
                 });
@@ -111,8 +111,8 @@ impl Eraser<'_> {
         let view = self.shard.snapshot().by_name(name)?.clone();
         check(&view)?;
         // No erasure is decided at the same time.
-        let _gate = view.core.gate.write();
-        self.shard.readers().refuse_prepared(view.core.id, name)?;
+        let _gate = view.collection.gate.write();
+        self.shard.readers().refuse_prepared(view.collection.id, name)?;
         let mut descriptor = Descriptor::clone(&view.descriptor);
         let now_us = self.shard.env.times.now_us();
         change(self.shard.snapshot().by_name(name)?, &mut descriptor, now_us)?;
@@ -129,7 +129,7 @@ impl Eraser<'_> {
 
 /// Fails if a filter would put personal keys into the logs, which keep it for ever.
 fn refuse_personal_keys(view: &View, filter: &Filter) -> Result<()> {
-    if !view.core.has_personal_keys {
+    if !view.collection.has_personal_keys {
         return Ok(());
     }
     // A key field can begin with `$`, for which a filter needs a backslash.
@@ -152,14 +152,14 @@ fn refuse_personal_keys(view: &View, filter: &Filter) -> Result<()> {
 /// contain personal keys. As long as the hold protects a record, the record contains the key.
 fn by_records(view: &View, mut hold: Hold) -> Result<Hold> {
     for key in std::mem::take(&mut hold.keys) {
-        let newest = view.core.newest(key.as_bytes(), view.end_seq)?;
+        let newest = view.collection.newest(key.as_bytes(), view.end_seq)?;
         let missing = || {
             let detail = format!("collection {:?} has no key {key:?}", view.descriptor.name);
             Error::new(Code::NotFound, detail)
         };
         let seq = newest.ok_or_else(missing)?.seq;
         // Commit times can be slightly ahead of the clock, and the hold must not be older than its records.
-        hold.set_us = hold.set_us.max(view.core.read_leaf(seq)?.time_us);
+        hold.set_us = hold.set_us.max(view.collection.read_leaf(seq)?.time_us);
         hold.seqs.push(seq);
     }
     Ok(hold)

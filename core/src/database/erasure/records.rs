@@ -54,7 +54,7 @@ impl Eraser<'_> {
                 format!("{GAPS_KEY} lists the gaps of {name} for its proofs, and cannot be erased");
             return Err(Error::new(Code::PreconditionFailed, detail));
         }
-        if view.core.has_personal_keys {
+        if view.collection.has_personal_keys {
             keys.iter()
                 .filter(|key| !plain(key).is_empty())
                 .try_for_each(|key| Subject::new(key)?.check_reason(&options.reason))?;
@@ -69,7 +69,7 @@ impl Eraser<'_> {
             }
             logged => logged?,
         };
-        let id = view.core.id;
+        let id = view.collection.id;
         let is_removed = !options.in_background && {
             let is_removed_here = finish_erasures(self.shard, id)?;
             self.unconfirmed_nodes(&[id])?.map_or(is_removed_here, |nodes| nodes.is_empty())
@@ -83,14 +83,14 @@ impl Eraser<'_> {
     /// Completes the removals of earlier calls before `missing` is returned. An erased personal key is missing too, and the
     /// caller takes this error as the proof that nothing is left of it.
     fn finish_earlier(&self, view: &View, missing: Error) -> Result<Error> {
-        let ids = [view.core.id];
-        if view.core.erasures.load().leaves.is_empty() {
+        let ids = [view.collection.id];
+        if view.collection.erasures.load().leaves.is_empty() {
             return Ok(missing);
         }
         if !self.shard.has_removed(&ids) {
-            finish_erasures(self.shard, view.core.id)?;
+            finish_erasures(self.shard, view.collection.id)?;
         }
-        if !view.core.has_personal_keys {
+        if !view.collection.has_personal_keys {
             return Ok(missing);
         }
         Ok(match self.unconfirmed_nodes(&ids)?.as_deref() {
@@ -149,17 +149,17 @@ mod tests;
 
 /// Returns `corrupt` if an operator has put back a file or an object from before the erasure of these keys.
 fn check_not_returned(view: &View, keys: &[&str]) -> Result<()> {
-    let (core, mut seqs) = (&view.core, Vec::new());
+    let (collection, mut seqs) = (&view.collection, Vec::new());
     for key in keys {
         let revisions = view.revisions(key.as_bytes())?.into_iter();
-        seqs.extend(revisions.filter(|it| core.is_erased(it.seq)).map(|it| (it.seq, it.seq)));
+        seqs.extend(revisions.filter(|it| collection.is_erased(it.seq)).map(|it| (it.seq, it.seq)));
     }
     let erased = Positions::from_runs(seqs);
-    for seq in erased.within(core.ledger.archived_end()?, view.end_seq).iter() {
-        if !core.read(seq)?.is_erased() {
+    for seq in erased.within(collection.ledger.archived_end()?, view.end_seq).iter() {
+        if !collection.read(seq)?.is_erased() {
             let what = "a file is from before the erasure, and has the document; `blockdb repair` removes it";
-            return Err(Error::corrupt(&core.dir, 0, what));
+            return Err(Error::corrupt(&collection.dir, 0, what));
         }
     }
-    core.ledger.check_not_returned(&erased)
+    collection.ledger.check_not_returned(&erased)
 }

@@ -53,11 +53,14 @@ impl Eraser<'_> {
         let erase = |view: &View, found: &Found| {
             self.erase_found(view, found, reason, actor)?;
             is_revised.set(is_revised.get() || self.is_revised(view, found)?);
-            searched.borrow_mut().push(view.core.id);
+            searched.borrow_mut().push(view.collection.id);
             // An earlier call may have erased the records, and an operator may have put old objects back since.
-            let not_returned =
-                || view.core.ledger.check_not_returned(&view.core.erasures.load_full().positions);
-            let removed = finish_erasures(self.shard, view.core.id);
+            let not_returned = || {
+                view.collection
+                    .ledger
+                    .check_not_returned(&view.collection.erasures.load_full().positions)
+            };
+            let removed = finish_erasures(self.shard, view.collection.id);
             let is_removed =
                 match removed.and_then(|it| it.then(not_returned).transpose().map(|_| it)) {
                     // The damaged file is reported by `verify`.
@@ -125,7 +128,7 @@ impl Eraser<'_> {
                 found = collection.search(query, &erased_before)?;
             }
             let (planned, is_removed) = handle(view, &found)?;
-            let stays = |seq: &u64| !view.core.is_erased(*seq) && !planned.contains(*seq);
+            let stays = |seq: &u64| !view.collection.is_erased(*seq) && !planned.contains(*seq);
             let kept: Vec<u64> = found.positions.iter().filter(stays).collect();
             let mut entry = ErasedFrom {
                 collection: view.descriptor.name.clone(),
@@ -166,7 +169,7 @@ impl Eraser<'_> {
             transaction::erase(self.shard, locks, view, keys, chosen, reason, caller)?;
         }
         let kept: Vec<u64> =
-            found.positions.iter().filter(|seq| !view.core.is_erased(*seq)).collect();
+            found.positions.iter().filter(|seq| !view.collection.is_erased(*seq)).collect();
         for kept in kept.chunks(KEYS_AT_ONCE) {
             let act = Act::begin(self.shard)?.by(actor);
             postpone(&act, view, kept.iter().copied().collect(), reason)?;
@@ -177,12 +180,14 @@ impl Eraser<'_> {
     /// Whether a key that was found has got a revision since `view`.
     fn is_revised(&self, view: &View, found: &Found) -> Result<bool> {
         let state = self.shard.snapshot();
-        let now =
-            state.collections.get(&view.core.id).filter(|it| it.descriptor.settings.revisions);
+        let now = state
+            .collections
+            .get(&view.collection.id)
+            .filter(|it| it.descriptor.settings.revisions);
         let Some(now) = now else { return Ok(false) };
         for key in &found.keys {
             if now
-                .core
+                .collection
                 .newest(key.as_bytes(), now.end_seq)?
                 .is_some_and(|it| it.seq >= view.end_seq)
             {
@@ -196,7 +201,7 @@ impl Eraser<'_> {
     fn end_of_minimum(&self, view: &View, seq: Option<&u64>) -> Result<Option<String>> {
         let days = view.descriptor.settings.retain_min_days;
         let Some(seq) = seq.filter(|_| days > 0) else { return Ok(None) };
-        let end_us = view.core.read_leaf(*seq)?.time_us.saturating_add(days_us(days));
+        let end_us = view.collection.read_leaf(*seq)?.time_us.saturating_add(days_us(days));
         let end = Timestamp::from_micros(end_us.min(Timestamp::MAX.micros()));
         Ok((end_us > self.shard.env.times.now_us()).then(|| end.to_string()))
     }
@@ -205,10 +210,11 @@ impl Eraser<'_> {
 /// The erasures of a collection that name `reason`, and the positions that they have erased.
 fn erasures_for(view: &View, reason: &str) -> Result<(Vec<ErasureEntry>, Positions)> {
     let (mut entries, mut positions) = (Vec::new(), Positions::default());
-    for leaf in &view.core.erasures.load_full().leaves {
-        let erasure = view.core.erasure_at(leaf.seq)?;
+    for leaf in &view.collection.erasures.load_full().leaves {
+        let erasure = view.collection.erasure_at(leaf.seq)?;
         if erasure.reason == reason {
-            let time = Timestamp::from_micros(view.core.read_leaf(leaf.seq)?.time_us).to_string();
+            let time =
+                Timestamp::from_micros(view.collection.read_leaf(leaf.seq)?.time_us).to_string();
             entries.push(ErasureEntry { seq: leaf.seq, time, records: erasure.records });
             positions.add(&erasure.positions);
         }

@@ -63,7 +63,7 @@ impl Database {
                 env.pool.damages().note(&error);
             }
             attempts += 1;
-            if error.code() != Code::Erased && !view.core.discard_run(env, &error)? {
+            if error.code() != Code::Erased && !view.collection.discard_run(env, &error)? {
                 return Err(error);
             }
             if request.cursor.is_some() || attempts == ATTEMPTS_MAX {
@@ -92,15 +92,16 @@ impl Database {
         let ended = stated.facts.as_ref().and_then(|(_, facts)| facts.ended_field.as_deref());
         request.refuse_ended(&view.descriptor.name, ended)?;
         let (view, note) = self.signed_beyond(view, stated.seq)?;
-        let proven = Proven::new(view.clone(), view.core.read(stated.seq)?, note)?;
+        let proven = Proven::new(view.clone(), view.collection.read(stated.seq)?, note)?;
         let note = self.with_replacement(self.below_cosigned(proven)?)?.note;
         let mut head = head(&view, &stated, request, note.signed.size)?;
         head.checkpoint.clone_from(&note.text);
-        let (core, map) = (&view.core, head.map as usize);
+        let (collection, map) = (&view.collection, head.map as usize);
         let types = types_line(&request.question, &stated.statement.maps[map], &stated.runs[map])?;
         let mut lines = Vec::from_iter(types);
         if let Some((seq, _)) = &stated.facts {
-            let (leaves, path) = show(&core.ledger, [core.read(*seq)?].iter(), note.signed.size)?;
+            let (leaves, path) =
+                show(&collection.ledger, [collection.read(*seq)?].iter(), note.signed.size)?;
             lines.push(LogFacts::line(&leaves, &path));
         }
         if !lines.is_empty() {
@@ -118,9 +119,9 @@ impl Database {
         let taken: Option<(u64, u64, Vec<u8>, u64)> = Field::take(&mut &bytes[..]);
         let (statement_seq, size, bytes, seq) =
             taken.ok_or_else(|| Error::invalid("invalid cursor; use a next_cursor as it is"))?;
-        let stated = view.core.statements()?.into_iter().find(|it| it.seq == statement_seq);
+        let stated = view.collection.statements()?.into_iter().find(|it| it.seq == statement_seq);
         let stated = stated
-            .filter(|it| it.seq < size && size <= view.core.ledger.tiles().size())
+            .filter(|it| it.seq < size && size <= view.collection.ledger.tiles().size())
             .ok_or_else(outdated)?;
         self.page(
             view,
@@ -156,7 +157,7 @@ impl Database {
     /// The newest statement that witnesses have cosigned, or else the newest one.
     fn last_statement(&self, view: &View) -> Result<Arc<Stated>> {
         let size = self.last_witnessed(&view.descriptor.name)?.map_or(0, |note| note.signed.size);
-        let all = view.core.statements()?;
+        let all = view.collection.statements()?;
         all.iter().rfind(|it| it.seq < size).or(all.last()).cloned().ok_or_else(|| {
             let detail =
                 "this node has no statement to prove from: none was made, or an erasure, a crash or a new leader has invalidated it; ask without `last` first";
@@ -172,7 +173,7 @@ impl Database {
         head: &Head,
         (size, from): (u64, Option<Bound>),
     ) -> Result<Piece> {
-        let (core, ledger) = (&view.core, &view.core.ledger);
+        let (collection, ledger) = (&view.collection, &view.collection.ledger);
         stated.note_use(&self.shard.env);
         let root = root_at(&ledger.tiles(), size)?;
         let checkpoint = Checkpoint { origin: String::new(), size, root, extensions: Vec::new() };
@@ -197,10 +198,10 @@ impl Database {
         let prover = Prover {
             ledger,
             size,
-            erasures: &core.erasures_for_table(),
+            erasures: &collection.erasures_for_table(),
             runs: &stated.runs[head.map as usize],
             question: &head.question,
-            records_max: PAGE_RECORDS_MAX.min(core.unit_leaves() as usize / 2),
+            records_max: PAGE_RECORDS_MAX.min(collection.unit_leaves() as usize / 2),
         };
         let page = prover.page(checker.rest())?;
         checker.page(&page).map_err(own)?;
@@ -215,7 +216,7 @@ impl Database {
 
 /// The head for a checkpoint of `size` leaves, without its note.
 fn head(view: &View, stated: &Stated, request: &AnswerRequest<'_>, size: u64) -> Result<Head> {
-    let (core, end) = (&view.core, stated.statement.end);
+    let (collection, end) = (&view.collection, stated.statement.end);
     let maps = stated.statement.maps.iter().map(|map| (&map.definition, &map.kinds[..]));
     let map = request.choose(maps)?.ok_or_else(|| {
         Error::new(
@@ -223,17 +224,17 @@ fn head(view: &View, stated: &Stated, request: &AnswerRequest<'_>, size: u64) ->
             "the last statement has no map for this filter; ask without `last`",
         )
     })?;
-    let mut leaves = vec![core.read(end - 1)?];
+    let mut leaves = vec![collection.read(end - 1)?];
     for seq in (end..size).take(HEADERS_MAX) {
-        if seq != stated.seq && core.read_leaf(seq)?.kind != LeafKind::BlockHeader {
+        if seq != stated.seq && collection.read_leaf(seq)?.kind != LeafKind::BlockHeader {
             break;
         }
-        leaves.push(core.read(seq)?);
+        leaves.push(collection.read(seq)?);
     }
     if leaves.iter().all(|leaf| leaf.seq != stated.seq) {
-        leaves.push(core.read(stated.seq)?);
+        leaves.push(collection.read(stated.seq)?);
     }
-    let (leaves, path) = show(&core.ledger, leaves.iter(), size)?;
+    let (leaves, path) = show(&collection.ledger, leaves.iter(), size)?;
     Ok(Head {
         question: request.question.clone(),
         map: map as u64,

@@ -53,7 +53,7 @@ impl Database {
             return Err(Error::invalid(detail));
         }
         stamps.into_iter().try_for_each(|stamp| parsed.push(stamp))?;
-        let tiles = view.core.ledger.tiles();
+        let tiles = view.collection.ledger.tiles();
         let signed = Signed { size: checkpoint.size, root: checkpoint.root };
         if signed.size > tiles.size() || proof::root_at(&tiles, signed.size)? != signed.root {
             let detail =
@@ -62,7 +62,7 @@ impl Database {
         }
         let found = witness_count(&parsed, &origin);
         let is_replaced =
-            view.core.cosigned.replace(&self.shard.env, &view.core.dir, |before| {
+            view.collection.cosigned.replace(&self.shard.env, &view.collection.dir, |before| {
                 let before = match before {
                     Some(note) => Some((note.signed, Note::parse(&note.text)?)),
                     None => None,
@@ -71,7 +71,7 @@ impl Database {
                 Ok(next.map(|note| SignedNote { signed, text: note.to_string() }))
             })?;
         if is_replaced {
-            self.shard.sealer.note_dirty([view.core.id]);
+            self.shard.sealer.note_dirty([view.collection.id]);
         }
         Ok(found)
     }
@@ -99,7 +99,7 @@ impl Database {
     /// Returns the same proof up to the last cosigned checkpoint, if the record is in that.
     pub(in crate::database) fn below_cosigned(&self, proven: Proven) -> Result<Proven> {
         let Some(note) = self.cosigned_like(&proven.view, &proven.note)? else { return Ok(proven) };
-        let tiles = proven.view.core.ledger.tiles();
+        let tiles = proven.view.collection.ledger.tiles();
         if note.signed.size <= proven.leaf.seq || note.signed.size > tiles.size() {
             return Ok(proven);
         }
@@ -112,7 +112,9 @@ impl Database {
     /// Returns the last cosigned checkpoint, if the keys that have signed `newest` have signed it too. After a rotation of
     /// the keys, some clients know only the new one.
     fn cosigned_like(&self, view: &View, newest: &SignedNote) -> Result<Option<Arc<SignedNote>>> {
-        let Some(cosigned) = view.core.cosigned.note(&self.shard.env, &view.core.dir)? else {
+        let Some(cosigned) =
+            view.collection.cosigned.note(&self.shard.env, &view.collection.dir)?
+        else {
             return Ok(None);
         };
         let (parsed, newest) = (Note::parse(&cosigned.text)?, Note::parse(&newest.text)?);

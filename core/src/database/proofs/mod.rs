@@ -74,7 +74,7 @@ impl Proven {
     /// Reads the path of `leaf` in the tree of `note`, without verifying it.
     fn new(view: View, leaf: StoredLeaf, note: Arc<SignedNote>) -> Result<Proven> {
         let leaf_bytes = encoded(&view, &leaf)?;
-        let tiles = view.core.ledger.tiles();
+        let tiles = view.collection.ledger.tiles();
         let path = proof::inclusion_path(&tiles.path(), leaf.seq, note.signed.size)?;
         Ok(Proven { leaf, leaf_bytes, path, note, view })
     }
@@ -171,9 +171,9 @@ impl Database {
             if self.shard.env.durability == Durability::None {
                 return Err(unsigned_mode());
             }
-            self.shard.seal(view.core.id)?;
-            self.wait_for_ledger(view.core.id)?;
-            self.shard.signing.sign(&self.shard, &[view.core.id])?;
+            self.shard.seal(view.collection.id)?;
+            self.wait_for_ledger(view.collection.id)?;
+            self.shard.signing.sign(&self.shard, &[view.collection.id])?;
         }
         self.last_checkpoint(name)?.ok_or_else(|| unsigned(name))
     }
@@ -246,18 +246,18 @@ impl Database {
         if self.shard.env.durability == Durability::None {
             return Err(unsigned_mode());
         }
-        let (core, clock) = (&view.core, &self.shard.env.host.clock);
+        let (collection, clock) = (&view.collection, &self.shard.env.host.clock);
         // Several proofs wait for one signature.
         supervision::rest();
-        let mut last_us = core.proof_turn.lock();
+        let mut last_us = collection.proof_turn.lock();
         loop {
             // The previous holder of `proof_turn` may already have signed this leaf.
             let state = self.shard.snapshot();
-            let now = state.view_of(core, name)?.clone();
+            let now = state.view_of(collection, name)?.clone();
             if let Some(note) = newest(&now)? {
                 return Ok((now, note));
             }
-            if core.ledger.position().end_seq <= seq {
+            if collection.ledger.position().end_seq <= seq {
                 let wait_us = (*last_us + PROOF_SEAL_US).saturating_sub(clock.monotonic_us());
                 let threads = self.shard.env.host.background == Background::Threads;
                 if *last_us > 0 && wait_us > 0 && threads {
@@ -265,11 +265,11 @@ impl Database {
                     self.shard.env.progress.wait(seen, Some(Duration::from_micros(wait_us)));
                     continue;
                 }
-                self.shard.seal(core.id)?;
+                self.shard.seal(collection.id)?;
                 *last_us = clock.monotonic_us().max(1);
-                self.wait_for_ledger(core.id)?;
+                self.wait_for_ledger(collection.id)?;
             }
-            self.shard.signing.sign(&self.shard, &[core.id])?;
+            self.shard.signing.sign(&self.shard, &[collection.id])?;
         }
     }
 
@@ -290,7 +290,7 @@ impl Database {
     ) -> Result<Option<Receipt>> {
         let held = options.since.as_deref().map(held_size).transpose()?;
         let (view, leaf) = self.leaf_to_prove(name, key, options.revision)?;
-        let note = view.core.note.load_full().filter(|note| note.signed.size > leaf.seq);
+        let note = view.collection.note.load_full().filter(|note| note.signed.size > leaf.seq);
         let Some(note) = note else { return Ok(None) };
         let proven = Proven::new(view, leaf, note)?;
         proven.check().inspect_err(|error| self.shard.env.pool.damages().note(error))?;
@@ -349,9 +349,9 @@ impl Database {
             );
             return Err(Error::new(Code::IntegrityViolation, detail));
         }
-        let end = view.core.ledger.tiles().size();
+        let end = view.collection.ledger.tiles().size();
         if held_log != own_log {
-            let tiles = view.core.ledger.tiles();
+            let tiles = view.collection.ledger.tiles();
             if held.size > end || proof::root_at(&tiles, held.size)? != held.root {
                 return Err(second_history(held, &origin));
             }
@@ -381,7 +381,7 @@ impl Database {
     }
 
     fn block_proof(&self, view: &View, seq: u64, note: &SignedNote) -> Result<BlockProof> {
-        let ledger = &view.core.ledger;
+        let ledger = &view.collection.ledger;
         let Some((header, _)) = ledger.header_of_seq(seq)? else {
             return Err(damaged(view, seq));
         };
@@ -427,13 +427,13 @@ impl Database {
 /// The encoded leaf, as it is hashed.
 fn encoded(view: &View, leaf: &StoredLeaf) -> Result<Vec<u8>> {
     let mut bytes = Vec::with_capacity(192);
-    leaf.encode(view.core.id.0, &mut bytes)?;
+    leaf.encode(view.collection.id.0, &mut bytes)?;
     Ok(bytes)
 }
 
 /// The consistency proof between two sizes of the ledger.
 pub fn consistency_of(view: &View, from_size: u64, to_size: u64) -> Result<Vec<Hash>> {
-    let tiles = view.core.ledger.tiles();
+    let tiles = view.collection.ledger.tiles();
     if to_size > tiles.size() {
         let detail = format!("the log has {} leaves in its ledger, not {to_size}", tiles.size());
         return Err(Error::invalid(detail));
@@ -453,7 +453,7 @@ fn damaged(view: &View, seq: u64) -> Error {
         "collection {name:?}: tiles or leaf {seq} do not match the signed root; `blockdb verify` \
          names the location"
     );
-    Error::corrupt(&view.core.dir.join("tiles"), 0, detail)
+    Error::corrupt(&view.collection.dir.join("tiles"), 0, detail)
 }
 
 fn unsigned(name: &str) -> Error {

@@ -50,7 +50,7 @@ impl Database {
         let shown = Shown::of(&view.clone().before(end_seq), question, &times)?.leaves;
         let positions: Vec<u64> = shown.keys().copied().collect();
         let last_seq = positions.last().copied().unwrap_or(0);
-        let proven = Proven::new(view.clone(), view.core.read(last_seq)?, note)?;
+        let proven = Proven::new(view.clone(), view.collection.read(last_seq)?, note)?;
         let note = self.with_replacement(self.below_cosigned(proven)?)?.note;
         let (size, root) = (note.signed.size, note.signed.root);
         let head = Head {
@@ -58,7 +58,7 @@ impl Database {
             map: 0,
             checkpoint: note.text.clone(),
             leaves: shown.into_values().collect(),
-            path: multi_path(&view.core.ledger.tiles().path(), &positions, size)?,
+            path: multi_path(&view.collection.ledger.tiles().path(), &positions, size)?,
             since: None,
         };
         let checkpoint = Checkpoint { origin: String::new(), size, root, extensions: Vec::new() };
@@ -84,7 +84,8 @@ impl Shown {
         let then = view.clone().before(asked_end.min(view.end_seq));
         let first_seq = then.seq_at(*times.start())?.saturating_sub(1);
         let mut shown = Shown::default();
-        for leaf in view.core.ledger.iter(first_seq, true).take((view.end_seq - first_seq) as usize)
+        for leaf in
+            view.collection.ledger.iter(first_seq, true).take((view.end_seq - first_seq) as usize)
         {
             supervision::check()?;
             let leaf = leaf?;
@@ -117,10 +118,10 @@ impl Shown {
 
     /// Adds the leaf that erases the record at `seq`.
     fn add_erasure(&mut self, view: &View, seq: u64) -> Result<()> {
-        let erasures = view.core.erasures_for_table();
+        let erasures = view.collection.erasures_for_table();
         let mut about = erasures.leaves_about(seq).filter(|leaf| *leaf < view.end_seq);
         while !self.explained.contains(seq) {
-            let leaf = view.core.read(about.next().ok_or_else(|| {
+            let leaf = view.collection.read(about.next().ok_or_else(|| {
                 let detail = format!("the record of leaf {seq} was erased a moment ago; ask again");
                 Error::new(Code::PreconditionFailed, detail)
             })?)?;

@@ -86,7 +86,7 @@ impl Database {
             return Ok(None);
         };
         let (view, note) = self.signed_beyond(&view, last)?;
-        let leaves = view.core.ledger.iter(first_seq, true).for_hashing();
+        let leaves = view.collection.ledger.iter(first_seq, true).for_hashing();
         let size = note.signed.size;
         let shard = self.shard.clone();
         let range =
@@ -123,7 +123,7 @@ impl ProvenRange {
             self.wait_for_erasures()?;
         }
         let mut encoded = LeafBatch::default();
-        encode_leaves(self.view.core.id.0, &stored, &mut encoded)?;
+        encode_leaves(self.view.collection.id.0, &stored, &mut encoded)?;
         let leaves = encoded.leaves().zip(stored).map(|(leaf, stored)| ProvenLeaf {
             leaf: leaf.to_vec(),
             opening: match stored.slot {
@@ -132,7 +132,7 @@ impl ProvenRange {
             },
         });
         let leaves = leaves.collect();
-        let tiles = self.view.core.ledger.tiles();
+        let tiles = self.view.collection.ledger.tiles();
         let proof = proof::range_proof(&tiles.path(), first_seq, self.next_seq, self.size)?;
         Ok(ProvenRun { first_seq, leaves, proof })
     }
@@ -140,11 +140,12 @@ impl ProvenRange {
     /// Waits until readers see all erasure leaves. Their documents disappear a moment earlier, and a client that misses a
     /// document expects the leaf in the next checkpoint. Fails if the collection was dropped, because a purge has no leaf.
     fn wait_for_erasures(&self) -> Result<()> {
-        let (env, core) = (&self.shard.env, &self.view.core);
-        let last = core.erasures_for_table().leaves.last().map_or(0, |leaf| leaf.seq);
+        let (env, collection) = (&self.shard.env, &self.view.collection);
+        let last = collection.erasures_for_table().leaves.last().map_or(0, |leaf| leaf.seq);
         loop {
             let seen = env.published.seen();
-            if self.shard.snapshot().view_of(core, &self.view.descriptor.name)?.end_seq > last {
+            if self.shard.snapshot().view_of(collection, &self.view.descriptor.name)?.end_seq > last
+            {
                 return Ok(());
             }
             env.check_healthy()?;

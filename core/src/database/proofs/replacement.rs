@@ -41,22 +41,22 @@ impl Database {
     /// The line for a checkpoint of `size` leaves.
     fn replacement_line(&self, view: &View, size: u64) -> Result<Option<NoteSignature>> {
         let incarnation = view.descriptor.incarnation();
-        let known = *view.core.beginning.lock();
+        let known = *view.collection.beginning.lock();
         let beginning = match known.filter(|(of, _)| *of == incarnation) {
             Some((_, beginning)) => Some(beginning),
             None => self.find_beginning(view)?,
         };
         let Some(beginning) = beginning else { return Ok(None) };
-        *view.core.beginning.lock() = Some((incarnation, beginning));
+        *view.collection.beginning.lock() = Some((incarnation, beginning));
         let seq = match beginning {
             Beginning::Created { earlier } => return Ok(Some(created_line(earlier))),
             Beginning::Restored { seq } => seq,
         };
-        let leaf = view.core.read(seq)?;
+        let leaf = view.collection.read(seq)?;
         let Slot::Live { salt, body } = &leaf.slot else { return Ok(None) };
         let mut encoded = Vec::new();
-        leaf.encode(view.core.id.0, &mut encoded)?;
-        let path = proof::inclusion_path(&view.core.ledger.tiles(), seq, size)?;
+        leaf.encode(view.collection.id.0, &mut encoded)?;
+        let path = proof::inclusion_path(&view.collection.ledger.tiles(), seq, size)?;
         Ok(Some(restored_line(&encoded, &Opening { salt: *salt, body: body.to_vec() }, &path)))
     }
 
@@ -86,7 +86,7 @@ impl Database {
         // Group 0 has no descriptors of the recoveries of other groups. But each new log names the log and the recovery before it.
         beginnings.retain(|seq| *seq < view.end_seq && !own.status.is_emptied());
         while let Some(seq) = beginnings.pop_last() {
-            let leaf = view.core.read(seq)?;
+            let leaf = view.collection.read(seq)?;
             let Some(body) = leaf.body().filter(|_| leaf.kind == LeafKind::Incarnation) else {
                 continue;
             };
@@ -146,7 +146,7 @@ impl Database {
 /// the same time if the clock was behind.
 fn restore_leaf(view: &View, time_us: i64) -> Result<Option<Beginning>> {
     let mut found = None;
-    for leaf in view.core.ledger.iter(view.seq_at(time_us)?, false) {
+    for leaf in view.collection.ledger.iter(view.seq_at(time_us)?, false) {
         let leaf = leaf?;
         if leaf.time_us > time_us {
             break;
@@ -178,7 +178,7 @@ mod tests {
         let group = Db::of_database(db.database().create_group(1).unwrap()).unwrap();
         group.create_collection("a", Default::default()).unwrap();
         let shard = &group.database().shard;
-        let id = shard.snapshot().by_name("a").unwrap().core.id;
+        let id = shard.snapshot().by_name("a").unwrap().collection.id;
         let view = || shard.snapshot().collections[&id].clone();
         let [first, second] =
             [5, 9].map(|incarnation| {

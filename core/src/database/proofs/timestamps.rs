@@ -67,7 +67,7 @@ fn key_of(id: CollectionId, size: u64) -> String {
 
 /// Whether the log has had this checkpoint. After the restore of earlier blocks, it lacks some that were stamped.
 fn has_had(view: &View, checkpoint: &Checkpoint) -> Result<bool> {
-    let tiles = view.core.ledger.tiles();
+    let tiles = view.collection.ledger.tiles();
     Ok(checkpoint.size <= tiles.size()
         && proof::root_at(&tiles, checkpoint.size)? == checkpoint.root)
 }
@@ -78,7 +78,7 @@ impl Database {
     pub fn keep_timestamp(&self, name: &str, text: &str, line: &NoteSignature) -> Result<()> {
         self.check_writable()?;
         let view = self.shard.snapshot().by_name(name)?.clone();
-        let (id, checkpoint) = (view.core.id, Checkpoint::parse_text(text)?);
+        let (id, checkpoint) = (view.collection.id, Checkpoint::parse_text(text)?);
         if !has_had(&view, &checkpoint)? {
             let detail =
                 format!("{name:?} never had the stamped checkpoint of {} leaves", checkpoint.size);
@@ -113,7 +113,8 @@ impl Database {
         let Some(signed) = view.signed else { return Ok(false) };
         let stamped = self.stamp_from(&view, 0, true)?.map_or(0, |(size, _)| size);
         let count = signed.size.saturating_sub(stamped);
-        if view.core.id != self.scope().key_shard().env.database_id || count > UNSTAMPED_LEAVES_MAX
+        if view.collection.id != self.scope().key_shard().env.database_id
+            || count > UNSTAMPED_LEAVES_MAX
         {
             return Ok(count > 0);
         }
@@ -130,7 +131,7 @@ impl Database {
     /// The last checkpoint of a collection that a witness or an authority has signed on this node.
     pub fn last_cosigned(&self, name: &str) -> Result<Option<Arc<SignedNote>>> {
         let view = self.shard.snapshot().by_name(name)?.clone();
-        view.core.cosigned.note(&self.shard.env, &view.core.dir)
+        view.collection.cosigned.note(&self.shard.env, &view.collection.dir)
     }
 
     /// Adds the earliest time stamp that covers the record to the checkpoint of a proof.
@@ -159,7 +160,7 @@ impl Database {
         size_min: u64,
         reverse: bool,
     ) -> Result<Option<(u64, KeptStamp)>> {
-        let (id, end) = (view.core.id, view.core.ledger.tiles().size() + 1);
+        let (id, end) = (view.collection.id, view.collection.ledger.tiles().size() + 1);
         let range =
             KeyRange::between(PREFIX, Some(key_of(id, size_min)), Some(key_of(id, end)), reverse);
         let state = self.scope().key_shard().snapshot();

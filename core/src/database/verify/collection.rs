@@ -28,17 +28,17 @@ impl Verification<'_> {
         report: &mut VerifyReport,
         progress: &dyn Fn(u64),
     ) -> Result<VerifiedCollection> {
-        let core = &view.core;
+        let collection = &view.collection;
         let name = &view.descriptor.name;
         let mut faults = Vec::new();
         // Read the signatures and the manifest first, so that the ledger contains everything to
         // which they refer.
         let mut signatures = self.signature_check(view, &run.keys, &mut faults, report)?;
-        let held = || run.held.iter().filter(|(id, _)| *id == core.id).map(|(_, held)| held);
+        let held = || run.held.iter().filter(|(id, _)| *id == collection.id).map(|(_, held)| held);
         signatures.promised(held().filter_map(|it| it.promise(view, &run.keys, report)));
         let is_behind = self.shard.env.beside_writer || self.shard.opening.lacks_entries();
         let (mut key_check, mut index_checks, mut erasures) = {
-            let work = core.table_work.lock();
+            let work = collection.table_work.lock();
             let checks = indexes::checks(view, &work.manifest, is_behind);
             let watermark_seq = work.manifest.watermark_seq;
             let erasures = ErasureCheck::new(view, work.manifest.erasures.clone(), watermark_seq);
@@ -48,11 +48,11 @@ impl Verification<'_> {
         let mut derived = derived.collect::<Result<Vec<_>>>()?;
         if view.descriptor.status == Status::Purged {
             // The stubs may still name the objects from before the purge.
-            core.ledger.note_purge();
+            collection.ledger.note_purge();
         }
         let (mut maps, mut times) = (MapCheck::default(), TimeCheck::default());
         let pending = PendingCheck::begin(view);
-        let position = core.ledger.position();
+        let position = collection.ledger.position();
         let beside_writer = self.shard.env.beside_writer;
         let sizes = signatures.sizes();
         let mut each = |leaf: &StoredLeaf| {
@@ -81,10 +81,10 @@ impl Verification<'_> {
             sizes: &sizes,
             stop: &|| self.options.stopped(),
         };
-        let summary = ledger::verify(&core.ledger, &scope, &mut each, &mut found, progress)?;
+        let summary = ledger::verify(&collection.ledger, &scope, &mut each, &mut found, progress)?;
         if unlisted > 0 {
             let what = format!("{unlisted} more faults of the ledger, which are not listed");
-            faults.push(Fault::of_file(view, core.dir.clone(), None, what));
+            faults.push(Fault::of_file(view, collection.dir.clone(), None, what));
         }
         let is_sound = faults.is_empty() && summary.from_seq == 0 && summary.next_block.is_none();
         for Flaw { file, seq, error } in derived.into_iter().flat_map(|check| check.finish()) {
@@ -95,7 +95,7 @@ impl Verification<'_> {
         let state = self.shard.snapshot();
         let is_purged = state
             .collections
-            .get(&core.id)
+            .get(&collection.id)
             .is_some_and(|view| view.descriptor.status == Status::Purged);
         if !is_purged {
             erasures.finish(view, &summary, &mut faults)?;
@@ -108,11 +108,11 @@ impl Verification<'_> {
         if !is_purged {
             let log = AuditedLog {
                 name,
-                file: &core.dir,
-                ledger: &core.ledger,
-                runs: Some(&core.maps.folder),
-                is_erased: &|seq| core.erasures_for_table().contains(seq),
-                is_erased_after: &|end| core.is_erased_later(0..end),
+                file: &collection.dir,
+                ledger: &collection.ledger,
+                runs: Some(&collection.maps.folder),
+                is_erased: &|seq| collection.erasures_for_table().contains(seq),
+                is_erased_after: &|end| collection.is_erased_later(0..end),
                 size: (view.end_seq, view.body_bytes),
             };
             maps.finish(
@@ -135,7 +135,7 @@ impl Verification<'_> {
         // A purge is recorded before it deletes data. Tables that it may have deleted meanwhile are
         // not compared.
         let state = self.shard.snapshot();
-        let now = state.collections.get(&core.id).unwrap_or(view);
+        let now = state.collections.get(&collection.id).unwrap_or(view);
         if summary.next_block.is_none() && now.descriptor.status != Status::Purged {
             let from_seq = summary.from_seq;
             entries = key_check.finish(from_seq, &mut faults)?;
@@ -159,15 +159,17 @@ impl Verification<'_> {
             ));
         }
         if let Err(error) = self.note_future(view, report) {
-            add_error(name, &core.dir, error, &mut faults)?;
+            add_error(name, &collection.dir, error, &mut faults)?;
         }
         let (mut removals, (gone, gone_bytes)) = (erasures.removals, erasures.gone);
         let asked = (summary.records, self.options.has_evidence());
         if let Err(error) = self.note_drop(now, asked, &mut removals, report) {
-            add_error(name, &core.dir, error, &mut faults)?;
+            add_error(name, &collection.dir, error, &mut faults)?;
         }
         report.not_checked.extend(unremoved(now));
-        if is_purged && core.ledger.archived().is_ok_and(|it| it.is_some_and(|it| !it.is_purged)) {
+        if is_purged
+            && collection.ledger.archived().is_ok_and(|it| it.is_some_and(|it| !it.is_purged))
+        {
             report
                 .not_checked
                 .push(format!("{name}: it is purged, but the archive still has documents of it"));

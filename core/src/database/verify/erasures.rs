@@ -10,13 +10,13 @@ use crate::error::Result;
 use crate::ledger::{Slot, StoredLeaf, VerifySummary};
 use crate::proof::assessment::removals::max_days_of;
 use crate::proof::{Erasure, Erasures, LeafKind, Positions, Removals};
-use crate::shard::core::Core;
+use crate::shard::open_collection::OpenCollection;
 use crate::shard::state::View;
 use crate::table::manifest::MANIFEST_NAME;
 
 /// The erasures of one collection, as its leaves are read.
 pub(in crate::database) struct ErasureCheck {
-    core: Arc<Core>,
+    collection: Arc<OpenCollection>,
     /// The erasures that the engine knew when the verification began.
     known: Arc<Erasures>,
     /// Those in the manifest, and the end of the leaves that it covers.
@@ -44,8 +44,8 @@ impl ErasureCheck {
     /// Begins before the leaves are read. `stored` are the erasures in the manifest with this watermark.
     pub fn new(view: &View, stored: Arc<Erasures>, watermark_seq: u64) -> Self {
         ErasureCheck {
-            core: Arc::clone(&view.core),
-            known: view.core.erasures.load_full(),
+            collection: Arc::clone(&view.collection),
+            known: view.collection.erasures.load_full(),
             stored,
             watermark_seq,
             computed: Erasures::default(),
@@ -95,7 +95,7 @@ impl ErasureCheck {
 
     fn summarize(&mut self, erasure: &Erasure, leaf: &StoredLeaf) {
         // A leaf that cannot be read is a fault of the ledger.
-        let time_of = |seq| self.core.read_leaf(seq).ok().map(|record| record.time_us);
+        let time_of = |seq| self.collection.read_leaf(seq).ok().map(|record| record.time_us);
         let act = (leaf.time_us, leaf.actor.as_deref());
         self.removals.add_erasure(erasure, act, Some(self.max_days), time_of);
     }
@@ -107,25 +107,26 @@ impl ErasureCheck {
         summary: &VerifySummary,
         faults: &mut Vec<Fault>,
     ) -> Result<()> {
-        let core = &view.core;
+        let collection = &view.collection;
         let is_whole = summary.from_seq == 0 && summary.next_block.is_none();
         match is_whole {
             // The leaves after the ledger are in the log, and have been applied.
             true => {
-                let now = core.erasures.load_full();
+                let now = collection.erasures.load_full();
                 self.max_days = view.descriptor.settings.retain_max_days;
                 for leaf in now.leaves.iter().filter(|leaf| leaf.seq >= summary.leaves) {
-                    let (erasure, stored) = (core.erasure_at(leaf.seq)?, core.read_leaf(leaf.seq)?);
+                    let (erasure, stored) =
+                        (collection.erasure_at(leaf.seq)?, collection.read_leaf(leaf.seq)?);
                     self.named.add(&erasure.positions);
                     self.summarize(&erasure, &stored);
                 }
             }
             // Leaves that were not read may name the records.
-            false => self.named.add(&core.erasures.load().positions),
+            false => self.named.add(&collection.erasures.load().positions),
         }
         self.missing.remove(&self.named);
         let fault = |seq: u64, what: &str| {
-            Fault::of_file(view, core.dir.clone(), Some(seq), what.to_owned())
+            Fault::of_file(view, collection.dir.clone(), Some(seq), what.to_owned())
         };
         let missing = self.missing.iter().take(ENTRY_FAULTS_MAX);
         faults.extend(missing.map(|seq| {
@@ -134,13 +135,13 @@ impl ErasureCheck {
         faults.extend(self.invalid.iter().map(|seq| fault(*seq, "the erasure is not readable")));
         for &seq in self.left.iter().take(ENTRY_FAULTS_MAX) {
             // The files may have been rewritten while they were read.
-            if matches!(core.read(seq)?.slot, Slot::Live { .. }) {
+            if matches!(collection.read(seq)?.slot, Slot::Live { .. }) {
                 faults.push(fault(seq, "the document is erased, but still in the ledger"));
             }
         }
         if is_whole && self.invalid.is_empty() && self.computed != *self.stored {
             let what = "the erasures in the manifest differ from those in the log".to_owned();
-            faults.push(Fault::of_file(view, core.dir.join(MANIFEST_NAME), None, what));
+            faults.push(Fault::of_file(view, collection.dir.join(MANIFEST_NAME), None, what));
         }
         Ok(())
     }

@@ -37,8 +37,8 @@ impl Verification<'_> {
             report.faults.push(Fault { collection: None, ..of_error("", &path, error)? });
         }
         let own = state.collections.values().filter(|view| view.descriptor.status.is_own());
-        for view in own.filter(|view| view.core.id != state.system) {
-            let path = view.core.dir.join("metadata.toml");
+        for view in own.filter(|view| view.collection.id != state.system) {
+            let path = view.collection.dir.join("metadata.toml");
             let text = metadata_toml(&view.descriptor);
             self.verify_rendered(&path, &text, Some(view), report)?;
         }

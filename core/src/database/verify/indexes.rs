@@ -35,7 +35,7 @@ pub(in crate::database) fn checks(
     manifest: &Manifest,
     is_behind: bool,
 ) -> Vec<IndexCheck> {
-    let indexes = view.core.indexes.load();
+    let indexes = view.collection.indexes.load();
     let is_stored = |index: &Index| manifest.indexes.iter().any(|stored| stored.id == index.id);
     let one = |index: &Arc<Index>| IndexCheck {
         index: index.clone(),
@@ -45,7 +45,7 @@ pub(in crate::database) fn checks(
         expected: Fingerprint::default(),
         unreadable: is_behind && !is_stored(index),
         is_outdated: index.is_outdated(),
-        erasures: view.core.erasures.load_full(),
+        erasures: view.collection.erasures.load_full(),
     };
     indexes.iter().map(one).collect()
 }
@@ -127,11 +127,11 @@ impl Rules for IndexCheck {
     }
 
     fn is_right(&self, view: &View, entry: &EntryRef<'_>, is_explained: &mut bool) -> Result<bool> {
-        if view.core.is_erased(entry.seq) {
+        if view.collection.is_erased(entry.seq) {
             *is_explained |= !self.is_erased(entry.seq);
             return Ok(true);
         }
-        let leaf = view.core.ledger.read(entry.seq)?;
+        let leaf = view.collection.ledger.read(entry.seq)?;
         let Some(StoredLeaf { slot: Slot::Live { body, .. }, actor, .. }) = leaf else {
             return Ok(false);
         };
@@ -154,9 +154,9 @@ pub(in crate::database) fn unnamed_files(
     manifest: &Manifest,
     names: impl Iterator<Item = String>,
 ) -> Vec<PathBuf> {
-    let dir = view.core.dir.join("indexes");
+    let dir = view.collection.dir.join("indexes");
     let mut named = BTreeSet::new();
-    for index in view.core.indexes.load().iter() {
+    for index in view.collection.indexes.load().iter() {
         let tables = manifest.index(index.id).tables;
         named.extend(tables.iter().map(|meta| index.files.path(meta.number)));
     }

@@ -38,21 +38,21 @@ impl Held {
         report: &mut VerifyReport,
     ) -> Result<()> {
         let Some((seq, leaf)) = &self.leaf else { return Ok(()) };
-        let (name, core) = (&view.descriptor.name, &view.core);
+        let (name, collection) = (&view.descriptor.name, &view.collection);
         let mut fault = |what: &str| faults.push(Fault { seq: Some(*seq), ..self.fault(what) });
         if *seq >= view.end_seq {
             fault("the log ends before the leaf of the receipt: it was rolled back");
             return Ok(());
         }
         let mut bytes = Vec::with_capacity(leaf.len());
-        match core.read(*seq).and_then(|leaf| leaf.encode(core.id.0, &mut bytes)) {
+        match collection.read(*seq).and_then(|leaf| leaf.encode(collection.id.0, &mut bytes)) {
             Ok(()) if bytes == *leaf => {}
             Ok(()) => fault("the leaf differs from the one in the receipt: it was rewritten"),
-            Err(error) => add_error(name, &core.dir, error, faults)?,
+            Err(error) => add_error(name, &collection.dir, error, faults)?,
         }
         match erased_by(view, *seq) {
             Ok(erased_by) => report.erased_by = erased_by,
-            Err(error) => add_error(name, &core.dir, error, faults)?,
+            Err(error) => add_error(name, &collection.dir, error, faults)?,
         }
         Ok(())
     }
@@ -60,11 +60,11 @@ impl Held {
 
 /// The erasure of the record at `seq`. `None` if it was not erased.
 fn erased_by(view: &View, seq: u64) -> Result<Option<ErasedBy>> {
-    let core = &view.core;
-    for leaf in core.erasures.load_full().leaves_about(seq) {
-        let erasure = core.erasure_at(leaf)?;
+    let collection = &view.collection;
+    for leaf in collection.erasures.load_full().leaves_about(seq) {
+        let erasure = collection.erasure_at(leaf)?;
         if erasure.positions.contains(seq) {
-            let time = Timestamp::from_micros(core.read_leaf(leaf)?.time_us).to_string();
+            let time = Timestamp::from_micros(collection.read_leaf(leaf)?.time_us).to_string();
             return Ok(Some(ErasedBy { seq: leaf, time, reason: erasure.reason }));
         }
     }
@@ -119,29 +119,29 @@ impl Verification<'_> {
         let is_ended = |view: &&View| {
             view.descriptor.name == held.collection()
                 && view.descriptor.status.is_own()
-                && live.is_none_or(|live| live.core.id != view.core.id)
+                && live.is_none_or(|live| live.collection.id != view.collection.id)
         };
         let mut found = None;
         for view in live.into_iter().chain(state.collections.values().filter(is_ended)) {
             match self.had_origin(keys, view, origin) {
                 Ok(false) => {}
                 Ok(true) => {
-                    found = Some(view.core.id);
+                    found = Some(view.collection.id);
                     break;
                 }
                 // Damage hides the earlier logs of a collection with the right name.
                 Err(error) => {
                     add_error(
                         &system.descriptor.name,
-                        &system.core.dir,
+                        &system.collection.dir,
                         error,
                         &mut report.faults,
                     )?;
-                    found = Some(view.core.id);
+                    found = Some(view.collection.id);
                 }
             }
         }
-        let successor = live.and_then(|live| Some((live.core.id, keys.origin(live)?)));
+        let successor = live.and_then(|live| Some((live.collection.id, keys.origin(live)?)));
         match (found, successor.filter(|(_, own)| is_other_log(own, origin))) {
             // The dropped log can be intact, but readers of that name get another history.
             (Some(id), Some((live, own))) if id != live => {

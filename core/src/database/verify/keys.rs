@@ -142,7 +142,7 @@ impl Verification<'_> {
                 continue;
             }
             let what = format!("the record of signing key {}: {}", pair.number, error.detail());
-            report.faults.push(Fault::of_file(system, system.core.dir.clone(), None, what));
+            report.faults.push(Fault::of_file(system, system.collection.dir.clone(), None, what));
         }
         Ok(())
     }

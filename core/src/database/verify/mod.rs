@@ -210,14 +210,15 @@ impl<'a> Verification<'a> {
         let is_asked = |view: &&View| match named {
             // The caller's files can be about a dropped collection with this name.
             Some(named) => {
-                view.core.id == named.core.id || run.held.iter().any(|(id, _)| *id == view.core.id)
+                view.collection.id == named.collection.id
+                    || run.held.iter().any(|(id, _)| *id == view.collection.id)
             }
             // A collection that moves is verified by the group in which it is live.
             None => view.descriptor.status.is_own(),
         };
         let mut views: Vec<View> = state.collections.values().filter(is_asked).cloned().collect();
         views.cold_sort_by(|a, b| {
-            (&a.descriptor.name, a.core.id).cmp(&(&b.descriptor.name, b.core.id))
+            (&a.descriptor.name, a.collection.id).cmp(&(&b.descriptor.name, b.collection.id))
         });
         Ok(views)
     }
@@ -230,7 +231,7 @@ impl<'a> Verification<'a> {
         topics: &mut Topics,
         progress: &(dyn Fn(u64, u64) + Sync),
     ) -> Result<()> {
-        let total: u64 = views.iter().map(|view| view.core.ledger.position().end_seq).sum();
+        let total: u64 = views.iter().map(|view| view.collection.ledger.position().end_seq).sum();
         let mut done = 0;
         for view in views {
             if report.interrupted.is_some() {
@@ -243,7 +244,7 @@ impl<'a> Verification<'a> {
             let before = report.not_checked.len();
             let verified = self
                 .verify_collection(view, run, report, &|leaves| progress(done + leaves, total))?;
-            done += view.core.ledger.position().end_seq;
+            done += view.collection.ledger.position().end_seq;
             let added = report.not_checked[before..].iter();
             topics.extend(added.map(|line| (line.clone(), verified.name.clone())));
             report.collections.push(verified);

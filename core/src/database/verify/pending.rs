@@ -27,7 +27,7 @@ impl PendingCheck {
     /// Collects the records before the ledger is read. Records that are sealed meanwhile are then
     /// found in the ledger.
     pub fn begin(view: &View) -> Self {
-        PendingCheck(view.core.pending.from(0))
+        PendingCheck(view.collection.pending.from(0))
     }
 
     /// Hashes the records of `view` from `from_seq` on, where the ledger ended, and looks each up
@@ -40,7 +40,7 @@ impl PendingCheck {
         faults: &mut Vec<Fault>,
     ) -> Result<HashedPending> {
         let log = verification.shard.env.dir.join("log");
-        let tables = view.core.tables.load_full();
+        let tables = view.collection.tables.load_full();
         let mut hashed = HashedPending::default();
         for part in self.0 {
             let slots = part.part.slots.iter().zip(part.part.first_seq..);
@@ -49,10 +49,11 @@ impl PendingCheck {
                     continue;
                 }
                 let key = slot.key(&part.payload).unwrap_or_default();
-                let rank = view.core.rank(leaf.revision.unwrap_or(1), seq);
+                let rank = view.collection.rank(leaf.revision.unwrap_or(1), seq);
                 match tables.exact(key, rank, view.end_seq) {
                     Ok(Some(hit)) if hit.seq == seq => {}
-                    Ok(_) if view.core.has_personal_keys && view.core.is_erased(seq) => {}
+                    Ok(_)
+                        if view.collection.has_personal_keys && view.collection.is_erased(seq) => {}
                     Ok(_) => {
                         let what = "a lookup of its key does not find this record".to_owned();
                         faults.push(Fault::of_file(view, log.clone(), Some(seq), what));
@@ -91,7 +92,7 @@ impl Verification<'_> {
         if first == view.end_seq {
             return Ok(());
         }
-        let ledger = &view.core.ledger;
+        let ledger = &view.collection.ledger;
         // Times never decrease, so a binary search finds the first block after the jump.
         let (mut right, mut end) = (0, ledger.position().blocks);
         while right < end {

@@ -112,7 +112,7 @@ impl Verification<'_> {
                 let is_parsed = error.place().is_none();
                 let error =
                     if is_parsed { Error::new(Code::Corrupt, error.detail()) } else { error };
-                report.faults.push(of_error(name, &system.core.dir, error)?);
+                report.faults.push(of_error(name, &system.collection.dir, error)?);
                 Default::default()
             }
         };
@@ -137,13 +137,13 @@ impl Verification<'_> {
     ) -> Result<SignatureCheck> {
         let since_us = keys.pairs.first().map_or(i64::MIN, |pair| pair.created_us);
         let unsigned = Span::since(since_us);
-        let path = note_path(&view.core);
+        let path = note_path(&view.collection);
         // This is read before the state, which is complete from then on.
         let is_behind = self.shard.env.beside_writer || self.shard.opening.lacks_entries();
         let agreed_size = view.signed.filter(|_| self.is_member()).map_or(0, |signed| signed.size);
         let promises = Vec::new();
         let mut check = SignatureCheck { promises, note: None, unsigned, is_behind, agreed_size };
-        let stored = match stored_note(&self.shard.env, &view.core) {
+        let stored = match stored_note(&self.shard.env, &view.collection) {
             Ok(stored) => stored,
             Err(error) => {
                 faults.push(of_error(&view.descriptor.name, &path, error)?);
@@ -153,7 +153,7 @@ impl Verification<'_> {
         // A checkpoint is recorded in the log before its file is written. Therefore the file is
         // read first.
         let state = self.shard.snapshot();
-        let remembered = state.collections.get(&view.core.id).and_then(|view| view.signed);
+        let remembered = state.collections.get(&view.collection.id).and_then(|view| view.signed);
         if let Some(note) = &stored {
             match self.verified(view, &note.text, keys) {
                 Ok(_) => check.note = Some(note.signed),
@@ -189,7 +189,7 @@ impl Verification<'_> {
             check.promises.push(Promise::new("the last recorded signature", file, size, root));
         }
         if let Some(tombstone) = &view.descriptor.tombstone {
-            let file = state.collections[&state.system].core.dir.clone();
+            let file = state.collections[&state.system].collection.dir.clone();
             let (what, size, root) = ("the record of its drop", tombstone.size, tombstone.root);
             check.promises.push(Promise::new(what, file, size, root));
         }
@@ -234,7 +234,7 @@ impl Verification<'_> {
         faults: &mut Vec<Fault>,
         report: &mut VerifyReport,
     ) {
-        let path = note_path(&view.core);
+        let path = note_path(&view.collection);
         let mut fault = |what: String| faults.push(Fault::of_file(view, path.clone(), None, what));
         let replaced = |what: &str| format!("{}: {what}", path.display());
         match (stored, remembered) {
@@ -316,10 +316,10 @@ impl SignatureCheck {
         let roots = Roots::new(view, summary, &self.sizes())?;
         // The promises can be newer than `view`, and a follower writes its blocks after it learns of their signatures.
         let state = verification.shard.snapshot();
-        let now = state.collections.get(&view.core.id).unwrap_or(view);
-        let end_seq = now.end_seq.max(view.core.ledger.position().end_seq);
+        let now = state.collections.get(&view.collection.id).unwrap_or(view);
+        let end_seq = now.end_seq.max(view.collection.ledger.position().end_seq);
         // Only whole blocks are signed.
-        let sealed_seq = view.core.progress.lock().unsealed_first;
+        let sealed_seq = view.collection.progress.lock().unsealed_first;
         let mut signed_size = None;
         for promise in &self.promises {
             let Promise { what, file, size, root, of_other_log, is_given } = promise;
@@ -331,8 +331,8 @@ impl SignatureCheck {
                 true => report.note_not_compared(name, what, false),
                 false => report.not_checked.push(format!("{name}: {what}")),
             };
-            let own = *file == note_path(&view.core);
-            let is_in_folder = *is_given || file.starts_with(&view.core.dir);
+            let own = *file == note_path(&view.collection);
+            let is_in_folder = *is_given || file.starts_with(&view.collection.dir);
             if *size > end_seq && is_in_folder && self.is_behind {
                 skip(format!(
                     "{what} of {size} leaves is newer than the {end_seq} leaves that are visible here"
@@ -358,7 +358,7 @@ impl SignatureCheck {
                     Ok(None) => skip(format!(
                         "{what} of {size} leaves, because not all of them could be read"
                     )),
-                    Err(error) => add_error(name, &view.core.dir, error, faults)?,
+                    Err(error) => add_error(name, &view.collection.dir, error, faults)?,
                 }
             }
         }
@@ -396,8 +396,8 @@ impl SignatureCheck {
         let live = view.descriptor.status == Status::Live;
         // The signatures of a running follower are only in its log.
         let is_hidden = self.is_behind && verification.is_member();
-        let age_us =
-            verification.shard.env.host.clock.wall_us() - view.core.ledger.position().last_time_us;
+        let age_us = verification.shard.env.host.clock.wall_us()
+            - view.collection.ledger.position().last_time_us;
         // Without a writer, nothing signs the end of the log, and readers also get the records that are in no block.
         let is_stopped = !verification.writes_live() && !verification.shard.env.beside_writer;
         let is_late = !is_hidden && (is_stopped || age_us.unsigned_abs() > UNSIGNED_US_MAX);
@@ -429,7 +429,7 @@ impl SignatureCheck {
                 "no checkpoint covers the leaves from {size} on, though they span {seconds} s: it \
                  was removed, or nothing was signed (durability none, or the key was not available)"
             );
-            faults.push(Fault::of_file(view, note_path(&view.core), None, what));
+            faults.push(Fault::of_file(view, note_path(&view.collection), None, what));
         }
     }
 }
@@ -466,7 +466,7 @@ impl<'a> Roots<'a> {
     /// The root of leaves that were not read, taken from the tiles. It is accepted only with a
     /// consistency proof to the tree at which reading started.
     fn believed(&self, size: u64) -> Result<Option<Hash>> {
-        let (tiles, from) = (self.view.core.ledger.tiles(), self.summary.from_seq);
+        let (tiles, from) = (self.view.collection.ledger.tiles(), self.summary.from_seq);
         let root = proof::root_at(&tiles, size)?;
         if size > 0 {
             let whole = proof::root_at(&tiles, from)?;
@@ -482,15 +482,15 @@ impl<'a> Roots<'a> {
 /// The roots at the ends of sealed blocks that are only in the log. `edge` is the frontier at the
 /// end of the ledger.
 fn roots_of_replayed(view: &View, mut edge: Frontier) -> Result<Vec<(u64, Hash)>> {
-    let (core, collection) = (&view.core, view.core.id.0);
-    let position = core.ledger.position();
+    let (open, collection) = (&view.collection, view.collection.id.0);
+    let position = open.ledger.position();
     let (mut id, mut previous_hash) = (position.blocks, position.head);
     let mut roots = Vec::new();
-    for job in core.sealing.lock().iter().filter(|job| job.first_seq >= position.end_seq) {
+    for job in open.sealing.lock().iter().filter(|job| job.first_seq >= position.end_seq) {
         if edge.size() != job.first_seq {
             break;
         }
-        for part in core.pending.block(job.first_seq, job.count) {
+        for part in open.pending.block(job.first_seq, job.count) {
             let leaves: Vec<_> = pending::stored(&part).collect();
             edge.extend(&hash_leaves(collection, &leaves)?);
         }

@@ -51,22 +51,24 @@ impl Verification<'_> {
         faults: &mut Vec<Fault>,
         report: &mut VerifyReport,
     ) -> Result<()> {
-        let core = &view.core;
-        let path = core.dir.join(MANIFEST_NAME);
+        let collection = &view.collection;
+        let path = collection.dir.join(MANIFEST_NAME);
         let fault = |what: &str| Fault::of_file(view, path.clone(), None, what.to_owned());
-        let work = core.table_work.lock();
+        let work = collection.table_work.lock();
         let purged = view.descriptor.status == Status::Purged;
         // A purge first records its status. The new manifest is written last, under this lock.
         let under_way = match self.writes_live() {
-            true => !core.purged.load(Ordering::Acquire),
+            true => !collection.purged.load(Ordering::Acquire),
             false => !self.database.is_untouched(),
         };
-        match Manifest::load(&self.shard.env.pool, &core.dir, core.id.0) {
+        match Manifest::load(&self.shard.env.pool, &collection.dir, collection.id.0) {
             Err(error) => faults.push(of_error(&view.descriptor.name, &path, error)?),
             // The writer replaces the manifest with each flush and each compaction.
             Ok(Some(_)) if self.shard.env.beside_writer => {}
             Ok(None) if purged && under_way => {
-                report.not_checked.push(format!("{}: it is being purged", core.dir.display()));
+                report
+                    .not_checked
+                    .push(format!("{}: it is being purged", collection.dir.display()));
             }
             Ok(None) if work.manifest.watermark_seq > 0 || purged => {
                 faults.push(fault("the manifest is missing"));
@@ -83,20 +85,22 @@ impl Verification<'_> {
             return Ok(());
         }
         let vfs = &self.shard.env.host.vfs;
-        let own = vfs.list(&core.dir).unwrap_or_default();
+        let own = vfs.list(&collection.dir).unwrap_or_default();
         let is_unnamed = |name: &str| {
-            let number = core.files.number(name);
+            let number = collection.files.number(name);
             number
                 .is_some_and(|number| work.manifest.tables.iter().all(|meta| meta.number != number))
         };
         let own = own.iter().filter(|entry| is_unnamed(&entry.name));
-        let mut unnamed: Vec<PathBuf> = own.map(|entry| core.dir.join(&entry.name)).collect();
-        let of_indexes = vfs.list(&core.dir.join("indexes")).unwrap_or_default();
+        let mut unnamed: Vec<PathBuf> = own.map(|entry| collection.dir.join(&entry.name)).collect();
+        let of_indexes = vfs.list(&collection.dir.join("indexes")).unwrap_or_default();
         let names = of_indexes.into_iter().map(|entry| entry.name);
         unnamed.extend(indexes::unnamed_files(view, &work.manifest, names));
         if self.database.is_untouched()
             && !unnamed.is_empty()
-            && vfs.list(&core.dir).is_ok_and(|own| own.iter().all(|e| e.name != MANIFEST_NAME))
+            && vfs
+                .list(&collection.dir)
+                .is_ok_and(|own| own.iter().all(|e| e.name != MANIFEST_NAME))
         {
             faults.push(fault("the manifest is missing"));
         }
@@ -147,9 +151,9 @@ pub(in crate::database) struct KeyCheck<'v> {
 impl<'v> KeyCheck<'v> {
     /// Begins before the leaves are read. The caller must prevent changes of the manifest meanwhile.
     pub fn new(view: &'v View, watermark_seq: u64) -> Self {
-        let core = &view.core;
-        let erasures = core.has_personal_keys.then(|| core.erasures.load_full());
-        let (tables, expected) = (core.tables.load_full(), Fingerprint::default());
+        let collection = &view.collection;
+        let erasures = collection.has_personal_keys.then(|| collection.erasures.load_full());
+        let (tables, expected) = (collection.tables.load_full(), Fingerprint::default());
         KeyCheck { view, tables, watermark_seq, expected, erasures, misplaced: Vec::new() }
     }
 
@@ -157,7 +161,7 @@ impl<'v> KeyCheck<'v> {
     pub fn add_leaf(&mut self, leaf: &StoredLeaf) {
         let shows_key = leaf.key.is_some() && !leaf.is_key_in_body;
         if leaf.kind == LeafKind::Record
-            && shows_key == self.view.core.has_personal_keys
+            && shows_key == self.view.collection.has_personal_keys
             && self.misplaced.len() < ENTRY_FAULTS_MAX
         {
             self.misplaced.push(leaf.seq);
@@ -165,20 +169,21 @@ impl<'v> KeyCheck<'v> {
         if let (LeafKind::Record, Some(key), true) =
             (leaf.kind, &leaf.key, leaf.seq < self.watermark_seq)
         {
-            let rank = self.view.core.rank(leaf.revision.unwrap_or(1), leaf.seq);
+            let rank = self.view.collection.rank(leaf.revision.unwrap_or(1), leaf.seq);
             self.expected.add(key, rank, leaf.seq);
         }
     }
 
     /// Compares the tables with the added leaves, which are those from `from_seq` on. Returns the number of entries.
     pub fn finish(self, from_seq: u64, faults: &mut Vec<Fault>) -> Result<u64> {
-        let core = &self.view.core;
-        let what = match core.has_personal_keys {
+        let collection = &self.view.collection;
+        let what = match collection.has_personal_keys {
             true => "the leaf contains the key, although the keys of the collection are personal",
             false => "the leaf lacks the key, although the keys of the collection are not personal",
         };
-        let fault =
-            |seq: &u64| Fault::of_file(self.view, core.dir.clone(), Some(*seq), what.to_owned());
+        let fault = |seq: &u64| {
+            Fault::of_file(self.view, collection.dir.clone(), Some(*seq), what.to_owned())
+        };
         faults.extend(self.misplaced.iter().map(fault));
         compare(self.view, &self, Some(self.expected), from_seq, &self.tables, faults)
     }
@@ -198,14 +203,14 @@ impl Rules for KeyCheck<'_> {
     }
 
     fn is_right(&self, view: &View, entry: &EntryRef<'_>, is_explained: &mut bool) -> Result<bool> {
-        let core = &view.core;
-        if core.has_personal_keys && core.is_erased(entry.seq) {
+        let collection = &view.collection;
+        if collection.has_personal_keys && collection.is_erased(entry.seq) {
             *is_explained |= !self.is_erased(entry.seq);
             return Ok(true);
         }
-        let leaf = core.ledger.read_leaf(entry.seq)?;
+        let leaf = collection.ledger.read_leaf(entry.seq)?;
         let is_same = |leaf: StoredLeaf| {
-            let rank = leaf.revision.map(|revision| core.rank(revision, leaf.seq));
+            let rank = leaf.revision.map(|revision| collection.rank(revision, leaf.seq));
             leaf.key.as_deref() == Some(entry.key) && rank == Some(entry.rank)
         };
         Ok(leaf.is_some_and(is_same))
@@ -284,7 +289,7 @@ fn name_faults<R: Rules>(
     is_explained |= has_damaged_leaf && before > 0;
     if faults.len() == before && !is_explained {
         let what = rules.difference(sum.count, expected.count);
-        faults.push(Fault::of_file(view, view.core.dir.join(MANIFEST_NAME), None, what));
+        faults.push(Fault::of_file(view, view.collection.dir.join(MANIFEST_NAME), None, what));
     }
     Ok(())
 }

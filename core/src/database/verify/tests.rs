@@ -22,11 +22,11 @@ fn the_files_of_a_collection_that_has_moved_away_are_not_listed_as_damaged() {
         db.create_collection(name, Default::default()).unwrap().insert(doc! {}).unwrap();
         shard.snapshot().by_name(name).unwrap().clone()
     });
-    let order = Order { id: moved.core.id, stamp: 1 };
+    let order = Order { id: moved.collection.id, stamp: 1 };
     MoveSource(shard).stop(order, &moved.descriptor).unwrap();
     MoveSource(shard).forget(order).unwrap();
 
-    let files = [kept, moved].map(|view| view.core.dir.join("blockchain_000001.dat"));
+    let files = [kept, moved].map(|view| view.collection.dir.join("blockchain_000001.dat"));
     let faults = files.iter().map(|file| Fault::new(file, "the file is missing")).collect();
     let report = VerifyReport { faults, ..VerifyReport::default() };
     let damages = shard.env.pool.damages();

@@ -9,15 +9,15 @@
 //! A gone node stays a member, and each step is an ordinary change of a Raft group. So a wrong guess costs only copies: a node that
 //! returns is noted as present, catches up, and gets a vote and replicas like a new one. Only an operator removes a node.
 //!
-//! The silence is measured by the leader's monotonic clock, and begins again with each leader. `cures.rs` has the rules.
+//! The silence is measured by the leader's monotonic clock, and begins again with each leader. `actions.rs` has the rules.
 
-mod cures;
+mod actions;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use self::cures::{Cure, NodeState, Patient};
+use self::actions::{Action, ClusterState, NodeState};
 use crate::cluster::membership::joining::VOTERS_MAX;
 use crate::cluster::membership::records::{self, Absence, NodeRecord, Role};
 use crate::error::{Code, Error, Result};
@@ -74,16 +74,16 @@ impl Hub {
         }
     }
 
-    fn apply_cure(self: &Arc<Self>, number: u64, cure: Cure) -> Result<()> {
+    fn apply_action(self: &Arc<Self>, number: u64, action: Action) -> Result<()> {
         let change = |change: &dyn Fn(&mut NodeRecord)| records::change(&self.root, number, change);
-        match cure {
-            Cure::Note(absence) => change(&|record| record.absence = absence),
-            Cure::Demote => self.root_replica()?.lead.change(Change::Demote(number)),
-            Cure::Fill => change(&|record| record.role = Role::Filling),
-            Cure::Enrol if self.call_at(number, 0, &IsWhole {})? => {
+        match action {
+            Action::Note(absence) => change(&|record| record.absence = absence),
+            Action::Demote => self.root_replica()?.lead.change(Change::Demote(number)),
+            Action::Fill => change(&|record| record.role = Role::Filling),
+            Action::Enrol if self.call_at(number, 0, &IsWhole {})? => {
                 change(&|record| record.role = Role::Voter)
             }
-            Cure::Enrol => Ok(()),
+            Action::Enrol => Ok(()),
         }
     }
 
@@ -124,9 +124,10 @@ impl Healer {
         }
         let survey = hub.survey()?;
         let nodes = self.examine(records, &members, &survey, hub.now_us());
-        let patient = Patient { nodes, are_groups_whole: survey.are_groups_whole(), patience };
-        self.problems = patient.problems();
-        let applied = patient.cures().into_iter().map(|(node, cure)| hub.apply_cure(node, cure));
+        let cluster = ClusterState { nodes, are_groups_whole: survey.are_groups_whole(), patience };
+        self.problems = cluster.problems();
+        let applied =
+            cluster.actions().into_iter().map(|(node, action)| hub.apply_action(node, action));
         applied.fold(Ok(()), Result::and)
     }
 

@@ -44,7 +44,7 @@ impl Call for Refer {
     type Reply = (u64, Option<Reference>);
 
     fn answer(&self, at: &At<'_>) -> Result<Self::Reply> {
-        let ledger = &at.shard().core(self.id)?.ledger;
+        let ledger = &at.shard().collection(self.id)?.ledger;
         Ok((ledger.referable_end()?, ledger.newest_reference_at(self.seq)?))
     }
 }

@@ -107,7 +107,7 @@ impl Shard {
         state
             .collections
             .values()
-            .any(|view| view.core.ledger.archived_end().is_ok_and(|end| end > 0))
+            .any(|view| view.collection.ledger.archived_end().is_ok_and(|end| end > 0))
     }
 
     /// For how many milliseconds the work on the archive has failed, and its last error.
@@ -123,18 +123,21 @@ impl Shard {
         self.env.check_healthy()?;
         let state = self.snapshot();
         // Each opening reads all of the system collection.
-        let is_closed = |view: &&View| view.core.ledger.position().segment > 1;
-        let others = state.collections.values().filter(|view| view.core.id != state.system);
+        let is_closed = |view: &&View| view.collection.ledger.position().segment > 1;
+        let others = state.collections.values().filter(|view| view.collection.id != state.system);
         let mut views: Vec<&View> = others.filter(is_closed).collect();
-        views.cold_sort_by_key(|view| view.core.id);
+        views.cold_sort_by_key(|view| view.collection.id);
         let fitness = self.check_place(&views);
         let (mut round, is_fit) = (Round::Idle, fitness.is_ok());
         let mut outcome = fitness.and_then(|()| self.env.archive.probe());
         for view in views {
             let proceed = || {
                 proceed()?;
-                let status =
-                    self.current().collections.get(&view.core.id).map(|it| it.descriptor.status);
+                let status = self
+                    .current()
+                    .collections
+                    .get(&view.collection.id)
+                    .map(|it| it.descriptor.status);
                 match status == Some(view.descriptor.status) {
                     true => Ok(()),
                     false => Err(Error::new(Code::Conflict, "the collection was dropped or moved")),
@@ -177,11 +180,11 @@ impl Shard {
             views.iter().filter(|view| !is_claimed && view.descriptor.status != Status::Moved)
         {
             let is_there = view
-                .core
+                .collection
                 .ledger
                 .archived()?
                 .is_some_and(|it| it.place == place.address() && !it.is_purged);
-            if is_there && place.folders(&archive.folder(view.core.id))?.is_empty() {
+            if is_there && place.folders(&archive.folder(view.collection.id))?.is_empty() {
                 let detail = format!(
                     "{} lacks the objects of collection {:?}; check that the destination is mounted, and that its endpoint is right. If they \
                      are lost, run `blockdb archive --take-over`",
@@ -205,9 +208,9 @@ impl Shard {
             return Ok(Round::Idle);
         }
         if settings.bring_back && status != Status::Moved {
-            return Ok(match view.core.ledger.bring_back(proceed)? {
+            return Ok(match view.collection.ledger.bring_back(proceed)? {
                 true => Round::Moved,
-                false if view.core.ledger.archived_end()? > 0 => Round::Waiting,
+                false if view.collection.ledger.archived_end()? > 0 => Round::Waiting,
                 false => self.encrypt_archived(view, proceed)?,
             });
         }
@@ -215,13 +218,14 @@ impl Shard {
             return Ok(Round::Idle);
         }
         if let Some(place) = self.env.archive.own_place().filter(|_| status != Status::Moved)
-            && !self.archiving.readdressed.lock().contains(&view.core.id)
+            && !self.archiving.readdressed.lock().contains(&view.collection.id)
         {
-            view.core.ledger.readdress(&place, proceed)?;
-            self.archiving.readdressed.lock().insert(view.core.id);
+            view.collection.ledger.readdress(&place, proceed)?;
+            self.archiving.readdressed.lock().insert(view.collection.id);
         }
         let may_grow = matches!(status, Status::Live | Status::Arriving | Status::Leaving);
-        let to = destination(&self.env, view.core.id).filter(|_| may_grow && !settings.bring_back);
+        let to =
+            destination(&self.env, view.collection.id).filter(|_| may_grow && !settings.bring_back);
         let round = to.map_or(Ok(Round::Idle), |to| self.send_due(view, &to, proceed))?;
         // Moves come first, because they free the disk.
         match round {
@@ -236,14 +240,14 @@ impl Shard {
         to: &Destination,
         proceed: &dyn Fn() -> Result<()>,
     ) -> Result<Round> {
-        let (env, core) = (&self.env, &view.core);
-        let oldest = match core.ledger.oldest_local()? {
+        let (env, collection) = (&self.env, &view.collection);
+        let oldest = match collection.ledger.oldest_local()? {
             _ if !self.all_read(Level::Archives) => {
                 return Ok(Round::Idle);
             }
             Some(oldest) if is_due(env.archive.settings(), &oldest, env.times.now_us())? => oldest,
             _ => {
-                self.archiving.waiting_us.lock().remove(&core.id);
+                self.archiving.waiting_us.lock().remove(&collection.id);
                 return Ok(Round::Idle);
             }
         };
@@ -256,7 +260,7 @@ impl Shard {
             return Ok(Round::Waiting);
         }
         let now_us = env.host.clock.monotonic_us();
-        let since_us = *self.archiving.waiting_us.lock().entry(core.id).or_insert(now_us);
+        let since_us = *self.archiving.waiting_us.lock().entry(collection.id).or_insert(now_us);
         let is_late = now_us >= since_us + LEADER_WITHIN_US;
         let sending = Sending {
             to,
@@ -268,39 +272,39 @@ impl Shard {
         if self.archiving.problem.lock().is_none() {
             self.archiving.room.set_growing(true);
         }
-        if !core.ledger.send_segment(oldest.number, &sending)? {
+        if !collection.ledger.send_segment(oldest.number, &sending)? {
             return Ok(Round::Waiting);
         }
         if !is_late {
-            self.archiving.waiting_us.lock().remove(&core.id);
+            self.archiving.waiting_us.lock().remove(&collection.id);
         }
         Ok(Round::Moved)
     }
 
     /// Makes sure that the next opening needs nothing of a segment. Returns the result of the round if this is not true yet.
     fn release(&self, view: &View, oldest: &OldestLocal) -> Result<Option<Round>> {
-        let core = &view.core;
-        let is_flushing = !core.flushing.lock().units.is_empty();
+        let collection = &view.collection;
+        let is_flushing = !collection.flushing.lock().units.is_empty();
         // A restart point covers the watermark, so its last segment is a later one.
-        if core.table_work.lock().manifest.watermark_seq <= oldest.end_seq {
+        if collection.table_work.lock().manifest.watermark_seq <= oldest.end_seq {
             let now_us = self.env.host.clock.monotonic_us();
             if let Some(error) = self.env.workers.full_disk(now_us).filter(|_| is_flushing) {
                 // Another program has taken the space that writers leave.
                 self.env.archive.use_spare()?;
                 return Err(error.note("no segment can move until you free some space"));
             }
-            let has_keys = core.memtable_since_us.load(Ordering::Relaxed) > 0;
+            let has_keys = collection.memtable_since_us.load(Ordering::Relaxed) > 0;
             if has_keys && !is_flushing {
-                self.rotate(core.id)?;
+                self.rotate(collection.id)?;
             }
             // Without keys, the watermark stays until the next record.
             return Ok(Some(if has_keys || is_flushing { Round::Waiting } else { Round::Idle }));
         }
-        if core.removals.lock().front().is_some_and(|(seq, _)| *seq < oldest.end_seq) {
+        if collection.removals.lock().front().is_some_and(|(seq, _)| *seq < oldest.end_seq) {
             return Ok(Some(Round::Waiting));
         }
-        let removed_seq = self.sealer.lock().removed.get(&core.id).copied().unwrap_or(0);
-        let erasures = core.erasures.load_full();
+        let removed_seq = self.sealer.lock().removed.get(&collection.id).copied().unwrap_or(0);
+        let erasures = collection.erasures.load_full();
         if erasures.leaves.iter().any(|leaf| (removed_seq..oldest.end_seq).contains(&leaf.seq)) {
             self.make_restart_point()?;
         }

@@ -60,7 +60,7 @@ impl Shard {
         waiting: &[(u64, Positions)],
         due: &Positions,
     ) -> Result<bool> {
-        let finished_end = view.core.ledger.finished_end()?;
+        let finished_end = view.collection.ledger.finished_end()?;
         let last = waiting.iter().rfind(|(_, positions)| positions.meets(0, finished_end));
         let Some((leaf_seq, _)) = last else { return Ok(true) };
         self.remove_archived(view, due, (leaf_seq + 1, waiting.len()), &|| {
@@ -75,10 +75,10 @@ impl Shard {
         view: &View,
         proceed: &dyn Fn() -> Result<()>,
     ) -> Result<bool> {
-        let id = view.core.id;
-        view.core.ledger.note_purge();
+        let id = view.collection.id;
+        view.collection.ledger.note_purge();
         let is_done = self.archiving.purged.lock().contains(&id)
-            || view.core.ledger.position().segment < 2
+            || view.collection.ledger.position().segment < 2
             || self.remove_archived(view, &Positions::all(), (PURGED, 0), proceed)?;
         self.archiving.purged.lock().extend(is_done.then_some(id));
         Ok(is_done)
@@ -92,8 +92,11 @@ impl Shard {
         (end_seq, erasures): (u64, usize),
         proceed: &dyn Fn() -> Result<()>,
     ) -> Result<bool> {
-        let (id, ledger, places) =
-            (view.core.id, &view.core.ledger, destinations(&self.env, view.core.id)?);
+        let (id, ledger, places) = (
+            view.collection.id,
+            &view.collection.ledger,
+            destinations(&self.env, view.collection.id)?,
+        );
         if places.is_empty() && ledger.archived_end()? == 0 {
             return Ok(true);
         }
@@ -172,7 +175,7 @@ impl Shard {
         let state = self.snapshot();
         let purged = state.collections.values().filter(|it| it.descriptor.status == Status::Purged);
         for view in purged {
-            if view.core.ledger.archived()?.is_some_and(|part| !part.is_purged) {
+            if view.collection.ledger.archived()?.is_some_and(|part| !part.is_purged) {
                 self.purge_archived(view, &|| Ok(()))?;
             }
         }
@@ -191,10 +194,10 @@ impl Shard {
     /// no stub names counts as one.
     pub(crate) fn unencrypted_segments(&self) -> Result<(u64, u64)> {
         let (state, mut left) = (self.snapshot(), (0, 0));
-        for view in state.collections.values().filter(|view| view.core.id != state.system) {
+        for view in state.collections.values().filter(|view| view.collection.id != state.system) {
             if self.awaited_master(view)?.is_some() {
                 let (segments, bytes) =
-                    view.core.ledger.archived()?.map_or((1, 0), |it| (it.segments, it.bytes));
+                    view.collection.ledger.archived()?.map_or((1, 0), |it| (it.segments, it.bytes));
                 left = (left.0 + u64::from(segments), left.1 + bytes);
             }
         }
@@ -203,7 +206,7 @@ impl Shard {
 
     /// See [`Archive::awaited_master`](crate::disk::archive::Archive::awaited_master).
     fn awaited_master(&self, view: &View) -> Result<Option<(String, bool)>> {
-        let (id, ledger) = (view.core.id, &view.core.ledger);
+        let (id, ledger) = (view.collection.id, &view.collection.ledger);
         if view.descriptor.status.is_emptied() || ledger.position().segment < 2 {
             return Ok(None);
         }
@@ -221,7 +224,7 @@ impl Shard {
         proceed: &dyn Fn() -> Result<()>,
     ) -> Result<Round> {
         let Some((master, true)) = self.awaited_master(view)? else { return Ok(Round::Idle) };
-        let (archive, id) = (&self.env.archive, view.core.id);
+        let (archive, id) = (&self.env.archive, view.collection.id);
         let (may_write, clock) =
             (self.leads() && self.all_read(Level::OwnedArchives), &self.env.host.clock);
         let begun_us = clock.monotonic_us();
@@ -232,7 +235,7 @@ impl Shard {
             return Ok(Round::Idle);
         }
         let (due, places) = (&Positions::default(), &destinations(&self.env, id)?);
-        if !view.core.ledger.change_objects(&Change {
+        if !view.collection.ledger.change_objects(&Change {
             due,
             renews_keys: true,
             places,

@@ -26,10 +26,10 @@ use crate::shard::background::flusher::{open_tables, write_index_memtable};
 use crate::shard::background::scope::Scope;
 use crate::shard::background::table_workers::TableWorkers;
 use crate::shard::commit::acts::Act;
-use crate::shard::core::Core;
 use crate::shard::derived::{DerivedFiles, Tables};
 use crate::shard::environment::{Durability, Environment};
 use crate::shard::index::{Index, check_comparable, record_keys};
+use crate::shard::open_collection::OpenCollection;
 use crate::shard::state::View;
 use crate::table::MemTable;
 
@@ -102,7 +102,8 @@ impl TableWorkers {
         let place = builds.waiting.iter().position(|(id, _)| scope.takes_id(shard, *id))?;
         let (id, _) = &builds.waiting[place];
         let state = shard.current();
-        let is_ahead = state.live(*id).is_some_and(|view| shard.env.building_is_ahead(&view.core));
+        let is_ahead =
+            state.live(*id).is_some_and(|view| shard.env.building_is_ahead(&view.collection));
         if is_ahead {
             self.queue_compaction(*id);
             return None;
@@ -119,12 +120,12 @@ impl TableWorkers {
     ) -> Result<bool> {
         let state = shard.snapshot();
         let Some(view) = state.live(id) else { return Ok(true) };
-        let Some(index) = view.core.index(number) else { return Ok(true) };
+        let Some(index) = view.collection.index(number) else { return Ok(true) };
         // Another operation on the collection may have queued the index again while a worker builds it. That worker
         // queues the index itself for the next step.
         let Some(turn) = index.building.try_lock() else { return Ok(true) };
         if index.is_damaged() {
-            self.fail_damaged(shard, &view.core)?;
+            self.fail_damaged(shard, &view.collection)?;
             return Ok(true);
         }
         let step = match index.is_complete() {
@@ -169,19 +170,19 @@ impl TableWorkers {
         index: &Arc<Index>,
         cancel: &Cancel,
     ) -> Result<Step> {
-        let core = &view.core;
-        if core.ledger.position().end_seq < index.since_seq {
-            shard.seal(core.id)?;
+        let collection = &view.collection;
+        if collection.ledger.position().end_seq < index.since_seq {
+            shard.seal(collection.id)?;
             shard.write_blocks()?;
         }
-        shard.sealer.cover(shard.context(), core.id, index.since_seq)?;
+        shard.sealer.cover(shard.context(), collection.id, index.since_seq)?;
         let from_seq = index.built_seq.load(Ordering::Acquire);
         let memtable = Arc::new(MemTable::new());
         let bytes_max = shard.env.tuning.memtable_bytes_max() / STEP_SHARE;
         let indexes = std::slice::from_ref(index);
         let is_new = !was_ready(view, index);
         let mut built_seq = index.since_seq;
-        for (count, leaf) in (1u64..).zip(core.ledger.iter(from_seq, true)) {
+        for (count, leaf) in (1u64..).zip(collection.ledger.iter(from_seq, true)) {
             let leaf = leaf?;
             if leaf.seq >= index.since_seq {
                 break;
@@ -204,7 +205,7 @@ impl TableWorkers {
             match keys {
                 Ok(keys) => Index::insert(&memtable, &keys[0].1, leaf.seq),
                 Err(error) => {
-                    return Ok(Step::Refused(refusal(&core.lasting_name(leaf.seq)?, &error)));
+                    return Ok(Step::Refused(refusal(&collection.lasting_name(leaf.seq)?, &error)));
                 }
             }
         }
@@ -221,15 +222,15 @@ impl TableWorkers {
         index: &Index,
         error: &Error,
     ) -> Result<()> {
-        let core = &view.core;
+        let collection = &view.collection;
         let file = error.place().map(|(file, _)| file);
-        if file.is_some_and(|file| Tables.owns(core, file)) {
-            shard.heals.note_tables(&shard.env, core);
-        } else if !core.ledger.mend(error)? {
-            self.builds.lock().waiting.retain(|waiting| *waiting != (core.id, index.id));
+        if file.is_some_and(|file| Tables.owns(collection, file)) {
+            shard.heals.note_tables(&shard.env, collection);
+        } else if !collection.ledger.mend(error)? {
+            self.builds.lock().waiting.retain(|waiting| *waiting != (collection.id, index.id));
             let found = error.to_string();
             let why = Violation { path: index.field_words(), rule: "corrupt".to_owned(), found };
-            self.fail_index(shard, core.id, index.id, vec![why])?;
+            self.fail_index(shard, collection.id, index.id, vec![why])?;
         }
         Ok(())
     }
@@ -244,10 +245,10 @@ impl TableWorkers {
         index: &Index,
         cancel: &Cancel,
     ) -> Result<bool> {
-        let core = shard.core(id)?;
+        let collection = shard.collection(id)?;
         // Wait for all writers that were checked against the incomplete index. Later writers are checked against the
         // complete one.
-        drop(core.gate.write());
+        drop(collection.gate.write());
         let state = shard.snapshot();
         let Some(view) = state.live(id) else { return Ok(true) };
         if index.unique && state.two_phase.prepared_in(id).is_some() {
@@ -276,12 +277,16 @@ impl TableWorkers {
     }
 
     /// Marks damaged indexes as failed. Must run before a manifest is stored that would cover the missing records.
-    pub(in crate::shard) fn fail_damaged(&self, shard: &Shard, core: &Core) -> Result<()> {
-        let indexes = core.indexes.load_full();
+    pub(in crate::shard) fn fail_damaged(
+        &self,
+        shard: &Shard,
+        collection: &OpenCollection,
+    ) -> Result<()> {
+        let indexes = collection.indexes.load_full();
         for index in indexes.iter().filter(|index| index.is_damaged()) {
             let found = "records of this index are damaged; run verify".to_owned();
             let why = Violation { path: index.field_words(), rule: "corrupt".to_owned(), found };
-            self.fail_index(shard, core.id, index.id, vec![why])?;
+            self.fail_index(shard, collection.id, index.id, vec![why])?;
         }
         Ok(())
     }
@@ -297,7 +302,7 @@ impl TableWorkers {
             match state.collections.get(&id).filter(|view| view.descriptor.status != Status::Moved)
             {
                 // The entry that drops it is still being applied.
-                Some(view) if view.core.index(number).is_some() => continue,
+                Some(view) if view.collection.index(number).is_some() => continue,
                 Some(_) => self.forget_index(shard, id, number)?,
                 // The whole folder of the collection is deleted.
                 None => drop(self.take_forgotten(id, number)),
@@ -309,16 +314,16 @@ impl TableWorkers {
 
     /// Removes an index that is no longer maintained from the manifest, and deletes its tables.
     pub fn forget_index(&self, shard: &Shard, id: CollectionId, number: u32) -> Result<()> {
-        let core = shard.core(id)?;
+        let collection = shard.collection(id)?;
         sync_acts(shard)?;
-        let mut work = core.table_work.lock();
-        if core.index(number).is_some() {
+        let mut work = collection.table_work.lock();
+        if collection.index(number).is_some() {
             return Ok(());
         }
         let mut manifest = work.manifest.clone();
         manifest.indexes.retain(|index| index.id != number);
         if manifest != work.manifest {
-            core.store_manifest(&shard.env, &manifest)?;
+            collection.store_manifest(&shard.env, &manifest)?;
             work.manifest = manifest;
         }
         if let Some(index) = self.take_forgotten(id, number) {
@@ -331,7 +336,7 @@ impl TableWorkers {
     pub(in crate::shard) fn queue_builds(
         &self,
         env: &Environment,
-        core: &Core,
+        collection: &OpenCollection,
         descriptor: &Descriptor,
     ) {
         if env.read_only || descriptor.status != Status::Live {
@@ -339,8 +344,8 @@ impl TableWorkers {
         }
         let mut builds = self.builds.lock();
         for index in descriptor.indexes.iter().filter(|index| index.is_live()) {
-            let complete = core.index(index.id).is_some_and(|running| running.is_complete());
-            let entry = (core.id, index.id);
+            let complete = collection.index(index.id).is_some_and(|running| running.is_complete());
+            let entry = (collection.id, index.id);
             if (!complete || index.state == IndexState::Building)
                 && !builds.waiting.contains(&entry)
             {
@@ -357,7 +362,7 @@ fn was_ready(view: &View, index: &Index) -> bool {
 
 /// Whether the record at `seq` has indexed values that earlier versions did not reach.
 fn has_new_values(view: &View, index: &Index, seq: u64) -> Result<bool> {
-    let Some(document) = document_of(&view.core.read(seq)?) else { return Ok(false) };
+    let Some(document) = document_of(&view.collection.read(seq)?) else { return Ok(false) };
     let object = document.try_to_object()?;
     Ok(index.fields.keys(&object)?.from_elements || index.fields.has_new_values(&object))
 }
@@ -393,15 +398,15 @@ fn publish_step(
     memtable: &Arc<MemTable>,
     built_seq: u64,
 ) -> Result<()> {
-    let core = &view.core;
+    let collection = &view.collection;
     let metas = match memtable.is_empty() {
         true => Vec::new(),
         false => write_index_memtable(&shard.env, view, index, memtable)?,
     };
     let tables = open_tables(&shard.env, &index.files, &metas);
     sync_acts(shard)?;
-    let mut work = core.table_work.lock();
-    if core.index(index.id).is_none() {
+    let mut work = collection.table_work.lock();
+    if collection.index(index.id).is_none() {
         tables.iter().for_each(|table| table.mark_obsolete());
         return Ok(());
     }
@@ -409,14 +414,14 @@ fn publish_step(
     let entry = index.entry_in(&mut manifest);
     entry.built_seq = built_seq;
     entry.tables.extend(metas);
-    core.make_folder(&shard.env)?;
-    core.store_manifest(&shard.env, &manifest).inspect_err(|_| {
-        if !core.may_be_named(&shard.env, &manifest) {
+    collection.make_folder(&shard.env)?;
+    collection.store_manifest(&shard.env, &manifest).inspect_err(|_| {
+        if !collection.may_be_named(&shard.env, &manifest) {
             tables.iter().for_each(|table| table.mark_obsolete());
         }
     })?;
     work.manifest = manifest;
-    core.replace_tables(&index.tables, |set| Ok(set.with_built(tables)))?;
+    collection.replace_tables(&index.tables, |set| Ok(set.with_built(tables)))?;
     index.built_seq.store(built_seq, Ordering::Release);
     Ok(())
 }
@@ -428,7 +433,7 @@ fn doubles(
     index: &Index,
     cancel: &Cancel,
 ) -> Result<Vec<Violation>> {
-    let core = &view.core;
+    let collection = &view.collection;
     let revisions = view.descriptor.settings.revisions;
     let tables = index.tables.load_full();
     // Earlier versions accepted equal values that they did not reach. These must not make a ready index fail.
@@ -448,7 +453,9 @@ fn doubles(
             value.clone_from(&entry.key);
             holder_seq = None;
         }
-        if core.is_erased(entry.seq) || revisions && !core.is_newest(entry.seq, view.end_seq)? {
+        if collection.is_erased(entry.seq)
+            || revisions && !collection.is_newest(entry.seq, view.end_seq)?
+        {
             continue;
         }
         let Some(first_seq) = holder_seq.replace(entry.seq) else { continue };
@@ -457,7 +464,8 @@ fn doubles(
         {
             continue;
         }
-        let (first, second) = (core.lasting_name(first_seq)?, core.lasting_name(entry.seq)?);
+        let (first, second) =
+            (collection.lasting_name(first_seq)?, collection.lasting_name(entry.seq)?);
         doubles.push(Violation {
             path: index.field_words(),
             rule: "unique".to_owned(),

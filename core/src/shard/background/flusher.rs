@@ -13,9 +13,9 @@ use crate::host::cancel::Cancel;
 use crate::host::sync::atomic::Ordering;
 use crate::shard::Shard;
 use crate::shard::background::table_workers::TableWorkers;
-use crate::shard::core::{Core, FlushUnit, TableWork};
 use crate::shard::environment::Environment;
 use crate::shard::index::{ARRAY_MARK, Index};
+use crate::shard::open_collection::{FlushUnit, OpenCollection, TableWork};
 use crate::shard::state::View;
 use crate::sorting::ColdSort;
 use crate::table::{
@@ -36,14 +36,14 @@ type Written<'u> = (&'u Arc<Index>, &'u Arc<MemTable>, Vec<TableMeta>);
 
 /// Deletes the tables of a flush that no manifest names. A retry uses new table numbers, so it would not replace them
 /// but fill a full disk.
-fn discard(core: &Core, primary: &[TableMeta], indexes: &[Written<'_>]) {
-    primary.iter().for_each(|meta| core.files.remove(meta.number));
+fn discard(collection: &OpenCollection, primary: &[TableMeta], indexes: &[Written<'_>]) {
+    primary.iter().for_each(|meta| collection.files.remove(meta.number));
     for (index, _, metas) in indexes {
         metas.iter().for_each(|meta| index.files.remove(meta.number));
     }
 }
 
-impl Core {
+impl OpenCollection {
     /// Returns the number for the next table of a job, and reports progress to waiting callers.
     pub(in crate::shard) fn next_table(&self, env: &Environment) -> u32 {
         env.workers.advance();
@@ -91,7 +91,7 @@ impl TableWorkers {
         let state = shard.snapshot();
         let Some(view) = state.collections.get(&id) else { return Ok(true) };
         let unit = {
-            let mut flushing = view.core.flushing.lock();
+            let mut flushing = view.collection.flushing.lock();
             if flushing.running {
                 // The worker that flushes this collection queues it again if more memtables wait.
                 return Ok(true);
@@ -104,11 +104,11 @@ impl TableWorkers {
         let result = self.flush(shard, view, &unit);
         shard.env.efforts.flushes.end(begun_us, &*shard.env.host.clock);
         let more = {
-            let mut flushing = view.core.flushing.lock();
+            let mut flushing = view.collection.flushing.lock();
             flushing.running = false;
             if result.is_ok() {
                 flushing.units.pop_front();
-                view.core.count_unmerged(&flushing);
+                view.collection.count_unmerged(&flushing);
             }
             !flushing.units.is_empty()
         };
@@ -123,20 +123,20 @@ impl TableWorkers {
     }
 
     fn flush(&self, shard: &Shard, view: &View, unit: &FlushUnit) -> Result<()> {
-        let core = &view.core;
-        self.fail_damaged(shard, core)?;
-        shard.sealer.cover(shard.context(), core.id, unit.end_seq)?;
+        let collection = &view.collection;
+        self.fail_damaged(shard, collection)?;
+        shard.sealer.cover(shard.context(), collection.id, unit.end_seq)?;
         let options = table_options(&shard.env, view, false);
-        let primary = write_memtable(&shard.env, view, &core.files, &unit.primary, &options)?;
+        let primary = write_memtable(&shard.env, view, &collection.files, &unit.primary, &options)?;
         let mut indexes: Vec<Written<'_>> = Vec::with_capacity(unit.indexes.len());
         for (index, memtable) in &unit.indexes {
             let metas = write_index_memtable(&shard.env, view, index, memtable);
-            let metas = metas.inspect_err(|_| discard(core, &primary, &indexes))?;
+            let metas = metas.inspect_err(|_| discard(collection, &primary, &indexes))?;
             indexes.push((index, memtable, metas));
         }
-        let mut work = core.table_work.lock();
-        if core.purged.load(Ordering::Acquire) {
-            discard(core, &primary, &indexes);
+        let mut work = collection.table_work.lock();
+        if collection.purged.load(Ordering::Acquire) {
+            discard(collection, &primary, &indexes);
             return Ok(());
         }
         let mut manifest = work.manifest.clone();
@@ -145,24 +145,27 @@ impl TableWorkers {
         manifest.tables.extend_from_slice(&primary);
         // If an index was dropped during the flush, remove the files just written for it.
         indexes.retain(|(index, _, metas)| {
-            let live = core.index(index.id).is_some();
+            let live = collection.index(index.id).is_some();
             metas.iter().filter(|_| !live).for_each(|meta| index.files.remove(meta.number));
             live
         });
         for (index, _, metas) in &indexes {
             index.entry_in(&mut manifest).tables.extend(metas.iter().cloned());
         }
-        core.store_manifest(&shard.env, &manifest).inspect_err(|_| {
-            if !core.may_be_named(&shard.env, &manifest) {
-                discard(core, &primary, &indexes);
+        collection.store_manifest(&shard.env, &manifest).inspect_err(|_| {
+            if !collection.may_be_named(&shard.env, &manifest) {
+                discard(collection, &primary, &indexes);
             }
         })?;
         work.manifest = manifest;
-        let tables = open_tables(&shard.env, &core.files, &primary);
-        core.replace_tables(&core.tables, |set| Ok(set.with_flushed(&unit.primary, tables)))?;
+        let tables = open_tables(&shard.env, &collection.files, &primary);
+        collection.replace_tables(&collection.tables, |set| {
+            Ok(set.with_flushed(&unit.primary, tables))
+        })?;
         for (index, memtable, metas) in &indexes {
             let tables = open_tables(&shard.env, &index.files, metas);
-            core.replace_tables(&index.tables, |set| Ok(set.with_flushed(memtable, tables)))?;
+            collection
+                .replace_tables(&index.tables, |set| Ok(set.with_flushed(memtable, tables)))?;
         }
         drop(work);
         shard.env.memtables.remove(unit.counted_bytes.swap(0, Ordering::Relaxed));
@@ -178,32 +181,35 @@ impl TableWorkers {
             queued.iter().filter_map(|id| state.collections.get(id)).collect();
         // Most tables first, because writers of that collection wait for a compaction. In another order, the load of
         // one collection could stop the writers of all others.
-        candidates
-            .sort_by_cached_key(|view| Reverse(view.core.unmerged_tables.load(Ordering::Relaxed)));
+        candidates.sort_by_cached_key(|view| {
+            Reverse(view.collection.unmerged_tables.load(Ordering::Relaxed))
+        });
         let mut failure = None;
         for view in candidates {
-            let Some((index, job)) = self.pick_compaction(&shard.env, &view.core) else { continue };
+            let Some((index, job)) = self.pick_compaction(&shard.env, &view.collection) else {
+                continue;
+            };
             let begun_us = shard.env.host.clock.monotonic_us();
             let result = compact(&shard.env, view, index.as_deref(), &job, cancel);
             if !job.trivial_move {
                 shard.env.efforts.compactions.end(begun_us, &*shard.env.host.clock);
             }
-            let mut work = view.core.table_work.lock();
+            let mut work = view.collection.table_work.lock();
             for number in &job.inputs {
                 work.busy.remove(number);
             }
             drop(work);
-            self.queue_compaction(view.core.id);
+            self.queue_compaction(view.collection.id);
             shard.env.progress.notify();
             match result {
                 // The collection was purged meanwhile, so its tables may be missing.
-                Err(_) if view.core.purged.load(Ordering::Acquire) => return Ok(true),
+                Err(_) if view.collection.purged.load(Ordering::Acquire) => return Ok(true),
                 Err(error) if matches!(error.code(), Code::Closed | Code::Unavailable) => {
                     return Ok(false);
                 }
                 // The tables are rebuilt before the next compaction of this collection.
                 Err(error) if error.code() == Code::Corrupt => {
-                    shard.heals.note_tables(&shard.env, &view.core);
+                    shard.heals.note_tables(&shard.env, &view.collection);
                     return Ok(true);
                 }
                 // The disk may have enough space for the tables of another collection.
@@ -216,15 +222,19 @@ impl TableWorkers {
 
     /// Chooses the next compaction of a collection, among its own tables (no index) and those of its indexes. If none
     /// is due, the collection leaves the queue.
-    fn pick_compaction(&self, env: &Environment, core: &Core) -> Option<(Option<Arc<Index>>, Job)> {
-        let mut work = core.table_work.lock();
+    fn pick_compaction(
+        &self,
+        env: &Environment,
+        collection: &OpenCollection,
+    ) -> Option<(Option<Arc<Index>>, Job)> {
+        let mut work = collection.table_work.lock();
         if work.are_damaged {
-            self.is_compact(core.id);
+            self.is_compact(collection.id);
             return None;
         }
         let mut sets: Vec<(Option<Arc<Index>>, Arc<TableSet>)> =
-            vec![(None, core.tables.load_full())];
-        for index in core.indexes.load().iter() {
+            vec![(None, collection.tables.load_full())];
+        for index in collection.indexes.load().iter() {
             sets.push((Some(index.clone()), index.tables.load_full()));
         }
         // The set with the most tables on level 0 delays writers.
@@ -236,7 +246,7 @@ impl TableWorkers {
         match &found {
             Some((_, job)) => work.busy.extend(job.inputs.iter().copied()),
             // This must happen under the lock. A flush or compaction that ends later queues the collection again.
-            None => self.is_compact(core.id),
+            None => self.is_compact(collection.id),
         }
         found
     }
@@ -249,7 +259,7 @@ impl TableWorkers {
         let state = shard.snapshot();
         for (id, view) in state.collections.iter() {
             let entries =
-                view.core.tables.load().memtables().first().map_or(0, |table| table.len());
+                view.collection.tables.load().memtables().first().map_or(0, |table| table.len());
             if entries >= shard.env.tuning.close_flush_entries_min {
                 shard.rotate(*id)?;
             }
@@ -266,7 +276,7 @@ impl TableWorkers {
         let mut next_us: Option<u64> = None;
         let mut due = Vec::new();
         for (id, view) in state.collections.iter() {
-            let since_us = view.core.memtable_since_us.load(Ordering::Relaxed);
+            let since_us = view.collection.memtable_since_us.load(Ordering::Relaxed);
             let interval_us = view.descriptor.settings.flush_interval_ms.saturating_mul(1000);
             if since_us == 0 || interval_us == 0 {
                 continue;
@@ -282,7 +292,7 @@ impl TableWorkers {
         }
         if shard.env.has_large_memtables() {
             let largest = state.collections.iter().max_by_key(|(id, view)| {
-                (view.core.memtable_counted.load(Ordering::Relaxed), **id)
+                (view.collection.memtable_counted.load(Ordering::Relaxed), **id)
             });
             if let Some((id, _)) = largest {
                 shard.rotate(*id)?;
@@ -300,10 +310,10 @@ fn table_options(env: &Environment, view: &View, is_index: bool) -> TableOptions
         table_bytes_max: env.tuning.table_bytes_max,
         ..TableOptions::default()
     };
-    if !is_index && !view.core.has_personal_keys {
+    if !is_index && !view.collection.has_personal_keys {
         return options;
     }
-    let erasures = view.core.erasures_for_table();
+    let erasures = view.collection.erasures_for_table();
     let omitted = (!erasures.leaves.is_empty()).then_some(Omitted { erasures, mark: ARRAY_MARK });
     TableOptions { omitted, ..options }
 }
@@ -324,7 +334,7 @@ fn write_memtable(
 ) -> Result<Vec<TableMeta>> {
     let metas = table::write_tables(
         files,
-        &mut || view.core.next_table(env),
+        &mut || view.collection.next_table(env),
         0,
         memtable.entries(),
         options,
@@ -341,7 +351,7 @@ pub(in crate::shard) fn write_index_memtable(
     index: &Index,
     memtable: &Arc<MemTable>,
 ) -> Result<Vec<TableMeta>> {
-    view.core.make_index_folder(env, index)?;
+    view.collection.make_index_folder(env, index)?;
     write_memtable(env, view, &index.files, memtable, &table_options(env, view, true))
 }
 
@@ -360,9 +370,9 @@ pub(in crate::shard) fn compact(
     job: &Job,
     cancel: &Cancel,
 ) -> Result<()> {
-    let core = &view.core;
+    let collection = &view.collection;
     let (files, tables) = match index {
-        None => (&core.files, &core.tables),
+        None => (&collection.files, &collection.tables),
         Some(index) => (&index.files, &index.tables),
     };
     let set = tables.load_full();
@@ -373,21 +383,21 @@ pub(in crate::shard) fn compact(
         false => {
             // Otherwise each attempt would fill the disk for a while, and writers could not use the last free space for the log.
             let needed = inputs.iter().map(|table| table.meta().file_bytes).sum();
-            core.check_space(env, "merging tables", needed)?;
+            collection.check_space(env, "merging tables", needed)?;
             let mut options = table_options(env, view, index.is_some());
             // More tables on level 0 would slow reads and writes.
-            if job.level_to > 0 && (index.is_some() || core.has_personal_keys) {
+            if job.level_to > 0 && (index.is_some() || collection.has_personal_keys) {
                 options.table_bytes_max = erasable_bytes_max(options.table_bytes_max, &set);
             }
-            let mut take_number = || core.next_table(env);
+            let mut take_number = || collection.next_table(env);
             table::compaction::run(job, &inputs, files, &mut take_number, &options, cancel)?
         }
     };
     env.efforts.compactions.wrote(added.iter().map(|meta| meta.file_bytes).sum());
     let opened = open_tables(env, files, &added);
-    let mut work = core.table_work.lock();
-    let dropped = index.is_some_and(|index| core.index(index.id).is_none());
-    if dropped || core.purged.load(Ordering::Acquire) {
+    let mut work = collection.table_work.lock();
+    let dropped = index.is_some_and(|index| collection.index(index.id).is_none());
+    if dropped || collection.purged.load(Ordering::Acquire) {
         opened.iter().for_each(|table| table.mark_obsolete());
         return Ok(());
     }
@@ -404,14 +414,14 @@ pub(in crate::shard) fn compact(
         false => metas.retain(|meta| !job.takes(meta.number)),
     }
     metas.extend(added);
-    core.store_manifest(env, &manifest).inspect_err(|_| {
+    collection.store_manifest(env, &manifest).inspect_err(|_| {
         // The retry writes these tables again.
-        if !core.may_be_named(env, &manifest) {
+        if !collection.may_be_named(env, &manifest) {
             opened.iter().for_each(|table| table.mark_obsolete());
         }
     })?;
     work.manifest = manifest;
-    core.replace_tables(tables, |set| set.with_compacted(job, opened))?;
+    collection.replace_tables(tables, |set| set.with_compacted(job, opened))?;
     if !job.trivial_move {
         inputs.iter().for_each(|table| table.mark_obsolete());
     }

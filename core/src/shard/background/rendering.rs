@@ -94,10 +94,10 @@ impl Rendering {
         }
         let state = cx.snapshot();
         for view in stale.iter().filter_map(|id| state.collections.get(id)) {
-            if view.core.id != state.system {
-                view.core.make_folder(cx.env)?;
+            if view.collection.id != state.system {
+                view.collection.make_folder(cx.env)?;
                 let text = metadata_toml(&view.descriptor);
-                rewrite(cx.env, &view.core.dir.join(METADATA_NAME), &text)?;
+                rewrite(cx.env, &view.collection.dir.join(METADATA_NAME), &text)?;
             }
         }
         if has_more {

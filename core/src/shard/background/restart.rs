@@ -24,8 +24,8 @@ use crate::shard::Shard;
 use crate::shard::background::sealer::Sealer;
 use crate::shard::commit::state::Journal;
 use crate::shard::context::Context;
-use crate::shard::core::Core;
 use crate::shard::environment::Environment;
+use crate::shard::open_collection::OpenCollection;
 use crate::shard::signing::note_file::sync_note;
 use crate::shard::state::ShardState;
 use crate::shard::two_phase::TwoPhase;
@@ -152,7 +152,7 @@ impl Sealer {
         next.requests = state.requests.clone();
         let erased = state.collections.iter();
         next.removed =
-            erased.filter_map(|(id, view)| Some((*id, view.core.removed_seq()?))).collect();
+            erased.filter_map(|(id, view)| Some((*id, view.collection.removed_seq()?))).collect();
         // Lost erasures are stored together with these numbers.
         for id in next.lost_erasures.keys() {
             next.removed.entry(*id).or_insert(0);
@@ -179,8 +179,8 @@ impl Sealer {
             }
             let Some(view) = state.collections.get(id) else { continue };
             // After a failed fsync the state of the pages is unknown, so do not retry.
-            let position = view.core.ledger.sync().inspect_err(|error| env.poison(error))?;
-            sync_note(env, &view.core).inspect_err(|error| env.poison(error))?;
+            let position = view.collection.ledger.sync().inspect_err(|error| env.poison(error))?;
+            sync_note(env, &view.collection).inspect_err(|error| env.poison(error))?;
             next.collections.insert(*id, position);
             next.signed.extend(view.signed.map(|signed| (*id, signed)));
             env.workers.advance();
@@ -244,19 +244,23 @@ impl Sealer {
 
     /// Makes the ledger of a collection durable while the database is opened, and enters its end in the restart point. The
     /// last close may not have synced it, and no manifest may cover blocks that a power loss can remove.
-    pub(in crate::shard) fn cover_at_opening(&self, env: &Environment, core: &Core) -> Result<()> {
+    pub(in crate::shard) fn cover_at_opening(
+        &self,
+        env: &Environment,
+        collection: &OpenCollection,
+    ) -> Result<()> {
         if !env.has_unsynced_ledgers {
             return Ok(());
         }
         // The caller may hold the commit state. No other thread uses the shard yet.
         let mut restart = self.lock();
-        let durable = restart.collections.get(&core.id).copied().unwrap_or_default();
-        if core.ledger.position().end_seq <= durable.end_seq {
+        let durable = restart.collections.get(&collection.id).copied().unwrap_or_default();
+        if collection.ledger.position().end_seq <= durable.end_seq {
             return Ok(());
         }
-        core.ledger.note_unsynced(&durable)?;
+        collection.ledger.note_unsynced(&durable)?;
         let mut next = restart.clone();
-        next.collections.insert(core.id, core.ledger.sync()?);
+        next.collections.insert(collection.id, collection.ledger.sync()?);
         self.store_restart_point(env, &next)?;
         *restart = next;
         Ok(())

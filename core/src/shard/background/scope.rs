@@ -4,8 +4,8 @@
 use crate::collection::CollectionId;
 use crate::host::sync::{Mutex, MutexGuard};
 use crate::shard::Shard;
-use crate::shard::core::Core;
 use crate::shard::environment::Environment;
+use crate::shard::open_collection::OpenCollection;
 
 /// The steps of a job that the current thread does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,14 +20,14 @@ pub enum Scope {
 
 impl Scope {
     /// Whether the thread does a step that reads the ledger of this collection.
-    pub fn takes(self, core: &Core) -> bool {
-        self.takes_if(|| core.has_archived())
+    pub fn takes(self, collection: &OpenCollection) -> bool {
+        self.takes_if(|| collection.has_archived())
     }
 
     /// [`Scope::takes`] for a collection that may not exist any more.
     pub fn takes_id(self, shard: &Shard, id: CollectionId) -> bool {
         self.takes_if(|| {
-            shard.snapshot().collections.get(&id).is_some_and(|view| view.core.has_archived())
+            shard.snapshot().collections.get(&id).is_some_and(|view| view.collection.has_archived())
         })
     }
 
@@ -53,7 +53,7 @@ impl Turns {
     }
 }
 
-impl Core {
+impl OpenCollection {
     /// Whether a read of the ledger can wait for the archive. If the segments cannot be read, that read reports the error.
     pub fn has_archived(&self) -> bool {
         self.ledger.archived_end().is_ok_and(|end_seq| end_seq > 0)

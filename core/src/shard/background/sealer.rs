@@ -14,9 +14,9 @@ use crate::shard::Shard;
 use crate::shard::background::restart::RestartPoint;
 use crate::shard::background::statistics::Statistics;
 use crate::shard::context::Context;
-use crate::shard::core::{Core, SealJob};
 use crate::shard::derived::KINDS;
 use crate::shard::environment::{Durability, Environment};
+use crate::shard::open_collection::{OpenCollection, SealJob};
 use crate::shard::pending;
 use crate::shard::replica::member::Member;
 use crate::shard::state::{ShardState, View};
@@ -129,9 +129,9 @@ impl Sealer {
     }
 
     /// Notes that a power loss can remove or damage the file of the last signed checkpoint.
-    pub fn note_unsynced_note(&self, core: &Core) {
-        core.has_unsynced_note.store(true, Ordering::Release);
-        self.note_dirty([core.id]);
+    pub fn note_unsynced_note(&self, collection: &OpenCollection) {
+        collection.has_unsynced_note.store(true, Ordering::Release);
+        self.note_dirty([collection.id]);
     }
 
     /// Notes that `id` has blocks without a signed checkpoint.
@@ -214,37 +214,37 @@ impl Sealer {
     ) -> Result<()> {
         let state = cx.current();
         let Some(view) = state.collections.get(&id) else { return Ok(()) };
-        let core = view.core.clone();
+        let collection = view.collection.clone();
         drop(state);
-        let Some(job) = core.sealing.lock().front().cloned() else { return Ok(()) };
-        core.mend_end()?;
-        let parts = core.pending.block(job.first_seq, job.count);
+        let Some(job) = collection.sealing.lock().front().cloned() else { return Ok(()) };
+        collection.mend_end()?;
+        let parts = collection.pending.block(job.first_seq, job.count);
         let mut leaves = pending::leaves(&parts);
-        let block = core.ledger.seal(job.timestamp_us, &mut leaves, job.count)?;
+        let block = collection.ledger.seal(job.timestamp_us, &mut leaves, job.count)?;
         let head = (block.header.id, block.hash);
         let append = || {
-            check_head(&core, &job)?;
+            check_head(&collection, &job)?;
             self.sync_log_to(cx, restart, job.log_end)?;
-            core.make_folder(cx.env)?;
-            core.ledger.append(block)
+            collection.make_folder(cx.env)?;
+            collection.ledger.append(block)
         };
         if bug!("free_before_ledger") {
-            core.pending.remove_below(job.first_seq + job.count);
+            collection.pending.remove_below(job.first_seq + job.count);
         }
         // A failed append has no visible effect. The block is sealed again when it is retried.
-        append().inspect_err(|_| core.ledger.unseal())?;
-        *core.head.lock() = Some(head);
+        append().inspect_err(|_| collection.ledger.unseal())?;
+        *collection.head.lock() = Some(head);
         // A setting may have named columns while the block was written.
         if let Some(view) = cx.current().collections.get(&id) {
             let seqs = job.first_seq..job.first_seq + job.count + 1;
             KINDS.iter().for_each(|kind| kind.note_block(cx.env, view, seqs.clone()));
         }
-        core.sealing.lock().pop_front();
+        collection.sealing.lock().pop_front();
         self.note_dirty([id]);
         self.note_unsigned(cx.env, id);
-        let freed = core.pending.remove_below(job.first_seq + job.count);
+        let freed = collection.pending.remove_below(job.first_seq + job.count);
         cx.env.pending.remove(freed);
-        if core.ledger.unsynced_bytes() >= EARLY_SYNC_BYTES {
+        if collection.ledger.unsynced_bytes() >= EARLY_SYNC_BYTES {
             self.unsynced.lock().insert(id);
             cx.env.work.notify();
         }
@@ -259,10 +259,10 @@ impl Sealer {
         // worker does this, and another one flushes and compacts.
         let Some(_turn) = self.syncing.try_lock() else { return Ok(false) };
         let Some(id) = self.unsynced.lock().pop_first() else { return Ok(false) };
-        let core = cx.current().collections.get(&id).map(|view| view.core.clone());
-        if let Some(core) = core {
+        let collection = cx.current().collections.get(&id).map(|view| view.collection.clone());
+        if let Some(collection) = collection {
             // After a failed fsync the state of the pages is unknown, so no restart point may follow.
-            core.ledger.sync_early().inspect_err(|error| cx.env.poison(error))?;
+            collection.ledger.sync_early().inspect_err(|error| cx.env.poison(error))?;
         }
         Ok(true)
     }
@@ -350,25 +350,25 @@ impl Sealer {
 }
 
 /// Compares the block header in the seal with this node's own one. If they differ, this replica has diverged.
-fn check_head(core: &Core, job: &SealJob) -> Result<()> {
+fn check_head(collection: &OpenCollection, job: &SealJob) -> Result<()> {
     let Some((id, expected)) = job.head else { return Ok(()) };
-    let newest = *core.head.lock();
+    let newest = *collection.head.lock();
     let own = match newest {
         Some((newest, hash)) if newest == id => Some(hash),
-        _ => core.ledger.header(id)?.map(|(_, hash)| hash),
+        _ => collection.ledger.header(id)?.map(|(_, hash)| hash),
     };
     match own == Some(expected) {
         true => Ok(()),
         false => Err(Error::new(
             Code::Corrupt,
-            format!("collection {}: block {id} differs from the header in its log", core.id),
+            format!("collection {}: block {id} differs from the header in its log", collection.id),
         )),
     }
 }
 
 /// Returns when the pending records of a collection must be sealed. `None` if there are none, or if no interval is set.
 fn deadline_of(view: &View) -> Option<u64> {
-    let progress = *view.core.progress.lock();
+    let progress = *view.collection.progress.lock();
     let is_pending = progress.next_seq > progress.unsealed_first;
     let deadline_us = view.descriptor.settings.seal_deadline_us(progress.unsealed_since_us);
     deadline_us.filter(|_| is_pending)

@@ -107,7 +107,7 @@ impl Statistics {
     pub(in crate::shard) fn store(&self, cx: Context<'_>) -> Result<()> {
         let state = cx.snapshot();
         let counted =
-            state.collections.iter().map(|(id, view)| (*id, view.core.operations.to_array()));
+            state.collections.iter().map(|(id, view)| (*id, view.collection.operations.to_array()));
         let counters: Counters = counted.filter(|(_, row)| row.iter().any(|n| *n > 0)).collect();
         let mut last = self.stored.lock();
         if *last != counters {

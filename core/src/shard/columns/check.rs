@@ -38,20 +38,21 @@ struct Open {
 impl<'v> ColumnCheck<'v> {
     /// Begins before the leaves are read.
     pub fn new(view: &'v View) -> Result<Self> {
-        let mut waiting: Vec<_> = view.core.column_files()?.values().cloned().collect();
+        let mut waiting: Vec<_> = view.collection.column_files()?.values().cloned().collect();
         waiting.cold_sort_by_key(|file| std::cmp::Reverse(file.seqs.start));
         Ok(ColumnCheck { view, waiting, open: Vec::new(), flaws: Vec::new() })
     }
 
     fn begin(&mut self, file: &Arc<ColumnFile>) -> Result<()> {
-        let core = &self.view.core;
+        let collection = &self.view.collection;
         // Queries do not use such a file either.
-        let Some(content) = file.read(core)?.filter(|_| core.knows_erasures_of(file)) else {
+        let Some(content) = file.read(collection)?.filter(|_| collection.knows_erasures_of(file))
+        else {
             return Ok(());
         };
         let (field, column) = (content.field, content.column);
         let invalid =
-            |_| Error::corrupt(&core.column_path(file), 0, "the column has an invalid field");
+            |_| Error::corrupt(&collection.column_path(file), 0, "the column has an invalid field");
         let target =
             (field != REPLACES).then(|| Target::parse(&field).map_err(invalid)).transpose()?;
         let mut is_gap = vec![false; column.rows()];
@@ -64,14 +65,14 @@ impl<'v> ColumnCheck<'v> {
 impl Check for ColumnCheck<'_> {
     /// A file with a flaw is not used any more, and a writer makes it again.
     fn add_leaf(&mut self, leaf: &StoredLeaf) {
-        let core = &self.view.core;
+        let collection = &self.view.collection;
         self.open.retain(|open| leaf.seq < open.file.seqs.end);
         while let Some(file) = self.waiting.pop_if(|file| file.seqs.start <= leaf.seq) {
             if leaf.seq < file.seqs.end
                 && let Err(error) = self.begin(&file)
             {
-                self.flaws.push(Flaw { file: core.column_path(&file), seq: None, error });
-                core.discard_column(&file);
+                self.flaws.push(Flaw { file: collection.column_path(&file), seq: None, error });
+                collection.discard_column(&file);
             }
         }
         for open in self.open.extract_if(.., |open| !open.agrees(self.view, leaf)) {
@@ -80,11 +81,11 @@ impl Check for ColumnCheck<'_> {
                 format!("the column of {} differs from the record", open.field),
             );
             self.flaws.push(Flaw {
-                file: core.column_path(&open.file),
+                file: collection.column_path(&open.file),
                 seq: Some(leaf.seq),
                 error,
             });
-            core.discard_column(&open.file);
+            collection.discard_column(&open.file);
         }
     }
 
@@ -106,7 +107,7 @@ impl Open {
                 // The check of the ledger reports a document that cannot be read.
                 encoded(leaf, &document).and_then(|record| has(&record)).unwrap_or(true)
             }
-            (LeafKind::Record, Slot::Live { .. }, true) => view.core.is_erased(leaf.seq),
+            (LeafKind::Record, Slot::Live { .. }, true) => view.collection.is_erased(leaf.seq),
             // The record may have been erased since the file was made. The check of erasures finds out whether it was.
             (LeafKind::Record, ..) => true,
             (.., is_gap) => is_gap,

@@ -16,7 +16,7 @@ use crate::disk::found::{found, read_found};
 use crate::disk::header::{FileHeader, FileKind, HEADER_BYTES, body_of, header_of, with_body};
 use crate::error::{Error, Result, Storage};
 use crate::proof::Hash;
-use crate::shard::core::Core;
+use crate::shard::open_collection::OpenCollection;
 
 /// No column is longer. A longer file is not read.
 const FILE_BYTES_MAX: usize = 16 << 20;
@@ -107,42 +107,48 @@ impl ColumnFile {
     }
 
     /// The length of the file. 0 if it has been deleted.
-    pub(super) fn bytes(&self, core: &Core) -> Result<u64> {
+    pub(super) fn bytes(&self, collection: &OpenCollection) -> Result<u64> {
         if let Some(bytes) = self.bytes.get() {
             return Ok(*bytes);
         }
-        let path = core.column_path(self);
-        let file = core.columns.work.pool.vfs().open(&path, Access::Read);
+        let path = collection.column_path(self);
+        let file = collection.columns.work.pool.vfs().open(&path, Access::Read);
         let bytes = found(file.and_then(|file| file.size())).during("read", &path)?;
         Ok(*self.bytes.get_or_init(|| bytes.unwrap_or(0)))
     }
 
-    fn header(&self, core: &Core) -> FileHeader {
-        FileHeader { kind: FileKind::Column, owner: core.id.0, number: self.field as u32 }
+    fn header(&self, collection: &OpenCollection) -> FileHeader {
+        FileHeader { kind: FileKind::Column, owner: collection.id.0, number: self.field as u32 }
     }
 
     /// The hash of the block with the last leaf, which depends on all leaves. `None` if the ledger ends earlier.
-    pub(super) fn head(&self, core: &Core) -> Result<Option<Hash>> {
-        Ok(core.ledger.header_of_seq(self.seqs.end - 1)?.map(|(_, hash)| hash))
+    pub(super) fn head(&self, collection: &OpenCollection) -> Result<Option<Hash>> {
+        Ok(collection.ledger.header_of_seq(self.seqs.end - 1)?.map(|(_, hash)| hash))
     }
 
     /// Returns the bytes of the file.
-    pub(super) fn encode(&self, core: &Core, field: &str, head: Hash, column: Builder) -> Vec<u8> {
+    pub(super) fn encode(
+        &self,
+        collection: &OpenCollection,
+        field: &str,
+        head: Hash,
+        column: Builder,
+    ) -> Vec<u8> {
         let mut body = Vec::new();
         (Short(field.as_bytes().to_vec()), self.seqs.start, self.erased, head).put(&mut body);
         column.finish(&mut body);
-        with_body(self.header(core).encode(), &body)
+        with_body(self.header(collection).encode(), &body)
     }
 
     /// Reads and checks the file. Returns `None` if it has been deleted, or if it was made from leaves that the ledger does
     /// not have. That is so after a power loss in a database that does not sync.
-    pub fn read(&self, core: &Core) -> Result<Option<Content>> {
-        let path = core.column_path(self);
-        let vfs = &**core.columns.work.pool.vfs();
+    pub fn read(&self, collection: &OpenCollection) -> Result<Option<Content>> {
+        let path = collection.column_path(self);
+        let vfs = &**collection.columns.work.pool.vfs();
         let Some(bytes) = read_found(vfs, &path, FILE_BYTES_MAX)?.map(Bytes::from) else {
             return Ok(None);
         };
-        self.header(core).check(header_of(&bytes, &path)?, &path)?;
+        self.header(collection).check(header_of(&bytes, &path)?, &path)?;
         let body = bytes.slice_ref(body_of(&bytes, &path)?);
         let (content, head) = self.decode(&body).ok_or_else(|| invalid(&path))?;
         let sum = *bytes[HEADER_BYTES..].first_chunk().ok_or_else(|| invalid(&path))?;
@@ -150,7 +156,7 @@ impl ColumnFile {
             if !content.column.is_sound() {
                 return Err(invalid(&path));
             }
-            if self.head(core)? != Some(head) {
+            if self.head(collection)? != Some(head) {
                 return Ok(None);
             }
             let (range, has_others) = (content.column.only_numbers(), content.column.has_others());

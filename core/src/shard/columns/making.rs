@@ -19,8 +19,8 @@ use crate::host::cancel::Cancel;
 use crate::host::sync::atomic::Ordering;
 use crate::ledger::{Slot, StoredLeaf};
 use crate::proof::LeafKind;
-use crate::shard::core::Core;
 use crate::shard::environment::Environment;
+use crate::shard::open_collection::OpenCollection;
 use crate::shard::read::find::encoded;
 use crate::shard::state::View;
 
@@ -44,7 +44,7 @@ pub fn replaced_distance(leaf: &StoredLeaf) -> Reached<'static> {
     Reached::One(Cow::Owned(distance.map_or(Value::Null, Value::Int)))
 }
 
-impl Core {
+impl OpenCollection {
     /// Whether the collection has columns, or `descriptor` names some.
     pub(in crate::shard) fn may_have_columns(&self, descriptor: &Descriptor) -> bool {
         descriptor.settings.columns.is_some() || self.columns.has_folder.load(Ordering::Relaxed)
@@ -59,10 +59,10 @@ impl View {
         is_closing: bool,
         cancel: &Cancel,
     ) -> Result<bool> {
-        let core = &self.core;
-        let _turn = core.columns.turn.lock();
+        let collection = &self.collection;
+        let _turn = collection.columns.turn.lock();
         // A purge may have deleted the files since the view was taken.
-        if core.dropped.load(Ordering::Acquire) {
+        if collection.dropped.load(Ordering::Acquire) {
             return Ok(false);
         }
         let choice = ColumnChoice::parse(self.descriptor.settings.columns.as_deref())?;
@@ -73,23 +73,23 @@ impl View {
             wanted.push(None);
         }
         let ids: Vec<u64> = wanted.iter().map(|one| field_id(name(one))).collect();
-        core.keep_columns(|file| ids.contains(&file.field))?;
+        collection.keep_columns(|file| ids.contains(&file.field))?;
         if is_closing {
             wanted.retain(|one| {
                 one.as_ref().map_or(!choice.named().is_empty(), |it| !used.contains(it))
             });
         }
-        let Some((seqs, mut missing)) = core.next_stripe(&wanted, is_closing)? else {
-            core.columns.demand.lock().missed = 0;
+        let Some((seqs, mut missing)) = collection.next_stripe(&wanted, is_closing)? else {
+            collection.columns.demand.lock().missed = 0;
             return Ok(false);
         };
-        core.check_space(env, "making columns", FREE_LOGS_MIN * env.tuning.log_bytes_max)?;
-        let one_bytes = core.columns.stripe_rows() * ROW_MEMORY_BYTES;
+        collection.check_space(env, "making columns", FREE_LOGS_MIN * env.tuning.log_bytes_max)?;
+        let one_bytes = collection.columns.stripe_rows() * ROW_MEMORY_BYTES;
         missing.truncate((env.tuning.memory_bytes / MEMORY_SHARE / one_bytes).max(1) as usize);
-        match core.make_files(&seqs, &missing, cancel) {
+        match collection.make_files(&seqs, &missing, cancel) {
             Err(error) if error.code() == Code::Corrupt => {
                 env.pool.damages().note(&error);
-                core.columns.demand.lock().damaged.push(seqs.start);
+                collection.columns.demand.lock().damaged.push(seqs.start);
             }
             made => made?,
         }
@@ -99,24 +99,25 @@ impl View {
 
     /// The fields that have columns because queries use them.
     fn used_fields(&self, env: &Environment, choice: &ColumnChoice) -> Result<Vec<Target>> {
-        let (core, mut sizes) = (&self.core, Vec::new());
-        let files = core.column_files()?;
+        let (collection, mut sizes) = (&self.collection, Vec::new());
+        let files = collection.column_files()?;
         let files: Vec<&Arc<ColumnFile>> = files.values().collect();
         for of_field in files.chunk_by(|a, b| a.field == b.field) {
-            let Some(target) = core.target_of(of_field)? else { continue };
-            let bytes = of_field.iter().map(|file| file.bytes(core)).sum::<Result<u64>>()?;
+            let Some(target) = collection.target_of(of_field)? else { continue };
+            let bytes = of_field.iter().map(|file| file.bytes(collection)).sum::<Result<u64>>()?;
             let rows: u64 = of_field.iter().map(|file| file.rows()).sum();
             sizes.push((target, bytes as f64 / rows as f64));
         }
-        let leaf_bytes =
-            core.ledger.bytes_on_disk() as f64 / core.ledger.position().end_seq.max(1) as f64;
-        let (now_us, mut demand) = (env.host.clock.monotonic_us(), core.columns.demand.lock());
+        let leaf_bytes = collection.ledger.bytes_on_disk() as f64
+            / collection.ledger.position().end_seq.max(1) as f64;
+        let (now_us, mut demand) =
+            (env.host.clock.monotonic_us(), collection.columns.demand.lock());
         demand.note_files(&sizes, now_us);
         Ok(demand.chosen(|target| choice.leaves_open(target), leaf_bytes, now_us))
     }
 }
 
-impl Core {
+impl OpenCollection {
     /// The field of these files. `None` if they have [`REPLACES`], or if none can be read.
     fn target_of(&self, files: &[&Arc<ColumnFile>]) -> Result<Option<Target>> {
         let Some(field) = files.first().map(|it| it.field).filter(|id| *id != field_id(REPLACES))

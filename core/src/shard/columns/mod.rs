@@ -42,7 +42,7 @@ use crate::error::{Code, Result, Storage};
 use crate::host::sync::Mutex;
 use crate::host::sync::atomic::{AtomicBool, Ordering};
 use crate::proof::Erasures;
-use crate::shard::core::Core;
+use crate::shard::open_collection::OpenCollection;
 use crate::sorting::ColdSort;
 use crate::table::cache::Kind;
 
@@ -120,7 +120,7 @@ fn erased_in(erasures: &Erasures, seqs: &Range<u64>) -> u64 {
     erasures.positions.within(seqs.start, seqs.end).count()
 }
 
-impl Core {
+impl OpenCollection {
     fn columns_dir(&self) -> PathBuf {
         self.dir.join(FOLDER)
     }

@@ -107,8 +107,8 @@ impl<'a> Act<'a> {
     ) -> Result<()> {
         let state = self.shard.snapshot();
         let system = &state.collections[&state.system];
-        system.core.check_end()?;
-        let newest = system.core.newest(key.as_bytes(), system.end_seq)?;
+        system.collection.check_end()?;
+        let newest = system.collection.newest(key.as_bytes(), system.end_seq)?;
         let salt: [u8; 16] = self.shard.env.host.random.array();
         batch.record(&NewRecord {
             kind: LeafKind::Record,
@@ -135,7 +135,7 @@ impl<'a> Act<'a> {
         self.add_system_record(&mut batch, &descriptor.key(), &descriptor.to_document()?)?;
         if let Some((kind, body)) = leaf {
             if let Some(view) = self.shard.snapshot().collections.get(&descriptor.id) {
-                view.core.check_end()?;
+                view.collection.check_end()?;
             }
             batch.part(descriptor.id);
             add_own_leaf(&self.shard.env, &mut batch, kind, body);

@@ -20,9 +20,9 @@ use crate::shard::commit::entry::{Batch, Entry, Part, Seal};
 use crate::shard::commit::requests::Mark;
 use crate::shard::commit::stage::Staged;
 use crate::shard::commit::state::CommitState;
-use crate::shard::core::{CompiledSchema, Core, SealJob};
 use crate::shard::derived::KINDS;
 use crate::shard::index::{Index, enter_recovered};
+use crate::shard::open_collection::{CompiledSchema, OpenCollection, SealJob};
 use crate::shard::pending::PendingPart;
 use crate::shard::placement::directory::Listing;
 use crate::shard::signing::signed::apply_signed;
@@ -114,9 +114,9 @@ impl Shard {
     ) -> Result<()> {
         for id in ids {
             let Some(view) = commit_state.state.collections.get(id) else { continue };
-            let progress = *view.core.progress.lock();
+            let progress = *view.collection.progress.lock();
             let at_a_block = progress.next_seq == progress.unsealed_first;
-            if at_a_block && view.core.rotate(progress.next_seq) {
+            if at_a_block && view.collection.rotate(progress.next_seq) {
                 self.tables.queue_flush(*id);
                 self.env.work.notify();
             }
@@ -158,8 +158,8 @@ impl Shard {
     ) -> Result<Option<Arc<PendingPart>>> {
         let id = part.collection;
         let view = state.collections.get(&id).ok_or_else(|| unknown(id))?;
-        let core = view.core.clone();
-        let mut progress = core.progress.lock();
+        let collection = view.collection.clone();
+        let mut progress = collection.progress.lock();
         let count = part.slots.len() as u64;
         if part.first_seq != progress.next_seq {
             return match part.first_seq + count <= progress.next_seq {
@@ -167,9 +167,9 @@ impl Shard {
                 false => Err(hole(id, part.first_seq, progress.next_seq)),
             };
         }
-        let tables = core.tables.load();
+        let tables = collection.tables.load();
         let memtable = tables.memtables().first().expect("a set begins with a memtable");
-        let indexes = core.indexes.load();
+        let indexes = collection.indexes.load();
         let now_us = self.env.host.clock.monotonic_us();
         let (mut changes_erasures, mut has_erased) = (false, false);
         for slot in &part.slots {
@@ -185,14 +185,14 @@ impl Shard {
             }
         }
         if has_erased {
-            hide_erased(&core, &part);
+            hide_erased(&collection, &part);
         }
         if changes_erasures {
-            self.apply_erasures(&core, &part, payload)?;
+            self.apply_erasures(&collection, &part, payload)?;
         }
         let entries = part.slots.iter().zip(part.first_seq..).filter_map(|(slot, seq)| {
             let key = slot.key(payload).filter(|_| slot.kind == LeafKind::Record)?;
-            Some((key, core.rank(slot.revision(payload), seq), seq))
+            Some((key, collection.rank(slot.revision(payload), seq), seq))
         });
         memtable.insert_all(part.slots.len(), entries);
         if !indexes.is_empty() {
@@ -207,17 +207,17 @@ impl Shard {
             PendingPart { index: state.applied, time_us, txn, payload: payload.clone(), part };
         progress.unsealed_bytes += pending.bytes();
         self.env.pending.add(pending.bytes());
-        if core.memtable_since_us.load(Ordering::Relaxed) == 0 {
-            core.memtable_since_us.store(now_us.max(1), Ordering::Relaxed);
+        if collection.memtable_since_us.load(Ordering::Relaxed) == 0 {
+            collection.memtable_since_us.store(now_us.max(1), Ordering::Relaxed);
         }
         let of_indexes: u64 = indexes.iter().map(|index| index.memtable_bytes()).sum();
-        core.count_memtable(&self.env, memtable.bytes() + of_indexes);
-        let pending = core.pending.push(pending);
+        collection.count_memtable(&self.env, memtable.bytes() + of_indexes);
+        let pending = collection.pending.push(pending);
         let view = state.collections.get_mut(&id).expect("looked up above");
         view.end_seq = progress.next_seq;
         view.keys = progress.keys;
         if changes_erasures {
-            view.erased_keys = core.erasures.load().keys;
+            view.erased_keys = collection.erasures.load().keys;
         }
         view.records = progress.records;
         view.body_bytes = progress.body_bytes;
@@ -225,14 +225,19 @@ impl Shard {
     }
 
     /// Applies the erasures in a part, and notes revisions that follow erased ones.
-    fn apply_erasures(&self, core: &Core, part: &Part, payload: &bytes::Bytes) -> Result<()> {
+    fn apply_erasures(
+        &self,
+        collection: &OpenCollection,
+        part: &Part,
+        payload: &bytes::Bytes,
+    ) -> Result<()> {
         for (slot, seq) in part.slots.iter().zip(part.first_seq..) {
             match (slot.kind, slot.prev_seq(payload)) {
                 (LeafKind::Erasure, _) => {
-                    core.erase(seq, slot.body_bytes(payload))?;
-                    self.removals.note(&self.env, core.id);
+                    collection.erase(seq, slot.body_bytes(payload))?;
+                    self.removals.note(&self.env, collection.id);
                 }
-                (LeafKind::Record, Some(prev_seq)) => core.note_revision(prev_seq),
+                (LeafKind::Record, Some(prev_seq)) => collection.note_revision(prev_seq),
                 _ => {}
             }
         }
@@ -247,8 +252,8 @@ impl Shard {
     ) -> Result<()> {
         let view =
             state.collections.get_mut(&seal.collection).ok_or_else(|| unknown(seal.collection))?;
-        let core = view.core.clone();
-        let mut progress = core.progress.lock();
+        let collection = view.collection.clone();
+        let mut progress = collection.progress.lock();
         if seal.first_seq < progress.unsealed_first {
             return Ok(());
         }
@@ -257,7 +262,7 @@ impl Shard {
         {
             return Err(hole(seal.collection, seal.first_seq, progress.unsealed_first));
         }
-        core.sealing.lock().push_back(SealJob {
+        collection.sealing.lock().push_back(SealJob {
             first_seq: seal.first_seq,
             count: seal.count,
             timestamp_us: seal.timestamp_us,
@@ -268,13 +273,13 @@ impl Shard {
         progress.unsealed_first = progress.next_seq;
         progress.unsealed_bytes = 0;
         view.end_seq = progress.next_seq;
-        self.sealer.note_sealed(core.id);
+        self.sealer.note_sealed(collection.id);
         // Memtables change only at block boundaries, so a table never refers to a record that is in no block.
-        if (core.memtable_is_full(&self.env, &view.descriptor.settings)
-            || core.rotate_wanted.load(Ordering::Relaxed))
-            && core.rotate(progress.next_seq)
+        if (collection.memtable_is_full(&self.env, &view.descriptor.settings)
+            || collection.rotate_wanted.load(Ordering::Relaxed))
+            && collection.rotate(progress.next_seq)
         {
-            self.tables.queue_flush(core.id);
+            self.tables.queue_flush(collection.id);
         }
         self.env.work.notify();
         Ok(())
@@ -332,32 +337,32 @@ impl Shard {
                     // A newer collection can have the name, for example when a dropped one is purged.
                     state.names.remove(&view.descriptor.name);
                 }
-                view.core.ledger.set_compression(descriptor.settings.compression);
-                self.apply_indexes(&view.core, &descriptor)?;
-                apply_schema(&view.core, Some(&view.descriptor), &descriptor)?;
+                view.collection.ledger.set_compression(descriptor.settings.compression);
+                self.apply_indexes(&view.collection, &descriptor)?;
+                apply_schema(&view.collection, Some(&view.descriptor), &descriptor)?;
                 view.descriptor = descriptor.clone();
             }
             None => {
                 let (durable, signed) = self.opening.take(id);
                 let position = self.opening.end_of_ledger(&self.env, id, &descriptor, durable)?;
-                let core = Core::new(&self.env, id, &descriptor.settings, position);
+                let collection = OpenCollection::new(&self.env, id, &descriptor.settings, position);
                 if let Some(counters) = self.sealer.statistics.of(id) {
-                    core.operations.restore(&counters);
+                    collection.operations.restore(&counters);
                 }
-                apply_schema(&core, None, &descriptor)?;
-                self.opening.load(self, &core, &descriptor)?;
-                apply_maps(&core.indexes.load(), &descriptor)?;
+                apply_schema(&collection, None, &descriptor)?;
+                self.opening.load(self, &collection, &descriptor)?;
+                apply_maps(&collection.indexes.load(), &descriptor)?;
                 if position != durable && !self.env.read_only {
-                    core.ledger.note_unsynced(&durable)?;
+                    collection.ledger.note_unsynced(&durable)?;
                     self.sealer.note_dirty([id]);
                 }
-                let progress = *core.progress.lock();
-                let erased_keys = core.erasures.load().keys;
-                if !core.removals.lock().is_empty() {
+                let progress = *collection.progress.lock();
+                let erased_keys = collection.erasures.load().keys;
+                if !collection.removals.lock().is_empty() {
                     self.removals.note(&self.env, id);
                 }
                 let view = View {
-                    core: Arc::new(core),
+                    collection: Arc::new(collection),
                     descriptor: descriptor.clone(),
                     signed,
                     end_seq: progress.next_seq,
@@ -375,16 +380,16 @@ impl Shard {
         if let Some(view) = state.collections.get(&id) {
             // Readers that have begun can finish while a collection leaves.
             let has_ended = matches!(status, Status::Dropped | Status::Purged | Status::Moved);
-            view.core.moved.store(status == Status::Moved, Ordering::Release);
-            view.core.dropped.store(has_ended, Ordering::Release);
+            view.collection.moved.store(status == Status::Moved, Ordering::Release);
+            view.collection.dropped.store(has_ended, Ordering::Release);
         }
         if status == Status::Live {
             state.names.insert(descriptor.name.clone(), id);
         }
         if let Some(view) = state.collections.get(&id) {
-            self.tables.queue_builds(&self.env, &view.core, &descriptor);
+            self.tables.queue_builds(&self.env, &view.collection, &descriptor);
             for kind in KINDS {
-                kind.note_descriptor(&self.env, &view.core, old.as_deref(), &descriptor);
+                kind.note_descriptor(&self.env, &view.collection, old.as_deref(), &descriptor);
             }
         }
         // This also wakes the thread that deletes a collection that has moved.
@@ -394,23 +399,23 @@ impl Shard {
 
     /// Makes the maintained indexes match the descriptor. New indexes start empty. Indexes that are no longer
     /// maintained are handed to the table workers for removal.
-    fn apply_indexes(&self, core: &Core, descriptor: &Descriptor) -> Result<()> {
-        let running = core.indexes.load_full();
+    fn apply_indexes(&self, collection: &OpenCollection, descriptor: &Descriptor) -> Result<()> {
+        let running = collection.indexes.load_full();
         let mut next = Vec::new();
         for wanted in descriptor.indexes.iter().filter(|index| index.is_live()) {
             next.push(match running.iter().find(|index| index.id == wanted.id) {
                 Some(index) => index.clone(),
-                None => self.opening.bring_up_index(&self.env, core, wanted)?,
+                None => self.opening.bring_up_index(&self.env, collection, wanted)?,
             });
         }
         for index in running.iter() {
             if !next.iter().any(|kept| kept.id == index.id) {
-                self.tables.forget(core.id, index.clone());
+                self.tables.forget(collection.id, index.clone());
             }
         }
         // Before the new list, by which writers notice the change.
         apply_maps(&next, descriptor)?;
-        core.indexes.store(Arc::new(next));
+        collection.indexes.store(Arc::new(next));
         Ok(())
     }
 }
@@ -418,9 +423,9 @@ impl Shard {
 /// Hides the records of a part that arrive from another group without their documents. Their block then gets only their
 /// commitments. The leaves that have erased them arrive later.
 #[cold]
-fn hide_erased(core: &Core, part: &Part) {
+fn hide_erased(collection: &OpenCollection, part: &Part) {
     let erased = part.slots.iter().zip(part.first_seq..).filter(|(slot, _)| slot.is_erased());
-    core.ledger.hide(&Positions::from_runs(erased.map(|(_, seq)| (seq, seq))));
+    collection.ledger.hide(&Positions::from_runs(erased.map(|(_, seq)| (seq, seq))));
 }
 
 /// Gives the provable ones of `indexes` their maps.
@@ -434,7 +439,11 @@ fn apply_maps(indexes: &[Arc<Index>], descriptor: &Descriptor) -> Result<()> {
 }
 
 /// Compiles the schema of a new descriptor if it differs from the previous one.
-fn apply_schema(core: &Core, before: Option<&Descriptor>, now: &Descriptor) -> Result<()> {
+fn apply_schema(
+    collection: &OpenCollection,
+    before: Option<&Descriptor>,
+    now: &Descriptor,
+) -> Result<()> {
     if before.is_some_and(|before| before.schema == now.schema) {
         return Ok(());
     }
@@ -445,7 +454,7 @@ fn apply_schema(core: &Core, before: Option<&Descriptor>, now: &Descriptor) -> R
         }
         None => None,
     };
-    core.schema.store(compiled);
+    collection.schema.store(compiled);
     Ok(())
 }
 

@@ -16,7 +16,7 @@ use crate::shard::commit::entry::{
 };
 use crate::shard::commit::requests::{Mark, Requests};
 use crate::shard::commit::state::{CommitState, Journal};
-use crate::shard::core::{Core, Progress};
+use crate::shard::open_collection::{OpenCollection, Progress};
 use crate::shard::replica::agreed::AgreedEntry;
 use crate::shard::signing::signed::{Signed, stage_signed};
 use crate::shard::state::View;
@@ -82,7 +82,7 @@ pub(in crate::shard) struct Stage {
     pub entries: Vec<Staged>,
     /// The same entries in the form proposed to replicas. Empty if the shard is not replicated.
     pub agreed: Vec<AgreedEntry>,
-    collections: Vec<(CollectionId, Option<Arc<Core>>, Progress)>,
+    collections: Vec<(CollectionId, Option<Arc<OpenCollection>>, Progress)>,
     /// Collections whose memtables are to be replaced.
     pub rotations: Vec<CollectionId>,
     next_index: u64,
@@ -124,16 +124,20 @@ impl Stage {
         &mut self,
         commit_state: &CommitState,
         id: CollectionId,
-    ) -> (&Option<Arc<Core>>, &mut Progress) {
+    ) -> (&Option<Arc<OpenCollection>>, &mut Progress) {
         let found = self.collections.iter().position(|(known, ..)| *known == id);
         let at = found.unwrap_or_else(|| {
-            let core = commit_state.state.collections.get(&id).map(|view| view.core.clone());
-            let progress = core.as_ref().map(|core| *core.progress.lock()).unwrap_or_default();
-            self.collections.push((id, core, progress));
+            let collection =
+                commit_state.state.collections.get(&id).map(|view| view.collection.clone());
+            let progress = collection
+                .as_ref()
+                .map(|collection| *collection.progress.lock())
+                .unwrap_or_default();
+            self.collections.push((id, collection, progress));
             self.collections.len() - 1
         });
-        let (_, core, progress) = &mut self.collections[at];
-        (core, progress)
+        let (_, collection, progress) = &mut self.collections[at];
+        (collection, progress)
     }
 
     /// Fails if another call has executed the request since it was looked up.
@@ -241,8 +245,8 @@ impl Shard {
             Work::Rotate(id) => {
                 // If there is something to seal, applying the seal replaces the memtable. Records that follow in the
                 // same group are in no block yet, so they belong to the next memtable.
-                if let (Some(core), _) = stage.collection(commit_state, id) {
-                    core.rotate_wanted.store(true, Ordering::Relaxed);
+                if let (Some(collection), _) = stage.collection(commit_state, id) {
+                    collection.rotate_wanted.store(true, Ordering::Relaxed);
                 }
                 self.stage_seals(commit_state, stage, &[id])?;
                 stage.rotations.push(id);
@@ -332,14 +336,15 @@ impl Shard {
         let mut first_seqs = Vec::with_capacity(1);
         let mut full = Vec::new();
         for (id, count) in parts {
-            let (core, progress) = stage.collection(commit_state, id);
+            let (collection, progress) = stage.collection(commit_state, id);
             first_seqs.push(progress.next_seq);
             progress.next_seq += count as u64;
             progress.unsealed_bytes += bytes;
-            let Some(core) = core else { continue };
+            let Some(collection) = collection else { continue };
             let view = commit_state.state.collections.get(&id);
-            let is_full =
-                |view: &View| core.block_is_full(&self.env, &view.descriptor.settings, progress);
+            let is_full = |view: &View| {
+                collection.block_is_full(&self.env, &view.descriptor.settings, progress)
+            };
             if view.is_some_and(is_full) {
                 full.push(id);
             }
@@ -367,15 +372,15 @@ impl Shard {
     ) -> Result<()> {
         let mut seals = Vec::with_capacity(ids.len());
         for id in ids {
-            let (core, progress) = stage.collection(commit_state, *id);
+            let (collection, progress) = stage.collection(commit_state, *id);
             let count = progress.next_seq - progress.unsealed_first;
-            let Some(core) = core.as_ref().filter(|_| count > 0) else { continue };
+            let Some(collection) = collection.as_ref().filter(|_| count > 0) else { continue };
             seals.push(Seal {
                 collection: *id,
                 first_seq: progress.unsealed_first,
                 count,
                 timestamp_us: time_us,
-                head: *core.head.lock(),
+                head: *collection.head.lock(),
             });
             progress.next_seq += 1;
             progress.unsealed_first = progress.next_seq;

@@ -12,36 +12,36 @@ use crate::error::Result;
 use crate::host::Background;
 use crate::host::sync::atomic::Ordering;
 use crate::shard::Shard;
-use crate::shard::core::Core;
 use crate::shard::environment::Environment;
+use crate::shard::open_collection::OpenCollection;
 use crate::table::Pressure;
 
-/// Delays a write of `bytes` to `cores` until background work has caught up enough. Fails if one of them has a damaged
+/// Delays a write of `bytes` to `collections` until background work has caught up enough. Fails if one of them has a damaged
 /// ledger to which nothing can be added.
 pub fn throttle<'c>(
     shard: &Shard,
-    cores: impl Iterator<Item = &'c Core> + Clone,
+    collections: impl Iterator<Item = &'c OpenCollection> + Clone,
     bytes: impl Fn() -> u64,
 ) -> Result<()> {
-    cores.clone().try_for_each(Core::check_end)?;
+    collections.clone().try_for_each(OpenCollection::check_end)?;
     if shard.is_replica() {
-        wait_for_unique_indexes(shard, cores.clone())?;
+        wait_for_unique_indexes(shard, collections.clone())?;
     }
     // The system collection has the tokens and the audit log, without which no operator could help.
-    let is_data = |core: &Core| core.id != shard.env.database_id;
-    if shard.env.archive.settings().moves_segments() && cores.clone().any(is_data) {
+    let is_data = |collection: &OpenCollection| collection.id != shard.env.database_id;
+    if shard.env.archive.settings().moves_segments() && collections.clone().any(is_data) {
         shard.archiving.room.take(&shard.env, bytes())?;
     }
-    let pressure = shard.env.compaction_pressure(cores.clone());
+    let pressure = shard.env.compaction_pressure(collections.clone());
     if pressure == Pressure::Stop || over_budget(shard) {
         let begun_us = shard.env.host.clock.monotonic_us();
-        let caught_up = wait_for_background(shard, cores);
+        let caught_up = wait_for_background(shard, collections);
         shard.env.efforts.stalls.end(begun_us, &*shard.env.host.clock);
         return caught_up;
     }
     if pressure == Pressure::Slow && shard.env.host.background == Background::Threads {
-        let tables = most_unmerged_tables(cores.clone());
-        shard.env.slow_down(cores, shard.env.tuning.compaction.pause(tables, bytes()));
+        let tables = most_unmerged_tables(collections.clone());
+        shard.env.slow_down(collections, shard.env.tuning.compaction.pause(tables, bytes()));
     }
     shard.env.check_healthy()
 }
@@ -50,25 +50,25 @@ pub fn throttle<'c>(
 /// replica completed it as leader. Without the wait, duplicates of missing records would be accepted.
 fn wait_for_unique_indexes<'c>(
     shard: &Shard,
-    cores: impl Iterator<Item = &'c Core> + Clone,
+    collections: impl Iterator<Item = &'c OpenCollection> + Clone,
 ) -> Result<()> {
-    let lacks = |core: &Core| lacks_unique_index(shard, core);
-    if !cores.clone().any(lacks) {
+    let lacks = |collection: &OpenCollection| lacks_unique_index(shard, collection);
+    if !collections.clone().any(lacks) {
         return Ok(());
     }
-    let look = || Ok((!cores.clone().any(lacks)).then_some(()));
+    let look = || Ok((!collections.clone().any(lacks)).then_some(()));
     shard.env.wait_for_workers("a unique index", look, || shard.run_background())
 }
 
-fn lacks_unique_index(shard: &Shard, core: &Core) -> bool {
-    let indexes = core.indexes.load();
+fn lacks_unique_index(shard: &Shard, collection: &OpenCollection) -> bool {
+    let indexes = collection.indexes.load();
     let mut missing =
         indexes.iter().filter(|index| index.unique && !index.is_complete()).peekable();
     if missing.peek().is_none() {
         return false;
     }
     let state = shard.current();
-    let Some(view) = state.live(core.id) else { return false };
+    let Some(view) = state.live(collection.id) else { return false };
     missing.any(|index| {
         let known = view.descriptor.indexes.iter().find(|known| known.id == index.id);
         known.is_some_and(|known| known.state == IndexState::Ready)
@@ -76,18 +76,19 @@ fn lacks_unique_index(shard: &Shard, core: &Core) -> bool {
 }
 
 /// Whether [`throttle`] would wait for work that can need the archive: a unique index, or the rebuild of damaged tables.
-pub fn may_wait_for_archive(shard: &Shard, core: &Core) -> bool {
-    let is_stopped = shard.env.compaction_pressure(std::iter::once(core)) == Pressure::Stop;
-    (is_stopped || shard.is_replica() && lacks_unique_index(shard, core)) && core.has_archived()
+pub fn may_wait_for_archive(shard: &Shard, collection: &OpenCollection) -> bool {
+    let is_stopped = shard.env.compaction_pressure(std::iter::once(collection)) == Pressure::Stop;
+    (is_stopped || shard.is_replica() && lacks_unique_index(shard, collection))
+        && collection.has_archived()
 }
 
 fn wait_for_background<'c>(
     shard: &Shard,
-    cores: impl Iterator<Item = &'c Core> + Clone,
+    collections: impl Iterator<Item = &'c OpenCollection> + Clone,
 ) -> Result<()> {
-    let is_late = || shard.env.compaction_pressure(cores.clone()) == Pressure::Stop;
+    let is_late = || shard.env.compaction_pressure(collections.clone()) == Pressure::Stop;
     if is_late() {
-        cores.clone().for_each(|core| shard.tables.queue_compaction(core.id));
+        collections.clone().for_each(|collection| shard.tables.queue_compaction(collection.id));
     }
     if let Some(resources) = &shard.env.resources
         && shard.env.memory_is_full()
@@ -111,14 +112,18 @@ fn over_budget(shard: &Shard) -> bool {
 
 impl Environment {
     /// Pauses a writer. Returns earlier if compaction catches up.
-    fn slow_down<'c>(&self, cores: impl Iterator<Item = &'c Core> + Clone, pause: Duration) {
+    fn slow_down<'c>(
+        &self,
+        collections: impl Iterator<Item = &'c OpenCollection> + Clone,
+        pause: Duration,
+    ) {
         let clock = &*self.host.clock;
         let begun_us = clock.monotonic_us();
         let end_us = begun_us + pause.as_micros() as u64;
         loop {
             let seen = self.progress.seen();
             let left_us = end_us.saturating_sub(clock.monotonic_us());
-            if left_us == 0 || self.compaction_pressure(cores.clone()) == Pressure::None {
+            if left_us == 0 || self.compaction_pressure(collections.clone()) == Pressure::None {
                 break;
             }
             self.progress.wait(seen, Some(Duration::from_micros(left_us)));
@@ -126,13 +131,16 @@ impl Environment {
         self.efforts.slowdowns.end(begun_us, clock);
     }
 
-    fn compaction_pressure<'c>(&self, cores: impl Iterator<Item = &'c Core>) -> Pressure {
-        self.tuning.compaction.pressure(most_unmerged_tables(cores))
+    fn compaction_pressure<'c>(
+        &self,
+        collections: impl Iterator<Item = &'c OpenCollection>,
+    ) -> Pressure {
+        self.tuning.compaction.pressure(most_unmerged_tables(collections))
     }
 
     /// Whether building an index has to wait until the tables of the collection are merged.
-    pub(in crate::shard) fn building_is_ahead(&self, core: &Core) -> bool {
-        self.compaction_pressure(std::iter::once(core)) > Pressure::None
+    pub(in crate::shard) fn building_is_ahead(&self, collection: &OpenCollection) -> bool {
+        self.compaction_pressure(std::iter::once(collection)) > Pressure::None
     }
 
     fn memory_is_full(&self) -> bool {
@@ -155,8 +163,11 @@ impl Environment {
     }
 }
 
-fn most_unmerged_tables<'c>(cores: impl Iterator<Item = &'c Core>) -> usize {
-    cores.map(|core| core.unmerged_tables.load(Ordering::Relaxed)).max().unwrap_or(0)
+fn most_unmerged_tables<'c>(collections: impl Iterator<Item = &'c OpenCollection>) -> usize {
+    collections
+        .map(|collection| collection.unmerged_tables.load(Ordering::Relaxed))
+        .max()
+        .unwrap_or(0)
 }
 
 #[cfg(all(test, not(explored)))]

@@ -12,8 +12,8 @@ use crate::proof::Positions;
 use crate::shard::Shard;
 use crate::shard::background::paced::PacedQueue;
 use crate::shard::columns::{ColumnCheck, FOLDER};
-use crate::shard::core::Core;
 use crate::shard::environment::Environment;
+use crate::shard::open_collection::OpenCollection;
 use crate::shard::state::View;
 
 pub(super) struct Columns;
@@ -29,18 +29,18 @@ impl DerivedFiles for Columns {
 
     /// The block may complete a stripe, or make the collection large enough for columns.
     fn note_block(&self, env: &Environment, view: &View, seqs: Range<u64>) {
-        let (core, rows) = (&view.core, view.core.columns.stripe_rows());
-        let is_due =
-            seqs.start / rows != seqs.end / rows || seqs.contains(&(core.columns.rows_min() - 1));
-        if is_due && core.may_have_columns(&view.descriptor) {
-            env.columns.queue.add(core.id, false);
+        let (collection, rows) = (&view.collection, view.collection.columns.stripe_rows());
+        let is_due = seqs.start / rows != seqs.end / rows
+            || seqs.contains(&(collection.columns.rows_min() - 1));
+        if is_due && collection.may_have_columns(&view.descriptor) {
+            env.columns.queue.add(collection.id, false);
         }
     }
 
     fn note_descriptor(
         &self,
         env: &Environment,
-        core: &Core,
+        collection: &OpenCollection,
         old: Option<&Descriptor>,
         new: &Descriptor,
     ) {
@@ -48,8 +48,8 @@ impl DerivedFiles for Columns {
             (&old.settings.columns, old.settings.revisions)
                 != (&new.settings.columns, new.settings.revisions)
         });
-        if core.may_have_columns(new) {
-            env.columns.queue.add_when_published(core.id, is_changed);
+        if collection.may_have_columns(new) {
+            env.columns.queue.add_when_published(collection.id, is_changed);
         }
     }
 
@@ -59,11 +59,11 @@ impl DerivedFiles for Columns {
     }
 
     fn erase(&self, _: &Shard, view: &View, _: &Positions, _: &Cancel) -> Result<bool> {
-        view.core.remove_erased_columns().map(|()| true)
+        view.collection.remove_erased_columns().map(|()| true)
     }
 
-    fn clear(&self, _: &Shard, core: &Core) -> Result<()> {
-        core.remove_columns()
+    fn clear(&self, _: &Shard, collection: &OpenCollection) -> Result<()> {
+        collection.remove_columns()
     }
 
     fn discard(
@@ -73,9 +73,9 @@ impl DerivedFiles for Columns {
         damaged: &BTreeSet<PathBuf>,
         _: &Cancel,
     ) -> Result<bool> {
-        let (core, files) = (&view.core, view.core.column_files()?);
-        let files = files.values().filter(|file| damaged.contains(&core.column_path(file)));
-        files.for_each(|file| core.discard_column(file));
+        let (collection, files) = (&view.collection, view.collection.column_files()?);
+        let files = files.values().filter(|file| damaged.contains(&collection.column_path(file)));
+        files.for_each(|file| collection.discard_column(file));
         Ok(true)
     }
 

@@ -11,8 +11,8 @@ use crate::host::cancel::Cancel;
 use crate::proof::Positions;
 use crate::shard::Shard;
 use crate::shard::background::paced::PacedQueue;
-use crate::shard::core::Core;
 use crate::shard::environment::Environment;
+use crate::shard::open_collection::OpenCollection;
 use crate::shard::state::View;
 
 pub(super) struct Maps;
@@ -28,21 +28,21 @@ impl DerivedFiles for Maps {
 
     /// The block may complete a unit.
     fn note_block(&self, env: &Environment, view: &View, seqs: Range<u64>) {
-        let unit = view.core.unit_leaves();
+        let unit = view.collection.unit_leaves();
         if view.descriptor.settings.provable && seqs.start / unit != seqs.end / unit {
-            env.maps.add(view.core.id, false);
+            env.maps.add(view.collection.id, false);
         }
     }
 
     fn note_descriptor(
         &self,
         env: &Environment,
-        core: &Core,
+        collection: &OpenCollection,
         old: Option<&Descriptor>,
         new: &Descriptor,
     ) {
         if new.settings.provable || old.is_some_and(|old| old.settings.provable) {
-            env.maps.add_when_published(core.id, false);
+            env.maps.add_when_published(collection.id, false);
         }
     }
 
@@ -51,11 +51,12 @@ impl DerivedFiles for Maps {
     }
 
     fn erase(&self, shard: &Shard, view: &View, _: &Positions, cancel: &Cancel) -> Result<bool> {
-        view.core.remove_erased_entries(&shard.env, &|| view.go_on_mapping(&shard.env, cancel))
+        view.collection
+            .remove_erased_entries(&shard.env, &|| view.go_on_mapping(&shard.env, cancel))
     }
 
-    fn clear(&self, _: &Shard, core: &Core) -> Result<()> {
-        core.remove_maps()
+    fn clear(&self, _: &Shard, collection: &OpenCollection) -> Result<()> {
+        collection.remove_maps()
     }
 
     fn discard(
@@ -67,7 +68,7 @@ impl DerivedFiles for Maps {
     ) -> Result<bool> {
         damaged
             .iter()
-            .try_for_each(|file| view.core.discard_run_file(&shard.env, file))
+            .try_for_each(|file| view.collection.discard_run_file(&shard.env, file))
             .map(|()| true)
     }
 

@@ -30,8 +30,8 @@ use crate::proof::Positions;
 use crate::shard::Shard;
 use crate::shard::background::paced::PacedQueue;
 use crate::shard::background::scope::Scope;
-use crate::shard::core::Core;
 use crate::shard::environment::Environment;
+use crate::shard::open_collection::OpenCollection;
 use crate::shard::state::View;
 
 pub(in crate::shard) use tables::Tables;
@@ -47,8 +47,8 @@ pub(crate) trait DerivedFiles {
     fn folder(&self) -> &'static str;
 
     /// Whether `file` is of this kind.
-    fn owns(&self, core: &Core, file: &Path) -> bool {
-        file.starts_with(core.dir.join(self.folder()))
+    fn owns(&self, collection: &OpenCollection, file: &Path) -> bool {
+        file.starts_with(collection.dir.join(self.folder()))
     }
 
     /// The collections that wait for [`DerivedFiles::make`]. `None` if the files are not optional.
@@ -63,7 +63,7 @@ pub(crate) trait DerivedFiles {
     fn note_descriptor(
         &self,
         _env: &Environment,
-        _core: &Core,
+        _core: &OpenCollection,
         _old: Option<&Descriptor>,
         _new: &Descriptor,
     ) {
@@ -78,7 +78,7 @@ pub(crate) trait DerivedFiles {
     fn erase(&self, shard: &Shard, view: &View, due: &Positions, cancel: &Cancel) -> Result<bool>;
 
     /// Deletes all files with data of records, durably.
-    fn clear(&self, shard: &Shard, core: &Core) -> Result<()>;
+    fn clear(&self, shard: &Shard, collection: &OpenCollection) -> Result<()>;
 
     /// Rebuilds the `damaged` files, or deletes them if they are optional. Returns false if this has to wait for other work.
     fn discard(
@@ -124,7 +124,7 @@ pub(in crate::shard) fn make_one(shard: &Shard, scope: Scope, cancel: &Cancel) -
         let step = |id: CollectionId| {
             let state = shard.snapshot();
             let Some(view) = state.collections.get(&id) else { return false };
-            note_made(env, *kind, &view.core, kind.make(shard, view, cancel))
+            note_made(env, *kind, &view.collection, kind.make(shard, view, cancel))
         };
         kind.queue(env).is_some_and(|queue| queue.run(|id| scope.takes_id(shard, id), step))
     });
@@ -142,31 +142,45 @@ pub(crate) fn make_at_close(shard: &Shard, deadline_us: u64) {
     let views = state.names.values().filter_map(|id| state.live(*id));
     for view in views.filter(|view| view.descriptor.settings.columns.is_some()) {
         while env.host.clock.monotonic_us() < deadline_us
-            && note_made(env, &columns::Columns, &view.core, view.make_columns(env, true, &cancel))
-        {
-        }
+            && note_made(
+                env,
+                &columns::Columns,
+                &view.collection,
+                view.make_columns(env, true, &cancel),
+            )
+        {}
     }
 }
 
 /// Notes the result of a step, and returns whether another one is needed. After an error, the next block or query asks again.
-fn note_made(env: &Environment, kind: &dyn DerivedFiles, core: &Core, made: Result<bool>) -> bool {
+fn note_made(
+    env: &Environment,
+    kind: &dyn DerivedFiles,
+    collection: &OpenCollection,
+    made: Result<bool>,
+) -> bool {
     match made {
         Ok(has_more) => {
-            let folder = core.dir.join(kind.folder());
+            let folder = collection.dir.join(kind.folder());
             env.pool.damages().repaired(|file| file == folder);
             return has_more;
         }
         // Health checks report a full disk and an archive that is away by themselves.
         Err(error)
             if matches!(error.code(), Code::StorageFull | Code::Closed | Code::Unavailable) => {}
-        Err(error) => drop(note_fault(env, kind, core, &error)),
+        Err(error) => drop(note_fault(env, kind, collection, &error)),
     }
     false
 }
 
 /// Notes a fault of optional files as damage of their folder, and returns this damage.
-fn note_fault(env: &Environment, kind: &dyn DerivedFiles, core: &Core, error: &Error) -> Error {
-    let damage = Error::corrupt(&core.dir.join(kind.folder()), 0, error.to_string());
+fn note_fault(
+    env: &Environment,
+    kind: &dyn DerivedFiles,
+    collection: &OpenCollection,
+    error: &Error,
+) -> Error {
+    let damage = Error::corrupt(&collection.dir.join(kind.folder()), 0, error.to_string());
     env.pool.damages().note(&damage);
     damage
 }
@@ -175,11 +189,11 @@ fn note_fault(env: &Environment, kind: &dyn DerivedFiles, core: &Core, error: &E
 pub(in crate::shard) fn contained<T>(
     env: &Environment,
     kind: &dyn DerivedFiles,
-    core: &Core,
+    collection: &OpenCollection,
     result: Result<T>,
 ) -> Result<T> {
     result.map_err(|error| match error.code() == Code::StorageFailed && kind.queue(env).is_some() {
-        true => note_fault(env, kind, core, &error),
+        true => note_fault(env, kind, collection, &error),
         false => error,
     })
 }
@@ -192,7 +206,7 @@ pub(in crate::shard) fn erase(
     cancel: &Cancel,
 ) -> Result<bool> {
     for kind in KINDS {
-        if !contained(&shard.env, *kind, &view.core, kind.erase(shard, view, due, cancel))? {
+        if !contained(&shard.env, *kind, &view.collection, kind.erase(shard, view, due, cancel))? {
             return Ok(false);
         }
     }
@@ -200,10 +214,9 @@ pub(in crate::shard) fn erase(
 }
 
 /// Deletes the derived files of a collection that is purged or has moved.
-pub(in crate::shard) fn clear(shard: &Shard, core: &Core) -> Result<()> {
-    core.make_folder(&shard.env)?;
-    KINDS
-        .iter()
-        .rev()
-        .try_for_each(|kind| contained(&shard.env, *kind, core, kind.clear(shard, core)))
+pub(in crate::shard) fn clear(shard: &Shard, collection: &OpenCollection) -> Result<()> {
+    collection.make_folder(&shard.env)?;
+    KINDS.iter().rev().try_for_each(|kind| {
+        contained(&shard.env, *kind, collection, kind.clear(shard, collection))
+    })
 }

@@ -8,9 +8,9 @@ use crate::error::{Code, Result};
 use crate::host::cancel::Cancel;
 use crate::proof::Positions;
 use crate::shard::Shard;
-use crate::shard::core::Core;
 use crate::shard::erasure::purge::purge_tables;
 use crate::shard::erasure::tables::clean_tables;
+use crate::shard::open_collection::OpenCollection;
 use crate::shard::repair::heal::rebuild_in_use;
 use crate::shard::state::View;
 use crate::table::manifest::MANIFEST_NAME;
@@ -22,19 +22,19 @@ impl DerivedFiles for Tables {
         "indexes"
     }
 
-    fn owns(&self, core: &Core, file: &Path) -> bool {
+    fn owns(&self, collection: &OpenCollection, file: &Path) -> bool {
         let name = file.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-        let is_of_keys = name == MANIFEST_NAME || core.files.number(name).is_some();
-        file.starts_with(core.dir.join(self.folder()))
-            || is_of_keys && file.parent() == Some(&core.dir)
+        let is_of_keys = name == MANIFEST_NAME || collection.files.number(name).is_some();
+        file.starts_with(collection.dir.join(self.folder()))
+            || is_of_keys && file.parent() == Some(&collection.dir)
     }
 
     fn erase(&self, shard: &Shard, view: &View, due: &Positions, cancel: &Cancel) -> Result<bool> {
         clean_tables(shard, view, due, cancel)
     }
 
-    fn clear(&self, shard: &Shard, core: &Core) -> Result<()> {
-        purge_tables(shard, core)
+    fn clear(&self, shard: &Shard, collection: &OpenCollection) -> Result<()> {
+        purge_tables(shard, collection)
     }
 
     fn discard(
@@ -44,11 +44,11 @@ impl DerivedFiles for Tables {
         _: &BTreeSet<PathBuf>,
         cancel: &Cancel,
     ) -> Result<bool> {
-        view.core.table_work.lock().are_damaged = true;
+        view.collection.table_work.lock().are_damaged = true;
         match rebuild_in_use(shard, view, cancel) {
             Err(error) if error.code() == Code::Corrupt => {
                 // The ledger does not contain all keys any more, and neither do the tables.
-                view.core.lose_keys(error);
+                view.collection.lose_keys(error);
                 Ok(true)
             }
             rebuilt => rebuilt,

@@ -37,7 +37,7 @@ fn filled(options: &Options) -> Db {
 fn files(db: &Db, disk: &SimDisk, kind: &dyn DerivedFiles) -> Vec<PathBuf> {
     let state = db.database().shard.snapshot();
     let view = state.collections.values().find(|view| view.descriptor.name == "events").unwrap();
-    disk.files().into_iter().filter(|file| kind.owns(&view.core, file)).collect()
+    disk.files().into_iter().filter(|file| kind.owns(&view.collection, file)).collect()
 }
 
 /// The kinds with a file that has the text of the secret record.

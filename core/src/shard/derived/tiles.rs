@@ -9,7 +9,7 @@ use crate::host::cancel::Cancel;
 use crate::host::sync::atomic::Ordering;
 use crate::proof::Positions;
 use crate::shard::Shard;
-use crate::shard::core::Core;
+use crate::shard::open_collection::OpenCollection;
 use crate::shard::state::View;
 
 pub(in crate::shard) struct Tiles;
@@ -24,7 +24,7 @@ impl DerivedFiles for Tiles {
     }
 
     /// Proofs of a purged collection still need them.
-    fn clear(&self, _: &Shard, _: &Core) -> Result<()> {
+    fn clear(&self, _: &Shard, _: &OpenCollection) -> Result<()> {
         Ok(())
     }
 
@@ -35,17 +35,17 @@ impl DerivedFiles for Tiles {
         _: &BTreeSet<PathBuf>,
         _: &Cancel,
     ) -> Result<bool> {
-        let core = &view.core;
-        if core.are_tiles_rebuilt.load(Ordering::Acquire) {
+        let collection = &view.collection;
+        if collection.are_tiles_rebuilt.load(Ordering::Acquire) {
             return Ok(true);
         }
-        match core.ledger.rebuild_tiles() {
+        match collection.ledger.rebuild_tiles() {
             // The ledger is damaged, too. Proofs that need the damaged tiles fail.
             Err(error) if error.code() == Code::Corrupt => return Ok(true),
             rebuilt => rebuilt?,
         }
-        core.are_tiles_rebuilt.store(true, Ordering::Release);
-        shard.sealer.note_unsigned(&shard.env, core.id);
+        collection.are_tiles_rebuilt.store(true, Ordering::Release);
+        shard.sealer.note_unsigned(&shard.env, collection.id);
         Ok(true)
     }
 

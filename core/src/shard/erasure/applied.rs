@@ -9,9 +9,9 @@ use crate::document::Document;
 use crate::error::{Code, Error, Result};
 use crate::ledger::{Slot, StoredLeaf};
 use crate::proof::{Erasure, Erasures, LeafKind, Positions};
-use crate::shard::core::Core;
+use crate::shard::open_collection::OpenCollection;
 
-impl Core {
+impl OpenCollection {
     /// Applies an erasure leaf: from now on, readers do not find the documents that it names.
     pub(in crate::shard) fn erase(&self, seq: u64, body: Bytes) -> Result<()> {
         let erasure = Erasure::from_document(&Document::from_canonical(body)?, seq)?;
@@ -86,7 +86,7 @@ impl Core {
         Ok(())
     }
 
-    /// Applies a leaf of the ledger while the collection is loaded, as [`Core::erase`] and [`Core::note_revision`] do.
+    /// Applies a leaf of the ledger while the collection is loaded, as [`OpenCollection::erase`] and [`OpenCollection::note_revision`] do.
     pub(in crate::shard) fn load_leaf(&self, leaf: &StoredLeaf, removed_seq: u64) -> Result<()> {
         match (leaf.kind, leaf.prev_seq) {
             (LeafKind::Erasure, _) => {

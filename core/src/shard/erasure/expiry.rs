@@ -112,18 +112,18 @@ struct Expired {
 impl Expired {
     /// Finds expired records from `from_seq` on.
     fn find(shard: &Shard, view: &View, from_seq: u64, times: TrustedTimes) -> Result<Self> {
-        let (core, settings) = (&view.core, &view.descriptor.settings);
+        let (collection, settings) = (&view.collection, &view.descriptor.settings);
         let end_seq =
             view.seq_at(times.maximum_us.saturating_sub(days_us(settings.retain_max_days)))?;
         let retention = Retention::agreed(view, shard, times.minimum_us)?;
-        let erased = core.erasures.load_full();
+        let erased = collection.erasures.load_full();
         let mut found = Expired {
             positions: Positions::default(),
             records: 0,
             newest: Vec::new(),
             next_seq: None,
         };
-        let (mut reader, mut seq) = (core.ledger.reader(), from_seq);
+        let (mut reader, mut seq) = (collection.ledger.reader(), from_seq);
         for _ in 0..LEAVES_AT_ONCE {
             if seq >= end_seq {
                 return Ok(found);
@@ -134,17 +134,20 @@ impl Expired {
                 seq = runs[runs.partition_point(|(_, last)| *last < seq)].1 + 1;
                 continue;
             }
-            match core.look_with(&mut reader, seq) {
+            match collection.look_with(&mut reader, seq) {
                 Ok(Some(leaf)) if leaf.kind == LeafKind::Record => {
                     // The earlier revisions of a personal key must be erased first (`read/keys.rs`).
                     let is_kept =
                         |before| !erased.contains(before) && !found.positions.contains(before);
-                    let must_wait = core.has_personal_keys && leaf.prev_seq.is_some_and(is_kept);
+                    let must_wait =
+                        collection.has_personal_keys && leaf.prev_seq.is_some_and(is_kept);
                     if !must_wait && retention.permits(&leaf)? {
                         found.positions.push_last(seq);
                         found.records += 1;
                         let key = leaf.key.unwrap_or_default();
-                        if !settings.revisions || core.is_newest_of(&key, seq, view.end_seq)? {
+                        if !settings.revisions
+                            || collection.is_newest_of(&key, seq, view.end_seq)?
+                        {
                             found.newest.push(seq);
                         }
                     }
@@ -157,7 +160,7 @@ impl Expired {
                 }
                 Ok(_) => {}
                 // The other records can be erased. `verify` reports the damage.
-                Err(error) if error.code() == Code::Corrupt => reader = core.ledger.reader(),
+                Err(error) if error.code() == Code::Corrupt => reader = collection.ledger.reader(),
                 Err(error) => return Err(error),
             }
             seq += 1;
@@ -174,7 +177,7 @@ impl Expired {
             return Ok(keys);
         }
         for seq in view.end_seq..now.end_seq {
-            let leaf = match now.core.read_leaf(seq) {
+            let leaf = match now.collection.read_leaf(seq) {
                 // The header of a block that is not written yet cannot be read.
                 Err(error) if error.code() == Code::Corrupt && error.place().is_none() => continue,
                 leaf => leaf?,
@@ -195,25 +198,25 @@ fn erase_expired_of(act: &Act<'_>, id: CollectionId, from_seq: u64) -> Result<Op
         expires.then(|| Expired::find(shard, view, from_seq, times)).transpose()
     };
     let Some((view, Some(expired))) = act.read_collection(id, find)? else { return Ok(None) };
-    let (view, core) = (&view, &view.core);
+    let (view, collection) = (&view, &view.collection);
     if expired.records == 0 {
         return Ok(expired.next_seq);
     }
     // The rules are those with which the records were found, because `act` excludes changes of settings and holds.
-    let _gate = core.gate.write();
+    let _gate = collection.gate.write();
     let state = shard.snapshot();
     let Some(now) = state.live(id) else { return Ok(None) };
     if state.two_phase.prepared_in(id).is_some() {
         // Its records may become the newest revisions at any time. They do not hold the gate.
         return Ok(None);
     }
-    let erased = core.erasures.load_full();
+    let erased = collection.erasures.load_full();
     let mut runs = expired.positions.runs().iter();
     if runs.any(|(first, last)| erased.positions.meets(*first, last + 1)) {
         // A user has erased some of them meanwhile.
         return Ok(Some(from_seq));
     }
-    core.check_end()?;
+    collection.check_end()?;
     let keys = expired.keys(view, now)?;
     let reason = expiry_reason(view.descriptor.settings.retain_max_days);
     let Expired { positions, records, next_seq, .. } = expired;

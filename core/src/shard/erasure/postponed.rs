@@ -65,9 +65,10 @@ impl Request {
 /// Returns the requests of a collection that name a record which is not erased yet, the oldest first.
 fn open_requests(view: &View) -> Result<Vec<Request>> {
     let (mut requests, mut next_seq) = (Vec::new(), view.descriptor.postponed_seq);
-    let mut reader = view.core.ledger.reader();
+    let mut reader = view.collection.ledger.reader();
     while let Some(seq) = next_seq {
-        let leaf = if seq < view.end_seq { view.core.look_with(&mut reader, seq)? } else { None };
+        let leaf =
+            if seq < view.end_seq { view.collection.look_with(&mut reader, seq)? } else { None };
         let Some(request) = leaf.as_ref().map(Request::of).transpose()?.flatten() else {
             // A restore up to an earlier block has removed the newest requests.
             requests.clear();
@@ -79,7 +80,7 @@ fn open_requests(view: &View) -> Result<Vec<Request>> {
         next_seq = request.previous_seq;
         requests.push(request);
     }
-    let erased = view.core.erasures.load_full();
+    let erased = view.collection.erasures.load_full();
     requests.retain(|request| request.positions.iter().any(|seq| !erased.contains(seq)));
     requests.cold_sort_by_key(|request| request.seq);
     Ok(requests)
@@ -89,17 +90,17 @@ fn open_requests(view: &View) -> Result<Vec<Request>> {
 pub fn postponed_positions(view: &View) -> Result<Positions> {
     let mut positions = Positions::default();
     open_requests(view)?.iter().for_each(|request| positions.add(&request.positions));
-    positions.remove(&view.core.erasures.load().positions);
+    positions.remove(&view.collection.erasures.load().positions);
     Ok(positions)
 }
 
 /// Logs that the records at `positions` are to be erased as soon as no rule protects them. A repetition logs nothing.
 pub fn postpone(act: &Act<'_>, view: &View, mut positions: Positions, reason: &str) -> Result<()> {
     let state = act.shard.snapshot();
-    let view = state.view_of(&view.core, &view.descriptor.name)?;
+    let view = state.view_of(&view.collection, &view.descriptor.name)?;
     // They can be archived. `act` excludes new ones.
     let requests = open_requests(view)?;
-    let _gate = view.core.gate.read();
+    let _gate = view.collection.gate.read();
     for request in requests.iter().filter(|request| request.reason == reason) {
         positions.remove(&request.positions);
     }
@@ -115,9 +116,9 @@ pub fn postpone(act: &Act<'_>, view: &View, mut positions: Positions, reason: &s
     }
     // The position of the leaf is only known when it is committed. If the process ends before the descriptor names
     // it, the call has failed, and its repetition logs the request again.
-    view.core.check_end()?;
+    view.collection.check_end()?;
     let mut batch = BatchBuilder::new(act.permit, None).by(act.actor().clone());
-    batch.part(view.core.id);
+    batch.part(view.collection.id);
     add_own_leaf(&act.shard.env, &mut batch, LeafKind::Settings, &Document::from_value(&body)?);
     let committed = act.shard.commit(Work::Write(batch.finish()))?;
     name_newest(act, view, committed.first_seqs.first().copied())
@@ -138,7 +139,7 @@ pub fn erase_due(act: &Act<'_>, id: CollectionId) -> Result<()> {
         let (end_seq, mut found) = (first_too_young(view, times.minimum_us)?, Vec::new());
         for request in open_requests(view)? {
             let due = due_of(view, &request.positions.within(0, end_seq), &retention)?;
-            let with_key = |seq| Ok((seq, view.core.read_leaf(seq)?.key.unwrap_or_default()));
+            let with_key = |seq| Ok((seq, view.collection.read_leaf(seq)?.key.unwrap_or_default()));
             found.push((due.into_iter().map(with_key).collect::<Result<Vec<_>>>()?, request));
         }
         Ok(found)
@@ -150,7 +151,7 @@ pub fn erase_due(act: &Act<'_>, id: CollectionId) -> Result<()> {
         if !due.is_empty() {
             erase(act, view, &due, &request)?;
         }
-        if request.positions.iter().any(|seq| !view.core.is_erased(seq)) {
+        if request.positions.iter().any(|seq| !view.collection.is_erased(seq)) {
             newest_open_seq = Some(request.seq);
         }
     }
@@ -187,16 +188,18 @@ fn first_too_young(view: &View, now_us: i64) -> Result<u64> {
 /// The records at `positions` that may be erased now. The earlier revisions of a personal key are erased with them
 /// (`read/keys.rs`).
 fn due_of(view: &View, positions: &Positions, retention: &Retention<'_>) -> Result<BTreeSet<u64>> {
-    let (core, mut due) = (&view.core, BTreeSet::new());
+    let (collection, mut due) = (&view.collection, BTreeSet::new());
     'records: for seq in positions.iter() {
         let (mut revisions, mut next_seq) = (Vec::new(), Some(seq));
-        while let Some(seq) = next_seq.filter(|seq| !core.is_erased(*seq) && !due.contains(seq)) {
-            let leaf = core.read(seq)?;
+        while let Some(seq) =
+            next_seq.filter(|seq| !collection.is_erased(*seq) && !due.contains(seq))
+        {
+            let leaf = collection.read(seq)?;
             if !retention.permits(&leaf)? {
                 continue 'records;
             }
             revisions.push(seq);
-            next_seq = leaf.prev_seq.filter(|_| core.has_personal_keys);
+            next_seq = leaf.prev_seq.filter(|_| collection.has_personal_keys);
         }
         due.extend(revisions);
     }
@@ -205,29 +208,29 @@ fn due_of(view: &View, positions: &Positions, retention: &Retention<'_>) -> Resu
 
 /// Logs the erasure of the records `due`, given with their keys, with the reason and the user of the request.
 fn erase(act: &Act<'_>, view: &View, due: &[(u64, Bytes)], request: &Request) -> Result<()> {
-    let (shard, core) = (act.shard, &view.core);
-    let _gate = core.gate.write();
+    let (shard, collection) = (act.shard, &view.collection);
+    let _gate = collection.gate.write();
     let state = shard.snapshot();
-    let Some(now) = state.live(core.id) else { return Ok(()) };
-    if state.two_phase.prepared_in(core.id).is_some() {
+    let Some(now) = state.live(collection.id) else { return Ok(()) };
+    if state.two_phase.prepared_in(collection.id).is_some() {
         // Its records may become the newest revisions at any time. The next round tries again.
         return Ok(());
     }
     // A user can have erased some of them meanwhile.
     let positions: Positions =
-        due.iter().map(|(seq, _)| *seq).filter(|seq| !core.is_erased(*seq)).collect();
+        due.iter().map(|(seq, _)| *seq).filter(|seq| !collection.is_erased(*seq)).collect();
     if positions.is_empty() {
         return Ok(());
     }
     let mut keys = 0;
     for (seq, key) in due.iter().filter(|(seq, _)| positions.contains(*seq)) {
-        keys += u64::from(core.is_newest_of(key, *seq, now.end_seq)?);
+        keys += u64::from(collection.is_newest_of(key, *seq, now.end_seq)?);
     }
-    core.check_end()?;
+    collection.check_end()?;
     let (records, reason) = (positions.count(), request.reason.clone());
     let erasure = Erasure { positions, records, keys, reason };
     let mut batch = BatchBuilder::new(act.permit, None).by(request.actor.clone());
-    batch.part(core.id);
+    batch.part(collection.id);
     add_own_leaf(&shard.env, &mut batch, LeafKind::Erasure, &erasure.to_document()?);
     shard.commit(Work::Write(batch.finish()))?;
     shard.trace.note(&view.descriptor.name, Destroyed { records, collections: 0 });

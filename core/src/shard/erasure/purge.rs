@@ -17,8 +17,8 @@ use crate::ledger::Slot;
 use crate::proof::LeafKind;
 use crate::shard::background::scope::Scope;
 use crate::shard::commit::acts::Act;
-use crate::shard::core::Core;
 use crate::shard::environment::Environment;
+use crate::shard::open_collection::OpenCollection;
 use crate::shard::replica::level::Level;
 use crate::shard::trace::Destroyed;
 use crate::shard::{Shard, derived};
@@ -73,7 +73,7 @@ impl Purges {
         let ids: Vec<_> =
             self.agreed.lock().extract_if(.., |id| scope.takes_id(shard, *id)).collect();
         for id in ids {
-            if !shard.core(id)?.purged.load(Ordering::Acquire) {
+            if !shard.collection(id)?.purged.load(Ordering::Acquire) {
                 accept_damage(self.purge(shard, id))?;
                 shard.erasure.note_due();
             }
@@ -183,15 +183,15 @@ impl Purges {
     /// Deletes bodies, tables and memtables of a collection. Its descriptor must have the status `purged`. Returns
     /// `corrupt` if bodies in damaged files remain. Everything else is deleted then, too.
     pub fn purge(&self, shard: &Shard, id: CollectionId) -> Result<()> {
-        let core = shard.core(id)?;
+        let collection = shard.collection(id)?;
         shard.make_restart_point()?;
         let mut restart = shard.sealer.lock();
-        let erased = core.ledger.purge_bodies_with(&|| shard.env.workers.advance());
+        let erased = collection.ledger.purge_bodies_with(&|| shard.env.workers.advance());
         if erased.as_ref().is_err_and(|error| error.code() != Code::Corrupt) {
             return erased;
         }
         let mut next = restart.clone();
-        next.collections.insert(id, core.ledger.position());
+        next.collections.insert(id, collection.ledger.position());
         next.store(
             &*shard.env.host.vfs,
             &shard.env.dir,
@@ -200,7 +200,7 @@ impl Purges {
         )?;
         *restart = next;
         drop(restart);
-        derived::clear(shard, &core)?;
+        derived::clear(shard, &collection)?;
         erased.map_err(|error| {
             error.note("the collection was dropped, but documents in this file were not deleted")
         })
@@ -213,8 +213,8 @@ impl Purges {
             if view.descriptor.status != Status::Purged {
                 continue;
             }
-            match is_purged(&shard.env, &view.core) {
-                Ok(true) => view.core.purged.store(true, Ordering::Release),
+            match is_purged(&shard.env, &view.collection) {
+                Ok(true) => view.collection.purged.store(true, Ordering::Release),
                 Err(error) if error.code() != Code::Corrupt => return Err(error),
                 _ => {
                     accept_damage(self.purge(shard, *id))?;
@@ -233,39 +233,39 @@ pub(crate) fn is_due(descriptor: &Descriptor, retention: Duration, now_us: i64) 
 }
 
 /// Deletes the tables and memtables of a collection.
-pub(in crate::shard) fn purge_tables(shard: &Shard, core: &Core) -> Result<()> {
-    let mut work = core.table_work.lock();
+pub(in crate::shard) fn purge_tables(shard: &Shard, collection: &OpenCollection) -> Result<()> {
+    let mut work = collection.table_work.lock();
     // A running flush or compaction checks this flag when it gets the lock, and then discards its files.
-    core.purged.store(true, Ordering::Release);
+    collection.purged.store(true, Ordering::Release);
     let manifest = Manifest {
-        watermark_seq: core.ledger.position().end_seq,
+        watermark_seq: collection.ledger.position().end_seq,
         next_number: work.manifest.next_number,
         ..Manifest::default()
     };
-    manifest.store(&shard.env.host.vfs, &core.dir, core.id.0)?;
+    manifest.store(&shard.env.host.vfs, &collection.dir, collection.id.0)?;
     work.manifest = manifest;
     let sets = |files: &Arc<TableFiles>, set: Arc<TableSet>| (files.clone(), set);
-    let mut old = vec![sets(&core.files, core.tables.load_full())];
-    let indexes = core.indexes.load_full();
+    let mut old = vec![sets(&collection.files, collection.tables.load_full())];
+    let indexes = collection.indexes.load_full();
     old.extend(indexes.iter().map(|index| sets(&index.files, index.tables.load_full())));
-    core.indexes.store(Arc::default());
+    collection.indexes.store(Arc::default());
     drop(indexes);
     let empty = || Ok(TableSet::default().with_memtable(Arc::new(MemTable::new())));
-    core.replace_tables(&core.tables, |_| empty())?;
-    let units = std::mem::take(&mut core.flushing.lock().units);
+    collection.replace_tables(&collection.tables, |_| empty())?;
+    let units = std::mem::take(&mut collection.flushing.lock().units);
     let waiting: u64 = units.iter().map(|unit| unit.counted_bytes.swap(0, Ordering::Relaxed)).sum();
-    let counted = core.memtable_counted.swap(0, Ordering::Relaxed);
+    let counted = collection.memtable_counted.swap(0, Ordering::Relaxed);
     shard.env.memtables.remove(waiting + counted);
     shard.env.lend_memory();
-    core.memtable_since_us.store(0, Ordering::Relaxed);
+    collection.memtable_since_us.store(0, Ordering::Relaxed);
     drop((work, units));
-    delete_tables(shard, core, old)
+    delete_tables(shard, collection, old)
 }
 
 /// Deletes the files of tables that no manifest names any more. They contain keys and indexed values.
 fn delete_tables(
     shard: &Shard,
-    core: &Core,
+    collection: &OpenCollection,
     old: Vec<(Arc<TableFiles>, Arc<TableSet>)>,
 ) -> Result<()> {
     let mut files = Vec::new();
@@ -274,7 +274,7 @@ fn delete_tables(
         files.extend(tables.map(|(number, table)| (of_set.clone(), number, table)));
     }
     drop(old);
-    wait_for_users(shard, core, files.iter().map(|(.., table)| table));
+    wait_for_users(shard, collection, files.iter().map(|(.., table)| table));
     let mut folders = Vec::new();
     for (of_set, number, _) in &files {
         of_set.delete(*number)?;
@@ -290,7 +290,7 @@ fn delete_tables(
 /// [`USERS_WAIT_US`].
 fn wait_for_users<'t>(
     shard: &Shard,
-    core: &Core,
+    collection: &OpenCollection,
     tables: impl Iterator<Item = &'t Weak<Table>> + Clone,
 ) {
     if shard.env.host.background == Background::Manual {
@@ -301,9 +301,9 @@ fn wait_for_users<'t>(
     let end_us = clock.monotonic_us() + USERS_WAIT_US;
     while clock.monotonic_us() < end_us {
         let seen = shard.env.progress.seen();
-        let is_written = core.flushing.lock().running
-            || !core.table_work.lock().busy.is_empty()
-            || shard.tables.builds.lock().is_running(core.id);
+        let is_written = collection.flushing.lock().running
+            || !collection.table_work.lock().busy.is_empty()
+            || shard.tables.builds.lock().is_running(collection.id);
         if !is_written && tables.clone().all(|table| table.strong_count() == 0) {
             break;
         }
@@ -312,14 +312,14 @@ fn wait_for_users<'t>(
 }
 
 /// Whether the purge is complete: all bodies are erased and the manifest names no tables.
-fn is_purged(env: &Environment, core: &Core) -> Result<bool> {
-    let manifest = Manifest::load(&env.pool, &core.dir, core.id.0)?;
+fn is_purged(env: &Environment, collection: &OpenCollection) -> Result<bool> {
+    let manifest = Manifest::load(&env.pool, &collection.dir, collection.id.0)?;
     if manifest.is_none_or(|manifest| manifest.all_tables().next().is_some()) {
         return Ok(false);
     }
     // Segments are purged in order, so it is enough to check the last record.
-    let end_seq = core.ledger.position().end_seq;
-    let last = (0..end_seq).rev().find_map(|seq| match core.ledger.read(seq) {
+    let end_seq = collection.ledger.position().end_seq;
+    let last = (0..end_seq).rev().find_map(|seq| match collection.ledger.read(seq) {
         Ok(Some(leaf)) if leaf.kind == LeafKind::BlockHeader => None,
         other => Some(other),
     });

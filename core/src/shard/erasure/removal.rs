@@ -25,8 +25,8 @@ use crate::host::cancel::Cancel;
 use crate::host::sync::Mutex;
 use crate::proof::Positions;
 use crate::shard::background::scope::Scope;
-use crate::shard::core::Core;
 use crate::shard::environment::Environment;
+use crate::shard::open_collection::OpenCollection;
 use crate::shard::state::{ShardState, View};
 use crate::shard::{Shard, derived};
 
@@ -86,11 +86,11 @@ impl Removals {
     }
 
     /// Notes that the erasures which a removal has found at its beginning are complete. Later ones wait from now on.
-    fn note_done(&self, env: &Environment, core: &Core) {
+    fn note_done(&self, env: &Environment, collection: &OpenCollection) {
         let mut since_us = self.since_us.lock();
-        match core.removals.lock().is_empty() {
-            true => since_us.remove(&core.id),
-            false => since_us.insert(core.id, env.host.clock.monotonic_us()),
+        match collection.removals.lock().is_empty() {
+            true => since_us.remove(&collection.id),
+            false => since_us.insert(collection.id, env.host.clock.monotonic_us()),
         };
     }
 
@@ -140,9 +140,10 @@ impl Removals {
 /// Whether a removal has to ask the archive. A move that was interrupted can leave objects of a local segment.
 fn may_have_objects(shard: &Shard, id: CollectionId) -> bool {
     let has_place = shard.env.archive.has_places();
-    let has_objects =
-        |core: &Core| has_place && core.ledger.position().segment > 1 || core.has_archived();
-    shard.snapshot().collections.get(&id).is_some_and(|view| has_objects(&view.core))
+    let has_objects = |collection: &OpenCollection| {
+        has_place && collection.ledger.position().segment > 1 || collection.has_archived()
+    };
+    shard.snapshot().collections.get(&id).is_some_and(|view| has_objects(&view.collection))
 }
 
 /// The result of an attempt to remove documents.
@@ -224,15 +225,15 @@ fn remove_from_files(shard: &Shard, id: CollectionId, cancel: &Cancel) -> Result
         shard.removals.since_us.lock().remove(&id);
         return Ok(Removed::Nothing);
     };
-    let core = &view.core;
-    let Some(_turn) = core.removal_turn.try_lock() else { return Ok(Removed::Later) };
-    let mut waiting = Vec::from(core.removals.lock().clone());
+    let collection = &view.collection;
+    let Some(_turn) = collection.removal_turn.try_lock() else { return Ok(Removed::Later) };
+    let mut waiting = Vec::from(collection.removals.lock().clone());
     let awaited = shard.awaited_removal(id);
     waiting.truncate(awaited.map_or(usize::MAX, |awaited| awaited.erasures));
     let runs = waiting.iter().flat_map(|(_, positions)| positions.runs().iter().copied());
     let due = Positions::from_runs(runs);
     let Some(last) = due.last() else {
-        shard.removals.note_done(&shard.env, core);
+        shard.removals.note_done(&shard.env, collection);
         return Ok(Removed::Nothing);
     };
     let local = match awaited {
@@ -251,16 +252,16 @@ fn remove_from_files(shard: &Shard, id: CollectionId, cancel: &Cancel) -> Result
     if !local.and(archived)? {
         return Ok(Removed::Awaited);
     }
-    core.ledger.show(&due);
+    collection.ledger.show(&due);
     // A restart point that is being made has the state from before, with the hashes of requests. So it must not name
     // this removal as complete.
     drop(shard.sealer.lock());
     // In this order, so that the removal never looks complete before the log is clean.
     shard.erasure.note_due();
-    core.removals.lock().drain(..waiting.len());
-    shard.removals.note_done(&shard.env, core);
+    collection.removals.lock().drain(..waiting.len());
+    shard.removals.note_done(&shard.env, collection);
     // Erasures that came during the wait were not part of it.
-    let has_more = awaited.is_some() && !core.removals.lock().is_empty();
+    let has_more = awaited.is_some() && !collection.removals.lock().is_empty();
     Ok(if has_more && !bug!("later_erasures_forgotten") { Removed::Later } else { Removed::All })
 }
 
@@ -273,28 +274,28 @@ fn clean_derived(
     last: u64,
     cancel: &Cancel,
 ) -> Result<bool> {
-    let core = &view.core;
+    let collection = &view.collection;
     // Blocks that end from now on have no documents of erased records.
-    if !core.pending.is_below_floor(last) && shard.leads() {
-        shard.seal(core.id)?;
+    if !collection.pending.is_below_floor(last) && shard.leads() {
+        shard.seal(collection.id)?;
         shard.write_blocks()?;
     }
-    if !core.pending.is_below_floor(last) || !derived::erase(shard, view, due, cancel)? {
+    if !collection.pending.is_below_floor(last) || !derived::erase(shard, view, due, cancel)? {
         return Ok(false);
     }
     // Records after the watermark are in memtables. A new one has no erased keys.
-    if core.has_personal_keys && last >= core.table_work.lock().manifest.watermark_seq {
-        shard.rotate(core.id)?;
+    if collection.has_personal_keys && last >= collection.table_work.lock().manifest.watermark_seq {
+        shard.rotate(collection.id)?;
     }
     Ok(true)
 }
 
 /// Removes the documents `due` from the local segments.
 fn clean_ledger(shard: &Shard, view: &View, due: &Positions) -> Result<()> {
-    let erased = view.core.ledger.erase(due, &|| shard.env.workers.advance());
+    let erased = view.collection.ledger.erase(due, &|| shard.env.workers.advance());
     // The restart point names the end of the ledger in its new file.
-    shard.sealer.note_dirty([view.core.id]);
-    forget_requests(shard, view.core.id, due);
+    shard.sealer.note_dirty([view.collection.id]);
+    forget_requests(shard, view.collection.id, due);
     erased
 }
 

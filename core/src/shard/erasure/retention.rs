@@ -63,7 +63,7 @@ impl View {
             if *seq >= self.end_seq {
                 return Ok(None);
             }
-            let leaf = match self.core.read(*seq) {
+            let leaf = match self.collection.read(*seq) {
                 Err(error) if error.code() == Code::Corrupt => return Ok(None),
                 leaf => leaf?,
             };
@@ -109,7 +109,7 @@ impl<'v> Retention<'v> {
     pub fn check(&self, seq: u64) -> Result<()> {
         match self.min_us == 0 && self.holds.is_empty() {
             true => Ok(()),
-            false => self.check_leaf(&self.view.core.read(seq)?),
+            false => self.check_leaf(&self.view.collection.read(seq)?),
         }
     }
 
@@ -168,7 +168,7 @@ impl<'v> Retention<'v> {
     /// The number of records that each legal hold protects, with all their revisions. Reads the whole collection if a hold
     /// has a filter or covers everything.
     pub fn count_protected(&self) -> Result<Vec<u64>> {
-        let core = &self.view.core;
+        let collection = &self.view.collection;
         let mut counts = vec![0; self.holds.len()];
         if self.holds.iter().any(|active| active.covers_all || active.filter.is_some()) {
             self.visit_records(|leaf, key, body| {
@@ -181,10 +181,11 @@ impl<'v> Retention<'v> {
         }
         for (active, count) in self.holds.iter().zip(&mut counts) {
             for key in active.keys.iter().collect::<BTreeSet<_>>() {
-                let mut next = core.newest(key.as_bytes(), self.view.end_seq)?.map(|hit| hit.seq);
+                let mut next =
+                    collection.newest(key.as_bytes(), self.view.end_seq)?.map(|hit| hit.seq);
                 while let Some(seq) = next {
-                    *count += u64::from(!core.is_erased(seq));
-                    next = core.read_leaf(seq)?.prev_seq;
+                    *count += u64::from(!collection.is_erased(seq));
+                    next = collection.read_leaf(seq)?.prev_seq;
                 }
             }
         }
@@ -198,7 +199,7 @@ impl<'v> Retention<'v> {
             self.visit_records(|leaf, key, body| {
                 let is_counted = self.hold_of(leaf)?.is_some()
                     && filter.check(&encoded(leaf, &Document::from_trusted(body.clone()))?)?
-                    && self.view.core.is_newest_of(key, leaf.seq, self.view.end_seq)?;
+                    && self.view.collection.is_newest_of(key, leaf.seq, self.view.end_seq)?;
                 count += u64::from(is_counted);
                 Ok(())
             })?;
@@ -211,10 +212,10 @@ impl<'v> Retention<'v> {
         &self,
         mut visit: impl FnMut(&StoredLeaf, &[u8], &Bytes) -> Result<()>,
     ) -> Result<()> {
-        let core = &self.view.core;
-        let mut reader = core.ledger.reader();
-        for seq in (0..self.view.end_seq).filter(|seq| !core.is_erased(*seq)) {
-            let Some(leaf) = core.look_with(&mut reader, seq)? else { continue };
+        let collection = &self.view.collection;
+        let mut reader = collection.ledger.reader();
+        for seq in (0..self.view.end_seq).filter(|seq| !collection.is_erased(*seq)) {
+            let Some(leaf) = collection.look_with(&mut reader, seq)? else { continue };
             if let (LeafKind::Record, Some(key), Slot::Live { body, .. }) =
                 (leaf.kind, &leaf.key, &leaf.slot)
             {
@@ -234,10 +235,10 @@ impl<'v> Retention<'v> {
         let max_us = days_us(max_days);
         let until_us = self.now_us.saturating_add(days_us(days)).saturating_sub(max_us);
         for seq in 0..self.view.seq_at(until_us)? {
-            if self.view.core.is_erased(seq) {
+            if self.view.collection.is_erased(seq) {
                 continue;
             }
-            let leaf = match self.view.core.read(seq) {
+            let leaf = match self.view.collection.read(seq) {
                 // The header of a block that is not written yet cannot be read.
                 Err(error) if error.code() == Code::Corrupt && error.place().is_none() => continue,
                 leaf => leaf?,
@@ -265,9 +266,10 @@ impl<'v> Retention<'v> {
             return Ok(());
         }
         // Times never decrease, so the newest record is kept longest.
-        let mut leaves = (0..self.view.end_seq).rev().map(|seq| self.view.core.read_leaf(seq));
+        let mut leaves =
+            (0..self.view.end_seq).rev().map(|seq| self.view.collection.read_leaf(seq));
         let newest = leaves.find(|leaf| match leaf {
-            Ok(leaf) => leaf.kind == LeafKind::Record && !self.view.core.is_erased(leaf.seq),
+            Ok(leaf) => leaf.kind == LeafKind::Record && !self.view.collection.is_erased(leaf.seq),
             // The header of a block that is not written yet cannot be read.
             Err(error) => error.place().is_some(),
         });

@@ -11,8 +11,8 @@ use crate::ledger::{Slot, StoredLeaf};
 use crate::proof::Positions;
 use crate::shard::Shard;
 use crate::shard::background::flusher::compact;
-use crate::shard::core::Core;
 use crate::shard::index::{ARRAY_MARK, Index, record_keys};
+use crate::shard::open_collection::OpenCollection;
 use crate::shard::state::View;
 use crate::table::{Job, Table};
 
@@ -27,25 +27,25 @@ pub(in crate::shard) fn clean_tables(
     due: &Positions,
     cancel: &Cancel,
 ) -> Result<bool> {
-    let core = &view.core;
-    let indexes = core.indexes.load_full();
-    if indexes.is_empty() && !core.has_personal_keys || bug!("index_keeps_erased") {
+    let collection = &view.collection;
+    let indexes = collection.indexes.load_full();
+    if indexes.is_empty() && !collection.has_personal_keys || bug!("index_keeps_erased") {
         return Ok(true);
     }
     // A flush or a build step that began before the erasure can still add entries.
     let is_building = indexes.iter().any(|index| index.building.try_lock().is_none());
-    if is_building || core.flushing.lock().running {
+    if is_building || collection.flushing.lock().running {
         return Ok(false);
     }
     loop {
         // If keys are lost, damaged tables cannot be rebuilt, and waiting for that would not end.
-        core.check_keys()?;
+        collection.check_keys()?;
         // Indexes may have been dropped since the last look.
-        let indexes = core.indexes.load_full();
-        let found = match tables_with(core, &indexes, due, cancel) {
+        let indexes = collection.indexes.load_full();
+        let found = match tables_with(collection, &indexes, due, cancel) {
             // A table is damaged. It is rebuilt without the entries.
             Err(error) if error.code() == Code::Corrupt => {
-                shard.heals.note_tables(&shard.env, core);
+                shard.heals.note_tables(&shard.env, collection);
                 return Ok(false);
             }
             found => found?,
@@ -54,16 +54,17 @@ pub(in crate::shard) fn clean_tables(
             return Ok(true);
         }
         for (index, level, number) in found {
-            let mut work = core.table_work.lock();
+            let mut work = collection.table_work.lock();
             if work.are_damaged || !work.busy.insert(number) {
                 return Ok(false);
             }
             drop(work);
             // A compaction may have replaced or moved the table since it was found.
-            let tables = index.as_ref().map_or(&core.tables, |index| &index.tables).load_full();
+            let tables =
+                index.as_ref().map_or(&collection.tables, |index| &index.tables).load_full();
             let mut on_level = tables.level(usize::from(level)).iter();
             if !on_level.any(|table| table.meta().number == number) {
-                core.table_work.lock().busy.remove(&number);
+                collection.table_work.lock().busy.remove(&number);
                 continue;
             }
             drop(tables);
@@ -74,11 +75,11 @@ pub(in crate::shard) fn clean_tables(
                 trivial_move: false,
             };
             let cleaned = compact(&shard.env, view, index.as_deref(), &job, cancel);
-            core.table_work.lock().busy.remove(&number);
+            collection.table_work.lock().busy.remove(&number);
             match cleaned {
                 // The tables are rebuilt from the ledger, where the documents are hidden.
                 Err(error) if error.code() == Code::Corrupt => {
-                    shard.heals.note_tables(&shard.env, core);
+                    shard.heals.note_tables(&shard.env, collection);
                     return Ok(false);
                 }
                 cleaned => cleaned?,
@@ -91,17 +92,17 @@ pub(in crate::shard) fn clean_tables(
 /// Finds the tables that contain entries of the records `due`, each with its level, and its index unless it maps
 /// personal keys.
 fn tables_with(
-    core: &Core,
+    collection: &OpenCollection,
     indexes: &[Arc<Index>],
     due: &Positions,
     cancel: &Cancel,
 ) -> Result<Vec<FoundTable>> {
     let mut sets: Vec<_> = indexes.iter().map(|index| index.tables.load_full()).collect();
-    sets.push(core.tables.load_full());
+    sets.push(collection.tables.load_full());
     let mut found = BTreeSet::new();
-    let mut reader = core.ledger.reader_of_hidden();
+    let mut reader = collection.ledger.reader_of_hidden();
     // Archived records whose documents cannot be read. Another replica may have removed them before this one has used them.
-    let archived_end = core.ledger.archived_end()?;
+    let archived_end = collection.ledger.archived_end()?;
     let mut unknown = Positions::default();
     for seq in due.iter() {
         cancel.check()?;
@@ -111,9 +112,9 @@ fn tables_with(
         let leaf = match reader.read(seq) {
             Err(error) if seq < archived_end && error.code() != Code::StorageFailed => {
                 // The search is slow, so it is not repeated during an outage.
-                core.ledger.reach_archive(seq)?;
+                collection.ledger.reach_archive(seq)?;
                 unknown.add(&due.within(seq, archived_end));
-                reader = core.ledger.reader_of_hidden();
+                reader = collection.ledger.reader_of_hidden();
                 continue;
             }
             Ok(Some(StoredLeaf { slot: Slot::Erased(_), .. })) if seq < archived_end => {
@@ -137,7 +138,7 @@ fn tables_with(
         for (at, (_, keys)) in keys.iter().enumerate() {
             entries.extend(keys.keys.iter().map(|key| (at, &key[..])));
         }
-        if let Some(key) = key.as_deref().filter(|_| core.has_personal_keys) {
+        if let Some(key) = key.as_deref().filter(|_| collection.has_personal_keys) {
             entries.push((indexes.len(), key));
         }
         for (at, key) in entries {
@@ -151,7 +152,7 @@ fn tables_with(
             }
         }
     }
-    let searched = sets.len() - usize::from(!core.has_personal_keys);
+    let searched = sets.len() - usize::from(!collection.has_personal_keys);
     for (at, set) in sets.iter().enumerate().take(if unknown.is_empty() { 0 } else { searched }) {
         for level in 0..set.level_count() {
             for table in set.level(level) {

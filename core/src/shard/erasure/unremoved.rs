@@ -35,7 +35,7 @@ impl View {
     pub(crate) fn unremoved_erasures(&self) -> Vec<u64> {
         match self.descriptor.status.is_emptied() {
             true => Vec::new(),
-            false => self.core.removals.lock().iter().map(|(seq, _)| *seq).collect(),
+            false => self.collection.removals.lock().iter().map(|(seq, _)| *seq).collect(),
         }
     }
 }

@@ -27,7 +27,7 @@ fn damaged(clock: &SimClock, are_in_tables: bool, wrong_bytes: u64) -> SimDisk {
         }
     }
     db.settle().unwrap();
-    let dir = db.database().shard.snapshot().by_name("damaged").unwrap().core.dir.clone();
+    let dir = db.database().shard.snapshot().by_name("damaged").unwrap().collection.dir.clone();
 
     // The leaves of a block follow its head, whose length is at byte 8.
     let disk = disk.process_crash_image();

@@ -66,15 +66,15 @@ impl Gathered {
     }
 
     fn read_erasures(&mut self, view: &View) -> Result<()> {
-        let (core, erasures) = (&view.core, view.core.erasures_for_table());
+        let (collection, erasures) = (&view.collection, view.collection.erasures_for_table());
         let new = erasures.leaves.iter().skip(self.erasures);
         let end_seq = if self.has_had_expiry { view.end_seq } else { 0 };
         for named in new.take_while(|it| it.seq < end_seq) {
-            let leaf = core.read(named.seq)?;
+            let leaf = collection.read(named.seq)?;
             let body = Document::from_trusted(leaf.body().unwrap_or_default());
             let erasure = Erasure::from_document(&body, named.seq)?;
             if LogFacts::is_expiry(&erasure, leaf.actor.as_deref()) {
-                let time = Timestamp::from_micros(core.read_leaf(named.last)?.time_us);
+                let time = Timestamp::from_micros(collection.read_leaf(named.last)?.time_us);
                 let (records, until) = self.expired.unwrap_or((0, time));
                 self.expired = Some((records + erasure.records, until.max(time)));
             }
@@ -92,12 +92,12 @@ impl Shard {
         permit: Permit,
         facts: &LogFacts,
     ) -> Result<u64> {
-        let _gate = view.core.gate.read();
-        self.snapshot().view_of(&view.core, &view.descriptor.name)?;
-        view.core.check_end()?;
+        let _gate = view.collection.gate.read();
+        self.snapshot().view_of(&view.collection, &view.descriptor.name)?;
+        view.collection.check_end()?;
         let facts = LogFacts { followed_until: view.followed_until()?, ..facts.clone() };
         let mut batch = BatchBuilder::new(permit, None);
-        batch.part(view.core.id);
+        batch.part(view.collection.id);
         add_own_leaf(&self.env, &mut batch, LeafKind::Settings, &facts.to_document()?);
         let committed = self.commit(Work::Write(batch.finish()))?;
         let unplaced = || Error::new(Code::Internal, "a leaf was committed without a position");
@@ -107,10 +107,10 @@ impl Shard {
     /// Adds a leaf without facts, unless the log has one from `since_us` on. It proves that no record was written meanwhile. The
     /// system collection has only records.
     pub fn mark_time(&self, view: &View, since_us: i64) -> Result<()> {
-        let _turn = view.core.maps.stating.lock();
+        let _turn = view.collection.maps.stating.lock();
         let (permit, state) = (self.permit()?, self.snapshot());
-        let view = state.view_of(&view.core, &view.descriptor.name)?;
-        let may_write = view.core.id != state.system && self.all_read(Level::Archives);
+        let view = state.view_of(&view.collection, &view.descriptor.name)?;
+        let may_write = view.collection.id != state.system && self.all_read(Level::Archives);
         if may_write && view.seq_at(since_us)? == view.end_seq {
             self.commit_facts(view, permit, &LogFacts::default())?;
         }

@@ -23,8 +23,8 @@ use crate::host::sync::atomic::{AtomicU64, Ordering};
 use crate::maps::{Builder, FOLDER, Folder, Run, stated};
 use crate::proof::answer::{Definition, LogFacts, Statement};
 use crate::proof::{Erasures, LeafKind};
-use crate::shard::core::Core;
 use crate::shard::environment::Environment;
+use crate::shard::open_collection::OpenCollection;
 use crate::sorting::ColdSort;
 
 pub use schedule::MapProgress;
@@ -133,7 +133,7 @@ impl Held {
     }
 }
 
-impl Core {
+impl OpenCollection {
     /// Passes the runs and statements to `act`. The first call reads their folder.
     fn with_maps<T>(&self, act: impl FnOnce(&mut Held) -> Result<T>) -> Result<T> {
         let mut held = self.maps.held.lock();
@@ -258,7 +258,7 @@ impl Core {
         }
     }
 
-    /// [`Core::discard_run`] for a file in the folder of the maps.
+    /// [`OpenCollection::discard_run`] for a file in the folder of the maps.
     pub(in crate::shard) fn discard_run_file(&self, env: &Environment, file: &Path) -> Result<()> {
         self.with_maps(|held| {
             held.full.retain(|run| run.path != file);

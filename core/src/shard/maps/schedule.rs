@@ -11,8 +11,8 @@ use crate::maps::{Builder, Run};
 use crate::proof::Positions;
 use crate::proof::answer::Definition;
 use crate::shard::Shard;
-use crate::shard::core::Core;
 use crate::shard::environment::Environment;
+use crate::shard::open_collection::OpenCollection;
 use crate::shard::state::View;
 
 /// The units of the longest run. An erasure writes a whole run again.
@@ -90,9 +90,9 @@ impl Shard {
     /// Builds one full run in the background. Returns false if none is due.
     pub(in crate::shard) fn build_next_run(&self, view: &View, cancel: &Cancel) -> Result<bool> {
         // A caller that has the turn builds the same runs, but may leave long merges.
-        let Some(_turn) = view.core.maps.building.try_lock() else { return Ok(false) };
+        let Some(_turn) = view.collection.maps.building.try_lock() else { return Ok(false) };
         let built = self.build_run(view, false, &|| view.go_on_mapping(&self.env, cancel));
-        if let Some(held) = &mut *view.core.maps.held.lock() {
+        if let Some(held) = &mut *view.collection.maps.held.lock() {
             held.problem = built.as_ref().err().map(Error::to_string);
         }
         // `describe` shows each failure. Only that of the disk is damage.
@@ -109,12 +109,14 @@ impl Shard {
         has_caller: bool,
         proceed: &dyn Fn() -> Result<()>,
     ) -> Result<bool> {
-        let (env, core, wanted) = (&*self.env, &view.core, view.descriptor.maps()?);
-        core.sweep_maps(env, &wanted)?;
-        let (erasures, sizes) =
-            (core.erasures_for_table(), (core.unit_leaves(), core.ledger.position().end_seq));
+        let (env, collection, wanted) = (&*self.env, &view.collection, view.descriptor.maps()?);
+        collection.sweep_maps(env, &wanted)?;
+        let (erasures, sizes) = (
+            collection.erasures_for_table(),
+            (collection.unit_leaves(), collection.ledger.position().end_seq),
+        );
         for definition in &wanted {
-            let known = core.with_maps(|held| Ok(held.full_of(definition)))?;
+            let known = collection.with_maps(|held| Ok(held.full_of(definition)))?;
             let Some(seqs) = next_run(&known, sizes, &erasures.positions, has_caller) else {
                 continue;
             };
@@ -124,9 +126,9 @@ impl Shard {
             // Runs must not be what fills the disk.
             let inputs = known.iter().filter(|run| seqs.contains(&run.seqs().start));
             let needed = inputs.map(|run| run.bytes).sum::<u64>() + 2 * env.tuning.log_bytes_max;
-            core.check_space(env, "building the maps", needed)?;
+            collection.check_space(env, "building the maps", needed)?;
             let builder = Builder::new(
-                (&core.ledger, &core.maps.folder),
+                (&collection.ledger, &collection.maps.folder),
                 definition,
                 &erasures.positions,
                 proceed,
@@ -134,18 +136,19 @@ impl Shard {
             match builder.make(seqs, &known) {
                 Ok(run) => {
                     // The sweep of the next step deletes its inputs.
-                    core.maps.folder.sync()?;
-                    core.with_maps(|held| {
+                    collection.maps.folder.sync()?;
+                    collection.with_maps(|held| {
                         held.add_file(&run);
                         held.add_full(run);
                         Ok(())
                     })?;
                 }
                 Err(error) => {
-                    if let Some(_no_tails) = core.maps.tails.try_lock() {
-                        core.with_maps(|held| core.maps.folder.keep_only(&held.files))?;
+                    if let Some(_no_tails) = collection.maps.tails.try_lock() {
+                        collection
+                            .with_maps(|held| collection.maps.folder.keep_only(&held.files))?;
                     }
-                    core.recover_build(env, &builder, error)?;
+                    collection.recover_build(env, &builder, error)?;
                 }
             }
             return Ok(true);
@@ -161,7 +164,7 @@ impl View {
     }
 }
 
-impl Core {
+impl OpenCollection {
     /// Returns `error`, unless the build can be repeated: a record was erased meanwhile, or an input is damaged.
     pub(super) fn recover_build(
         &self,

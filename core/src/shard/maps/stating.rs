@@ -35,13 +35,13 @@ type Draft = (Statement, Vec<Vec<Arc<Run>>>);
 impl Shard {
     /// The newest statement, if it is complete for all leaves of `view`.
     pub fn current_statement(&self, view: &View) -> Result<Option<Arc<Stated>>> {
-        let (core, wanted) = (&view.core, view.descriptor.maps()?);
-        let Some(newest) = core.statements()?.pop() else { return Ok(None) };
+        let (collection, wanted) = (&view.collection, view.descriptor.maps()?);
+        let Some(newest) = collection.statements()?.pop() else { return Ok(None) };
         let (seq, Statement { end, maps, .. }) = (newest.seq, &newest.statement);
         let is_last = match view.end_seq.saturating_sub(seq) {
             ..=1 => true,
-            2 => core
-                .look_with(&mut core.ledger.reader(), seq + 1)?
+            2 => collection
+                .look_with(&mut collection.ledger.reader(), seq + 1)?
                 .is_none_or(|it| it.kind == LeafKind::BlockHeader),
             _ => bug!("statement_never_renewed"),
         };
@@ -53,16 +53,16 @@ impl Shard {
     /// Returns a statement that is complete for all leaves of `asked`, and not older than `since_us`. Callers at the same time
     /// share one. It is not signed yet.
     pub fn state_maps(&self, asked: &View, since_us: i64) -> Result<Arc<Stated>> {
-        let (env, core, name) = (&*self.env, &asked.core, &asked.descriptor.name);
+        let (env, collection, name) = (&*self.env, &asked.collection, &asked.descriptor.name);
         let deadline_us = env.host.clock.monotonic_us() + PATIENCE_US;
         supervision::rest();
-        let mut turn = core.maps.stating.lock();
+        let mut turn = collection.maps.stating.lock();
         let (counted_until_us, gathered) = &mut *turn;
         let mut written: Option<(u64, LogFacts)> = None;
         loop {
             // The permit must be taken before the state is read (`shard/replica/epoch.rs`).
             let permit = self.permit()?;
-            let view = self.snapshot().view_of(core, name)?.clone();
+            let view = self.snapshot().view_of(collection, name)?.clone();
             let current = self.current_statement(&view.clone().before(asked.end_seq))?;
             // A statement of this call counts as new, also if the clock was set back meanwhile.
             if let Some(current) =
@@ -80,10 +80,13 @@ impl Shard {
                 return Err(self.still_building(&view));
             }
             let seen = env.progress.seen();
-            let built =
-                core.maps.building.try_lock().map(|_turn| self.build_run(&view, true, &proceed));
+            let built = collection
+                .maps
+                .building
+                .try_lock()
+                .map(|_turn| self.build_run(&view, true, &proceed));
             if built.transpose()? == Some(true) {
-                env.maps.add(core.id, false);
+                env.maps.add(collection.id, false);
                 continue;
             }
             let counted_us = self.rate_allows(&view, *counted_until_us)?;
@@ -134,20 +137,20 @@ impl Shard {
 
     /// Ends the block, and builds the tails. Returns `None` if full runs are missing, or if an erasure has arrived meanwhile.
     fn draft(&self, view: &View, proceed: &dyn Fn() -> Result<()>) -> Result<Option<Draft>> {
-        let (env, core) = (&*self.env, &view.core);
+        let (env, collection) = (&*self.env, &view.collection);
         self.sealer.note_maps(env)?;
-        if core.ledger.position().end_seq < view.end_seq {
-            self.seal(core.id)?;
+        if collection.ledger.position().end_seq < view.end_seq {
+            self.seal(collection.id)?;
             let look = || {
                 view.check_live()
-                    .map(|()| (core.ledger.position().end_seq >= view.end_seq).then_some(()))
+                    .map(|()| (collection.ledger.position().end_seq >= view.end_seq).then_some(()))
             };
             env.wait_for_workers("a block to be written", look, || self.write_blocks().map(drop))?;
         }
-        let _turn = core.maps.tails.lock();
+        let _turn = collection.maps.tails.lock();
         proceed()?;
         // In this order, so that no full run is longer than the statement, and no erasure is missed.
-        let known = core.with_maps(|held| {
+        let known = collection.with_maps(|held| {
             let tails = held
                 .statements
                 .last()
@@ -156,7 +159,8 @@ impl Shard {
             let full = view.descriptor.maps()?.into_iter().map(|it| (held.full_of(&it), it));
             Ok((full.collect::<Vec<_>>(), tails.cloned().collect::<Vec<_>>()))
         })?;
-        let (end, erasures) = (core.ledger.position().end_seq, core.erasures_for_table());
+        let (end, erasures) =
+            (collection.ledger.position().end_seq, collection.erasures_for_table());
         if erasures.leaves.last().is_some_and(|leaf| leaf.seq >= end) {
             return Ok(None);
         }
@@ -166,22 +170,24 @@ impl Shard {
             let (runs, covered) = unbroken(&full);
             let is_outdated =
                 runs.iter().any(|run| run.compare_erased(&erasures.positions).is_ne());
-            if is_outdated || end - covered > TAIL_UNITS_MAX * core.unit_leaves() {
+            if is_outdated || end - covered > TAIL_UNITS_MAX * collection.unit_leaves() {
                 return Ok(None);
             }
             let mut runs = runs.to_vec();
             if covered < end {
                 let builder = Builder::new(
-                    (&core.ledger, &core.maps.folder),
+                    (&collection.ledger, &collection.maps.folder),
                     &definition,
                     &erasures.positions,
                     proceed,
                 );
                 let tail = match builder.make(covered..end, &[&known.1[..], &full].concat()) {
                     Ok(tail) => tail,
-                    Err(error) => return core.recover_build(env, &builder, error).map(|()| None),
+                    Err(error) => {
+                        return collection.recover_build(env, &builder, error).map(|()| None);
+                    }
                 };
-                core.with_maps(|held| {
+                collection.with_maps(|held| {
                     held.add_file(&tail);
                     Ok(())
                 })?;
@@ -214,17 +220,17 @@ impl Shard {
         (statement, runs): Draft,
         facts: Option<(u64, LogFacts)>,
     ) -> Result<()> {
-        let (env, core, body) = (&*self.env, &view.core, statement.to_document()?);
+        let (env, collection, body) = (&*self.env, &view.collection, statement.to_document()?);
         let used_us = AtomicU64::new(0);
         let mut stated = Stated { seq: 0, statement, time_us: 0, facts, runs, used_us };
-        let gate = core.gate.read();
-        self.snapshot().view_of(core, &view.descriptor.name)?;
-        if !stated.knows(&core.erasures_for_table()) {
+        let gate = collection.gate.read();
+        self.snapshot().view_of(collection, &view.descriptor.name)?;
+        if !stated.knows(&collection.erasures_for_table()) {
             return Ok(());
         }
-        core.check_end()?;
+        collection.check_end()?;
         let mut batch = BatchBuilder::new(permit, None);
-        batch.part(core.id);
+        batch.part(collection.id);
         add_own_leaf(env, &mut batch, LeafKind::Settings, &body);
         let committed = self.commit(Work::Write(batch.finish()))?;
         let unplaced =
@@ -232,19 +238,19 @@ impl Shard {
         stated.seq = committed.first_seqs.first().copied().ok_or_else(unplaced)?;
         stated.time_us = committed.time_us;
         stated.note_use(env);
-        let marker = core.maps.marker(stated.seq);
-        core.with_maps(|held| {
+        let marker = collection.maps.marker(stated.seq);
+        collection.with_maps(|held| {
             held.statements.push(Arc::new(stated));
-            core.maps.folder.remove(&marker)?;
+            collection.maps.folder.remove(&marker)?;
             env.host.vfs.create(&marker, false).map(drop).during("create", &marker)
         })?;
         drop(gate);
-        core.sweep_maps(env, &view.descriptor.maps()?)
+        collection.sweep_maps(env, &view.descriptor.maps()?)
     }
 
     fn still_building(&self, view: &View) -> Error {
         let maps = view.descriptor.maps().unwrap_or_default();
-        let built: f64 = maps.iter().map(|map| view.core.map_progress(map).built).sum();
+        let built: f64 = maps.iter().map(|map| view.collection.map_progress(map).built).sum();
         let found = format!("{:.0} %", 100.0 * built / maps.len().max(1) as f64);
         let detail = format!(
             "the maps of collection {:?} are being built, and have reached {found}; ask again",

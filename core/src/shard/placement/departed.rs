@@ -61,7 +61,7 @@ pub fn delete_departed(shard: &Shard, scope: Scope) -> Result<Option<u64>> {
         }
         // If the collection comes back meanwhile, no block of it is written before this has ended.
         let _sealer = shard.sealer.lock();
-        if shard.core(id).is_err() {
+        if shard.collection(id).is_err() {
             remove_folder(&shard.env, &shard.env.collection_dir(id))?;
             shard.departed.0.lock().remove(&id);
         }
@@ -71,8 +71,8 @@ pub fn delete_departed(shard: &Shard, scope: Scope) -> Result<Option<u64>> {
 
 /// Takes the steps 1 to 3. Returns false if this has to wait for other work.
 fn remove_departed(shard: &Shard, id: CollectionId, index: u64) -> Result<bool> {
-    let Ok(core) = shard.core(id) else { return Ok(true) };
-    if !core.has_moved() {
+    let Ok(collection) = shard.collection(id) else { return Ok(true) };
+    if !collection.has_moved() {
         return Ok(false);
     }
     if shard.sealer.lock().applied < index {
@@ -85,13 +85,13 @@ fn remove_departed(shard: &Shard, id: CollectionId, index: u64) -> Result<bool> 
         }
         shard.make_restart_point()?;
     }
-    let Some(_no_erasure_runs) = core.removal_turn.try_lock() else { return Ok(false) };
-    match derived::clear(shard, &core) {
+    let Some(_no_erasure_runs) = collection.removal_turn.try_lock() else { return Ok(false) };
+    match derived::clear(shard, &collection) {
         // An optional file cannot be deleted. This is noted as damage, and must not disable writes.
         Err(error) if error.code() == Code::Corrupt => return Ok(false),
         cleared => cleared?,
     }
-    if core.flushing.lock().running || !core.table_work.lock().busy.is_empty() {
+    if collection.flushing.lock().running || !collection.table_work.lock().busy.is_empty() {
         return Ok(false);
     }
 

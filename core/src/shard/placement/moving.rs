@@ -116,7 +116,7 @@ impl MoveSource<'_> {
         let view = state.collections.get(&id);
         let view = view.filter(|view| view.descriptor.status.is_complete());
         let missing = || Error::new(Code::CollectionNotFound, format!("no collection {id}"));
-        let ledger = &view.ok_or_else(missing)?.core.ledger;
+        let ledger = &view.ok_or_else(missing)?.collection.ledger;
         if ledger.position().end_seq <= first_seq {
             self.0.write_blocks()?;
         }
@@ -137,10 +137,10 @@ impl MoveSource<'_> {
         let Self(shard) = self;
         let (act, id) = (begin_step(shard, order)?, order.id);
         let descriptor = self.describe(id)?;
-        let core = shard.core(id)?;
+        let collection = shard.collection(id)?;
         if descriptor.status == Status::Live {
             check_indexes(&descriptor, target)?;
-            let _gate = core.gate.write();
+            let _gate = collection.gate.write();
             self.await_prepared(id)?;
             shard.seal(id)?;
             shard.write_blocks()?;
@@ -151,7 +151,7 @@ impl MoveSource<'_> {
         shard.write_blocks()?;
         let state = shard.snapshot();
         let view = &state.collections[&id];
-        let root = proof::root_at(&core.ledger.tiles(), view.end_seq)?;
+        let root = proof::root_at(&collection.ledger.tiles(), view.end_seq)?;
         let end = Signed { size: view.end_seq, root };
         Ok(Departure {
             descriptor,
@@ -180,8 +180,8 @@ impl MoveSource<'_> {
     pub fn abandon(self, order: Order, records_max: u64) -> Result<()> {
         let act = begin_step(self.0, order)?;
         if self.0.current().live(order.id).is_some() {
-            let core = self.0.core(order.id)?;
-            let _gate = core.gate.write();
+            let collection = self.0.collection(order.id)?;
+            let _gate = collection.gate.write();
             if let Some(view) =
                 self.0.snapshot().live(order.id).filter(|it| it.records > records_max)
             {
@@ -264,13 +264,13 @@ impl MoveTarget<'_> {
             .map_or(Ok(()), |last| check_time(shard, last.decode()?.time_us))?;
         let bytes = leaves.map(CarriedLeaf::logged_bytes).sum::<Result<usize>>()?;
         check_limit(BLOCK_SIZE, bytes, BATCH_BYTES_MAX)?;
-        throttle(shard, std::iter::once(&*view.core), || bytes as u64)?;
+        throttle(shard, std::iter::once(&*view.collection), || bytes as u64)?;
         let act = begin_step(shard, order)?;
         let first_seq = first.decode()?.seq;
         if self.arriving(order.id).is_none_or(|view| view.end_seq != first_seq) {
             return Err(outdated(order.id));
         }
-        view.core.check_end()?;
+        view.collection.check_end()?;
         // The descriptor must reach its ledger before these blocks do. Otherwise the next opening would find the status `moved` of
         // a collection that has come back, and take the new files for those that it has to delete.
         shard.seal(shard.env.database_id)?;
@@ -290,7 +290,7 @@ impl MoveTarget<'_> {
         let Departure { descriptor, end, signed, answers, time_us } = departure;
         shard.write_blocks()?;
         let is_same = view.end_seq == end.size
-            && proof::root_at(&view.core.ledger.tiles(), end.size)? == end.root;
+            && proof::root_at(&view.collection.ledger.tiles(), end.size)? == end.root;
         if !is_same && !bug!("adopt_without_position") {
             let detail = format!(
                 "the copy of the log has {} leaves and differs from the original with {}; run `blockdb verify`",

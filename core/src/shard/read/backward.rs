@@ -21,14 +21,14 @@ pub struct Backward {
 impl Backward {
     /// Iterates over the leaves `from_seq..end_seq`.
     pub fn new(view: &View, from_seq: u64, end_seq: u64) -> Self {
-        let reader = view.core.ledger.reader();
+        let reader = view.collection.ledger.reader();
         Backward { view: view.clone(), reader, from_seq, end_seq, ready: Vec::new() }
     }
 
     fn fill(&mut self) -> Result<()> {
         let first = self.end_seq.saturating_sub(CHUNK_LEAVES).max(self.from_seq);
         for seq in first..self.end_seq {
-            self.ready.extend(self.view.core.look_with(&mut self.reader, seq)?);
+            self.ready.extend(self.view.collection.look_with(&mut self.reader, seq)?);
         }
         self.end_seq = first;
         Ok(())
@@ -68,9 +68,9 @@ impl View {
     /// Returns the time of the leaf at `seq`. If this leaf is a block header that is not written yet, returns the time
     /// of the leaf before it.
     pub fn time_at(&self, seq: u64) -> Result<i64> {
-        let mut reader = self.core.ledger.reader();
+        let mut reader = self.collection.ledger.reader();
         for seq in (0..=seq).rev() {
-            if let Some(leaf) = self.core.look_with(&mut reader, seq)? {
+            if let Some(leaf) = self.collection.look_with(&mut reader, seq)? {
                 return Ok(leaf.time_us);
             }
         }

@@ -71,9 +71,10 @@ impl View {
     }
 
     fn first_committed(&self, seqs: impl Iterator<Item = u64>) -> Result<Option<(u64, Timestamp)>> {
-        let mut reader = self.core.ledger.reader();
+        let mut reader = self.collection.ledger.reader();
         for seq in seqs {
-            if let Some(record) = self.core.look_with(&mut reader, seq)?.as_ref().and_then(document)
+            if let Some(record) =
+                self.collection.look_with(&mut reader, seq)?.as_ref().and_then(document)
                 && let Some(time) = committed(&record)?
             {
                 return Ok(Some((seq, time)));

@@ -12,11 +12,11 @@ use std::ops::Bound;
 
 use crate::error::Result;
 use crate::ledger::StoredLeaf;
-use crate::shard::core::Core;
+use crate::shard::open_collection::OpenCollection;
 use crate::shard::state::View;
 use crate::table::{Entry, Hit};
 
-impl Core {
+impl OpenCollection {
     /// Returns the rank of a record in the tables of the collection.
     #[inline]
     pub fn rank(&self, revision: u64, seq: u64) -> u64 {
@@ -80,18 +80,19 @@ impl View {
     /// Returns the entries of all revisions of `key`, the newest first. Their rank is the revision. In a collection with
     /// personal keys, erased revisions are missing.
     pub fn revisions(&self, key: &[u8]) -> Result<Vec<Entry>> {
-        let core = &self.core;
-        core.check_keys()?;
-        let tables = core.tables.load_full();
+        let collection = &self.collection;
+        collection.check_keys()?;
+        let tables = collection.tables.load_full();
         let entries = tables.scan(Bound::Included(key), Bound::Included(key), self.end_seq, false);
-        if !core.has_personal_keys {
+        if !collection.has_personal_keys {
             return entries.collect();
         }
-        let is_erased =
-            |entry: &Result<Entry>| entry.as_ref().is_ok_and(|entry| core.is_erased(entry.seq));
+        let is_erased = |entry: &Result<Entry>| {
+            entry.as_ref().is_ok_and(|entry| collection.is_erased(entry.seq))
+        };
         let mut found = entries.filter(|entry| !is_erased(entry)).collect::<Result<Vec<_>>>()?;
         let Some(newest) = found.first().map(|entry| entry.seq) else { return Ok(found) };
-        let newest = core.revision_at(newest)?;
+        let newest = collection.revision_at(newest)?;
         for (entry, revision) in found.iter_mut().zip((1..=newest).rev()) {
             entry.rank = revision;
         }
@@ -106,6 +107,6 @@ impl View {
     ) -> Result<Option<StoredLeaf>> {
         let found = self.revisions(key)?;
         let entry = found.iter().find(|entry| entry.rank == revision);
-        entry.map(|entry| self.core.read(entry.seq)).transpose()
+        entry.map(|entry| self.collection.read(entry.seq)).transpose()
     }
 }

@@ -18,7 +18,7 @@ use crate::host::supervision;
 use crate::ledger::{
     BorrowedBody, BorrowedLeaf, CachedRecord, LedgerIter, LedgerReader, StoredLeaf,
 };
-use crate::shard::core::Core;
+use crate::shard::open_collection::OpenCollection;
 use crate::shard::pending::{self, PendingPart};
 use crate::shard::state::View;
 use crate::table::{NewestOnly, TableSet};
@@ -94,23 +94,23 @@ impl View {
     /// Returns the newest revision of `key`, or the given one. An erased record has no document. A personal key does not
     /// exist any more when its newest revision is erased (`keys.rs`).
     pub fn get(&self, key: &[u8], revision: Option<u64>) -> Result<Option<StoredLeaf>> {
-        let tables = self.core.tables.load();
+        let tables = self.collection.tables.load();
         self.check_live()?;
         let Some(revision) = revision else {
-            return match self.core.has_personal_keys {
+            return match self.collection.has_personal_keys {
                 false => self.newest(&tables, key),
                 true => Ok(self.newest(&tables, key)?.filter(|leaf| !leaf.is_erased())),
             };
         };
-        if self.core.has_personal_keys {
+        if self.collection.has_personal_keys {
             return self.personal_revision(key, revision);
         }
         let hit = tables.exact(key, revision, self.end_seq)?;
         drop(tables);
         if hit.is_none() {
-            self.core.check_keys()?;
+            self.collection.check_keys()?;
         }
-        hit.map(|hit| self.core.read(hit.seq)).transpose()
+        hit.map(|hit| self.collection.read(hit.seq)).transpose()
     }
 
     /// Returns the newest revision of `key`. Records that were read before are usually cached by key.
@@ -118,13 +118,13 @@ impl View {
     fn newest(&self, tables: &TableSet, key: &[u8]) -> Result<Option<StoredLeaf>> {
         if self.descriptor.settings.revisions {
             // A newer revision may be among the unknown ones.
-            self.core.check_keys()?;
+            self.collection.check_keys()?;
         }
         let recent = tables.newest_in_memtables(key, self.end_seq);
-        if let Some(hit) = recent.filter(|hit| !self.core.pending.is_below_floor(hit.seq)) {
-            return self.core.read(hit.seq).map(Some);
+        if let Some(hit) = recent.filter(|hit| !self.collection.pending.is_below_floor(hit.seq)) {
+            return self.collection.read(hit.seq).map(Some);
         }
-        let ledger = &self.core.ledger;
+        let ledger = &self.collection.ledger;
         let place = ledger.record_place(key);
         let cached = ledger.cached_record(place, key);
         let is_newest = |cached: &CachedRecord| match recent {
@@ -143,12 +143,12 @@ impl View {
             Some(hit) => Some(hit),
             None => tables.newest_in_tables(key, self.end_seq)?,
         };
-        let Some(hit) = hit else { return self.core.check_keys().map(|()| None) };
+        let Some(hit) = hit else { return self.collection.check_keys().map(|()| None) };
         let is_cached = cached.is_some();
         let leaf = match cached {
             // Tables were flushed since the record was cached, but they have no newer revision of it.
             Some(cached) if cached.leaf.seq == hit.seq => cached.leaf,
-            _ => self.core.read(hit.seq)?,
+            _ => self.collection.read(hit.seq)?,
         };
         ledger.cache_record(place, &leaf, self.end_seq, is_cached);
         Ok(Some(leaf))
@@ -159,21 +159,21 @@ impl View {
         let mut leaves = Vec::new();
         for entry in self.revisions(key)?.iter().rev() {
             supervision::check()?;
-            leaves.push(self.core.read(entry.seq)?);
+            leaves.push(self.collection.read(entry.seq)?);
         }
         Ok(leaves)
     }
 
     /// Iterates over the newest revision of every key in `range`, in key order.
     pub fn scan(&self, range: &KeyRange) -> Records {
-        let tables = self.core.tables.load_full();
+        let tables = self.collection.tables.load_full();
         let (lower, upper) = (as_slice(&range.lower), as_slice(&range.upper));
         let entries =
             tables.scan(lower, upper, self.end_seq, range.reverse).newest_only(self.end_seq);
         Records {
             view: self.clone(),
             entries,
-            reader: self.core.ledger.reader(),
+            reader: self.collection.ledger.reader(),
             seqs: Vec::new().into_iter(),
             ready: VecDeque::new(),
             batch: 8,
@@ -185,13 +185,13 @@ impl View {
     /// leaves.
     pub fn leaves(&self, from_seq: u64) -> Leaves {
         // Get the pending records first. Records that leave memory after that are found in the ledger.
-        let pending = self.core.pending.from(from_seq);
-        let ledger = self.core.ledger.iter(from_seq, true);
+        let pending = self.collection.pending.from(from_seq);
+        let ledger = self.collection.ledger.iter(from_seq, true);
         Leaves {
             end_seq: self.end_seq,
             next_seq: from_seq,
             ledger: Some(ledger),
-            core: self.core.clone(),
+            collection: self.collection.clone(),
             pending,
             ready: VecDeque::new(),
         }
@@ -226,10 +226,10 @@ impl Records {
     /// Returns the positions of the next records. `has_ended` is set if there are no more keys.
     fn next_seqs(&mut self) -> Result<Vec<u64>> {
         supervision::check_now()?;
-        self.view.core.check_keys()?;
+        self.view.collection.check_keys()?;
         let mut seqs = self.entries.next_seqs(self.batch)?;
         self.has_ended = seqs.is_empty();
-        let erasures = self.view.core.erasures.load();
+        let erasures = self.view.collection.erasures.load();
         if !erasures.leaves.is_empty() {
             seqs.retain(|seq| !erasures.contains(*seq));
         }
@@ -253,7 +253,7 @@ impl Records {
         if seqs.is_sorted() || seqs.is_sorted_by(|a, b| a >= b) {
             self.seqs = seqs.into_iter();
         } else {
-            let leaves = self.view.core.read_batch(&mut self.reader, &seqs, |_| Ok(true))?;
+            let leaves = self.view.collection.read_batch(&mut self.reader, &seqs, |_| Ok(true))?;
             self.ready.extend(leaves);
         }
         Ok(())
@@ -278,7 +278,7 @@ impl Records {
     fn step(&mut self) -> Result<Option<StoredLeaf>> {
         while self.prepare()? {
             let leaf = match self.seqs.next() {
-                Some(seq) => self.view.core.read_with(&mut self.reader, seq)?,
+                Some(seq) => self.view.collection.read_with(&mut self.reader, seq)?,
                 None => self.ready.pop_front().expect("the batch was prepared"),
             };
             // The record may have been erased since its key was found.
@@ -305,7 +305,7 @@ impl Records {
             let made = match self.prepare() {
                 Ok(false) => return None,
                 Ok(true) => match self.seqs.next() {
-                    Some(seq) => self.view.core.convert_with(&mut self.reader, seq, make),
+                    Some(seq) => self.view.collection.convert_with(&mut self.reader, seq, make),
                     None => make(&self.ready.pop_front()?.borrowed()),
                 },
                 Err(error) => Err(error),
@@ -339,7 +339,7 @@ pub struct Leaves {
     end_seq: u64,
     next_seq: u64,
     ledger: Option<LedgerIter>,
-    core: Arc<Core>,
+    collection: Arc<OpenCollection>,
     pending: Vec<Arc<PendingPart>>,
     ready: VecDeque<StoredLeaf>,
 }
@@ -357,7 +357,7 @@ impl Leaves {
             self.ready.extend(pending::stored(&part).filter(|leaf| leaf.seq >= self.next_seq));
         }
         let leaf = self.ready.pop_front()?;
-        Some(Ok(if self.core.is_erased(leaf.seq) { leaf.erased() } else { leaf }))
+        Some(Ok(if self.collection.is_erased(leaf.seq) { leaf.erased() } else { leaf }))
     }
 }
 

@@ -12,16 +12,16 @@ impl View {
     /// Returns the sequence number of the first leaf at or after `time_us`, in microseconds since the epoch. Returns
     /// the end of the view if there is none. Reads about log2(leaves) leaves.
     pub fn seq_at(&self, time_us: i64) -> Result<u64> {
-        let mut reader = self.core.ledger.reader();
+        let mut reader = self.collection.ledger.reader();
         let around = self.seqs_around(time_us)?;
         let (mut low, mut high) = (around.start.min(self.end_seq), around.end.min(self.end_seq));
         while low < high {
             let middle = low + (high - low) / 2;
             // The header of a block that is not in the ledger yet cannot be read. Use the leaf before it instead. The
             // header is not older than that leaf, and two headers are never adjacent.
-            let leaf = match self.core.look_with(&mut reader, middle)? {
+            let leaf = match self.collection.look_with(&mut reader, middle)? {
                 Some(leaf) => leaf,
-                None => self.core.read_leaf(middle.saturating_sub(1))?,
+                None => self.collection.read_leaf(middle.saturating_sub(1))?,
             };
             if leaf.time_us < time_us { low = middle + 1 } else { high = middle }
         }
@@ -37,7 +37,7 @@ impl View {
     }
 
     fn seqs_around(&self, time_us: i64) -> Result<Range<u64>> {
-        match self.core.ledger.seqs_around(time_us) {
+        match self.collection.ledger.seqs_around(time_us) {
             // The search may not need the damaged segment.
             Err(error) if error.code() == Code::Corrupt => Ok(0..u64::MAX),
             around => around,
@@ -51,9 +51,9 @@ impl View {
             return Ok(end_seq);
         };
         let record_time = |seq: u64| -> Result<Option<i64>> {
-            let leaf = match self.core.pending.get(seq) {
+            let leaf = match self.collection.pending.get(seq) {
                 Some(leaf) => Some(leaf),
-                None => self.core.ledger.read_leaf(seq)?,
+                None => self.collection.ledger.read_leaf(seq)?,
             };
             Ok(leaf.filter(|leaf| leaf.kind == LeafKind::Record).map(|leaf| leaf.time_us))
         };
@@ -69,9 +69,9 @@ impl View {
     /// was written since the collection was created. Statements and their facts are not changes. Reads no documents of records.
     pub fn last_changed_us(&self) -> Result<Option<i64>> {
         for seq in (0..self.end_seq).rev() {
-            let leaf = match self.core.pending.get(seq) {
+            let leaf = match self.collection.pending.get(seq) {
                 Some(leaf) => Some(leaf),
-                None => self.core.ledger.read_leaf(seq)?,
+                None => self.collection.ledger.read_leaf(seq)?,
             };
             // The header of a block that is not in the ledger yet cannot be read.
             let Some(leaf) = leaf else { continue };
@@ -88,7 +88,7 @@ impl View {
     }
 
     fn is_statement(&self, seq: u64) -> Result<bool> {
-        let leaf = self.core.read(seq)?;
+        let leaf = self.collection.read(seq)?;
         let is_claimed = |body| {
             Statement::is_claimed(leaf.kind, &body) || LogFacts::is_claimed(leaf.kind, &body)
         };

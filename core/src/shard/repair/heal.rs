@@ -20,10 +20,10 @@ use crate::host::sync::atomic::Ordering;
 use crate::shard::Shard;
 use crate::shard::background::rendering::METADATA_NAME;
 use crate::shard::background::scope::{Scope, Turns};
-use crate::shard::core::Core;
 use crate::shard::derived::{DerivedFiles, KINDS, Tables, Tiles, contained};
 use crate::shard::environment::Environment;
 use crate::shard::index::Index;
+use crate::shard::open_collection::OpenCollection;
 use crate::shard::repair::rebuild::{Content, Written};
 use crate::shard::signing::note_path;
 use crate::shard::state::View;
@@ -47,25 +47,25 @@ impl Heals {
 
 impl Heals {
     /// Notes that the tables of a collection have to be rebuilt. Compactions of the collection wait for this.
-    pub(in crate::shard) fn note_tables(&self, env: &Environment, core: &Core) {
-        core.table_work.lock().are_damaged = true;
-        self.note(env, core, core.dir.join(Tables.folder()));
+    pub(in crate::shard) fn note_tables(&self, env: &Environment, collection: &OpenCollection) {
+        collection.table_work.lock().are_damaged = true;
+        self.note(env, collection, collection.dir.join(Tables.folder()));
     }
 
     /// Notes that the tiles of a collection have to be rebuilt.
-    pub(in crate::shard) fn note_tiles(&self, env: &Environment, core: &Core) {
-        self.note(env, core, core.dir.join(Tiles.folder()));
+    pub(in crate::shard) fn note_tiles(&self, env: &Environment, collection: &OpenCollection) {
+        self.note(env, collection, collection.dir.join(Tiles.folder()));
     }
 
-    fn note(&self, env: &Environment, core: &Core, file: PathBuf) {
+    fn note(&self, env: &Environment, collection: &OpenCollection, file: PathBuf) {
         // Damage of an optional folder is the fault of a step, and names no file to delete.
         let is_fault = |kind: &dyn DerivedFiles| {
-            kind.queue(env).is_some() && file == core.dir.join(kind.folder())
+            kind.queue(env).is_some() && file == collection.dir.join(kind.folder())
         };
         if let Some(place) =
-            KINDS.iter().position(|kind| kind.owns(core, &file) && !is_fault(*kind))
+            KINDS.iter().position(|kind| kind.owns(collection, &file) && !is_fault(*kind))
         {
-            self.waiting.lock().entry((core.id, place)).or_default().insert(file);
+            self.waiting.lock().entry((collection.id, place)).or_default().insert(file);
             env.work.notify();
         }
     }
@@ -87,7 +87,12 @@ impl Heals {
             let view =
                 state.collections.get(&id).filter(|view| !view.descriptor.status.is_emptied());
             let discard = |view: &View| {
-                contained(&shard.env, kind, &view.core, kind.discard(shard, view, &damaged, cancel))
+                contained(
+                    &shard.env,
+                    kind,
+                    &view.collection,
+                    kind.discard(shard, view, &damaged, cancel),
+                )
             };
             match view.map_or(Ok(true), discard) {
                 Ok(true) => {}
@@ -118,15 +123,15 @@ impl Heals {
                 continue;
             }
             let Some(view) = state.owner_of(&damage.file) else { continue };
-            let core = &view.core;
-            if KINDS.iter().any(|kind| kind.owns(core, &damage.file)) {
-                self.note(&shard.env, core, damage.file);
-            } else if damage.file == note_path(core) {
+            let collection = &view.collection;
+            if KINDS.iter().any(|kind| kind.owns(collection, &damage.file)) {
+                self.note(&shard.env, collection, damage.file);
+            } else if damage.file == note_path(collection) {
                 // The checkpoint is signed again.
-                core.note.store(None);
-                shard.sealer.note_unsigned(&shard.env, core.id);
+                collection.note.store(None);
+                shard.sealer.note_unsigned(&shard.env, collection.id);
             } else if damage.file.ends_with(METADATA_NAME) {
-                shard.rendering.note_stale(&shard.env, core.id);
+                shard.rendering.note_stale(&shard.env, collection.id);
             }
         }
     }
@@ -139,8 +144,8 @@ fn replace(tables: &mut Vec<TableMeta>, old: &[TableMeta], new: &[TableMeta]) {
 }
 
 /// The error for tiles that differ from the ledger, so that they are rebuilt.
-pub(in crate::shard) fn of_tiles(core: &Core, error: &Error) -> Error {
-    Error::corrupt(&core.dir.join(Tiles.folder()), 0, error.detail())
+pub(in crate::shard) fn of_tiles(collection: &OpenCollection, error: &Error) -> Error {
+    Error::corrupt(&collection.dir.join(Tiles.folder()), 0, error.detail())
 }
 
 /// Replaces all tables of a collection and its indexes. Returns false if another worker is changing them.
@@ -149,14 +154,14 @@ pub(in crate::shard) fn rebuild_in_use(
     view: &View,
     cancel: &Cancel,
 ) -> Result<bool> {
-    let core = &view.core;
-    let indexes = core.indexes.load_full();
+    let collection = &view.collection;
+    let indexes = collection.indexes.load_full();
     let turns: Vec<_> = indexes.iter().map_while(|index| index.building.try_lock()).collect();
     if turns.len() < indexes.len() {
         return Ok(false);
     }
     let old = {
-        let work = core.table_work.lock();
+        let work = collection.table_work.lock();
         if !work.busy.is_empty() {
             return Ok(false);
         }
@@ -164,30 +169,31 @@ pub(in crate::shard) fn rebuild_in_use(
     };
     let mut taken = Vec::new();
     let mut take_number = || {
-        let number = core.next_table(&shard.env);
+        let number = collection.next_table(&shard.env);
         taken.push(number);
         number
     };
     let content = Content { indexes: &indexes, end_seq: old.watermark_seq, old: &old, cancel };
     let written = shard.opening.write_all_tables(
         &shard.env,
-        core,
+        collection,
         &view.descriptor,
         &content,
         &mut take_number,
     );
-    let is_used = written.and_then(|written| use_tables(&shard.env, core, &indexes, &old, written));
+    let is_used =
+        written.and_then(|written| use_tables(&shard.env, collection, &indexes, &old, written));
     if !matches!(is_used, Ok(true)) {
-        remove_unnamed(&shard.env, core, &indexes, &taken);
+        remove_unnamed(&shard.env, collection, &indexes, &taken);
     }
     is_used?;
     drop(turns);
-    shard.env.pool.damages().repaired(|file| Tables.owns(core, file));
+    shard.env.pool.damages().repaired(|file| Tables.owns(collection, file));
     let state = shard.snapshot();
-    if let Some(view) = state.live(core.id) {
-        shard.tables.queue_builds(&shard.env, core, &view.descriptor);
+    if let Some(view) = state.live(collection.id) {
+        shard.tables.queue_builds(&shard.env, collection, &view.descriptor);
     }
-    shard.tables.queue_compaction(core.id);
+    shard.tables.queue_compaction(collection.id);
     Ok(true)
 }
 
@@ -195,19 +201,19 @@ pub(in crate::shard) fn rebuild_in_use(
 /// collection was purged meanwhile.
 fn use_tables(
     env: &Environment,
-    core: &Core,
+    collection: &OpenCollection,
     indexes: &[Arc<Index>],
     old: &Manifest,
     written: Written,
 ) -> Result<bool> {
-    let mut work = core.table_work.lock();
-    if core.purged.load(Ordering::Acquire) {
+    let mut work = collection.table_work.lock();
+    if collection.purged.load(Ordering::Acquire) {
         return Ok(false);
     }
     let mut manifest = work.manifest.clone();
     replace(&mut manifest.tables, &old.tables, &written.manifest.tables);
     let (kept, dropped): (Vec<_>, Vec<_>) =
-        indexes.iter().partition(|index| core.index(index.id).is_some());
+        indexes.iter().partition(|index| collection.index(index.id).is_some());
     for index in &kept {
         let new = written.manifest.index(index.id);
         let entry = manifest.index_entry(index.id);
@@ -215,12 +221,12 @@ fn use_tables(
         (entry.built_seq, entry.has_all_values) = (new.built_seq, new.has_all_values);
         entry.has_all_words = new.has_all_words;
     }
-    core.store_manifest(env, &manifest)?;
+    collection.store_manifest(env, &manifest)?;
     let open =
         |files: &Arc<TableFiles>, tables: &[TableMeta]| TableSet::open(files, &env.cache, tables);
-    let mut replaced = vec![(core.tables.load_full(), &old.tables)];
-    let new = open(&core.files, &manifest.tables)?;
-    core.replace_tables(&core.tables, |set| Ok(set.with_tables_of(&new)))?;
+    let mut replaced = vec![(collection.tables.load_full(), &old.tables)];
+    let new = open(&collection.files, &manifest.tables)?;
+    collection.replace_tables(&collection.tables, |set| Ok(set.with_tables_of(&new)))?;
     let old_indexes: Vec<_> = kept.iter().map(|index| old.index(index.id).tables).collect();
     for (index, old) in kept.iter().zip(&old_indexes) {
         replaced.push((index.tables.load_full(), old));
@@ -228,7 +234,7 @@ fn use_tables(
         let new = open(&index.files, &entry.tables)?;
         // The index must not seem complete with tables that are not.
         index.built_seq.fetch_min(entry.built_seq, Ordering::AcqRel);
-        core.replace_tables(&index.tables, |set| Ok(set.with_tables_of(&new)))?;
+        collection.replace_tables(&index.tables, |set| Ok(set.with_tables_of(&new)))?;
         index.built_seq.store(entry.built_seq, Ordering::Release);
         index.outdated.store(false, Ordering::Release);
     }
@@ -248,13 +254,18 @@ fn use_tables(
 
 /// Deletes the tables of a failed rebuild, unless the stored manifest names them. A retry uses new table numbers, so it
 /// would not replace them but fill a full disk.
-fn remove_unnamed(env: &Environment, core: &Core, indexes: &[Arc<Index>], numbers: &[u32]) {
-    let Ok(manifest) = Manifest::load(&env.pool, &core.dir, core.id.0) else { return };
+fn remove_unnamed(
+    env: &Environment,
+    collection: &OpenCollection,
+    indexes: &[Arc<Index>],
+    numbers: &[u32],
+) {
+    let Ok(manifest) = Manifest::load(&env.pool, &collection.dir, collection.id.0) else { return };
     let manifest = manifest.unwrap_or_default();
     if manifest.all_tables().any(|meta| numbers.contains(&meta.number)) {
         return;
     }
-    let files = std::iter::once(&core.files).chain(indexes.iter().map(|index| &index.files));
+    let files = std::iter::once(&collection.files).chain(indexes.iter().map(|index| &index.files));
     files.for_each(|files| numbers.iter().for_each(|number| files.remove(*number)));
 }
 

@@ -17,11 +17,11 @@ use crate::host::cancel::Cancel;
 use crate::ledger::{Slot, StoredLeaf};
 use crate::proof::{Erasures, LeafKind};
 use crate::shard::Shard;
-use crate::shard::core::Core;
 use crate::shard::derived::{DerivedFiles, KINDS, Tables};
 use crate::shard::environment::Environment;
 use crate::shard::index::{Index, enter_recovered};
 use crate::shard::load::{REBUILT_AT_ONCE, move_to};
+use crate::shard::open_collection::OpenCollection;
 use crate::shard::opening::Opening;
 pub use crate::shard::repair::unreadable::Lost;
 use crate::shard::repair::unreadable::Unreadable;
@@ -100,7 +100,7 @@ pub(in crate::shard) struct Written {
 /// Memtables that are being filled, and the sorters that write their entries as tables.
 struct Rebuild<'a> {
     env: &'a Environment,
-    core: &'a Core,
+    collection: &'a OpenCollection,
     /// Maps keys to sequence numbers.
     primary: Arc<MemTable>,
     /// Keys, ranks and sequence numbers for `primary`. They are moved there together.
@@ -118,7 +118,7 @@ struct Rebuild<'a> {
 
 impl Rebuild<'_> {
     fn add(&mut self, leaf: &StoredLeaf, key: &Bytes) -> Result<()> {
-        let rank = self.core.rank(leaf.revision.unwrap_or(1), leaf.seq);
+        let rank = self.collection.rank(leaf.revision.unwrap_or(1), leaf.seq);
         self.fresh.push((key.clone(), rank, leaf.seq));
         if self.fresh.len() == REBUILT_AT_ONCE {
             move_to(&self.primary, &mut self.fresh);
@@ -137,7 +137,7 @@ impl Rebuild<'_> {
         let both = kept.into_iter().chain([&mut self.erasures]);
         match (leaf.kind, leaf.prev_seq) {
             (LeafKind::Erasure, _) => {
-                let erasure = self.core.erasure_at(leaf.seq)?;
+                let erasure = self.collection.erasure_at(leaf.seq)?;
                 both.for_each(|all| all.add(leaf.seq, &erasure));
             }
             (LeafKind::Record, Some(prev_seq)) => both.for_each(|all| all.note_revision(prev_seq)),
@@ -189,19 +189,19 @@ impl Opening {
     pub(in crate::shard) fn rebuild(
         &self,
         shard: &Shard,
-        core: &Core,
+        collection: &OpenCollection,
         descriptor: &Descriptor,
     ) -> Result<()> {
         let mut optional = KINDS.iter().filter(|kind| kind.queue(&shard.env).is_some());
-        optional.try_for_each(|kind| kind.clear(shard, core))?;
+        optional.try_for_each(|kind| kind.clear(shard, collection))?;
         if shard.env.repair != Some(RepairScope::Restored) {
-            core.ledger.mend_stubs()?;
-            let mut rebuilt = core.ledger.rebuild_tiles();
+            collection.ledger.mend_stubs()?;
+            let mut rebuilt = collection.ledger.rebuild_tiles();
             while let Err(error) = &rebuilt
                 && error.code() == Code::Corrupt
-                && core.ledger.mend(error)?
+                && collection.ledger.mend(error)?
             {
-                rebuilt = core.ledger.rebuild_tiles();
+                rebuilt = collection.ledger.rebuild_tiles();
             }
             // The tree cannot be computed from a ledger with unreadable leaves. The old tiles contain their hashes.
             match rebuilt {
@@ -209,7 +209,7 @@ impl Opening {
                 rebuilt => rebuilt?,
             }
         }
-        self.rebuild_tables(shard, core, descriptor)
+        self.rebuild_tables(shard, collection, descriptor)
     }
 
     /// Rebuilds the tables of a collection and of its indexes while the database is opened. The caller removes the old
@@ -217,25 +217,25 @@ impl Opening {
     pub(in crate::shard) fn rebuild_tables(
         &self,
         shard: &Shard,
-        core: &Core,
+        collection: &OpenCollection,
         descriptor: &Descriptor,
     ) -> Result<()> {
-        let old = match Manifest::load(&shard.env.pool, &core.dir, core.id.0) {
+        let old = match Manifest::load(&shard.env.pool, &collection.dir, collection.id.0) {
             Err(error) if error.code() == Code::Corrupt => None,
             old => old?,
         };
         let old = old.unwrap_or_default();
-        shard.sealer.cover_at_opening(&shard.env, core)?;
-        let end_seq = core.ledger.position().end_seq;
+        shard.sealer.cover_at_opening(&shard.env, collection)?;
+        let end_seq = collection.ledger.position().end_seq;
         if descriptor.status.is_emptied() {
             let manifest = Manifest { watermark_seq: end_seq, ..Manifest::default() };
-            return core.store_manifest(&shard.env, &manifest);
+            return collection.store_manifest(&shard.env, &manifest);
         }
         let live = descriptor.indexes.iter().filter(|index| index.is_live());
         let indexes = live
-            .map(|wanted| Index::new(&shard.env, core, wanted).map(Arc::new))
+            .map(|wanted| Index::new(&shard.env, collection, wanted).map(Arc::new))
             .collect::<Result<Vec<_>>>()?;
-        let mut next_number = old.next_number.max(first_free_number(&shard.env, core)).max(1);
+        let mut next_number = old.next_number.max(first_free_number(&shard.env, collection)).max(1);
         let mut take_number = || {
             next_number += 1;
             next_number - 1
@@ -243,11 +243,11 @@ impl Opening {
         let cancel = Cancel::default();
         let content = Content { indexes: &indexes, end_seq, old: &old, cancel: &cancel };
         let written =
-            self.write_all_tables(&shard.env, core, descriptor, &content, &mut take_number)?;
+            self.write_all_tables(&shard.env, collection, descriptor, &content, &mut take_number)?;
         let manifest = Manifest { next_number, ..written.manifest };
-        core.store_manifest(&shard.env, &manifest)?;
+        collection.store_manifest(&shard.env, &manifest)?;
         self.note_repaired(written.repaired);
-        shard.env.pool.damages().repaired(|file| Tables.owns(core, file));
+        shard.env.pool.damages().repaired(|file| Tables.owns(collection, file));
         Ok(())
     }
 
@@ -256,14 +256,14 @@ impl Opening {
     pub(in crate::shard) fn write_all_tables(
         &self,
         env: &Environment,
-        core: &Core,
+        collection: &OpenCollection,
         descriptor: &Descriptor,
         content: &Content<'_>,
         take_number: TakeNumber<'_>,
     ) -> Result<Written> {
         let Content { indexes, end_seq, old, cancel } = *content;
         if let Some(index) = indexes.first() {
-            core.make_index_folder(env, index)?;
+            collection.make_index_folder(env, index)?;
         }
         let building = |index: &Index| {
             let found = descriptor.indexes.iter().find(|wanted| wanted.id == index.id);
@@ -272,11 +272,12 @@ impl Opening {
         let first_seqs: Vec<u64> =
             indexes.iter().map(|index| if building(index) { index.since_seq } else { 0 }).collect();
         let mut rebuild =
-            self.begin_rebuild(env, core, descriptor, indexes, &first_seqs, take_number);
+            self.begin_rebuild(env, collection, descriptor, indexes, &first_seqs, take_number);
         rebuild.kept = (Erasures::clone(&old.erasures), old.watermark_seq);
         let mut unreadable = Unreadable::default();
-        let records = self.read_all(env, core, &mut rebuild, end_seq, &mut unreadable, cancel)?;
-        match add_unreadable(env, core, &mut rebuild, old, &mut unreadable) {
+        let records =
+            self.read_all(env, collection, &mut rebuild, end_seq, &mut unreadable, cancel)?;
+        match add_unreadable(env, collection, &mut rebuild, old, &mut unreadable) {
             // A repair reports the lost records. Otherwise the collection must not seem to be complete.
             Err(error) if error.code() == Code::Corrupt && accepts_losses(env) => {}
             added => added?,
@@ -317,7 +318,7 @@ impl Opening {
     fn begin_rebuild<'a>(
         &self,
         env: &'a Environment,
-        core: &'a Core,
+        collection: &'a OpenCollection,
         descriptor: &Descriptor,
         indexes: &[Arc<Index>],
         first_seqs: &[u64],
@@ -333,11 +334,12 @@ impl Opening {
             let merge_bytes_max = env.tuning.memory_bytes / share;
             Sorter::new(files.clone(), env.cache.clone(), options.clone(), merge_bytes_max)
         };
-        let files = std::iter::once(&core.files).chain(indexes.iter().map(|index| &index.files));
+        let files =
+            std::iter::once(&collection.files).chain(indexes.iter().map(|index| &index.files));
         let filled = indexes.iter().zip(first_seqs);
         Rebuild {
             env,
-            core,
+            collection,
             primary: Arc::default(),
             fresh: Vec::with_capacity(REBUILT_AT_ONCE),
             indexes: filled.map(|(index, first)| (index.clone(), Arc::default(), *first)).collect(),
@@ -353,7 +355,7 @@ impl Opening {
     fn read_all(
         &self,
         env: &Environment,
-        core: &Core,
+        collection: &OpenCollection,
         rebuild: &mut Rebuild<'_>,
         end_seq: u64,
         unreadable: &mut Unreadable,
@@ -364,19 +366,19 @@ impl Opening {
         let mut records = 0;
         // A repair reads the documents of collections without indexes too, because it lists those that are damaged.
         let with_documents = !rebuild.indexes.is_empty() || accepts_losses(env);
-        let mut leaves = core.ledger.iter(0, with_documents);
+        let mut leaves = collection.ledger.iter(0, with_documents);
         let mut next_seq = 0;
         while let Some(leaf) = leaves.next() {
             let leaf = match leaf {
                 Err(error) if error.code() == Code::Corrupt => {
-                    if core.ledger.mend(&error)? {
-                        leaves = core.ledger.iter(next_seq, with_documents);
+                    if collection.ledger.mend(&error)? {
+                        leaves = collection.ledger.iter(next_seq, with_documents);
                         continue;
                     }
                     let skipped = leaves.skip_damage()?;
                     next_seq = skipped.end;
                     // If only the document is damaged, the key is known.
-                    let record = core.ledger.read_leaf(skipped.start).ok().flatten();
+                    let record = collection.ledger.read_leaf(skipped.start).ok().flatten();
                     if let Some(leaf) = &record
                         && let Some(key) =
                             leaf.key.as_ref().filter(|_| leaf.kind == LeafKind::Record)
@@ -413,11 +415,11 @@ impl Opening {
 /// records fit in memtables.
 pub(in crate::shard) fn has_lost_tables(
     env: &Environment,
-    core: &Core,
+    collection: &OpenCollection,
     descriptor: &Descriptor,
 ) -> bool {
     let indexes = descriptor.indexes.iter().filter(|index| index.is_live()).count() as u64;
-    let entries = core.ledger.position().records.saturating_mul(1 + indexes);
+    let entries = collection.ledger.position().records.saturating_mul(1 + indexes);
     !env.read_only
         && !descriptor.status.is_emptied()
         && entries.saturating_mul(ENTRY_BYTES_MIN) > env.tuning.memtable_bytes_max()
@@ -432,7 +434,7 @@ pub(in crate::shard) fn accepts_losses(env: &Environment) -> bool {
 /// all of them.
 fn add_unreadable(
     env: &Environment,
-    core: &Core,
+    collection: &OpenCollection,
     rebuild: &mut Rebuild<'_>,
     old: &Manifest,
     unreadable: &mut Unreadable,
@@ -463,7 +465,7 @@ fn add_unreadable(
             }
             Ok::<(), Error>(())
         };
-    copy(&core.files, &old.tables, &rebuild.primary, false)?;
+    copy(&collection.files, &old.tables, &rebuild.primary, false)?;
     for (index, memtable, _) in &rebuild.indexes {
         copy(&index.files, &old.index(index.id).tables, memtable, true)?;
     }
@@ -477,11 +479,11 @@ fn add_unreadable(
 }
 
 /// Returns a number that no table file in the collection's folder has, and no greater one either.
-fn first_free_number(env: &Environment, core: &Core) -> u32 {
+fn first_free_number(env: &Environment, collection: &OpenCollection) -> u32 {
     let vfs = &env.host.vfs;
-    let own = vfs.list(&core.dir).unwrap_or_default();
-    let own = own.iter().filter_map(|entry| core.files.number(&entry.name));
-    let of_indexes = vfs.list(&core.dir.join("indexes")).unwrap_or_default();
+    let own = vfs.list(&collection.dir).unwrap_or_default();
+    let own = own.iter().filter_map(|entry| collection.files.number(&entry.name));
+    let of_indexes = vfs.list(&collection.dir.join("indexes")).unwrap_or_default();
     let of_indexes =
         of_indexes.iter().filter_map(|entry| TableFiles::index_number(entry.name.as_ref()));
     own.chain(of_indexes).max().map_or(1, |last| last.saturating_add(1))

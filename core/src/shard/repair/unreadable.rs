@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::collection::Descriptor;
 use crate::error::Error;
 use crate::ledger::StoredLeaf;
-use crate::shard::core::Core;
+use crate::shard::open_collection::OpenCollection;
 use crate::shard::repair::rebuild::RepairedCollection;
 
 /// Lost leaves, and their keys, that a repair lists for each collection.
@@ -34,13 +34,13 @@ pub struct Lost {
 impl RepairedCollection {
     /// The result for a collection whose tables could not be rebuilt, because of this damage of its ledger.
     pub(in crate::shard) fn unreadable(
-        core: &Core,
+        collection: &OpenCollection,
         descriptor: &Descriptor,
         error: &Error,
     ) -> Self {
         let mut unreadable = Unreadable::default();
         let error = error.again().note("the ledger cannot be read, so nothing was rebuilt");
-        unreadable.note(0..core.ledger.position().end_seq, None, error);
+        unreadable.note(0..collection.ledger.position().end_seq, None, error);
         let (name, lost) = (descriptor.name.clone(), unreadable.into_lost());
         RepairedCollection { name, records: 0, indexes: 0, lost }
     }

@@ -39,26 +39,26 @@ pub fn renew_logs(
     let may_grow = |view: &&View| matches!(view.descriptor.status, Status::Live | Status::Leaving);
     let mut views: Vec<&View> = state.collections.values().filter(may_grow).collect();
     // The system collection comes first, because the descriptors of the others are records of it.
-    views.cold_sort_by_key(|view| (view.core.id != state.system, view.core.id));
-    let ids: Vec<CollectionId> = views.iter().map(|view| view.core.id).collect();
+    views.cold_sort_by_key(|view| (view.collection.id != state.system, view.collection.id));
+    let ids: Vec<CollectionId> = views.iter().map(|view| view.collection.id).collect();
     views.retain(|view| view.descriptor.incarnation() < incarnation);
-    views.iter().try_for_each(|view| view.core.check_end())?;
+    views.iter().try_for_each(|view| view.collection.check_end())?;
     let mut purged = Vec::new();
     for view in state.collections.values().filter(|view| view.descriptor.status == Status::Dropped)
     {
-        purged.extend(follow_archive(shard, view)?.is_purged.then_some(view.core.id));
+        purged.extend(follow_archive(shard, view)?.is_purged.then_some(view.collection.id));
     }
     for views in views.chunks(COLLECTIONS_OF_ENTRY_MAX) {
         let mut erased = BTreeMap::new();
         for &view in views {
             let followed = follow_archive(shard, view)?;
             if followed.is_purged {
-                purged.push(view.core.id);
+                purged.push(view.collection.id);
                 continue;
             }
             let mut lost = followed.missing_since;
             lost.add(&missed(view)?);
-            erased.extend((!lost.is_empty()).then_some((view.core.id, lost)));
+            erased.extend((!lost.is_empty()).then_some((view.collection.id, lost)));
         }
         record_incarnations(&act, views, incarnation, Cause::Recovery, &erased)?;
     }
@@ -85,9 +85,10 @@ pub fn renew_logs(
 
 /// What the lost replicas have removed from the archive. They may also have moved segments that are still local here.
 fn follow_archive(shard: &Shard, view: &View) -> Result<Followed> {
-    let mut followed = view.core.ledger.follow_archive(&|error| error.code() == Code::Corrupt)?;
-    if view.core.id != shard.env.database_id {
-        for to in destinations(&shard.env, view.core.id)? {
+    let mut followed =
+        view.collection.ledger.follow_archive(&|error| error.code() == Code::Corrupt)?;
+    if view.collection.id != shard.env.database_id {
+        for to in destinations(&shard.env, view.collection.id)? {
             if !shard.env.archive.is_mounted(&to.place, &to.folder)? {
                 let detail = format!(
                     "the archive {} is empty, so the erasures of the lost nodes cannot be repeated; mount it, and repeat the recovery. If \
@@ -96,7 +97,7 @@ fn follow_archive(shard: &Shard, view: &View) -> Result<Followed> {
                 );
                 return Err(Error::new(Code::PreconditionFailed, detail));
             }
-            view.core.ledger.follow_unused(&to, &mut followed)?;
+            view.collection.ledger.follow_unused(&to, &mut followed)?;
         }
     }
     Ok(followed)
@@ -118,10 +119,10 @@ fn end_blocks(shard: &Shard) -> Result<()> {
 fn forget_checkpoints(shard: &Shard, ids: &[CollectionId]) -> Result<()> {
     let vfs = &*shard.env.host.vfs;
     for id in ids {
-        let core = shard.core(*id)?;
-        remove_found(vfs, &note_path(&core))?;
-        remove_found(vfs, &cosigned::path(&core.dir))?;
-        vfs.sync_dir(&core.dir).during("sync folder", &core.dir)?;
+        let collection = shard.collection(*id)?;
+        remove_found(vfs, &note_path(&collection))?;
+        remove_found(vfs, &cosigned::path(&collection.dir))?;
+        vfs.sync_dir(&collection.dir).during("sync folder", &collection.dir)?;
     }
     let mut commit_state = shard.committer.lock_state();
     let mut state = ShardState::clone(&commit_state.state);

@@ -29,8 +29,8 @@ use crate::proof::{self, Checkpoint, Note};
 use crate::shard::Shard;
 use crate::shard::background::scope::Scope;
 use crate::shard::commit::committer::Work;
-use crate::shard::core::Core;
 use crate::shard::environment::{Durability, Environment};
+use crate::shard::open_collection::OpenCollection;
 use crate::shard::repair::heal;
 use crate::shard::signing::note_file::{load_note, store_note};
 use crate::shard::signing::signed::{SIGNED_OF_ENTRY_MAX, Signed};
@@ -101,12 +101,12 @@ impl Signing {
     pub fn note_all_unsigned(&self, shard: &Shard) {
         let has_crashed = !shard.env.is_untouched && !shard.env.has_unsynced_ledgers;
         for (id, view) in shard.current().collections.iter() {
-            let size = view.core.ledger.position().end_seq;
+            let size = view.collection.ledger.position().end_seq;
             let is_new = size > view.signed.map_or(0, |signed| signed.size);
             let may_be_lost = view.signed.is_some()
-                && (has_crashed || view.core.has_unsynced_note.load(Ordering::Acquire));
+                && (has_crashed || view.collection.has_unsynced_note.load(Ordering::Acquire));
             if may_be_lost {
-                shard.sealer.note_unsynced_note(&view.core);
+                shard.sealer.note_unsynced_note(&view.collection);
             }
             let is_live = view.descriptor.status == Status::Live;
             if has_crashed && is_live && view.end_seq > view.signed.map_or(0, |signed| signed.size)
@@ -121,7 +121,7 @@ impl Signing {
 
     fn is_note_lost(&self, env: &Environment, view: &View) -> bool {
         let Some(signed) = view.signed else { return false };
-        let stored = load_note(&*env.host.vfs, &view.core);
+        let stored = load_note(&*env.host.vfs, &view.collection);
         !stored.is_ok_and(|note| note.is_some_and(|note| note.signed == signed))
     }
 
@@ -160,7 +160,7 @@ impl Signing {
             waiting_in(shard, scope).into_keys().collect()
         };
         let state = shard.snapshot();
-        let end = |view: &View| view.core.check_end();
+        let end = |view: &View| view.collection.check_end();
         let ids = self.without_damaged(shard, &state, waiting, &end)?;
         let at_once = if deadline_us == u64::MAX { usize::MAX } else { SIGNED_AT_CLOSE };
         for ids in ids.chunks(at_once) {
@@ -223,15 +223,21 @@ impl Signing {
         let ids: Vec<CollectionId> = shard.sealer.unsigned.lock().keys().copied().collect();
         for id in ids {
             let Some(view) = state.collections.get(&id) else { continue };
-            let end_seq = view.core.ledger.position().end_seq;
+            let end_seq = view.collection.ledger.position().end_seq;
             let is_signed = view.signed.is_some_and(|signed| signed.size == end_seq);
             let is_late = shard.env.host.clock.monotonic_us() > deadline_us;
             if !is_signed || is_late {
                 continue;
             }
-            if view.core.note.load().as_ref().is_some_and(|note| Some(note.signed) != view.signed) {
+            if view
+                .collection
+                .note
+                .load()
+                .as_ref()
+                .is_some_and(|note| Some(note.signed) != view.signed)
+            {
                 // The note is an earlier one, for example from the time when this node led.
-                view.core.note.store(None);
+                view.collection.note.store(None);
             }
             if self.note_of(shard, view)?.is_some() {
                 shard.sealer.unsigned.lock().remove(&id);
@@ -246,25 +252,25 @@ impl Signing {
     /// Returns size and root of the next checkpoint to sign. If the tiles may be damaged, rebuilds them and tries again.
     /// Large tiles are rebuilt in the background; until then this fails with `corrupt`.
     fn next_signed(&self, shard: &Shard, view: &View) -> Result<Option<Signed>> {
-        let core = &view.core;
+        let collection = &view.collection;
         let check = || {
-            let next = signable(core)?;
+            let next = signable(collection)?;
             next.map_or(Ok(()), |next| check_continues(view, &next)).map(|()| next)
         };
         let error = match check() {
             Err(error)
-                if is_doubtful(&error) && !core.are_tiles_rebuilt.load(Ordering::Acquire) =>
+                if is_doubtful(&error) && !collection.are_tiles_rebuilt.load(Ordering::Acquire) =>
             {
                 error
             }
             checked => return checked,
         };
-        let of_tiles = heal::of_tiles(core, &error);
-        if core.ledger.position().end_seq > REBUILT_AT_ONCE_MAX {
-            shard.heals.note_tiles(&shard.env, core);
+        let of_tiles = heal::of_tiles(collection, &error);
+        if collection.ledger.position().end_seq > REBUILT_AT_ONCE_MAX {
+            shard.heals.note_tiles(&shard.env, collection);
             return Err(of_tiles);
         }
-        if !core.ledger.mend(&of_tiles)? {
+        if !collection.ledger.mend(&of_tiles)? {
             return Err(error);
         }
         let next = check()?;
@@ -300,7 +306,8 @@ impl Signing {
         }
         // A new leader may not have written all blocks that the former one has signed.
         let is_behind = |view: &View| {
-            view.signed.is_some_and(|signed| signed.size > view.core.ledger.position().end_seq)
+            view.signed
+                .is_some_and(|signed| signed.size > view.collection.ledger.position().end_seq)
         };
         if shard.is_replica()
             && ids.iter().any(|id| shard.current().collections.get(id).is_some_and(is_behind))
@@ -324,12 +331,12 @@ impl Signing {
             let next = self.next_signed(shard, view).inspect_err(later)?;
             if let Some(next) = next {
                 let is_new = view.signed != Some(next);
-                if !is_new && view.core.note.load().is_none() {
+                if !is_new && view.collection.note.load().is_none() {
                     let stored =
                         self.sound_note(&shard.env, view)?.filter(|note| note.signed == next);
-                    view.core.note.store(stored.map(Arc::new));
+                    view.collection.note.store(stored.map(Arc::new));
                 }
-                let noted = view.core.note.load();
+                let noted = view.collection.note.load();
                 if is_new || noted.as_ref().is_none_or(|note| note.signed != next) {
                     due.push((view.clone(), next, is_new));
                 }
@@ -338,9 +345,9 @@ impl Signing {
         let entries: Vec<_> = due
             .iter()
             .filter(|(.., is_new)| *is_new)
-            .map(|(view, next, _)| (view.core.id, *next))
+            .map(|(view, next, _)| (view.collection.id, *next))
             .collect();
-        let all = || due.iter().map(|(view, ..)| view.core.id);
+        let all = || due.iter().map(|(view, ..)| view.collection.id);
         let again = |_: &Error| all().for_each(|id| shard.sealer.note_unsigned(&shard.env, id));
         for entries in entries.chunks(SIGNED_OF_ENTRY_MAX) {
             shard.commit(Work::Sign(entries.to_vec())).inspect_err(again)?;
@@ -368,29 +375,30 @@ impl Signing {
         let origin = signer.origin(&view.descriptor.log_name());
         let note = signer.sign(&Checkpoint::new(&origin, next.size, next.root)?)?;
         let note = SignedNote { signed: next, text: note.to_string() };
-        let replaces = store_note(&*shard.env.host.vfs, &view.core, &note, syncs)?;
+        let replaces = store_note(&*shard.env.host.vfs, &view.collection, &note, syncs)?;
         // If a power loss undoes the replacement of a durable note, the previous one is still valid. So a short command
         // saves this sync. But `verify` reports a closed database whose unsigned leaves span more than the interval.
-        let span_us = view.core.ledger.position().last_time_us.saturating_sub(shard.env.opened_us);
+        let span_us =
+            view.collection.ledger.position().last_time_us.saturating_sub(shard.env.opened_us);
         let is_short = shard.env.is_untouched && span_us <= SIGN_INTERVAL_US as i64;
         if !(syncs && replaces && is_short) {
-            shard.sealer.note_unsynced_note(&view.core);
+            shard.sealer.note_unsynced_note(&view.collection);
         }
-        let path = note_path(&view.core);
+        let path = note_path(&view.collection);
         shard.env.pool.damages().repaired(|file| file == path);
-        view.core.note.store(Some(Arc::new(note)));
-        view.core.are_tiles_rebuilt.store(false, Ordering::Release);
+        view.collection.note.store(Some(Arc::new(note)));
+        view.collection.are_tiles_rebuilt.store(false, Ordering::Release);
         Ok(())
     }
 
     /// Reads the stored note. A writer ignores a damaged one, because it can sign the checkpoint again.
     fn sound_note(&self, env: &Environment, view: &View) -> Result<Option<SignedNote>> {
-        let stored = stored_note(env, &view.core);
+        let stored = stored_note(env, &view.collection);
         let signer = self.signer().filter(|_| !env.read_only);
         let (Some(signer), Some(_)) = (signer, view.signed) else { return stored };
         let error = match stored {
             Ok(Some(note)) if !signer.is_signed(&note.text) => {
-                Error::corrupt(&note_path(&view.core), 0, "the signature is invalid")
+                Error::corrupt(&note_path(&view.collection), 0, "the signature is invalid")
             }
             Err(error) if error.code() == Code::Corrupt => error,
             stored => return stored,
@@ -402,7 +410,7 @@ impl Signing {
     /// Returns the newest signed checkpoint of a collection, if there is one. If a crash has removed the note, and this
     /// node has the key, the checkpoint is signed again.
     pub fn note_of(&self, shard: &Shard, view: &View) -> Result<Option<Arc<SignedNote>>> {
-        if let Some(note) = view.core.note.load_full() {
+        if let Some(note) = view.collection.note.load_full() {
             return Ok(Some(note));
         }
         let stored = self.sound_note(&shard.env, view)?;
@@ -410,27 +418,27 @@ impl Signing {
             (Some(note), Some(signed)) if note.signed == signed => (note, true),
             // In a read-only database, the note may be newer than the restart point. Return it if the ledger contains
             // its tree.
-            (Some(note), _) if shard.env.read_only && is_held(&view.core, &note.signed)? => {
+            (Some(note), _) if shard.env.read_only && is_held(&view.collection, &note.signed)? => {
                 (note, false)
             }
             (_, Some(signed)) if !shard.env.read_only && !shard.leads() => {
                 // A replica signs the agreed checkpoint as soon as its ledger contains the tree. So all replicas write
                 // the same note.
                 let Some(signer) = self.signer() else { return Ok(None) };
-                if is_held(&view.core, &signed)? {
+                if is_held(&view.collection, &signed)? {
                     self.write_note(shard, &*signer, view, signed, true)?;
                 }
-                return Ok(view.core.note.load_full());
+                return Ok(view.collection.note.load_full());
             }
             (_, Some(_)) if !shard.env.read_only && self.signer().is_some() => {
-                self.sign(shard, &[view.core.id])?;
-                return Ok(view.core.note.load_full());
+                self.sign(shard, &[view.collection.id])?;
+                return Ok(view.collection.note.load_full());
             }
             _ => return Ok(None),
         };
         let note = Arc::new(note);
         if is_current {
-            view.core.note.store(Some(note.clone()));
+            view.collection.note.store(Some(note.clone()));
         }
         Ok(Some(note))
     }
@@ -446,14 +454,14 @@ fn waiting_in(shard: &Shard, scope: Scope) -> BTreeMap<CollectionId, u64> {
 /// Whether the next signature needs the archive, because the last signed tree ends in an archived segment.
 fn needs_archive(view: &View) -> bool {
     let is_archived =
-        |size| view.core.ledger.archived_end().is_ok_and(|end| (1..end).contains(&size));
+        |size| view.collection.ledger.archived_end().is_ok_and(|end| (1..end).contains(&size));
     view.signed.is_some_and(|signed| is_archived(signed.size))
 }
 
 /// Brings the archived leaves that the next signature needs into the cache. Call this before taking a lock that others need.
 pub(crate) fn fetch_signed_leaves(view: &View) -> Result<()> {
     let Some(last) = view.signed.filter(|_| needs_archive(view)) else { return Ok(()) };
-    let tiles = view.core.ledger.tiles();
+    let tiles = view.collection.ledger.tiles();
     match proof::consistency_path(&tiles, last.size, tiles.size()) {
         // The check before the signature meets this damage again, and may be able to correct it.
         Err(error) if is_doubtful(&error) => Ok(()),
@@ -467,19 +475,19 @@ fn is_doubtful(error: &Error) -> bool {
 }
 
 /// Whether the ledger contains the tree of a checkpoint.
-fn is_held(core: &Core, signed: &Signed) -> Result<bool> {
-    let tiles = core.ledger.tiles();
+fn is_held(collection: &OpenCollection, signed: &Signed) -> Result<bool> {
+    let tiles = collection.ledger.tiles();
     Ok(signed.size <= tiles.size() && proof::root_at(&tiles, signed.size)? == signed.root)
 }
 
 /// Returns size and root at the end of the ledger. Fails with `corrupt` if the tiles do not match the block header.
-fn signable(core: &Core) -> Result<Option<Signed>> {
-    let tiles = core.ledger.tiles();
+fn signable(collection: &OpenCollection) -> Result<Option<Signed>> {
+    let tiles = collection.ledger.tiles();
     let Some(last) = tiles.size().checked_sub(1) else { return Ok(None) };
-    let Some((header, hash)) = core.ledger.header_of_seq(last)? else {
+    let Some((header, hash)) = collection.ledger.header_of_seq(last)? else {
         return Err(Error::new(
             Code::Corrupt,
-            format!("collection {}: leaf {last} is in no block", core.id),
+            format!("collection {}: leaf {last} is in no block", collection.id),
         ));
     };
     let mut frontier = tiles.frontier(last)?;
@@ -489,7 +497,7 @@ fn signable(core: &Core) -> Result<Option<Signed>> {
             format!(
                 "collection {}: the tiles do not match the header of block {} ({last} leaves); run \
                  `blockdb verify`",
-                core.id, header.id
+                collection.id, header.id
             ),
         ));
     }
@@ -502,7 +510,7 @@ fn signable(core: &Core) -> Result<Option<Signed>> {
 fn check_continues(view: &View, next: &Signed) -> Result<()> {
     let Some(last) = view.signed.filter(|last| last.size > 0) else { return Ok(()) };
     let continues = last.size <= next.size && {
-        let path = proof::consistency_path(&view.core.ledger.tiles(), last.size, next.size)?;
+        let path = proof::consistency_path(&view.collection.ledger.tiles(), last.size, next.size)?;
         proof::verify_consistency(last.size, &last.root, next.size, &next.root, &path).is_ok()
     };
     match continues {
@@ -512,7 +520,7 @@ fn check_continues(view: &View, next: &Signed) -> Result<()> {
             format!(
                 "collection {}: the signed checkpoint of {} leaves does not match the log of {} \
                  leaves, so nothing is signed; run `blockdb verify`",
-                view.core.id, last.size, next.size
+                view.collection.id, last.size, next.size
             ),
         )),
     }

@@ -96,7 +96,7 @@ pub(in crate::shard) fn apply_signed(
             .ok_or_else(|| crate::shard::commit::apply::unknown(*id))?;
         if view.signed.is_none_or(|last| next.size > last.size) {
             view.signed = Some(*next);
-            view.core.has_unsynced_note.fetch_or(is_replay, Ordering::AcqRel);
+            view.collection.has_unsynced_note.fetch_or(is_replay, Ordering::AcqRel);
         }
     }
     Ok(())

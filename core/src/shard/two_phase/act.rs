@@ -422,7 +422,7 @@ impl Participant<'_> {
                     if let Some(view) = state.collections.get(&id) {
                         self.shard.tables.queue_builds(
                             &self.shard.env,
-                            &view.core,
+                            &view.collection,
                             &view.descriptor,
                         );
                     }

@@ -91,7 +91,7 @@ impl Readers<'_> {
         }
         let settled = self.settled(self.patience_end_us(), |state| {
             let view = state.by_name(name)?;
-            Ok(match state.two_phase.in_the_way(view.core.id, reach) {
+            Ok(match state.two_phase.in_the_way(view.collection.id, reach) {
                 Some(txn) => Err(txn),
                 None => Ok(view.clone()),
             })

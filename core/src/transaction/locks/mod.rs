@@ -44,7 +44,7 @@
 //!
 //! Rules for callers. The wait-for graph contains only locks and predicates, so the lock manager
 //! cannot check these rules:
-//! - Never wait here while holding a gate (`shard::core::Core::gate`). The order is: locks on keys,
+//! - Never wait here while holding a gate (`shard::open_collection::OpenCollection::gate`). The order is: locks on keys,
 //!   then gates in ascending order of collection ids, then the check of predicates. A blocked owner
 //!   releases all gates before it waits, and acquires them again afterwards.
 //! - Register a predicate while holding the gate exclusively, and take the snapshot to read from

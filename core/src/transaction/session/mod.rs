@@ -7,7 +7,7 @@
 //!   insert, put   exclusive locks, staged here ───┘   others ─► log ─► apply ─► release locks
 //! ```
 //!
-//! A gate is the lock of a collection (`Core::gate`). A rejected call leaves the transaction open.
+//! A gate is the lock of a collection (`OpenCollection::gate`). A rejected call leaves the transaction open.
 //! A deadlock, a timeout or a conflict rolls it back.
 //!
 //! Serializability comes from strict two-phase locking:
@@ -338,7 +338,7 @@ impl Session {
 
     /// Notes that the transaction reads a collection under locks.
     fn note_read(&self, inner: &mut Inner, view: &View) {
-        let is_known = |known: &View| Arc::ptr_eq(&known.core, &view.core);
+        let is_known = |known: &View| Arc::ptr_eq(&known.collection, &view.collection);
         if self.shard.is_replica() && !inner.movable.iter().any(is_known) {
             inner.movable.push(view.clone());
         }
@@ -348,8 +348,8 @@ impl Session {
     /// locks of the transaction.
     pub(super) fn check_places(&self, inner: &Inner, state: &ShardState) -> Result<()> {
         let has_left = |view: &&View| {
-            let now = state.collections.get(&view.core.id);
-            view.core.has_moved() || now.is_none_or(|now| !now.descriptor.status.is_own())
+            let now = state.collections.get(&view.collection.id);
+            view.collection.has_moved() || now.is_none_or(|now| !now.descriptor.status.is_own())
         };
         let Some(view) = inner.movable.iter().find(has_left) else { return Ok(()) };
         let name = &view.descriptor.name;
@@ -392,7 +392,7 @@ impl Session {
 
     fn lock(&self, inner: &mut Inner, view: &View, key: &[u8], mode: Mode) -> Result<()> {
         self.note_read(inner, view);
-        let lock = lock_of(view.core.id, key);
+        let lock = lock_of(view.collection.id, key);
         self.lock_all(inner, vec![lock], mode).map_err(|error| {
             let key = String::from_utf8_lossy(key);
             error
@@ -413,7 +413,7 @@ impl Session {
 
 /// Returns the collection of `view` as of `state`.
 fn view_in(state: &ShardState, view: &View) -> Result<View> {
-    state.view_of(&view.core, &view.descriptor.name).cloned()
+    state.view_of(&view.collection, &view.descriptor.name).cloned()
 }
 
 impl Expire for Session {

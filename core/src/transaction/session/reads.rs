@@ -36,7 +36,7 @@ impl Session {
             return Err(Error::new(Code::ReadOnly, detail));
         }
         self.run(|inner| {
-            if let Some(part) = inner.parts.get(view.core.id)
+            if let Some(part) = inner.parts.get(view.collection.id)
                 && let Some((_, staged)) = part.newest(key)
             {
                 return Ok(Some(self.own_leaf(part, staged)));
@@ -107,9 +107,9 @@ impl Session {
             return self.now(view);
         }
         self.note_read(inner, view);
-        let (core, reading) = (&view.core, Arc::new(reading()));
+        let (collection, reading) = (&view.collection, Arc::new(reading()));
         let known = |(id, known): &(CollectionId, Arc<Scanned>)| {
-            *id == core.id && (known.is_everything() || *known == reading)
+            *id == collection.id && (known.is_everything() || *known == reading)
         };
         if inner.readings.iter().any(known) {
             return self.now(view);
@@ -124,18 +124,19 @@ impl Session {
             error.note(format!("while reading collection {:?}", view.descriptor.name))
         };
         loop {
-            let gate = core.gate.write();
-            match inner.owner.add_predicate(core.id, reading.clone()) {
+            let gate = collection.gate.write();
+            match inner.owner.add_predicate(collection.id, reading.clone()) {
                 Ok(()) => {
                     let mut state = self.shard.snapshot();
                     drop(gate);
                     if !bug!("scan_past_prepared") {
                         let readers = self.shard.readers();
-                        let settled = readers.after_prepared(state, core.id, range, deadline.us());
+                        let settled =
+                            readers.after_prepared(state, collection.id, range, deadline.us());
                         state = settled.map_err(note)?;
                     }
                     // Only now, because the next call does not wait again for a known range.
-                    inner.readings.push((core.id, reading));
+                    inner.readings.push((collection.id, reading));
                     return view_in(&state, view);
                 }
                 Err(blocked) => {
@@ -159,7 +160,7 @@ impl Session {
         view: &View,
         wanted: impl Fn(&Staged) -> bool,
     ) -> (Vec<StoredLeaf>, HashSet<Vec<u8>>) {
-        let Some(part) = inner.parts.get(view.core.id) else { return Default::default() };
+        let Some(part) = inner.parts.get(view.collection.id) else { return Default::default() };
         let own = part.all_newest().filter(|staged| wanted(staged));
         let own = own.map(|staged| self.own_leaf(part, staged)).collect();
         let key = |staged: &Staged| staged.item.key.as_bytes().to_vec();

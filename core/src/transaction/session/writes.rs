@@ -30,38 +30,38 @@ impl Session {
 
     /// Checks a write and keeps it until the commit.
     fn stage(&self, inner: &mut Inner, view: &View, mut item: Item, expect: Expect) -> Result<()> {
-        let core = &view.core;
+        let collection = &view.collection;
         let records = inner.records + 1;
         check_limit("the number of records in a transaction", records, BATCH_RECORDS_MAX as u64)?;
         expect.check_settings(view)?;
         self.shard.env.check_healthy()?;
         let name = &view.descriptor.name;
-        let part = inner.parts.enter(core, name);
+        let part = inner.parts.enter(collection, name);
         let salt: [u8; 16] = self.shard.env.host.random.array();
-        let prepared = prepare(core, &part.model, &mut item, self.actor.as_deref(), salt)?;
+        let prepared = prepare(collection, &part.model, &mut item, self.actor.as_deref(), salt)?;
         let bytes =
             inner.bytes + item.key.len() + item.document.as_bytes().len() + RECORD_HEAD_BYTES;
         check_limit("the size of a transaction in bytes", bytes, BATCH_BYTES_MAX)?;
         // Lock the key, then find its newest revision: an own write or the committed record.
         self.lock(inner, view, item.key.as_bytes(), Mode::Exclusive)?;
         let state = self.now(view)?;
-        let part = inner.parts.entered(core.id);
+        let part = inner.parts.entered(collection.id);
         let own = part.newest(&item.key).map(|(at, staged)| (at, staged.revision));
         let newest = match own {
             Some(_) => None,
-            None => core.newest(item.key.as_bytes(), state.end_seq)?,
+            None => collection.newest(item.key.as_bytes(), state.end_seq)?,
         };
         let found = own.map_or(newest.as_ref().map_or(0, |hit| hit.rank), |(_, revision)| revision);
         if expect == Expect::New && own.is_some() {
             return Err(part.written_before(&item));
         }
-        expect.check(core, &item, found, newest.as_ref())?;
+        expect.check(collection, &item, found, newest.as_ref())?;
         self.take_values(inner, view, &item, &prepared)?;
         // A cancelled write must not follow a later call. Its refusal leaves the transaction open.
         check_wanted().map_err(|error| Error::new(Code::PreconditionFailed, error.detail()))?;
         let (prev_own, prev_seq) = (own.map(|(at, _)| at), newest.map(|hit| hit.seq));
         let number = inner.records;
-        let part = inner.parts.entered_mut(core.id);
+        let part = inner.parts.entered_mut(collection.id);
         part.push(Staged { item, prepared, revision: found + 1, prev_seq, prev_own, number });
         (inner.records, inner.bytes) = (records, bytes);
         Ok(())
@@ -76,13 +76,13 @@ impl Session {
         item: &Item,
         prepared: &Prepared,
     ) -> Result<()> {
-        let core = &view.core;
-        let part = inner.parts.entered(core.id);
+        let collection = &view.collection;
+        let part = inner.parts.entered(collection.id);
         let indexes = part.model.indexes.clone();
         for index in indexes.iter().filter(|index| index.unique) {
             let own = prepared.keys.iter().filter(|(id, _)| *id == index.id);
             for value in own.flat_map(|(_, keys)| &keys.keys) {
-                let lock = crate::shard::index::lock_of(core.id, index.id, value);
+                let lock = crate::shard::index::lock_of(collection.id, index.id, value);
                 self.lock_all(inner, vec![lock], Mode::Exclusive).map_err(|error| {
                     let (index, name) = (&index.name, &view.descriptor.name);
                     error.note(format!(
@@ -103,20 +103,20 @@ impl Session {
         value: &[u8],
         item: &Item,
     ) -> Result<()> {
-        let core = &view.core;
+        let collection = &view.collection;
         let refused = |other: &str| Err(duplicates::not_unique(index, item, other));
         let mut locked: Option<String> = None;
         loop {
-            let part = inner.parts.entered(core.id);
+            let part = inner.parts.entered(collection.id);
             if let Some(other) = part.holder(index.id, value).filter(|other| *other != item.key) {
                 return refused(other);
             }
             let now = self.now(view)?;
             let (own, revisions) = (item.key.as_bytes(), now.descriptor.settings.revisions);
-            let Some(seq) = index.conflict(core, value, own, revisions, now.end_seq)? else {
+            let Some(seq) = index.conflict(collection, value, own, revisions, now.end_seq)? else {
                 return Ok(());
             };
-            let other = core.key_at(seq)?;
+            let other = collection.key_at(seq)?;
             if part.holds(&other) {
                 // This transaction replaces that record, which frees the value. No other
                 // transaction can take it, because its lock is held here.

@@ -134,8 +134,8 @@ pub fn of(database: &Database, name: &str, jobs: Jobs, verified: &Verifications)
     let view = database.shard.snapshot().by_name(name)?.clone();
     let env = &database.shard.env;
     let mut damages = env.pool.damages().list().into_iter();
-    let damage = damages.find(|it| !it.is_repaired && it.file.starts_with(&view.core.dir));
-    let closed = view.core.ledger.position().end_seq;
+    let damage = damages.find(|it| !it.is_repaired && it.file.starts_with(&view.collection.dir));
+    let closed = view.collection.ledger.position().end_seq;
     let known = Known {
         name: name.to_owned(),
         size: view.end_seq,
@@ -147,7 +147,7 @@ pub fn of(database: &Database, name: &str, jobs: Jobs, verified: &Verifications)
         is_node: database.shard.is_replica(),
         signed: signed.map(|note| closed_at(&view, note.signed.size)).transpose()?.flatten(),
         witnessed: cosigned.map(|it| witnessed(&it.text, it.signed.size)).transpose()?.flatten(),
-        verification: verified.of(view.core.id),
+        verification: verified.of(view.collection.id),
         damage: damage.map(|damage| damage.what),
         jobs,
     };
@@ -177,7 +177,7 @@ fn assess(facts: &[Fact; 5]) -> Assessment {
 
 /// When the block that ends at `size` was closed.
 fn closed_at(view: &View, size: u64) -> Result<Option<Mark>> {
-    let header = view.core.ledger.header_of_seq(size.saturating_sub(1))?;
+    let header = view.collection.ledger.header_of_seq(size.saturating_sub(1))?;
     Ok(header.map(|(header, _)| Mark { at_us: header.timestamp, size }))
 }
 

@@ -51,7 +51,7 @@ impl Verifications {
             let fault = faults.find(|fault| fault.collection.as_ref() == Some(&verified.name));
             let fault = fault.map(|fault| fault.what.clone());
             let mark = Mark { at_us, size: verified.leaves };
-            self.lock().insert(view.core.id, Verification { mark, fault });
+            self.lock().insert(view.collection.id, Verification { mark, fault });
         }
     }
 }

@@ -77,12 +77,12 @@ impl Figures {
 
 /// Adds the statistics of a collection that are known without reading files.
 fn add(mut sum: CollectionStats, view: &View) -> CollectionStats {
-    let (accepted, rejected) = view.core.operations.validation();
+    let (accepted, rejected) = view.collection.operations.validation();
     sum.keys += view.keys;
     sum.records += view.records;
     sum.document_bytes += view.body_bytes;
-    sum.ledger_bytes += view.core.ledger.bytes_on_disk();
-    for table in view.core.tables.load().tables() {
+    sum.ledger_bytes += view.collection.ledger.bytes_on_disk();
+    for table in view.collection.tables.load().tables() {
         sum.tables += 1;
         sum.table_bytes += table.meta().file_bytes;
     }
@@ -91,7 +91,7 @@ fn add(mut sum: CollectionStats, view: &View) -> CollectionStats {
     for operation in Counted::ALL {
         let (all, own) = (
             sum.operations.entry(operation.as_str().to_owned()).or_default(),
-            view.core.operations.of(operation),
+            view.collection.operations.of(operation),
         );
         all.count += own.count;
         all.total_us += own.total_us;

@@ -207,7 +207,7 @@ fn oldest_check(database: &Database) -> Option<OldestCheck> {
     let now_ms = wall_ms(database);
     let state = shard.snapshot();
     let ages = state.names.iter().filter_map(|(name, id)| {
-        let pass = *state.collections.get(id)?.core.operations.pass.lock();
+        let pass = *state.collections.get(id)?.collection.operations.pass.lock();
         let was_verified = pass.since_ms > 0;
         let since_ms = if was_verified { pass.since_ms } else { pass.begun_ms };
         Some((now_ms.saturating_sub(since_ms), name, was_verified)).filter(|_| since_ms > 0)
@@ -230,7 +230,7 @@ fn next(databases: &[Db], turns: &mut Turns, records_max: u64) -> Result<Sample>
         let now_ms = wall_ms(databases[at].database());
         for (name, id) in &state.names {
             let Some(view) = state.collections.get(id) else { continue };
-            let mut pass = view.core.operations.pass.lock();
+            let mut pass = view.collection.operations.pass.lock();
             // The first pass counts from now, also if it has to wait.
             if pass.since_ms == 0 && pass.begun_ms == 0 {
                 pass.begun_ms = now_ms;
@@ -292,12 +292,12 @@ fn verify_part(
 ) -> Result<Part> {
     let database = db.database();
     let mut part = Part { ends_pass: true, ..Part::default() };
-    let core = || {
+    let collection = || {
         // A replica is closed and deleted when it moves to another node.
         database.check_open().ok()?;
-        database.shard.snapshot().live(id).map(|view| view.core.clone())
+        database.shard.snapshot().live(id).map(|view| view.collection.clone())
     };
-    let Some(of_collection) = core() else { return Ok(part) };
+    let Some(of_collection) = collection() else { return Ok(part) };
     let blocks = || of_collection.ledger.position().blocks;
     let mut pass = *of_collection.operations.pass.lock();
     if pass.end_block == 0 || pass.next_block >= blocks() {
@@ -308,8 +308,9 @@ fn verify_part(
     }
     let from_block = Some(pass.next_block).filter(|block| *block > 0);
     // The collection can be dropped at any time. Then its files may be missing.
-    let Some(report) = verified(db, name, from_block, records_max, || core().is_some())? else {
-        return Ok(Part { lacks_archive: core().is_some(), ..part });
+    let Some(report) = verified(db, name, from_block, records_max, || collection().is_some())?
+    else {
+        return Ok(Part { lacks_archive: collection().is_some(), ..part });
     };
     let next = report.interrupted.as_ref().map(|interrupted| interrupted.from_block);
     part.add(report);
@@ -325,8 +326,9 @@ fn verify_part(
         Some(_) => {
             // Newer blocks belong to the next pass. Compare the tables and indexes, which are read with the last block.
             let last = Some(blocks() - 1).filter(|block| *block > 0);
-            let Some(report) = verified(db, name, last, u64::MAX, || core().is_some())? else {
-                return Ok(Part { lacks_archive: core().is_some(), ..part });
+            let Some(report) = verified(db, name, last, u64::MAX, || collection().is_some())?
+            else {
+                return Ok(Part { lacks_archive: collection().is_some(), ..part });
             };
             part.add(report);
         }
@@ -427,7 +429,7 @@ mod tests {
 
     fn pass(collection: &Collection, db: &Db) -> Pass {
         let state = db.database().shard.snapshot();
-        *state.by_name(collection.name()).unwrap().core.operations.pass.lock()
+        *state.by_name(collection.name()).unwrap().collection.operations.pass.lock()
     }
 
     #[test]
@@ -467,8 +469,8 @@ mod tests {
         let db = open(&folder);
         assert_eq!(pass(&db.collection("events"), &db), before);
         let state = db.database().shard.snapshot();
-        let core = state.by_name("events").unwrap().core.clone();
-        core.operations.pass.lock().since_ms = 1;
+        let collection = state.by_name("events").unwrap().collection.clone();
+        collection.operations.pass.lock().since_ms = 1;
         let oldest = oldest_check(db.database()).unwrap();
         assert_eq!(oldest.collection, "events");
         assert!(oldest.complaint(30).unwrap().contains("events was not verified completely for"));

@@ -94,7 +94,7 @@ pub async fn receipt(call: Call) -> Answer {
 /// placeholder, because only the root counts: the client compares it with its own.
 fn held(app: &App, name: &str, size: u64) -> Result<String> {
     let origin = app.db.collection(name).origin()?;
-    let tiles = app.engine.shard.snapshot().by_name(name)?.core.ledger.tiles();
+    let tiles = app.engine.shard.snapshot().by_name(name)?.collection.ledger.tiles();
     if size == 0 || size > tiles.size() {
         let detail = format!("since_size must be 1 to {}, found {size}", tiles.size());
         return Err(Error::invalid(detail));

@@ -124,9 +124,9 @@ fn read(app: &App, name: &str, file: TilePath) -> Result<Vec<u8>> {
     let view = database.shard.snapshot().by_name(name)?.clone();
     match file.content {
         TileContent::Hashes { level } => {
-            view.core.ledger.tiles().tile(level, first, file.width.into())
+            view.collection.ledger.tiles().tile(level, first, file.width.into())
         }
-        TileContent::Entries => bundle(&view.core.ledger, first, file.width.into()),
+        TileContent::Entries => bundle(&view.collection.ledger, first, file.width.into()),
     }
 }
 

@@ -187,7 +187,7 @@ async fn contradiction(db: Db, name: &str, published: &Checkpoint) -> Result<Opt
             if database.origin(&view)? != published.origin {
                 return Err(Error::new(Code::Unavailable, "the collection was replaced meanwhile"));
             }
-            let tiles = view.core.ledger.tiles();
+            let tiles = view.collection.ledger.tiles();
             Ok(if published.size > tiles.size() {
                 Some(format!("this log has only {}, so it was rolled back", tiles.size()))
             } else {

@@ -183,7 +183,8 @@ impl Reading {
                 let view = state.collections.get(id).filter(|it| it.descriptor.status.is_own());
                 let Some(view) = view else { continue };
                 let calls = [Counted::Get, Counted::Scan, Counted::Find];
-                let reads = calls.iter().map(|call| view.core.operations.of(*call).count).sum();
+                let reads =
+                    calls.iter().map(|call| view.collection.operations.of(*call).count).sum();
                 collections
                     .insert(name.to_string(), Totals { id: *id, records: view.records, reads });
             }

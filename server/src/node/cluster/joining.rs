@@ -5,7 +5,7 @@ use std::path::Path;
 
 use blockdb::api::remote::Credentials;
 use blockdb::cluster::data::receiving::ReceivingFolder;
-use blockdb::cluster::peer::{ENCRYPTED, NodeCertificate, line};
+use blockdb::cluster::peer::{ENCRYPTED, NodeCertificate, client};
 use blockdb::shard::replica::level::Level;
 use blockdb::{Code, Error, Options, Result};
 use blockdb_proto::cluster::{CopyPiece, CopyRequest, JoinRequest, Target};
@@ -71,14 +71,14 @@ pub async fn join(
     let mut logged = BTreeSet::new();
     while Instant::now() < deadline {
         for address in std::mem::replace(&mut next, seeds.to_vec()) {
-            let mut line = line(&address, certificate)?;
+            let mut client = client(&address, certificate)?;
             let (metadata, extensions, ()) = credentials
                 .clone()
                 .call(Request::new(()))
                 .map_err(|status| failed(&status))?
                 .into_parts();
             let asked = Request::from_parts(metadata, extensions, request.clone());
-            let answer = timeout(ANSWER_WITHIN, line.join(asked)).await;
+            let answer = timeout(ANSWER_WITHIN, client.join(asked)).await;
             match answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("no response in time"))) {
                 Ok(answer) => {
                     let is_encrypted = answer.metadata().get(ENCRYPTED).is_some();
@@ -145,7 +145,7 @@ pub async fn try_copy(
 ) -> Result<()> {
     let request = CopyRequest { target: Some(target.clone()), level: Level::OWN.number() };
     let pieces =
-        line(address, certificate)?.copy(request).await.map_err(|status| failed(&status))?;
+        client(address, certificate)?.copy(request).await.map_err(|status| failed(&status))?;
     let mut pieces = pieces.into_inner();
     // Do not delete the old data before the other node has begun to send.
     let mut next = next_piece(&mut pieces).await?;

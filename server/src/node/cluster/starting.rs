@@ -12,7 +12,7 @@ use blockdb::cluster::membership::ended::Ended;
 use blockdb::cluster::membership::founding;
 use blockdb::cluster::membership::members::{self, WITHOUT_MAJORITY};
 use blockdb::cluster::membership::returning::Returning;
-use blockdb::cluster::peer::{Lines, Notes, PeerService, Peers, Services, Wanted};
+use blockdb::cluster::peer::{Channels, Notes, PeerService, Peers, Services, Wanted};
 use blockdb::cluster::{Announced, MissingEntries, TypeConfig, ticks};
 use blockdb::database::Database;
 use blockdb::limits::PROPOSAL_MS_MAX;
@@ -52,8 +52,8 @@ pub(super) struct Common {
     pub answering: Answering,
     pub is_drained: Arc<AtomicBool>,
     /// The connections that further groups share: those of the thread of Raft, and those of all other tasks.
-    raft_lines: Lines,
-    other_lines: Lines,
+    raft_channels: Channels,
+    other_channels: Channels,
     /// Connections to the ports of other nodes for clients, and the certificates that they use.
     pub forwarding: Arc<ArcSwap<(Arc<ClientConfig>, Forwarding)>>,
 }
@@ -88,8 +88,8 @@ impl Cluster {
             services: Services::default(),
             answering: Answering::new(identity),
             is_drained: Arc::default(),
-            raft_lines: Lines::default(),
-            other_lines: Lines::default(),
+            raft_channels: Channels::default(),
+            other_channels: Channels::default(),
             forwarding: Arc::new(ArcSwap::from_pointee(forwarding_with(
                 tls.forwarding.load_full(),
             ))),
@@ -169,17 +169,17 @@ impl Cluster {
 
         // Start Raft on the log of the database.
         let (announced, shard) = (Announced::default(), database.shard.clone());
-        let network = |lines: &Lines| {
+        let network = |channels: &Channels| {
             let peers = Peers::new(identity, tls.node.clone()).of_group(log.group());
-            if log.group() == GROUP { peers } else { peers.sharing(lines.clone()) }
+            if log.group() == GROUP { peers } else { peers.sharing(channels.clone()) }
         };
-        let peers = network(&common.other_lines);
+        let peers = network(&common.other_channels);
         shard.set_erasure_wait_s(settings.erasure_wait_s);
         let leases = settings.read_leases.then(|| Arc::new(Leases::new(log.clone(), &timing)));
         let start = Start {
             number: identity.node,
             config: consensus::config(&timing)?,
-            network: network(&common.raft_lines),
+            network: network(&common.raft_channels),
             announced: announced.clone(),
             leases: leases.clone(),
             log: log.clone(),

@@ -31,12 +31,12 @@ pub struct Upgrading {
     node: Node<TypeConfig>,
     database: Arc<Database>,
     peers: Peers,
-    lines: BTreeMap<NodeId, Peer>,
+    clients: BTreeMap<NodeId, Peer>,
 }
 
 impl Upgrading {
     pub fn new(own: NodeId, node: Node<TypeConfig>, database: Arc<Database>, peers: Peers) -> Self {
-        Upgrading { own, node, database, peers, lines: BTreeMap::new() }
+        Upgrading { own, node, database, peers, clients: BTreeMap::new() }
     }
 
     /// Asks each member once, and raises the level if that is due. Returns false if the upgrade was already complete.
@@ -46,12 +46,12 @@ impl Upgrading {
             return false;
         };
         let others = members::others_of(&self.node, self.own);
-        self.lines.retain(|number, _| others.contains_key(number));
+        self.clients.retain(|number, _| others.contains_key(number));
         for (number, member) in &others {
-            self.lines.entry(*number).or_insert_with(|| self.peers.peer(*number, member));
+            self.clients.entry(*number).or_insert_with(|| self.peers.peer(*number, member));
         }
         // The status names the nodes that do not answer.
-        let levels = join_all(self.lines.values().map(|peer| peer.level(&own))).await;
+        let levels = join_all(self.clients.values().map(|peer| peer.level(&own))).await;
         let levels: Vec<Option<u64>> = levels.into_iter().map(Result::ok).collect();
         let mut answers: BTreeMap<_, _> = others.into_keys().zip(levels).collect();
         // A node may have joined meanwhile.

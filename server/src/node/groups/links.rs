@@ -107,38 +107,39 @@ impl Calls for Answering {
 }
 
 /// A connection, and the certificate that it uses.
-type Line = (Option<Arc<NodeCertificate>>, CallsClient<Channel>);
+type Cached = (Option<Arc<NodeCertificate>>, CallsClient<Channel>);
 
 /// The connections to the other nodes. Clones share them.
 #[derive(Clone, Debug)]
 pub struct Network {
     root: Arc<Cluster>,
     groups: Arc<OnceLock<Weak<Groups>>>,
-    lines: Arc<Mutex<BTreeMap<u64, Line>>>,
+    clients: Arc<Mutex<BTreeMap<u64, Cached>>>,
     runtime: Handle,
 }
 
 impl Network {
     /// Must be called on the runtime of the server.
     pub fn new(root: Arc<Cluster>, groups: Arc<OnceLock<Weak<Groups>>>) -> Self {
-        Network { root, groups, lines: Arc::default(), runtime: Handle::current() }
+        Network { root, groups, clients: Arc::default(), runtime: Handle::current() }
     }
 
-    fn line(&self, node: u64) -> Result<CallsClient<Channel>> {
-        let (mut lines, newest) = (locked(&self.lines), self.root.certificate());
+    fn client(&self, node: u64) -> Result<CallsClient<Channel>> {
+        let (mut clients, newest) = (locked(&self.clients), self.root.certificate());
         let Some(member) = members::member(self.root.node(), node) else {
-            lines.remove(&node);
+            clients.remove(&node);
             return Err(Error::new(Code::NotLeader, format!("the cluster has no node {node}")));
         };
-        let is_current =
-            |(used, _): &&Line| used.as_ref().map(Arc::as_ptr) == newest.as_ref().map(Arc::as_ptr);
-        if let Some((_, client)) = lines.get(&node).filter(is_current) {
+        let is_current = |(used, _): &&Cached| {
+            used.as_ref().map(Arc::as_ptr) == newest.as_ref().map(Arc::as_ptr)
+        };
+        if let Some((_, client)) = clients.get(&node).filter(is_current) {
             return Ok(client.clone());
         }
         let client = CallsClient::new(channel(member.peer_address(), newest.as_deref())?)
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
-        lines.insert(node, (newest, client.clone()));
+        clients.insert(node, (newest, client.clone()));
         Ok(client)
     }
 
@@ -159,7 +160,7 @@ impl Network {
             }
             let target = Some(identity_target(Recipient { node: Identity { node, ..own }, group }));
             let (name, tenant) = (name.to_owned(), tenant.to_owned());
-            let answer = self.line(node)?.call(CallRequest { target, name, body, tenant }).await;
+            let answer = self.client(node)?.call(CallRequest { target, name, body, tenant }).await;
             answer.map(|answer| answer.into_inner().body).map_err(|status| failure(node, &status))
         };
         let late = |_| {

@@ -101,7 +101,7 @@ fn make(db: &Db) -> Result<()> {
     let database = db.database();
     let size = database.last_checkpoint("records")?.expect("signed after loading").signed.size;
     let view = database.shard.snapshot().by_name("records")?.clone();
-    let tiles = view.core.ledger.tiles();
+    let tiles = view.collection.ledger.tiles();
     let mut leaves = scattered(size);
     for pass in ["first", "second", "third", "fourth"] {
         let taken = turns(|| {

@@ -97,7 +97,7 @@ impl Before {
         let receipts = [KEY, "k29"].map(|key| records.prove(key).expect("proven"));
         let late = records.checkpoint().expect("signed");
         records.get_verified("k0").expect("proven, and the checkpoint remembered");
-        let collection = db.database().shard.snapshot().by_name("c").expect("there").core.id;
+        let collection = db.database().shard.snapshot().by_name("c").expect("there").collection.id;
         db.close().expect("closes");
         Before { disk, clock, collection, keys, early, late, receipts, older }
     }

@@ -199,24 +199,24 @@ impl Node {
         let trace = trace_of(terms.txn);
         let mut owner = locks.begin();
         let deadline = locks.deadline_in_ms(0);
-        let mut wanted = vec![lock_of(transfers.core.id, trace.as_bytes())];
+        let mut wanted = vec![lock_of(transfers.collection.id, trace.as_bytes())];
         wanted.extend(
-            legs.iter().map(|leg| lock_of(accounts.core.id, account(leg.account).as_bytes())),
+            legs.iter().map(|leg| lock_of(accounts.collection.id, account(leg.account).as_bytes())),
         );
         owner.lock_all(wanted, Mode::Exclusive, deadline)?;
         // This key is only read. Its lock is released after the prepare.
-        owner.lock(lock_of(transfers.core.id, b"rules"), Mode::Shared, deadline)?;
-        let mut cores = [&accounts.core, &transfers.core];
-        cores.sort_by_key(|core| core.id);
-        let _gates = cores.map(|core| core.gate.read());
+        owner.lock(lock_of(transfers.collection.id, b"rules"), Mode::Shared, deadline)?;
+        let mut collections = [&accounts.collection, &transfers.collection];
+        collections.sort_by_key(|collection| collection.id);
+        let _gates = collections.map(|collection| collection.gate.read());
         let [accounts, transfers] = self.views()?;
         let mut batch = BatchBuilder::new(permit, Some(terms.txn.0));
-        batch.part(accounts.core.id);
+        batch.part(accounts.collection.id);
         for leg in legs {
             let key = account(leg.account);
-            let newest = accounts.core.newest(key.as_bytes(), accounts.end_seq)?;
+            let newest = accounts.collection.newest(key.as_bytes(), accounts.end_seq)?;
             let newest = newest.ok_or_else(|| Error::new(Code::NotFound, key.clone()))?;
-            let Slot::Live { body, .. } = accounts.core.read(newest.seq)?.slot else {
+            let Slot::Live { body, .. } = accounts.collection.read(newest.seq)?.slot else {
                 return Err(Error::new(Code::NotFound, key));
             };
             let balance = balance_of(&Document::from_canonical(body)?)? + leg.delta;
@@ -225,7 +225,7 @@ impl Node {
             let (revision, prev_seq) = (newest.rank + 1, Some(newest.seq));
             batch.record(&NewRecord { revision, prev_seq, ..record });
         }
-        batch.part(transfers.core.id);
+        batch.part(transfers.collection.id);
         let legs = doc! { "legs": legs.len() as i64 };
         batch.record(&record(&trace, legs.as_bytes(), self.salt()));
         log(batch.finish(), Box::new(owner))

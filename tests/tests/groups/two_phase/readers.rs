@@ -73,7 +73,7 @@ impl Threads {
         let mut owners = Vec::new();
         for shard in &participants {
             let database = self.nodes[*shard as usize].database();
-            let id = database.shard.snapshot().by_name("accounts").expect("there").core.id;
+            let id = database.shard.snapshot().by_name("accounts").expect("there").collection.id;
             let mut owner = database.locks.begin();
             let own = legs.iter().filter(|leg| leg.shard == *shard);
             let locks = own.map(|leg| lock_of(id, account(leg.account).as_bytes())).collect();
@@ -84,15 +84,16 @@ impl Threads {
         let mut digests = Vec::new();
         for (shard, owner) in participants.iter().zip(owners) {
             let database = self.nodes[*shard as usize].database();
-            let core = database.shard.snapshot().by_name("accounts").expect("there").core.clone();
-            let _gate = core.gate.read();
+            let collection =
+                database.shard.snapshot().by_name("accounts").expect("there").collection.clone();
+            let _gate = collection.gate.read();
             let view = database.shard.snapshot().by_name("accounts").expect("there").clone();
             let mut batch =
                 BatchBuilder::new(database.shard.permit().expect("a log of its own"), Some(txn.0));
-            batch.part(core.id);
+            batch.part(collection.id);
             for leg in legs.iter().filter(|leg| leg.shard == *shard) {
                 let key = account(leg.account);
-                let newest = core.newest(key.as_bytes(), view.end_seq).expect("readable");
+                let newest = collection.newest(key.as_bytes(), view.end_seq).expect("readable");
                 let newest = newest.expect("an account");
                 let record = self.accounts(*shard).get(&key).expect("locked").expect("there");
                 let Ok(Some(Value::Int(balance))) = record.document.get("balance") else {
@@ -241,7 +242,7 @@ fn a_reader_with_shared_locks_at_all_shards_sees_the_whole_sum() {
                 for db in &threads.nodes {
                     let database = db.database();
                     let state = database.shard.snapshot();
-                    let id = state.by_name("accounts").expect("there").core.id;
+                    let id = state.by_name("accounts").expect("there").collection.id;
                     let locks = (0..ACCOUNTS).map(|n| lock_of(id, account(n).as_bytes()));
                     let mut owner = database.locks.begin();
                     let deadline = database.locks.deadline_in_ms(60_000);

@@ -48,7 +48,7 @@ impl Stages {
     pub fn run(&self, target: Target<'_>, view: &View, on_error: OnError) {
         let database = target.database;
         let (shard, clock) = (&database.shard, &*database.shard.env.host.clock);
-        let operations = &view.core.operations;
+        let operations = &view.collection.operations;
         loop {
             let mut checking = self.checking.lock();
             let Some(mut arrivals) = checking.take() else { return };

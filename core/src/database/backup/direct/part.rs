@@ -15,7 +15,7 @@ use crate::error::{Code, Error, Result};
 use crate::ledger::{Depth, StoredLeaf, WholeObject};
 use crate::proof::{Hash, LeafKind, Positions};
 use crate::shard::Shard;
-use crate::shard::core::Core;
+use crate::shard::open_collection::OpenCollection;
 use crate::shard::placement::carried::CarriedLeaf;
 
 /// A piece ends with the block that gives it this size before compression. An erasure sends its piece again.
@@ -79,26 +79,26 @@ impl LogEnd {
     }
 
     /// Runs `read` on the collection, if this replica has its log up to this end.
-    fn read<T>(&self, shard: &Shard, read: impl FnOnce(&Core) -> Result<T>) -> Result<T> {
+    fn read<T>(&self, shard: &Shard, read: impl FnOnce(&OpenCollection) -> Result<T>) -> Result<T> {
         let unchanged = || {
             let state = shard.snapshot();
             let view = state.collections.get(&self.id).filter(|view| {
                 let status = view.descriptor.status;
                 status.is_complete() && (self.is_purged || status != Status::Purged)
             });
-            view.map(|view| view.core.clone()).ok_or_else(|| {
+            view.map(|view| view.collection.clone()).ok_or_else(|| {
                 let detail =
                     format!("collection {} was moved or purged during the backup", self.id);
                 Error::new(Code::Conflict, detail)
             })
         };
-        let core = unchanged()?;
-        if core.ledger.position().end_seq < self.end_seq {
+        let collection = unchanged()?;
+        if collection.ledger.position().end_seq < self.end_seq {
             shard.write_blocks()?;
         }
-        let found = core.ledger.has_block(self.end_seq, &self.head).and_then(|has_cut| {
+        let found = collection.ledger.has_block(self.end_seq, &self.head).and_then(|has_cut| {
             let lacking = || format!("the replica lacks the last block of collection {}", self.id);
-            if has_cut { read(&core) } else { Err(Error::new(Code::NotLeader, lacking())) }
+            if has_cut { read(&collection) } else { Err(Error::new(Code::NotLeader, lacking())) }
         });
         // Its files may have been deleted or emptied meanwhile.
         unchanged().and(found)
@@ -107,29 +107,29 @@ impl LogEnd {
 
 /// Compares a log with its earlier state.
 pub fn examine(shard: &Shard, Growth { before, now }: &Growth) -> Result<Examined> {
-    now.read(shard, |core| {
+    now.read(shard, |collection| {
         let is_longer = before.end_seq <= now.end_seq;
-        if !is_longer || !core.ledger.has_block(before.end_seq, &before.head)? {
+        if !is_longer || !collection.ledger.has_block(before.end_seq, &before.head)? {
             return Ok(None);
         }
         // The leaves of a purged collection have no bodies, and all its pieces are sent again.
         let new = before.end_seq..if now.is_purged { 0 } else { now.end_seq };
-        let erased = erased_by(core, |seq| new.contains(&seq), 0, before.end_seq)?;
-        Ok(Some((erased.runs().to_vec(), core.ledger.referable_end()?)))
+        let erased = erased_by(collection, |seq| new.contains(&seq), 0, before.end_seq)?;
+        Ok(Some((erased.runs().to_vec(), collection.ledger.referable_end()?)))
     })
 }
 
 /// The records from `first_seq` until `end_seq` that are erased by the leaves whose positions are `wanted`.
 fn erased_by(
-    core: &Core,
+    collection: &OpenCollection,
     wanted: impl Fn(u64) -> bool,
     first_seq: u64,
     end_seq: u64,
 ) -> Result<Positions> {
-    let (erasures, mut erased) = (core.erasures_for_table(), Positions::default());
+    let (erasures, mut erased) = (collection.erasures_for_table(), Positions::default());
     for leaf in &erasures.leaves {
         if wanted(leaf.seq) && leaf.first < end_seq && leaf.last >= first_seq {
-            erased.add(&core.erasure_at(leaf.seq)?.positions.within(first_seq, end_seq));
+            erased.add(&collection.erasure_at(leaf.seq)?.positions.within(first_seq, end_seq));
         }
     }
     Ok(erased)
@@ -171,7 +171,9 @@ struct Packing<'a> {
 
 impl Packing<'_> {
     fn refer(&mut self, gap: &Gap) -> Result<Piece> {
-        let found = gap.log.read(self.shard, |core| core.ledger.newest_reference_at(gap.first_seq));
+        let found = gap
+            .log
+            .read(self.shard, |collection| collection.ledger.newest_reference_at(gap.first_seq));
         let found = found.map_err(needs_objects)?;
         let reference = match found
             .filter(|it| it.end_seq() <= gap.end_seq && it.end_seq() < gap.log.end_seq)
@@ -194,7 +196,8 @@ impl Packing<'_> {
     }
 
     fn copy(&mut self, gap: &Gap, bucket: &dyn Bucket) -> Result<Piece> {
-        let Some(object) = gap.log.read(self.shard, |core| core.ledger.object_at(gap.first_seq))?
+        let Some(object) =
+            gap.log.read(self.shard, |collection| collection.ledger.object_at(gap.first_seq))?
         else {
             return self.leaves(gap, gap.end_seq);
         };
@@ -225,9 +228,9 @@ impl Packing<'_> {
             return Ok(None);
         }
         let Some(bytes) = bucket.get(&[&name])?.pop().flatten() else { return Ok(None) };
-        let leaves = gap.log.read(self.shard, |core| {
-            let read = || core.ledger.leaves_of_object(&bytes, name.as_ref(), source.key());
-            core.ledger.is_sound_copy(source, &bytes)?.then(read).transpose()
+        let leaves = gap.log.read(self.shard, |collection| {
+            let read = || collection.ledger.leaves_of_object(&bytes, name.as_ref(), source.key());
+            collection.ledger.is_sound_copy(source, &bytes)?.then(read).transpose()
         })?;
         let Some(leaves) = leaves else { return Ok(None) };
         let form = Form::Archived(digest(&bytes), source.key().cloned());
@@ -237,8 +240,8 @@ impl Packing<'_> {
     /// A piece with leaves before `end_seq`.
     fn leaves(&mut self, gap: &Gap, end_seq: u64) -> Result<Piece> {
         let log = gap.log;
-        let stored = log.read(self.shard, |core| {
-            core.ledger.checked_blocks(gap.first_seq..end_seq, PIECE_BYTES)
+        let stored = log.read(self.shard, |collection| {
+            collection.ledger.checked_blocks(gap.first_seq..end_seq, PIECE_BYTES)
         })?;
         let leaves = stored.iter().map(|leaf| {
             let carried = CarriedLeaf::of(log.id, leaf)?;
@@ -259,8 +262,9 @@ impl Packing<'_> {
     ) -> Result<Piece> {
         let (end_seq, is_later) =
             (gap.first_seq + leaves.len() as u64, |seq: u64| seq >= gap.log.end_seq);
-        let lost =
-            gap.log.read(self.shard, |core| erased_by(core, is_later, gap.first_seq, end_seq))?;
+        let lost = gap.log.read(self.shard, |collection| {
+            erased_by(collection, is_later, gap.first_seq, end_seq)
+        })?;
         let count = |kind: LeafKind| leaves.iter().filter(|it| it.kind == kind).count() as u64;
         self.bytes += leaves.iter().map(|leaf| LEAF_BYTES + leaf.body_len as usize).sum::<usize>();
         self.delivery.blocks += count(LeafKind::BlockHeader);

@@ -80,9 +80,9 @@ pub(super) fn has_rules(descriptor: &Descriptor) -> bool {
 
 /// The first leaf from `from_seq` on that begins an incarnation and has the commit time `time_us`.
 fn incarnation_at(view: &View, time_us: i64, from_seq: u64) -> Result<Option<u64>> {
-    let mut reader = view.core.ledger.reader();
+    let mut reader = view.collection.ledger.reader();
     for seq in view.seq_at(time_us)?.max(from_seq)..view.end_seq {
-        match view.core.look_with(&mut reader, seq)? {
+        match view.collection.look_with(&mut reader, seq)? {
             Some(leaf) if leaf.time_us > time_us => break,
             Some(leaf) if leaf.kind == LeafKind::Incarnation => return Ok(Some(seq)),
             _ => {}

@@ -34,13 +34,13 @@ impl ErasureFile {
             with_documents(
                 blocks,
                 descriptor,
-                (&view.core.ledger, &is_lost),
+                (&view.collection.ledger, &is_lost),
                 view.end_seq,
                 &mut other_blocks,
             )
         };
         let (mut erased, mut postponed) = (find(&listed.blocks[..])?, find(&listed.postponed[..])?);
-        let known = view.core.erasures.load_full();
+        let known = view.collection.erasures.load_full();
         erased.remove(&known.positions);
         for done in [&known.positions, &erased, &postponed_positions(view)?] {
             postponed.remove(done);

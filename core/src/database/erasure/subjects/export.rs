@@ -127,7 +127,7 @@ impl Eraser<'_> {
                     page.cursor.get_or_insert_with(|| cursor_of(name, seq));
                     break;
                 }
-                let leaf = view.core.read(seq)?;
+                let leaf = view.collection.read(seq)?;
                 // It can have been erased since the search.
                 let (Some(key), Slot::Live { body, .. }) = (leaf.key, leaf.slot) else { continue };
                 let document_json = Document::from_trusted(body).to_json();

@@ -81,10 +81,10 @@ impl Found {
 
     /// Corrects single wrong bytes in the damaged files, as an erasure by key does. Returns whether anything was corrected.
     pub fn mend(&self, view: &View) -> Result<bool> {
-        let _no_erasure_runs = view.core.removal_turn.lock();
+        let _no_erasure_runs = view.collection.removal_turn.lock();
         let mut is_corrected = false;
         for error in self.damages.values() {
-            is_corrected |= view.core.ledger.mend(error)?;
+            is_corrected |= view.collection.ledger.mend(error)?;
         }
         Ok(is_corrected)
     }
@@ -143,13 +143,13 @@ impl Eraser<'_> {
             }
         }
         // Those that were set in other groups are leaves of the collection.
-        let mut reader = view.core.ledger.reader();
+        let mut reader = view.collection.ledger.reader();
         for seq in 0..view.end_seq {
             if !lacks_some(&versions) {
                 break;
             }
             supervision::check()?;
-            let leaf = match view.core.look_with(&mut reader, seq) {
+            let leaf = match view.collection.look_with(&mut reader, seq) {
                 // The caller reports the missing version.
                 Err(error) if error.code() == Code::Corrupt => None,
                 leaf => leaf?.filter(|leaf| leaf.kind == LeafKind::Settings),
@@ -170,34 +170,34 @@ impl MarkedCollection<'_> {
     /// Finds the records about a person. `erased_before` are those that earlier calls for this person have erased. The
     /// result also describes what remains of their keys.
     pub fn search(&self, query: &SubjectQuery<'_>, erased_before: &Positions) -> Result<Found> {
-        let (view, core) = (self.view, &self.view.core);
+        let (view, collection) = (self.view, &self.view.collection);
         let marks: Vec<_> = self.schemas.iter().filter_map(SubjectMarks::of).collect();
         let (mut found, mut earlier_keys) = (Found::default(), BTreeSet::new());
-        let mut reader = core.ledger.reader();
+        let mut reader = collection.ledger.reader();
         for seq in 0..view.end_seq {
             supervision::check()?;
-            let leaf = match core.look_with(&mut reader, seq) {
+            let leaf = match collection.look_with(&mut reader, seq) {
                 Ok(Some(leaf)) if leaf.kind == LeafKind::Record => leaf,
                 Ok(_) => continue,
                 Err(error) if error.code() == Code::Corrupt => {
-                    if !core.is_erased(seq) {
+                    if !collection.is_erased(seq) {
                         found.damaged += 1;
                         let file = error.place().map(|(file, _)| file.to_owned());
                         found.damages.entry(file).or_insert(error);
                     }
-                    reader = core.ledger.reader();
+                    reader = collection.ledger.reader();
                     continue;
                 }
                 Err(error) => return Err(error),
             };
             let key = || leaf.key.as_deref().map(|key| String::from_utf8_lossy(key).into_owned());
             // An erased record has no personal key any more, but its next revision has.
-            let own_seq = Some(seq).filter(|_| !core.has_personal_keys);
+            let own_seq = Some(seq).filter(|_| !collection.has_personal_keys);
             if own_seq.into_iter().chain(leaf.prev_seq).any(|seq| erased_before.contains(seq)) {
                 earlier_keys.extend(key());
             }
             let Slot::Live { body, .. } = &leaf.slot else { continue };
-            if core.is_erased(seq) {
+            if collection.is_erased(seq) {
                 continue;
             }
             let document = Value::Object(Document::from_trusted(body.clone()).try_to_object()?);
@@ -222,7 +222,7 @@ impl MarkedCollection<'_> {
         earlier_keys.extend(found.keys.iter().cloned());
         let key_field = view.descriptor.settings.key_field.as_deref();
         let is_key_marked = key_field.is_some_and(|field| marks.iter().any(|it| it.covers(field)));
-        if !core.has_personal_keys {
+        if !collection.has_personal_keys {
             let lasting =
                 earlier_keys.iter().filter(|key| is_key_marked || query.subject.is_in(key));
             found.lasting_keys = lasting.count() as u64;
@@ -245,7 +245,7 @@ fn add_other_revisions(
     let mut taken = Vec::new();
     for key in keys {
         let mut seqs: Vec<u64> = view.revisions(key.as_bytes())?.iter().map(|it| it.seq).collect();
-        seqs.retain(|seq| !found.positions.contains(*seq) && !view.core.is_erased(*seq));
+        seqs.retain(|seq| !found.positions.contains(*seq) && !view.collection.is_erased(*seq));
         // Not for a key of an earlier call: its reason may have been used for another person too.
         if all_revisions && found.keys.contains(&key) {
             taken.extend(seqs);

@@ -21,8 +21,8 @@ impl Verification<'_> {
         if self.shard.env.beside_writer {
             return Ok(None);
         }
-        let file = cosigned::path(&view.core.dir);
-        let note = match cosigned::read(&self.shard.env, &view.core.dir) {
+        let file = cosigned::path(&view.collection.dir);
+        let note = match cosigned::read(&self.shard.env, &view.collection.dir) {
             Ok(Some(note)) => note,
             Ok(None) => return Ok(None),
             Err(error) if error.code() == Code::Corrupt && !self.database.is_untouched() => {

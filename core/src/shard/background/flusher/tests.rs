@@ -10,7 +10,7 @@ use crate::host::cancel::Cancel;
 use crate::host::simulated::SimClock;
 use crate::proof::{Erasure, Erasures, Positions};
 use crate::shard::background::jobs::{Next, Thread, run_round};
-use crate::shard::core::Core;
+use crate::shard::open_collection::OpenCollection;
 use crate::{Code, CollectionOptions, Db, IndexOptions, Options, Result, Tuning, doc};
 
 /// Opens an empty database without worker threads. Two tables on level 0 are merged.
@@ -21,8 +21,8 @@ fn open(disk: &Arc<SimDisk>) -> Db {
     Options::new().host(host).tuning(tuning).open("/db").unwrap()
 }
 
-fn core(db: &Db, name: &str) -> Arc<Core> {
-    db.database().shard.snapshot().by_name(name).unwrap().core.clone()
+fn collection(db: &Db, name: &str) -> Arc<OpenCollection> {
+    db.database().shard.snapshot().by_name(name).unwrap().collection.clone()
 }
 
 /// Fills `count` memtables of a collection, which then wait to be flushed. Their keys overlap.
@@ -50,20 +50,20 @@ fn with_tables(disk: &Arc<SimDisk>, counts: [(&str, usize); 2]) -> Db {
 }
 
 fn level0(db: &Db, name: &str) -> usize {
-    core(db, name).tables.load().level(0).len()
+    collection(db, name).tables.load().level(0).len()
 }
 
 /// The files of all tables that the collection uses.
-fn used(core: &Core) -> BTreeSet<PathBuf> {
-    let mut sets = vec![core.tables.load_full()];
-    sets.extend(core.indexes.load().iter().map(|index| index.tables.load_full()));
+fn used(collection: &OpenCollection) -> BTreeSet<PathBuf> {
+    let mut sets = vec![collection.tables.load_full()];
+    sets.extend(collection.indexes.load().iter().map(|index| index.tables.load_full()));
     sets.iter().flat_map(|set| set.tables()).map(|table| table.path()).collect()
 }
 
 /// All table files of the collection.
-fn stored(disk: &SimDisk, core: &Core) -> BTreeSet<PathBuf> {
+fn stored(disk: &SimDisk, collection: &OpenCollection) -> BTreeSet<PathBuf> {
     let is_table = |path: &PathBuf| {
-        path.starts_with(&core.dir)
+        path.starts_with(&collection.dir)
             && path.extension().is_some_and(|ending| ending == "sst" || ending == "idx")
     };
     disk.files().into_iter().filter(is_table).collect()
@@ -77,7 +77,7 @@ fn a_disk_that_is_full_at_any_step_contains_only_tables_in_use() {
         let events = db.create_collection("events", Default::default()).unwrap();
         events.create_index("by_number", &["number"], IndexOptions::default()).unwrap();
         fill(&db, "events", 2);
-        let (shard, core) = (&db.database().shard, core(&db, "events"));
+        let (shard, collection) = (&db.database().shard, collection(&db, "events"));
         let work = || -> Result<()> {
             while run_round(shard, Thread::Tables, &Cancel::default())? == Next::Again {}
             Ok(())
@@ -86,11 +86,11 @@ fn a_disk_that_is_full_at_any_step_contains_only_tables_in_use() {
         disk.fail_at(disk.ops() + step, Fault::NoSpace);
         let result = work();
         disk.clear_faults();
-        assert_eq!(stored(&disk, &core), used(&core), "step {step}: {result:?}");
+        assert_eq!(stored(&disk, &collection), used(&collection), "step {step}: {result:?}");
 
         work().unwrap();
-        assert_eq!(stored(&disk, &core), used(&core), "after step {step}");
-        assert_eq!(used(&core).len(), 2, "the tables of each map were merged");
+        assert_eq!(stored(&disk, &collection), used(&collection), "after step {step}");
+        assert_eq!(used(&collection).len(), 2, "the tables of each map were merged");
         db.close().unwrap();
         let Err(error) = result else {
             assert!(step > 20, "only {step} steps need space");
@@ -105,7 +105,7 @@ fn a_merge_that_needs_too_much_space_writes_nothing_and_does_not_delay_a_smaller
     let disk = Arc::new(SimDisk::new());
     let db = with_tables(&disk, [("large", 3), ("small", 2)]);
     let (shard, cancel) = (&db.database().shard, Cancel::default());
-    let small = core(&db, "small").tables.load_full();
+    let small = collection(&db, "small").tables.load_full();
     let small_bytes = small.tables().map(|table| table.meta().file_bytes).sum();
     disk.set_free_bytes(Some(small_bytes));
     assert!(shard.tables.compact_one(shard, &cancel).unwrap());
@@ -147,12 +147,12 @@ fn a_flush_in_the_middle_of_an_erasure_writes_no_entry_of_the_record() {
     people.insert(("a", doc! {})).unwrap();
     let seq = people.insert(("ada", doc! {})).unwrap().seq;
     db.rotate("people").unwrap();
-    let (shard, core) = (&db.database().shard, core(&db, "people"));
+    let (shard, collection) = (&db.database().shard, collection(&db, "people"));
     let positions = Positions::from_runs([(seq, seq)]);
     let erasure = Erasure { positions, records: 1, keys: 1, reason: String::new() };
 
-    let mut removals = core.removals.lock();
-    core.ledger.hide(&erasure.positions);
+    let mut removals = collection.removals.lock();
+    collection.ledger.hide(&erasure.positions);
     std::thread::scope(|scope| {
         let flush = scope.spawn(|| shard.tables.flush_one(shard).unwrap());
         // A flush that does not wait for the erasure ends during this loop.
@@ -162,11 +162,11 @@ fn a_flush_in_the_middle_of_an_erasure_writes_no_entry_of_the_record() {
         let mut erasures = Erasures::default();
         erasures.add(seq + 2, &erasure);
         removals.push_back((seq + 2, erasure.positions.clone()));
-        core.erasures.store(Arc::new(erasures));
+        collection.erasures.store(Arc::new(erasures));
         drop(removals);
         assert!(flush.join().unwrap());
     });
-    let tables = core.tables.load_full();
+    let tables = collection.tables.load_full();
     let tables: Vec<_> = tables.tables().collect();
     assert_eq!(tables.len(), 1);
     assert!(!tables[0].has_entry(b"ada", seq).unwrap());

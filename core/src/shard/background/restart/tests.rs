@@ -158,9 +158,9 @@ fn damage_after_a_quick_close_is_corrected_and_the_correction_survives_a_power_l
     }
     // Ledgers are synced in the order of their ids, so the quick close does not reach this one.
     let state = db.database().shard.snapshot();
-    let core_of = |name: &str| state.by_name(name).unwrap().core.clone();
-    let last = (0..COLLECTIONS).map(name).max_by_key(|name| core_of(name).id).unwrap();
-    let dir = core_of(&last).dir.clone();
+    let collection_of = |name: &str| state.by_name(name).unwrap().collection.clone();
+    let last = (0..COLLECTIONS).map(name).max_by_key(|name| collection_of(name).id).unwrap();
+    let dir = collection_of(&last).dir.clone();
     db.rotate(&last).unwrap();
     db.settle().unwrap();
     db.close().unwrap();

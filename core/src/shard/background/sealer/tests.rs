@@ -75,11 +75,11 @@ fn a_worker_flushes_while_another_one_syncs_a_ledger() {
     shard.settle().unwrap();
     records.insert(("a", doc! {})).unwrap();
     db.rotate("c").unwrap();
-    let core = shard.snapshot().by_name("c").unwrap().core.clone();
-    shard.sealer.unsynced.lock().insert(core.id);
+    let collection = shard.snapshot().by_name("c").unwrap().collection.clone();
+    shard.sealer.unsynced.lock().insert(collection.id);
     let syncing = shard.sealer.syncing.lock();
     assert_eq!(run_round(shard, Thread::Tables, &Cancel::default()).unwrap(), Next::Again);
-    assert_eq!(core.tables.load().level(0).len(), 1, "the memtable was flushed");
+    assert_eq!(collection.tables.load().level(0).len(), 1, "the memtable was flushed");
     drop(syncing);
     assert!(
         shard.sealer.sync_ledger_early(shard.context()).unwrap(),

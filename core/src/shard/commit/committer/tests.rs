@@ -45,7 +45,7 @@ fn two_transactions_of_one_request_are_not_both_committed_in_one_group() {
     let db = Options::new().host(host).open("/db").unwrap();
     let records = db.create_collection("c", CollectionOptions::new()).unwrap();
     let shard = &db.database().shard;
-    let id = shard.snapshot().by_name("c").unwrap().core.id;
+    let id = shard.snapshot().by_name("c").unwrap().collection.id;
     let mark = Mark { lane: [9; 16], number: 1, digest: 1, keep_seconds: 60 };
     let write = |txn: u8, key| {
         Work::Write(
@@ -67,7 +67,7 @@ fn records_that_join_the_group_of_a_rotation_belong_to_the_next_memtable() {
         let db = options.open("/db").unwrap();
         db.create_collection("c", CollectionOptions::new()).unwrap();
         let shard = &db.database().shard;
-        let id = shard.snapshot().by_name("c").unwrap().core.id;
+        let id = shard.snapshot().by_name("c").unwrap().collection.id;
         let proposal = |key: &str| proposal(shard.permit().unwrap(), id, key);
         for number in 0..before {
             shard.commit(Work::Write(proposal(&format!("a{number}")))).unwrap();

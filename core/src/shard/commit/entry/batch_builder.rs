@@ -8,8 +8,8 @@ use super::record::{NewRecord, RECORD_HEAD_BYTES};
 use super::{TAG_BATCH, TAG_ERASING};
 use crate::collection::CollectionId;
 use crate::proof::{Hash, LeafKind};
-use crate::shard::core::Core;
 use crate::shard::index::RecordKeys;
+use crate::shard::open_collection::OpenCollection;
 use crate::shard::replica::epoch::Permit;
 
 /// Bytes before the first part.
@@ -47,10 +47,10 @@ impl BatchBuilder {
         BatchBuilder { actor, ..self }
     }
 
-    /// Begins the records of the collection of `core`. Call this at most once per collection.
-    pub fn part_of(&mut self, core: &Core) {
-        self.part(core.id);
-        self.has_personal_keys = core.has_personal_keys;
+    /// Begins the records of the collection of `collection`. Call this at most once per collection.
+    pub fn part_of(&mut self, collection: &OpenCollection) {
+        self.part(collection.id);
+        self.has_personal_keys = collection.has_personal_keys;
     }
 
     /// Begins the leaves of `collection`. If it has personal keys, the leaves must not have one: use

@@ -24,9 +24,9 @@ fn writers_are_slowed_and_stopped_by_late_compaction_and_continue_after_it() {
 
     // Every later table overlaps this one. While it is marked as busy, none of them can be merged.
     let shard = &db.database().shard;
-    let core = shard.snapshot().by_name("events").unwrap().core.clone();
-    let oldest = core.tables.load().level(0)[0].meta().number;
-    core.table_work.lock().busy.insert(oldest);
+    let collection = shard.snapshot().by_name("events").unwrap().collection.clone();
+    let oldest = collection.tables.load().level(0)[0].meta().number;
+    collection.table_work.lock().busy.insert(oldest);
 
     let (written, enough) = (AtomicU64::new(0), AtomicBool::new(false));
     std::thread::scope(|scope| {
@@ -50,8 +50,8 @@ fn writers_are_slowed_and_stopped_by_late_compaction_and_continue_after_it() {
         assert!(stats.slowdowns.count > 0, "it was stopped without being slowed: {stats:?}");
         assert!(events.get("a").unwrap().is_some(), "readers go on");
 
-        core.table_work.lock().busy.remove(&oldest);
-        shard.tables.queue_compaction(core.id);
+        collection.table_work.lock().busy.remove(&oldest);
+        shard.tables.queue_compaction(collection.id);
         shard.env.work.notify();
         while written.load(SeqCst) < stopped_at + 500 {
             park_timeout(Duration::from_millis(10));

@@ -28,7 +28,7 @@ fn a_damaged_file_of_a_dropped_collection_prevents_neither_writes_nor_opening() 
         dropped.insert(("a", doc! { "n": 1 })).unwrap();
         db.settle().unwrap();
         let shard = &db.database().shard;
-        let dir = shard.snapshot().by_name("dropped").unwrap().core.dir.clone();
+        let dir = shard.snapshot().by_name("dropped").unwrap().collection.dir.clone();
         // A purge cannot pass over a damaged file header.
         let ledger = dir.join("blockchain_000001.dat");
         (40..44).for_each(|at| disk.flip(&ledger, at, 1));
@@ -147,7 +147,7 @@ fn a_purged_document_is_in_no_file_when_the_call_returns() {
     for part in ["blockchain_", "wal_", "spare_", "by_text_"] {
         assert!(is_found(part), "the documents are in no {part} before: {found:?}");
     }
-    let dir = db.database().shard.snapshot().by_name("erased").unwrap().core.dir.clone();
+    let dir = db.database().shard.snapshot().by_name("erased").unwrap().collection.dir.clone();
 
     let dropped = db.drop_collection("erased", true).unwrap();
     assert!(dropped.erased);

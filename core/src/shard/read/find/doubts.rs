@@ -141,7 +141,7 @@ impl View {
         plan.residual = Filter::all();
         if let Access::Ledger { range, reverse } = &mut plan.access {
             // A query that has read only columns must not wait for the archive.
-            let archived = view.core.ledger.archived_end()?.checked_sub(1);
+            let archived = view.collection.ledger.archived_end()?.checked_sub(1);
             (range.after_seq, *reverse) = (range.after_seq.max(archived), true);
         }
         let mut examined = Matches::new(&view, &plan, index, (None, Some(1)), None)?;

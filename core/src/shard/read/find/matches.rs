@@ -164,7 +164,7 @@ impl Wanted {
         else {
             return Ok(false);
         };
-        if self.newest && !view.core.is_newest_of(key, leaf.seq, view.end_seq)? {
+        if self.newest && !view.collection.is_newest_of(key, leaf.seq, view.end_seq)? {
             return Ok(false);
         }
         match decided || self.filter.is_all() {
@@ -235,7 +235,7 @@ impl Matches {
         };
         Ok(Matches {
             source: Source::new(view, plan, index, runs, after.filter(|_| in_order), values)?,
-            reader: view.core.ledger.reader(),
+            reader: view.collection.ledger.reader(),
             view: view.clone(),
             wanted,
             in_order,
@@ -326,7 +326,7 @@ impl Matches {
             }
         }
         self.batch = (self.batch * 2).min(self.batch_max);
-        let accepted = view.core.read_batch(&mut self.reader, &seqs, |leaf| {
+        let accepted = view.collection.read_batch(&mut self.reader, &seqs, |leaf| {
             reads.records += 1;
             wanted.accepts(view, leaf, wanted.covered)
         })?;

@@ -89,14 +89,14 @@ impl Statistics for Figures<'_> {
     }
 
     fn key_range_entries(&self, lower: Bound<&[u8]>, upper: Bound<&[u8]>) -> u64 {
-        self.view.core.tables.load().estimate(lower, upper).unwrap_or(u64::MAX)
+        self.view.collection.tables.load().estimate(lower, upper).unwrap_or(u64::MAX)
     }
 }
 
 impl View {
     /// Returns the indexes that queries on this snapshot may use.
     fn ready_indexes(&self) -> Vec<Arc<Index>> {
-        let running = self.core.indexes.load();
+        let running = self.collection.indexes.load();
         let ready = self.descriptor.indexes.iter().filter(|index| index.is_ready());
         ready
             .filter_map(|index| running.iter().find(|running| running.id == index.id))
@@ -174,7 +174,7 @@ impl View {
     /// Executes a query with the plan and index that [`View::plan`] returned.
     pub fn find_by(&self, query: &Query, plan: &Plan, index: Option<Arc<Index>>) -> Result<Found> {
         note_use(index.as_deref());
-        let after = query.after_seq.map(|seq| self.core.read(seq)).transpose()?;
+        let after = query.after_seq.map(|seq| self.collection.read(seq)).transpose()?;
         let after_key = after.as_ref().map(|leaf| sort_key(&query.sort, leaf)).transpose()?;
         let values = (!plan.sorted).then(|| query.sort.targets());
         let page = (after.as_ref(), query.limit);

@@ -110,7 +110,7 @@ impl Places {
             run: VecDeque::new(),
             ahead: None,
             memory: LargeMemory::default(),
-            erasures: view.core.erasures.load_full(),
+            erasures: view.collection.erasures.load_full(),
         }
     }
 

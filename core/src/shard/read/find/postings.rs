@@ -49,7 +49,7 @@ impl Postings {
             memory: LargeMemory::default(),
         };
         let list = tables.list(lookup)?;
-        Ok(Postings { tables, list, next: 0, erasures: view.core.erasures.load_full() })
+        Ok(Postings { tables, list, next: 0, erasures: view.collection.erasures.load_full() })
     }
 
     /// Returns the next sequence number.

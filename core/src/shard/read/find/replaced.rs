@@ -24,14 +24,14 @@ impl Replaced {
     pub fn among(view: &View, files: &Files, seqs: Range<u64>) -> Result<Self> {
         let mut memory = LargeMemory::default();
         memory.grow_to((seqs.end - seqs.start) / 8)?;
-        let rows = view.core.columns.stripe_rows();
+        let rows = view.collection.columns.stripe_rows();
         let stripes = (seqs.start / rows * rows..view.end_seq).step_by(rows as usize);
         let mut replaced = Replaced { seqs, bits: Vec::new(), _memory: memory, scanned: 0 };
         for first_seq in stripes {
             supervision::check_now()?;
             let (mut next_seq, end_seq) = (first_seq, view.end_seq.min(first_seq + rows));
             if let Some(file) = files.get(&(field_id(REPLACES), first_seq))
-                && let Some(column) = view.core.column(file)?
+                && let Some(column) = view.collection.column(file)?
             {
                 column.each_integer(|row, distance| {
                     let seq = first_seq + u64::from(row);

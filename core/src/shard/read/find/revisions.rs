@@ -58,7 +58,7 @@ impl Revisions {
     }
 
     fn new(view: &View, ranges: VecDeque<KeyRange>) -> Self {
-        let reader = view.core.ledger.reader();
+        let reader = view.collection.ledger.reader();
         Revisions { view: view.clone(), ranges, entries: None, seqs: Vec::new(), reader }
     }
 
@@ -77,7 +77,7 @@ impl Revisions {
         loop {
             self.view.check_live()?;
             supervision::check()?;
-            let core = &self.view.core;
+            let collection = &self.view.collection;
             if let Some(entries) = &mut self.entries
                 && let Some(first) = entries.next().transpose()?
             {
@@ -88,15 +88,15 @@ impl Revisions {
                 {
                     self.seqs.push(entry?.seq);
                 }
-                self.seqs.retain(|seq| !core.is_erased(*seq));
+                self.seqs.retain(|seq| !collection.is_erased(*seq));
                 self.seqs.sort_unstable_by(|a, b| b.cmp(a));
                 return Ok(true);
             }
             let Some(range) = self.ranges.pop_front() else { return Ok(false) };
-            core.check_keys()?;
+            collection.check_keys()?;
             let [lower, upper] =
                 [&range.lower, &range.upper].map(|bound| bound.as_ref().map(Vec::as_slice));
-            let tables = core.tables.load_full();
+            let tables = collection.tables.load_full();
             self.entries =
                 Some(tables.scan(lower, upper, self.view.end_seq, range.reverse).peekable());
         }
@@ -105,7 +105,7 @@ impl Revisions {
     fn step(&mut self) -> Result<Option<StoredLeaf>> {
         loop {
             if let Some(seq) = self.seqs.pop() {
-                return self.view.core.read_with(&mut self.reader, seq).map(Some);
+                return self.view.collection.read_with(&mut self.reader, seq).map(Some);
             }
             if !self.next_key()? {
                 return Ok(None);

@@ -130,7 +130,7 @@ impl Sorted {
         let seqs = sort_seqs((&mut matches, view.doubts.as_deref()), sort, limit, after_key)?;
         Ok(Sorted {
             view: view.clone(),
-            reader: view.core.ledger.reader(),
+            reader: view.collection.ledger.reader(),
             seqs: seqs.into_iter(),
             ready: VecDeque::new(),
             reads: matches.reads,
@@ -147,7 +147,7 @@ impl Sorted {
             let seqs: Vec<u64> = self.seqs.by_ref().take(BATCH_MAX).collect();
             // Records may have been erased since they were sorted.
             let is_kept = |leaf: &StoredLeaf| Ok(!leaf.is_erased());
-            let leaves = self.view.core.read_batch(&mut self.reader, &seqs, is_kept)?;
+            let leaves = self.view.collection.read_batch(&mut self.reader, &seqs, is_kept)?;
             self.ready.extend(leaves);
         }
         Ok(self.ready.pop_front())

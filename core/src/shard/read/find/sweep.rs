@@ -52,7 +52,7 @@ struct Usable {
 impl Usable {
     /// Returns `None` if columns cannot help a query with this filter that needs these values of its matches.
     fn new(view: &View, filter: &Filter, values: &[Target]) -> Result<Option<Self>> {
-        let columns = &view.core.columns;
+        let columns = &view.collection.columns;
         if view.end_seq < columns.rows_min() {
             return Ok(None);
         }
@@ -66,7 +66,11 @@ impl Usable {
         if fields.is_empty() {
             return Ok(None);
         }
-        Ok(Some(Usable { files: view.core.column_files()?, fields, rows: columns.stripe_rows() }))
+        Ok(Some(Usable {
+            files: view.collection.column_files()?,
+            fields,
+            rows: columns.stripe_rows(),
+        }))
     }
 
     fn targets(&self) -> Vec<Target> {
@@ -115,7 +119,7 @@ impl View {
         without_indexes: impl FnOnce() -> Plan,
     ) -> Result<Option<Plan>> {
         if !matches!(plan.access, Access::Index { .. })
-            || plan.estimate < self.core.columns.rows_min()
+            || plan.estimate < self.collection.columns.rows_min()
         {
             return Ok(None);
         }
@@ -132,7 +136,7 @@ impl View {
             return Ok(Some(other));
         }
         if (end_seq - from_seq) * ROW_NS < index_ns {
-            self.core.ask_for_columns(&usable.targets(), plan.estimate);
+            self.collection.ask_for_columns(&usable.targets(), plan.estimate);
         }
         Ok(None)
     }
@@ -179,7 +183,7 @@ impl Sweep {
             reverse,
             scanned: None,
             picked: Vec::new().into_iter(),
-            reader: view.core.ledger.reader(),
+            reader: view.collection.ledger.reader(),
             replaced: None,
             lacks_column: false,
             missed: 0,
@@ -194,9 +198,10 @@ impl Sweep {
         loop {
             let leaf = match &mut self.scanned {
                 Some(leaves) => leaves.next(),
-                None => {
-                    self.picked.next().map(|seq| self.view.core.read_with(&mut self.reader, seq))
-                }
+                None => self
+                    .picked
+                    .next()
+                    .map(|seq| self.view.collection.read_with(&mut self.reader, seq)),
             };
             if let Some(leaf) = leaf {
                 self.missed += u64::from(self.lacks_column);
@@ -239,7 +244,9 @@ impl Sweep {
                 return Ok(None);
             }
             for (target, file) in files {
-                stripe.columns.extend(self.view.core.column(file)?.map(|it| (target.clone(), it)));
+                stripe
+                    .columns
+                    .extend(self.view.collection.column(file)?.map(|it| (target.clone(), it)));
             }
         }
         self.lacks_column = stripe.columns.len() < self.usable.fields.len();
@@ -280,7 +287,7 @@ impl Sweep {
             return Ok(Some(selection));
         };
         stripe.require(values, &mut selection);
-        let erased = self.view.core.erasures.load().positions.within(seqs.start, seqs.end);
+        let erased = self.view.collection.erasures.load().positions.within(seqs.start, seqs.end);
         if !erased.is_empty() {
             selection.sure.retain(|row| !erased.contains(stripe.seq(*row)));
         }
@@ -311,6 +318,6 @@ impl ColumnReads {
 impl Drop for Sweep {
     fn drop(&mut self) {
         // A query with a limit ends when its caller stops.
-        self.view.core.ask_for_columns(&self.usable.targets(), self.missed);
+        self.view.collection.ask_for_columns(&self.usable.targets(), self.missed);
     }
 }

@@ -47,7 +47,7 @@ fn fill(disk: &SimDisk, clock: &SimClock) -> PathBuf {
         }
         records.checkpoint().unwrap();
     }
-    let dir = db.database().shard.snapshot().by_name("damaged").unwrap().core.dir.clone();
+    let dir = db.database().shard.snapshot().by_name("damaged").unwrap().collection.dir.clone();
     db.close().unwrap();
     dir
 }
@@ -154,9 +154,11 @@ fn damaged_tables_are_rebuilt_while_their_collection_is_written_to() {
 
     let db = options.open(folder.path()).unwrap();
     let records = db.collection("damaged");
-    let core = db.database().shard.snapshot().by_name("damaged").unwrap().core.clone();
+    let collection = db.database().shard.snapshot().by_name("damaged").unwrap().collection.clone();
     let vfs = db.database().shard.env.host.vfs.clone();
-    for file in core.tables.load().tables().map(|table| core.files.path(table.meta().number)) {
+    for file in
+        collection.tables.load().tables().map(|table| collection.files.path(table.meta().number))
+    {
         let opened = vfs.open(&file, Access::ReadWrite).unwrap();
         let mut byte = [0];
         let middle = opened.size().unwrap() / 2;
@@ -242,7 +244,7 @@ fn rebuilt_tables_keep_the_entries_of_records_between_the_last_flush_and_a_new_i
     records.create_index("by_m", &["m"], IndexOptions::default()).unwrap();
     db.settle().unwrap();
     let shard = &db.database().shard;
-    shard.heals.note_tables(&shard.env, &shard.snapshot().by_name("damaged").unwrap().core);
+    shard.heals.note_tables(&shard.env, &shard.snapshot().by_name("damaged").unwrap().collection);
     db.settle().unwrap();
     let found = records.find(doc! { "m": 1 }).unwrap().explain().unwrap();
     assert_eq!((found.index.as_deref(), found.records_found), (Some("by_m"), 1));

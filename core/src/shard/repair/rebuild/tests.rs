@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use crate::disk::Access;
-use crate::shard::core::Core;
+use crate::shard::open_collection::OpenCollection;
 use crate::{Code, Db, Durability, IndexOptions, Options, Tuning, VerifyOptions, doc};
 
 const RECORDS: u64 = 20_000;
@@ -28,16 +28,16 @@ fn fill(path: &Path) {
     db.close().unwrap();
 }
 
-fn core(db: &Db) -> Arc<Core> {
-    db.database().shard.snapshot().by_name("events").unwrap().core.clone()
+fn collection(db: &Db) -> Arc<OpenCollection> {
+    db.database().shard.snapshot().by_name("events").unwrap().collection.clone()
 }
 
 /// Checks that all records are in tables, and that the tables of each map are merged.
 fn check(path: &Path) {
     let db = Db::open(path).unwrap();
-    let core = core(&db);
-    let index = core.indexes.load()[0].clone();
-    for tables in [core.tables.load_full(), index.tables.load_full()] {
+    let collection = collection(&db);
+    let index = collection.indexes.load()[0].clone();
+    for tables in [collection.tables.load_full(), index.tables.load_full()] {
         assert!(tables.memtables().iter().all(|memtable| memtable.is_empty()));
         assert_eq!(tables.entries(), RECORDS);
         let filled = (0..tables.level_count()).filter(|level| !tables.level(*level).is_empty());
@@ -69,7 +69,7 @@ fn an_interrupted_repair_is_completed_by_the_next_opening() {
     for memory_bytes in [256 << 10, 4 << 20] {
         // A repair removes the manifest first. It stores a new one when all tables are written.
         let db = Db::open(&path).unwrap();
-        let (vfs, folder) = (db.database().shard.env.host.vfs.clone(), core(&db).dir.clone());
+        let (vfs, folder) = (db.database().shard.env.host.vfs.clone(), collection(&db).dir.clone());
         db.close().unwrap();
         vfs.unlink(&folder.join("MANIFEST")).unwrap();
 
@@ -84,7 +84,7 @@ fn a_repair_keeps_the_keys_and_index_entries_of_damaged_documents() {
     let path = dir.path().join("data");
     fill(&path);
     let db = Db::open(&path).unwrap();
-    let (vfs, folder) = (db.database().shard.env.host.vfs.clone(), core(&db).dir.clone());
+    let (vfs, folder) = (db.database().shard.env.host.vfs.clone(), collection(&db).dir.clone());
     db.close().unwrap();
     // The ledger ends with documents.
     let ledger = vfs.open(&folder.join("blockchain_000001.dat"), Access::ReadWrite).unwrap();
@@ -98,8 +98,8 @@ fn a_repair_keeps_the_keys_and_index_entries_of_damaged_documents() {
     let lost: Vec<&String> = events.lost.iter().flat_map(|lost| &lost.keys).collect();
     assert_eq!(lost.len(), events.lost.len(), "each is one record with a known key");
     let db = Db::open(&path).unwrap();
-    assert_eq!(core(&db).tables.load().entries(), RECORDS);
-    assert_eq!(core(&db).indexes.load()[0].tables.load().entries(), RECORDS);
+    assert_eq!(collection(&db).tables.load().entries(), RECORDS);
+    assert_eq!(collection(&db).indexes.load()[0].tables.load().entries(), RECORDS);
     let error = db.collection("events").get(lost[0]).unwrap_err();
     assert_eq!(error.code(), Code::Corrupt, "{error}");
     let tiles = vfs.list(&folder.join("tiles")).unwrap();

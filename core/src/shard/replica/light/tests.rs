@@ -97,7 +97,13 @@ fn a_light_replica_has_the_system_collection_of_its_leader_and_no_document() {
         shard.write_blocks().unwrap();
         let state = shard.snapshot();
         let view = &state.collections[&system];
-        (state.applied, state.epoch, view.end_seq, view.signed, view.core.ledger.position().head)
+        (
+            state.applied,
+            state.epoch,
+            view.end_seq,
+            view.signed,
+            view.collection.ledger.position().head,
+        )
     };
     assert_eq!(end(&follower), end(&group.shard));
     let state = follower.snapshot();

@@ -1,6 +1,6 @@
 //! Splits the text of a table into rows, and rows into fields.
 //!
-//! The crate `csv-core` parses the fields. It accepts any text, so the quotes are checked before. Otherwise a forgotten
+//! The crate `csv-collection` parses the fields. It accepts any text, so the quotes are checked before. Otherwise a forgotten
 //! quote would join the following rows to one field.
 
 use blockdb::{Error, Result};

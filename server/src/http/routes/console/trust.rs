@@ -116,7 +116,7 @@ async fn describe(call: Call) -> Answer {
 
 fn trust_of(app: &App, name: &str) -> Result<Trust> {
     app.check("trust", Needs::Sight, name, None)?;
-    let id = app.engine.shard.snapshot().by_name(name)?.core.id;
+    let id = app.engine.shard.snapshot().by_name(name)?.collection.id;
     // Failures name places and the collections of others.
     let principal = app.caller.as_ref().map(|caller| &caller.guard.principal);
     let is_operator = principal.is_none_or(|it| it.may_everywhere(Permission::Operate));

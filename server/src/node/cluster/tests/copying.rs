@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use blockdb::Code;
-use blockdb::cluster::peer::line;
+use blockdb::cluster::peer::client;
 use blockdb::shard::background::restart::RestartPoint;
 use blockdb::shard::replica::level::Level;
 use blockdb_proto::cluster as wire;
@@ -19,7 +19,7 @@ fn a_node_that_has_to_copy_the_data_of_another_one_does_not_wait_for_log_entries
     let node = Alone::found();
     let (request, address) = (node.lose_entries(), node.peer_address.clone());
     node.runtime.spawn(async move {
-        let mut connection = line(&address, None).unwrap();
+        let mut connection = client(&address, None).unwrap();
         while connection.copy_needed(request.clone()).await.is_err() {
             sleep(Duration::from_millis(10)).await;
         }
@@ -36,7 +36,7 @@ fn a_copy_from_a_starting_node_waits_for_the_same_log_entries() {
     let (request, address) = (node.lose_entries(), node.peer_address.clone());
     let before = node.restart_point().1.member;
     let copied = node.runtime.spawn(async move {
-        let mut connection = line(&address, None).unwrap();
+        let mut connection = client(&address, None).unwrap();
         let target = request.target.clone().unwrap();
         let removed = wire::Target { node: 7, ..target.clone() };
         let mut copies = Vec::new();

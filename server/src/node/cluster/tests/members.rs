@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use blockdb::Options;
 use blockdb::api::remote::Credentials;
 use blockdb::cluster::membership::{founding, members, recovering};
-use blockdb::cluster::peer::line;
+use blockdb::cluster::peer::client;
 use blockdb::cluster::{Member, Membership};
 use blockdb::shard::replica::level::Level;
 use blockdb_proto::cluster as wire;
@@ -46,7 +46,7 @@ fn a_node_that_joins_again_replaces_the_learner_of_its_first_attempt() {
         };
         node.runtime.block_on(async {
             cluster.leader().await.unwrap();
-            line(&node.peer_address, None).unwrap().join(request).await
+            client(&node.peer_address, None).unwrap().join(request).await
         })
     };
     let members = || cluster.status().nodes.iter().map(|node| node.node).collect::<Vec<_>>();
@@ -97,7 +97,7 @@ fn a_new_node_does_not_replace_a_running_one_with_the_same_address() {
     config.alerts.disk_free_bytes_min = 1;
     let learner = node.serve_with(db, "127.0.0.1:0", config).unwrap();
     let refused = node.runtime.block_on(async {
-        line(&node.peer_address, None).unwrap().join(request).await.unwrap_err()
+        client(&node.peer_address, None).unwrap().join(request).await.unwrap_err()
     });
     assert!(refused.message().contains("node 2 is running"), "{refused}");
     assert_eq!(cluster.status().nodes.len(), 2);
@@ -162,7 +162,7 @@ fn the_number_of_a_first_node_is_not_given_again_after_its_removal() {
     let joined = node.runtime.block_on(async {
         cluster.leader().await.unwrap();
         members::remove(cluster.node(), &cluster.database, 2).await.unwrap();
-        line(&node.peer_address, None).unwrap().join(request).await.unwrap()
+        client(&node.peer_address, None).unwrap().join(request).await.unwrap()
     });
     assert_eq!(joined.into_inner().target.unwrap().node, 3);
     node.runtime.block_on(server.stop()).unwrap();

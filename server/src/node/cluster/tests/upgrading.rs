@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Instant;
 
 use blockdb::cluster::membership::members;
-use blockdb::cluster::peer::{identity_target, line};
+use blockdb::cluster::peer::{client, identity_target};
 use blockdb::shard::replica::level::Level;
 use blockdb::shard::replica::member::Identity;
 use blockdb_proto::cluster as wire;
@@ -22,21 +22,21 @@ fn the_level_rises_by_itself_and_an_earlier_program_is_refused_then() {
         std::thread::sleep(PATIENCE / 1000);
     }
     node.runtime.block_on(async {
-        let mut line = line(&node.peer_address, None).unwrap();
+        let mut client = client(&node.peer_address, None).unwrap();
         let (peer_address, folder) = (free_address(), vec![1; 16].into());
         let join = wire::JoinRequest { peer_address, folder, ..Default::default() };
-        let refused = line.join(join.clone()).await.unwrap_err();
+        let refused = client.join(join.clone()).await.unwrap_err();
         assert!(refused.message().contains("an earlier version"), "{refused}");
         assert_eq!(members::others_of(cluster.node(), 1).len(), 0);
 
         // A member returns with a program that states no level.
-        line.join(wire::JoinRequest { level: Level::OWN.number(), ..join }).await.unwrap();
+        client.join(wire::JoinRequest { level: Level::OWN.number(), ..join }).await.unwrap();
         let from = Some(identity_target(Identity { node: 2, ..cluster.identity() }));
         let recall = wire::RecallRequest { from: from.clone(), ..Default::default() };
         let is_listed = || cluster.status().problems.concat().contains("node 2 is refused");
-        assert!(line.recall(recall.clone()).await.is_err() && is_listed());
-        assert!(line.copy(wire::CopyRequest { target: from, level: 0 }).await.is_err());
-        line.recall(wire::RecallRequest { level: Level::OWN.number(), ..recall }).await.unwrap();
+        assert!(client.recall(recall.clone()).await.is_err() && is_listed());
+        assert!(client.copy(wire::CopyRequest { target: from, level: 0 }).await.is_err());
+        client.recall(wire::RecallRequest { level: Level::OWN.number(), ..recall }).await.unwrap();
         assert!(!is_listed());
     });
     node.runtime.block_on(server.stop()).unwrap();

@@ -200,7 +200,7 @@ fn a_hold_for_a_damaged_record_protects_all_records_until_it_is_released() {
     let people = db.create_collection("people", personal()).unwrap();
     people.insert(("a", numbered(1))).unwrap();
     people.seal().unwrap();
-    let dir = db.database().shard.snapshot().by_name("people").unwrap().core.dir.clone();
+    let dir = db.database().shard.snapshot().by_name("people").unwrap().collection.dir.clone();
     let ledger = dir.join("blockchain_000001.dat");
     let document_end = disk.read_file(&ledger).len() as u64;
     people.hold("case 7", &["a"], None).unwrap();
@@ -293,7 +293,7 @@ fn verify_finds_a_leaf_that_shows_a_personal_key() {
     people.insert(("a", numbered(1))).unwrap();
     let shard = &db.database().shard;
     let mut batch = BatchBuilder::new(shard.permit().unwrap(), None);
-    batch.part(shard.snapshot().by_name("people").unwrap().core.id);
+    batch.part(shard.snapshot().by_name("people").unwrap().collection.id);
     let body = numbered(2);
     let record = NewRecord::unkeyed(LeafKind::Record, &body, [7; 16]);
     batch.record(&NewRecord { key: Some(b"b"), ..record });

@@ -24,7 +24,7 @@ pub struct NodeState {
 
 /// The state of a cluster.
 #[derive(Clone, Debug, Default)]
-pub struct Patient {
+pub struct ClusterState {
     pub nodes: BTreeMap<u64, NodeState>,
     /// Whether each further group has all its replicas, and they answer. Then any one node can pause.
     pub are_groups_whole: bool,
@@ -34,7 +34,7 @@ pub struct Patient {
 
 /// One step for a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Cure {
+pub enum Action {
     /// Record why it is absent, or that it is not.
     Note(Option<Absence>),
     /// Take its vote in group 0.
@@ -45,18 +45,20 @@ pub enum Cure {
     Enrol,
 }
 
-impl Patient {
+impl ClusterState {
     /// The steps that are due. At most one of them changes the voters.
-    pub fn cures(&self) -> Vec<(u64, Cure)> {
+    pub fn actions(&self) -> Vec<(u64, Action)> {
         let is_held = self.vanished().is_some();
         let of_node = |node: &NodeState| match (node.record.absence, node.is_drained) {
-            (None, _) if self.is_overdue(node) && !is_held => Some(Cure::Note(Some(Absence::Gone))),
+            (None, _) if self.is_overdue(node) && !is_held => {
+                Some(Action::Note(Some(Absence::Gone)))
+            }
             _ if node.silence.is_some() => None,
             (None | Some(Absence::Gone), Some(true)) => {
-                Some(Cure::Note(Some(Absence::Maintenance)))
+                Some(Action::Note(Some(Absence::Maintenance)))
             }
-            (Some(Absence::Gone), _) | (Some(_), Some(false)) => Some(Cure::Note(None)),
-            _ => (node.record.role == Role::Filling).then_some(Cure::Enrol),
+            (Some(Absence::Gone), _) | (Some(_), Some(false)) => Some(Action::Note(None)),
+            _ => (node.record.role == Role::Filling).then_some(Action::Enrol),
         };
         let each = self.nodes.iter().filter_map(|(number, node)| Some((*number, of_node(node)?)));
         let of_votes = || self.demotion().or_else(|| self.filling());
@@ -106,14 +108,14 @@ impl Patient {
         (silent.len() > 1 && silent.len() * 4 > expected().count()).then_some(silent)
     }
 
-    fn demotion(&self) -> Option<(u64, Cure)> {
+    fn demotion(&self) -> Option<(u64, Action)> {
         let voters = || self.nodes.iter().filter(|(_, node)| node.votes);
         let gone = voters().find(|(_, node)| node.record.is_gone() && node.silence.is_some())?;
-        (voters().count() > VOTERS_MIN).then_some((*gone.0, Cure::Demote))
+        (voters().count() > VOTERS_MIN).then_some((*gone.0, Action::Demote))
     }
 
     /// A node that copies group 0 stops its other replicas meanwhile. So one does this at a time, and only if no group needs it.
-    fn filling(&self) -> Option<(u64, Cure)> {
+    fn filling(&self) -> Option<(u64, Action)> {
         let expected = || self.nodes.iter().filter(|(_, node)| !node.record.is_gone());
         let count =
             |has: fn(Role) -> bool| expected().filter(|(_, it)| has(it.record.role)).count();
@@ -127,7 +129,7 @@ impl Patient {
             && count(|role| role == Role::Filling) == 0;
         expected()
             .find(|(_, node)| is_due && is_ready(node))
-            .map(|(number, _)| (*number, Cure::Fill))
+            .map(|(number, _)| (*number, Action::Fill))
     }
 }
 
@@ -137,20 +139,20 @@ mod tests {
     use super::*;
 
     const PATIENCE: Duration = Duration::from_secs(600);
-    const GONE: Cure = Cure::Note(Some(Absence::Gone));
+    const GONE: Action = Action::Note(Some(Absence::Gone));
 
     /// A healthy cluster whose first nodes vote. The others are light.
-    fn cluster(voters: u64, light: u64) -> Patient {
+    fn cluster(voters: u64, light: u64) -> ClusterState {
         let node = |number: u64| {
             let role = if number <= voters { Role::Voter } else { Role::Light };
             let record = NodeRecord { role, ..NodeRecord::default() };
             NodeState { record, votes: number <= voters, silence: None, is_drained: Some(false) }
         };
         let nodes = (1..=voters + light).map(|number| (number, node(number))).collect();
-        Patient { nodes, are_groups_whole: true, patience: Some(PATIENCE) }
+        ClusterState { nodes, are_groups_whole: true, patience: Some(PATIENCE) }
     }
 
-    impl Patient {
+    impl ClusterState {
         fn node(&mut self, number: u64) -> &mut NodeState {
             self.nodes.get_mut(&number).unwrap()
         }
@@ -166,17 +168,17 @@ mod tests {
         }
 
         /// Takes all steps, and returns them.
-        fn heal(&mut self) -> Vec<(u64, Cure)> {
+        fn heal(&mut self) -> Vec<(u64, Action)> {
             let mut taken = Vec::new();
-            while let Some(&(number, cure)) = self.cures().first() {
+            while let Some(&(number, action)) = self.actions().first() {
                 let node = self.node(number);
-                match cure {
-                    Cure::Note(absence) => node.record.absence = absence,
-                    Cure::Demote => node.votes = false,
-                    Cure::Fill => node.record.role = Role::Filling,
-                    Cure::Enrol => (node.record.role, node.votes) = (Role::Voter, true),
+                match action {
+                    Action::Note(absence) => node.record.absence = absence,
+                    Action::Demote => node.votes = false,
+                    Action::Fill => node.record.role = Role::Filling,
+                    Action::Enrol => (node.record.role, node.votes) = (Role::Voter, true),
                 }
-                taken.push((number, cure));
+                taken.push((number, action));
             }
             taken
         }
@@ -184,80 +186,80 @@ mod tests {
 
     #[test]
     fn voters_that_vanish_one_after_another_lose_their_votes_until_three_are_left() {
-        let mut patient = cluster(7, 0);
+        let mut cluster = cluster(7, 0);
         for number in [7, 6, 5, 4] {
-            patient.silence(number, PATIENCE - Duration::from_secs(1));
-            assert_eq!(patient.heal(), []);
-            patient.silence(number, PATIENCE);
-            assert_eq!(patient.heal(), [(number, GONE), (number, Cure::Demote)]);
+            cluster.silence(number, PATIENCE - Duration::from_secs(1));
+            assert_eq!(cluster.heal(), []);
+            cluster.silence(number, PATIENCE);
+            assert_eq!(cluster.heal(), [(number, GONE), (number, Action::Demote)]);
         }
-        patient.silence(3, PATIENCE);
-        assert_eq!(patient.heal(), [(3, GONE)]);
-        assert_eq!(patient.problems().len(), 5);
-        patient.restart(3);
-        assert_eq!(patient.heal(), [(3, Cure::Note(None))]);
+        cluster.silence(3, PATIENCE);
+        assert_eq!(cluster.heal(), [(3, GONE)]);
+        assert_eq!(cluster.problems().len(), 5);
+        cluster.restart(3);
+        assert_eq!(cluster.heal(), [(3, Action::Note(None))]);
     }
 
     #[test]
     fn a_light_node_takes_the_vote_when_no_group_needs_it() {
-        let mut patient = Patient { are_groups_whole: false, ..cluster(5, 2) };
-        patient.silence(2, PATIENCE);
-        assert_eq!(patient.heal(), [(2, GONE), (2, Cure::Demote)]);
-        patient.are_groups_whole = true;
-        assert_eq!(patient.heal(), [(6, Cure::Fill), (6, Cure::Enrol)]);
+        let mut cluster = ClusterState { are_groups_whole: false, ..cluster(5, 2) };
+        cluster.silence(2, PATIENCE);
+        assert_eq!(cluster.heal(), [(2, GONE), (2, Action::Demote)]);
+        cluster.are_groups_whole = true;
+        assert_eq!(cluster.heal(), [(6, Action::Fill), (6, Action::Enrol)]);
     }
 
     #[test]
     fn one_light_node_copies_at_a_time_unless_it_is_gone() {
-        let mut patient = cluster(3, 2);
-        patient.node(4).record.role = Role::Filling;
-        patient.silence(4, PATIENCE / 2);
-        assert_eq!(patient.heal(), []);
-        patient.silence(4, PATIENCE);
-        assert_eq!(patient.heal(), [(4, GONE), (5, Cure::Fill), (5, Cure::Enrol)]);
+        let mut cluster = cluster(3, 2);
+        cluster.node(4).record.role = Role::Filling;
+        cluster.silence(4, PATIENCE / 2);
+        assert_eq!(cluster.heal(), []);
+        cluster.silence(4, PATIENCE);
+        assert_eq!(cluster.heal(), [(4, GONE), (5, Action::Fill), (5, Action::Enrol)]);
     }
 
     #[test]
     fn nothing_begins_while_many_nodes_are_silent() {
-        let mut patient = cluster(5, 2);
-        patient.silence(1, PATIENCE / 2);
-        patient.silence(7, Duration::ZERO);
-        assert_eq!(patient.problems(), Vec::<String>::new());
-        patient.silence(1, PATIENCE);
-        assert_eq!(patient.heal(), []);
-        let problems = patient.problems();
+        let mut cluster = cluster(5, 2);
+        cluster.silence(1, PATIENCE / 2);
+        cluster.silence(7, Duration::ZERO);
+        assert_eq!(cluster.problems(), Vec::<String>::new());
+        cluster.silence(1, PATIENCE);
+        assert_eq!(cluster.heal(), []);
+        let problems = cluster.problems();
         assert!(problems[0].contains("10 minutes") && problems[0].contains("(nodes 1, 7)"));
-        patient.restart(7);
-        assert_eq!(patient.heal()[0], (1, GONE));
+        cluster.restart(7);
+        assert_eq!(cluster.heal()[0], (1, GONE));
 
         let mut large = cluster(5, 95);
         (76..=100).for_each(|number| large.silence(number, PATIENCE));
-        assert_eq!(large.cures().len(), 25);
+        assert_eq!(large.actions().len(), 25);
         large.silence(75, PATIENCE);
-        assert_eq!(large.cures(), []);
+        assert_eq!(large.actions(), []);
     }
 
     #[test]
     fn a_drained_node_is_not_replaced_until_it_has_started_again() {
-        let mut patient = cluster(5, 0);
-        patient.node(5).is_drained = Some(true);
-        assert_eq!(patient.heal(), [(5, Cure::Note(Some(Absence::Maintenance)))]);
+        let mut cluster = cluster(5, 0);
+        cluster.node(5).is_drained = Some(true);
+        assert_eq!(cluster.heal(), [(5, Action::Note(Some(Absence::Maintenance)))]);
         // It follows the log, but has not reported.
-        patient.node(5).is_drained = None;
-        assert_eq!(patient.heal(), []);
-        patient.silence(5, PATIENCE * 9);
-        assert_eq!(patient.heal(), []);
-        assert!(patient.problems()[0].contains("drained for maintenance"));
-        patient.restart(5);
-        assert_eq!(patient.heal(), [(5, Cure::Note(None))]);
+        cluster.node(5).is_drained = None;
+        assert_eq!(cluster.heal(), []);
+        cluster.silence(5, PATIENCE * 9);
+        assert_eq!(cluster.heal(), []);
+        assert!(cluster.problems()[0].contains("drained for maintenance"));
+        cluster.restart(5);
+        assert_eq!(cluster.heal(), [(5, Action::Note(None))]);
     }
 
     #[test]
     fn without_a_time_no_node_is_replaced_but_returns_are_noted() {
-        let mut patient = Patient { patience: None, ..cluster(4, 1) };
-        patient.silence(1, PATIENCE * 9);
-        patient.node(2).record.absence = Some(Absence::Gone);
-        assert_eq!(patient.heal(), [(2, Cure::Note(None))]);
-        assert_eq!(patient.problems(), Vec::<String>::new());
+        let mut cluster = ClusterState { patience: None, ..cluster(4, 1) };
+        cluster.silence(1, PATIENCE * 9);
+        cluster.node(2).record.absence = Some(Absence::Gone);
+        assert_eq!(cluster.heal(), [(2, Action::Note(None))]);
+        assert_eq!(cluster.problems(), Vec::<String>::new());
     }
 }

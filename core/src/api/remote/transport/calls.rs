@@ -1,4 +1,4 @@
-//! Makes one call on a line: chooses its address, repeats it after temporary errors, and notes which nodes lead.
+//! Makes one call on a transport: chooses its address, repeats it after temporary errors, and notes which nodes lead.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -9,15 +9,15 @@ use tokio::time::{Instant, sleep, timeout_at};
 use tonic::metadata::MetadataMap;
 use tonic::{Response, Status};
 
-use super::{Act, Client, Line, PAUSES, Repeat, is_passing};
+use super::{Act, Client, PAUSES, Repeat, Transport, is_passing};
 use crate::api::remote::reads::{GROUP, GROUP_LEADER, LEADER};
 use crate::api::remote::routes::Destination;
 use crate::api::remote::status::{error_of, is_unsent};
 use crate::error::{Error, Reason, Result};
 
-impl Line {
-    /// Makes a call that has to end at `deadline`, and waits for its answer as [`Line::complete`] does. The other
-    /// arguments are those of [`Line::call`].
+impl Transport {
+    /// Makes a call that has to end at `deadline`, and waits for its answer as [`Transport::complete`] does. The other
+    /// arguments are those of [`Transport::call`].
     pub fn ask<T, F>(
         self: &Arc<Self>,
         deadline: Instant,
@@ -29,7 +29,7 @@ impl Line {
         T: Send + 'static,
         F: Future<Output = Result<Response<T>, Status>> + Send + 'static,
     {
-        self.complete(|line| async move { line.call(deadline, repeat, &to, ask).await })
+        self.complete(|transport| async move { transport.call(deadline, repeat, &to, ask).await })
     }
 
     /// Makes a call that has to end at `deadline`. After a temporary error, the call is repeated at the next address until
@@ -58,7 +58,7 @@ impl Line {
         Ok(answer.lock().take().expect("it has succeeded"))
     }
 
-    /// [`Line::call`] without type parameters, so that it is compiled once. `ask` stores its answer itself, and
+    /// [`Transport::call`] without type parameters, so that it is compiled once. `ask` stores its answer itself, and
     /// returns the headers.
     async fn attempt(
         &self,
@@ -122,7 +122,7 @@ impl Line {
         }
     }
 
-    /// Makes one attempt of a call. Only for tasks of this line's runtime.
+    /// Makes one attempt of a call. Only for tasks of this transport's runtime.
     pub async fn ask_once<T, F>(
         &self,
         to: &Destination,

@@ -113,7 +113,7 @@ pub struct Flushing {
 
 /// The state of one collection at run time.
 #[derive(Debug, blockdb_derive::ThreadSafe)]
-pub struct Core {
+pub struct OpenCollection {
     /// Id of the collection.
     pub id: CollectionId,
     /// Folder of the collection.
@@ -126,7 +126,7 @@ pub struct Core {
     pub pending: Pending,
     /// Memtables and tables of the primary map.
     pub tables: ArcSwap<TableSet>,
-    /// Back-pressure value: [`Core::level0_tables`] plus the memtables that will become such tables.
+    /// Back-pressure value: [`OpenCollection::level0_tables`] plus the memtables that will become such tables.
     pub unmerged_tables: AtomicUsize,
     /// The table files of the primary map.
     pub files: Arc<TableFiles>,
@@ -196,7 +196,7 @@ pub struct Core {
     pub index_folder_made: AtomicBool,
 }
 
-impl Core {
+impl OpenCollection {
     /// Creates a collection whose ledger ends at `position`. Its tables are still empty.
     pub fn new(
         env: &Environment,
@@ -220,7 +220,7 @@ impl Core {
         };
         let head = position.blocks.checked_sub(1).map(|id| (id, position.head));
         let (pool, cache) = (env.pool.clone(), env.cache.clone());
-        Core {
+        OpenCollection {
             id,
             files: Arc::new(TableFiles::primary(pool.clone(), &dir, id.0)),
             ledger: Ledger::open(pool, cache, dir.clone(), id.0, options, position),
@@ -284,7 +284,7 @@ impl Core {
         }
     }
 
-    /// Whether the collection has moved to another group. If it comes back, it gets a new [`Core`].
+    /// Whether the collection has moved to another group. If it comes back, it gets a new [`OpenCollection`].
     pub fn has_moved(&self) -> bool {
         self.moved.load(Ordering::Acquire)
     }

@@ -1,11 +1,11 @@
 //! Reads the leaves of a collection by sequence number, from the pending records or from the ledger.
 
-use super::Core;
+use super::OpenCollection;
 use crate::error::{Code, Error, Result};
 use crate::host::bugs::bug;
 use crate::ledger::{BorrowedLeaf, LedgerReader, StoredLeaf};
 
-impl Core {
+impl OpenCollection {
     /// Returns the leaf at `seq`, from memory or from the ledger.
     #[inline]
     pub fn read(&self, seq: u64) -> Result<StoredLeaf> {
@@ -57,7 +57,7 @@ impl Core {
         }
     }
 
-    /// Passes the leaf at `seq` to `make`. Like [`Core::read_with`], but without owned texts.
+    /// Passes the leaf at `seq` to `make`. Like [`OpenCollection::read_with`], but without owned texts.
     pub fn convert_with<T>(
         &self,
         reader: &mut LedgerReader,
@@ -77,7 +77,7 @@ impl Core {
         make(&reader.borrowed(seq)?)
     }
 
-    /// Returns the leaf at `seq`. Like [`Core::look_with`], but a missing leaf is an error.
+    /// Returns the leaf at `seq`. Like [`OpenCollection::look_with`], but a missing leaf is an error.
     pub fn read_with(&self, reader: &mut LedgerReader, seq: u64) -> Result<StoredLeaf> {
         self.look_with(reader, seq)?.ok_or_else(|| self.missing(seq))
     }

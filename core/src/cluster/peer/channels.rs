@@ -40,7 +40,7 @@ impl fmt::Debug for NodeCertificate {
 
 /// Creates a client for the node at `address`. It connects with the first call. The connection uses TLS if there is a
 /// `certificate`.
-pub fn line(address: &str, certificate: Option<&NodeCertificate>) -> Result<PeerClient<Channel>> {
+pub fn client(address: &str, certificate: Option<&NodeCertificate>) -> Result<PeerClient<Channel>> {
     let client = PeerClient::new(channel(address, certificate)?);
     Ok(client
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
@@ -73,7 +73,7 @@ pub fn channel(address: &str, certificate: Option<&NodeCertificate>) -> Result<C
 pub(super) type Certificates = Option<Arc<NodeCertificate>>;
 /// A client or a call, and the certificate that it uses.
 pub(super) type Used<T> = (Certificates, T);
-type Line = Used<PeerClient<Channel>>;
+type Cached = Used<PeerClient<Channel>>;
 
 pub(super) fn is_same(used: &Certificates, newest: &Certificates) -> bool {
     match (used, newest) {
@@ -84,17 +84,18 @@ pub(super) fn is_same(used: &Certificates, newest: &Certificates) -> bool {
 
 /// One connection to each address. Clones share them. A connection runs on the runtime that has used it first.
 #[derive(Clone, Default)]
-pub struct Lines(Arc<Mutex<BTreeMap<String, Line>>>);
+pub struct Channels(Arc<Mutex<BTreeMap<String, Cached>>>);
 
-impl Lines {
+impl Channels {
     /// Returns the connection to `address`. Replaces it if it uses another certificate than `newest`.
     pub(super) fn to(&self, address: &str, newest: Certificates) -> Result<PeerClient<Channel>> {
-        let mut lines = self.0.lock();
-        if let Some((_, client)) = lines.get(address).filter(|(used, _)| is_same(used, &newest)) {
+        let mut channels = self.0.lock();
+        if let Some((_, client)) = channels.get(address).filter(|(used, _)| is_same(used, &newest))
+        {
             return Ok(client.clone());
         }
-        let client = line(address, newest.as_deref())?;
-        lines.insert(address.to_owned(), (newest, client.clone()));
+        let client = client(address, newest.as_deref())?;
+        channels.insert(address.to_owned(), (newest, client.clone()));
         Ok(client)
     }
 }

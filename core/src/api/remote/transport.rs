@@ -41,7 +41,7 @@ pub(super) type Act<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 macro_rules! calling {
     ($method:ident, $request:expr) => {{
         let request = $request;
-        move |mut client: $crate::api::remote::line::Client| {
+        move |mut client: $crate::api::remote::transport::Client| {
             let request = $crate::api::remote::inside::request(request.clone());
             async move { client.$method(request).await }
         }
@@ -49,25 +49,30 @@ macro_rules! calling {
 }
 pub(super) use calling;
 
-/// `ask!(line, repeat, method, request)` makes the gRPC call `method`.
+/// `ask!(transport, repeat, method, request)` makes the gRPC call `method`.
 macro_rules! ask {
-    ($line:expr, $repeat:expr, $method:ident, $request:expr) => {{
-        use $crate::api::remote::line::calling;
+    ($transport:expr, $repeat:expr, $method:ident, $request:expr) => {{
         use $crate::api::remote::routes::Destination;
-        $line.ask($line.deadline(), $repeat, Destination::CURRENT, calling!($method, $request))
+        use $crate::api::remote::transport::calling;
+        $transport.ask(
+            $transport.deadline(),
+            $repeat,
+            Destination::CURRENT,
+            calling!($method, $request),
+        )
     }};
 }
 pub(super) use ask;
 
-/// `read!(line, name, method, request)` makes a gRPC call that only reads the collection `name`, outside of
+/// `read!(transport, name, method, request)` makes a gRPC call that only reads the collection `name`, outside of
 /// transactions. Any node of a cluster may answer it if the client has set how new the data must be.
 macro_rules! read {
-    ($line:expr, $name:expr, $method:ident, $request:expr) => {{
-        use $crate::api::remote::line::{Repeat, calling};
-        $line.ask(
-            $line.deadline(),
+    ($transport:expr, $name:expr, $method:ident, $request:expr) => {{
+        use $crate::api::remote::transport::{Repeat, calling};
+        $transport.ask(
+            $transport.deadline(),
             Repeat::Safe,
-            $line.reader_of($name),
+            $transport.reader_of($name),
             calling!($method, $request),
         )
     }};
@@ -97,7 +102,7 @@ pub enum Repeat {
 
 /// The connections to one server, or to several nodes of one cluster.
 #[derive(Debug)]
-pub struct Line {
+pub struct Transport {
     /// `drop` takes it and shuts it down without waiting, because waiting panics on a thread that runs async
     /// code.
     runtime: Option<Runtime>,
@@ -114,7 +119,7 @@ pub struct Line {
     /// Calls on a collection go to the leader of its group instead, if it is known.
     routes: Routes,
     timeout: Duration,
-    /// True once the line is closed.
+    /// True once the transport is closed.
     closed: watch::Sender<bool>,
     /// A server without an address.
     server: Option<Arc<dyn Dial>>,
@@ -122,14 +127,14 @@ pub struct Line {
     pub(super) writes: Arc<Writes>,
 }
 
-impl Line {
+impl Transport {
     /// Prepares connections to `urls`, which are separated by commas. They are opened by the first call.
     pub fn new(
         urls: &str,
         timeout: Duration,
         reads: Option<Reads>,
         security: &Security,
-    ) -> Result<Line> {
+    ) -> Result<Transport> {
         let (urls, named) = split_database(urls)?;
         let has_others = urls.contains(',');
         let identity = Arc::new(Identity::new(has_others, named));
@@ -138,15 +143,15 @@ impl Line {
         };
         let connections = urls.split(',').map(connect).collect::<Result<Vec<_>>>()?;
         let (spread, credentials) = (Spread::new(urls), security.credentials());
-        Line::over(connections, identity, spread, timeout, reads, credentials, None)
+        Transport::over(connections, identity, spread, timeout, reads, credentials, None)
     }
 
     /// Prepares connections to a server without an address.
-    pub fn dialing(server: Arc<dyn Dial>, timeout: Duration) -> Result<Line> {
+    pub fn dialing(server: Arc<dyn Dial>, timeout: Duration) -> Result<Transport> {
         let identity = Arc::new(Identity::new(false, None));
         let connections = vec![Connections::dialing(&server, identity.clone())];
         let (spread, credentials) = (Spread::new(""), Credentials::default());
-        Line::over(connections, identity, spread, timeout, None, credentials, Some(server))
+        Transport::over(connections, identity, spread, timeout, None, credentials, Some(server))
     }
 
     fn over(
@@ -157,7 +162,7 @@ impl Line {
         reads: Option<Reads>,
         credentials: Credentials,
         server: Option<Arc<dyn Dial>>,
-    ) -> Result<Line> {
+    ) -> Result<Transport> {
         let clients_with = |credentials: Credentials| {
             connections.iter().map(|each| client(each, credentials.clone())).collect()
         };
@@ -169,7 +174,7 @@ impl Line {
         let runtime = check_intact().and_then(|()| runtime.build()).map_err(|error| {
             Error::new(Code::Unavailable, format!("cannot start the connection's thread: {error}"))
         })?;
-        Ok(Line {
+        Ok(Transport {
             runtime: Some(runtime),
             connections,
             identity,
@@ -227,12 +232,12 @@ impl Line {
         self.addresses() > 1 || self.is_local()
     }
 
-    /// Reports when the line is closed.
+    /// Reports when the transport is closed.
     pub fn closing(&self) -> watch::Receiver<bool> {
         self.closed.subscribe()
     }
 
-    /// Returns `closed` once [`Line::close`] was called.
+    /// Returns `closed` once [`Transport::close`] was called.
     pub fn check_open(&self) -> Result<()> {
         match *self.closed.borrow() {
             true => Err(Error::new(Code::Closed, "the connection was closed")),
@@ -259,7 +264,7 @@ impl Line {
         output.lock().take().expect("it has finished")
     }
 
-    /// [`Line::wait`] for a boxed future. It is compiled once. Compiled for each gRPC method, it would add a
+    /// [`Transport::wait`] for a boxed future. It is compiled once. Compiled for each gRPC method, it would add a
     /// megabyte to every app.
     fn finish(&self, future: Act<()>) {
         if Handle::try_current().is_err() {
@@ -271,7 +276,8 @@ impl Line {
             // The receiver still exists, because its thread is blocked until this message.
             let _ = give.send(());
         });
-        take.recv().expect("the runtime lives as long as the line, and the future does not panic");
+        take.recv()
+            .expect("the runtime lives as long as the transport, and the future does not panic");
     }
 
     /// True if reads are distributed over the nodes of a cluster.
@@ -357,7 +363,7 @@ impl Line {
     }
 }
 
-impl Drop for Line {
+impl Drop for Transport {
     fn drop(&mut self) {
         if let Some(runtime) = self.runtime.take() {
             runtime.shutdown_background();
