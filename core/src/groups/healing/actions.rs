@@ -142,7 +142,7 @@ mod tests {
     const GONE: Action = Action::Note(Some(Absence::Gone));
 
     /// A healthy cluster whose first nodes vote. The others are light.
-    fn cluster(voters: u64, light: u64) -> ClusterState {
+    fn nodes(voters: u64, light: u64) -> ClusterState {
         let node = |number: u64| {
             let role = if number <= voters { Role::Voter } else { Role::Light };
             let record = NodeRecord { role, ..NodeRecord::default() };
@@ -186,7 +186,7 @@ mod tests {
 
     #[test]
     fn voters_that_vanish_one_after_another_lose_their_votes_until_three_are_left() {
-        let mut cluster = cluster(7, 0);
+        let mut cluster = nodes(7, 0);
         for number in [7, 6, 5, 4] {
             cluster.silence(number, PATIENCE - Duration::from_secs(1));
             assert_eq!(cluster.heal(), []);
@@ -202,7 +202,7 @@ mod tests {
 
     #[test]
     fn a_light_node_takes_the_vote_when_no_group_needs_it() {
-        let mut cluster = ClusterState { are_groups_whole: false, ..cluster(5, 2) };
+        let mut cluster = ClusterState { are_groups_whole: false, ..nodes(5, 2) };
         cluster.silence(2, PATIENCE);
         assert_eq!(cluster.heal(), [(2, GONE), (2, Action::Demote)]);
         cluster.are_groups_whole = true;
@@ -211,7 +211,7 @@ mod tests {
 
     #[test]
     fn one_light_node_copies_at_a_time_unless_it_is_gone() {
-        let mut cluster = cluster(3, 2);
+        let mut cluster = nodes(3, 2);
         cluster.node(4).record.role = Role::Filling;
         cluster.silence(4, PATIENCE / 2);
         assert_eq!(cluster.heal(), []);
@@ -221,7 +221,7 @@ mod tests {
 
     #[test]
     fn nothing_begins_while_many_nodes_are_silent() {
-        let mut cluster = cluster(5, 2);
+        let mut cluster = nodes(5, 2);
         cluster.silence(1, PATIENCE / 2);
         cluster.silence(7, Duration::ZERO);
         assert_eq!(cluster.problems(), Vec::<String>::new());
@@ -232,7 +232,7 @@ mod tests {
         cluster.restart(7);
         assert_eq!(cluster.heal()[0], (1, GONE));
 
-        let mut large = cluster(5, 95);
+        let mut large = nodes(5, 95);
         (76..=100).for_each(|number| large.silence(number, PATIENCE));
         assert_eq!(large.actions().len(), 25);
         large.silence(75, PATIENCE);
@@ -241,7 +241,7 @@ mod tests {
 
     #[test]
     fn a_drained_node_is_not_replaced_until_it_has_started_again() {
-        let mut cluster = cluster(5, 0);
+        let mut cluster = nodes(5, 0);
         cluster.node(5).is_drained = Some(true);
         assert_eq!(cluster.heal(), [(5, Action::Note(Some(Absence::Maintenance)))]);
         // It follows the log, but has not reported.
@@ -256,7 +256,7 @@ mod tests {
 
     #[test]
     fn without_a_time_no_node_is_replaced_but_returns_are_noted() {
-        let mut cluster = ClusterState { patience: None, ..cluster(4, 1) };
+        let mut cluster = ClusterState { patience: None, ..nodes(4, 1) };
         cluster.silence(1, PATIENCE * 9);
         cluster.node(2).record.absence = Some(Absence::Gone);
         assert_eq!(cluster.heal(), [(2, Action::Note(None))]);
