@@ -48,14 +48,16 @@ impl Store {
         else {
             return Ok(Vec::new());
         };
-        let corrected = self.correct_encrypted(path)?;
+        let bits = self.pool().vfs().encryption().map(|it| it.correct_bits(path)).transpose();
+        // The next line reports a missing file.
+        let corrected = found(bits).during("correct", path)?.flatten().unwrap_or_default();
         let window = Window::new(self.existing(path)?, path.to_owned(), STREAM_BYTES)?;
         let mut mending = Mending { store: self, number, window, corrected };
         mending.header()?;
         if mending.is_stub()? {
             // A correction has opened the stub itself.
             self.pool().forget(path);
-            mending.corrected.extend(self.mend_stub(number)?);
+            mending.corrected.extend(self.archived().mend_stub(number)?);
         } else {
             mending.blocks()?;
         }
@@ -68,13 +70,6 @@ impl Store {
         }
         Ok(mending.corrected)
     }
-
-    /// Corrects single bits, if the segment at `path` is encrypted.
-    fn correct_encrypted(&self, path: &Path) -> Result<Vec<u64>> {
-        let Some(encryption) = self.pool().vfs().encryption() else { return Ok(Vec::new()) };
-        // The caller reports a missing file.
-        Ok(found(encryption.correct_bits(path)).during("correct", path)?.unwrap_or_default())
-    }
 }
 
 impl Mending<'_> {
@@ -86,7 +81,7 @@ impl Mending<'_> {
             let pairs = found.iter().zip(expected).enumerate();
             pairs.filter(|(_, (a, b))| a != b).map(|(at, (a, b))| (at, a ^ b)).collect::<Vec<_>>()
         };
-        for expected in self.store.possible_headers(self.number) {
+        for expected in self.store.headers.possible_headers(self.number) {
             if let [(at, xor)] = differing(&expected)[..] {
                 self.apply(Patch { offset: at as u64, xor })?;
                 break;
@@ -98,7 +93,7 @@ impl Mending<'_> {
     /// Whether the file is the stub of an archived segment.
     fn is_stub(&mut self) -> Result<bool> {
         let header = self.window.readable(0, HEADER_BYTES)?.and_then(|it| it.try_into().ok());
-        Ok(header.is_some_and(|header| self.store.is_stub_header(self.number, header)))
+        Ok(header.is_some_and(|header| self.store.headers.is_stub_header(self.number, header)))
     }
 
     /// Corrects block heads, frames and the footer.
@@ -228,8 +223,8 @@ impl Mending<'_> {
             let found = inspect(&mut window, offset, &head, collection);
             let hashes = found.whole_hashes().filter(|_| found.faults.is_empty());
             let Some(hashes) = hashes else { return Ok(false) };
-            let mut tree = self.store.frontier(head.first_seq())?;
-            self.store.grow_if_right(&mut tree, &head, hashes)
+            let mut tree = self.store.tree().frontier(head.first_seq())?;
+            self.store.tree().grow_if_right(&mut tree, &head, hashes)
         };
         match check() {
             Err(error) if error.code() == Code::Corrupt => Ok(false),

@@ -48,10 +48,9 @@ mod verify;
 mod view;
 mod write;
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 
-use crate::disk::DirEntry;
 use crate::disk::compression::Compression;
 use crate::disk::pool::FilePool;
 use crate::error::{Code, Error, Result};
@@ -59,6 +58,7 @@ use crate::host::sync::Mutex;
 use crate::limits::LEDGER_SEGMENT_BYTES;
 use crate::proof::{BlockHeader, Hash, Positions};
 use crate::table::cache::{BlockCache, CacheKey};
+use crate::table::filter;
 
 pub use archive::{
     ArchivedPart, ArchivedSource, Change, Depth, Destination, Followed, OldestLocal, Reference,
@@ -75,6 +75,7 @@ pub use verify::{Fault, FaultKind, VerifyScope, VerifySummary, verify};
 pub use write::seal::SealedBlock;
 
 use format::footer::Wanted;
+use read::row;
 use store::Store;
 use write::seal::Sealer;
 
@@ -157,38 +158,6 @@ impl Ledger {
         self.store.set_compression(compression);
     }
 
-    /// Removes everything after the position at which the ledger was opened: ends of files, later
-    /// segments and tile levels, and files of an interrupted purge. Returns the number of removed
-    /// bytes. A writer must call this before its first seal.
-    ///
-    /// Returns `corrupt` if a file is missing or ends before the position.
-    pub fn cut(&self) -> Result<u64> {
-        self.cut_listed(&self.store.list(self.store.dir())?, false)
-    }
-
-    /// [`Ledger::cut`] with an existing list of the collection's folder. If the listed names are not
-    /// known to be durable, the next sync includes the folder.
-    pub fn cut_listed(&self, entries: &[DirEntry], are_durable: bool) -> Result<u64> {
-        let mut sealer = self.sealer.lock();
-        *sealer = None;
-        self.store.cut(entries, are_durable)
-    }
-
-    /// Advances the end past all complete, chained blocks that follow it on disk. Returns the number
-    /// of new leaves. Writes nothing. Stops without an error at the first incomplete block. This is
-    /// for a reader while another process writes, and after a process that has not synced the ledger.
-    pub fn extend_from_disk(&self) -> Result<u64> {
-        let mut sealer = self.sealer.lock();
-        *sealer = None;
-        self.store.extend()
-    }
-
-    /// Notes that everything after `durable` may be lost in a power loss, so that the next sync includes
-    /// it.
-    pub fn note_unsynced(&self, durable: &LedgerPosition) -> Result<()> {
-        self.store.note_unsynced(durable)
-    }
-
     /// Seals the next `count` leaves into a block. This only computes; [`Ledger::append`] writes
     /// the block and makes it visible. Blocks are sealed in order, and several may wait to be
     /// appended.
@@ -239,7 +208,7 @@ impl Ledger {
     /// [`Ledger::append`] for a caller that keeps the block to retry after a full disk. A failed
     /// append publishes nothing and can be repeated.
     pub fn append_ref(&self, block: &SealedBlock) -> Result<()> {
-        self.store.append(block)
+        self.store.lock().append(&self.store, block)
     }
 
     /// Discards blocks that were sealed but not appended. The next seal continues at
@@ -261,29 +230,6 @@ impl Ledger {
         self.store.current().end
     }
 
-    /// Syncs everything appended before the call. Returns the durable position, for use in a
-    /// restart point. After an error, the state of unsynced bytes is unknown, so the caller must
-    /// stop writing.
-    pub fn sync(&self) -> Result<LedgerPosition> {
-        let early_sync_failed = self.early_sync_failed.lock();
-        match *early_sync_failed {
-            true => Err(Error::new(Code::StorageFailed, "an earlier sync of the ledger failed")),
-            false => self.store.sync(),
-        }
-    }
-
-    /// Length of the blocks appended since the last sync, early or not.
-    pub fn unsynced_bytes(&self) -> u64 {
-        self.store.unsynced_bytes()
-    }
-
-    /// Syncs most of the appended data, so that the next [`Ledger::sync`] takes less time. After an
-    /// error, the caller must stop writing, and [`Ledger::sync`] always fails.
-    pub fn sync_early(&self) -> Result<()> {
-        let mut early_sync_failed = self.early_sync_failed.lock();
-        self.store.sync_early().inspect_err(|_| *early_sync_failed = true)
-    }
-
     /// The leaf at `seq`; `None` after the end, `corrupt` if its bytes are damaged.
     pub fn read(&self, seq: u64) -> Result<Option<StoredLeaf>> {
         self.store.read(seq, true)
@@ -298,19 +244,28 @@ impl Ledger {
     /// The place of `key` in the cache of newest records. Get it before you read a record that you
     /// want to cache: a purge changes all places, so that no erased document can be found.
     pub fn record_place(&self, key: &[u8]) -> CacheKey {
-        self.store.record_place(key)
+        (self.store.rows_id(), filter::hash(key))
     }
 
     /// The record that [`Ledger::cache_record`] has stored for `key`, if it is still cached.
     pub fn cached_record(&self, place: CacheKey, key: &[u8]) -> Option<CachedRecord> {
-        self.store.cached_record(place, key)
+        let record = row::decode(self.store.cache().find(place)?, key)?;
+        // In this order: when the document is in no file any more, the place is outdated before the record is shown.
+        if self.store.hidden.contains(record.leaf.seq) || self.store.rows_id() != place.0 {
+            return None;
+        }
+        Some(record)
     }
 
     /// Caches a record, which must be the newest revision of its key among the leaves below
     /// `end_seq`. Records with large documents are not cached, and neither are records that are read
     /// once while the cache is full. `is_cached` says that `place` has an earlier state of the key.
     pub fn cache_record(&self, place: CacheKey, leaf: &StoredLeaf, end_seq: u64, is_cached: bool) {
-        self.store.cache_record(place, leaf, end_seq, is_cached);
+        if (is_cached || self.store.cache().is_wanted(place))
+            && let Some(row) = row::encode(leaf, end_seq)
+        {
+            self.store.cache().insert(place, row);
+        }
     }
 
     /// A reader for many leaves in ascending order. It is cheaper than single reads.
@@ -349,7 +304,8 @@ impl Ledger {
             .map(|segment| segment.file_bytes())
             .sum();
         let levels = 0..tree::tiles::LEVELS_MAX;
-        let tile_bytes = |level| self.store.tile_bytes(level, view.end.end_seq).ok().flatten();
+        let tile_bytes =
+            |level| self.store.tree().tile_bytes(level, view.end.end_seq).ok().flatten();
         let tiles: u64 = levels.filter_map(tile_bytes).sum();
         tail + finished + tiles
     }
@@ -370,17 +326,6 @@ impl Ledger {
         self.store.hidden.all()
     }
 
-    /// Removes the documents of hidden records below the end from the segments. Blocks can be added meanwhile. `finished`
-    /// is called after each segment. Returns `corrupt` if a segment keeps its documents (`erasure/damaged.rs` lists the causes).
-    pub fn erase(&self, positions: &Positions, finished: &dyn Fn()) -> Result<()> {
-        self.store.erase(positions, finished)
-    }
-
-    /// Returns `corrupt` if a local segment with one of these leaves has a wrong checksum. [`Ledger::erase`] passes over such damage.
-    pub fn check_frames(&self, positions: &Positions) -> Result<()> {
-        self.store.check_frames(positions)
-    }
-
     /// Ends the hiding of records that were erased with [`Ledger::erase`], or that no block contains with a document.
     pub fn show(&self, positions: &Positions) {
         self.store.hidden.show(positions);
@@ -392,30 +337,6 @@ impl Ledger {
         let mut reader = self.reader();
         reader.shows_hidden = true;
         reader
-    }
-
-    /// For a dropped collection: erases the body of every record, segment by segment, and keeps all
-    /// leaves, roots and proofs. It can be repeated after a crash. Returns `corrupt` if a segment keeps
-    /// its bodies (`erasure/damaged.rs` lists the causes). Other segments are erased.
-    pub fn purge_bodies(&self) -> Result<()> {
-        self.purge_bodies_with(&|| {})
-    }
-
-    /// [`Ledger::purge_bodies`], with a call of `finished` after each segment.
-    pub fn purge_bodies_with(&self, finished: &dyn Fn()) -> Result<()> {
-        if self.sealed_end_seq() != self.position().end_seq {
-            let detail = "blocks are sealed and not yet appended; append or unseal them first";
-            return Err(Error::new(Code::Internal, detail));
-        }
-        self.store.purge(finished)
-    }
-
-    /// Rebuilds the tiles from the leaves. Blocks can be added meanwhile. Returns `corrupt` if leaves and
-    /// headers do not match; the old tiles are then kept.
-    pub fn rebuild_tiles(&self) -> Result<()> {
-        self.store.rebuild_tiles()?;
-        self.note_repaired(|file| file.starts_with(self.store.tiles_dir()));
-        Ok(())
     }
 
     /// Corrects the damaged file that `error` names: single wrong bytes in a segment, or in all segments if the error
@@ -443,10 +364,6 @@ impl Ledger {
             }
         }
         Ok(is_corrected)
-    }
-
-    fn note_repaired(&self, is_repaired: impl Fn(&Path) -> bool) {
-        self.store.pool().damages().repaired(is_repaired);
     }
 
     /// Frees memory that an idle ledger does not need: the index of the unfinished segment, the

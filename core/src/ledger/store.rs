@@ -2,6 +2,7 @@
 //! `read/locate.rs` finds the position of a block, and `store/frames.rs` reads its leaves. Readers never block: they load one
 //! immutable [`View`] and use it. Operations that change the files (append, cut, extend, purge) hold the appender's
 //! mutex and publish a new view at the end. Files are only read when needed.
+//! Other jobs borrow the store: [`Appender`], [`MerkleTree`], [`ArchivedSegments`], and the types in `write/` and `erasure/`.
 
 mod frames;
 
@@ -11,28 +12,28 @@ use std::sync::{Arc, Weak};
 use bytes::Bytes;
 
 use super::LedgerOptions;
-use super::archive::Stubs;
+use super::archive::{ArchivedSegments, Stubs};
 use super::erasure::hidden::Hidden;
 use super::format::block::BlockHead;
 use super::format::footer::Wanted;
-use super::format::leaf::{Slot, StoredLeaf};
+use super::format::leaf::Slot;
 use super::position::LedgerPosition;
-use super::read::locate::Place;
-use super::read::row::{self, CachedRecord};
+use super::read::locate::BlockAddress;
 use super::read::window::Window;
-use super::tree::levels::Stored;
+use super::tree::levels::FileHeaders;
+use super::tree::tiles::{MerkleTree, tile_name};
 use super::view::View;
 use super::write::append::Appender;
 use crate::disk::compression::Compression;
+use crate::disk::found::found;
 use crate::disk::pool::FilePool;
-use crate::disk::{Access, VfsFile};
+use crate::disk::{Access, DirEntry, VfsFile};
 use crate::error::{Code, Error, Result, Storage};
 use crate::host::quick;
 use crate::host::sync::ArcSwap;
 use crate::host::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use crate::host::sync::{Mutex, MutexGuard};
-use crate::table::cache::{BlockCache, CacheKey, Kind};
-use crate::table::filter;
+use crate::table::cache::{BlockCache, Kind};
 
 /// Number of files in [`Store::files`]. With fewer, random reads of two gigabytes would search the pool for most files.
 const FILES_MAX: usize = 128;
@@ -61,11 +62,9 @@ pub(super) struct Store {
     rows_id: AtomicU64,
     /// Erased records whose documents are still in the files.
     pub hidden: Hidden,
+    /// The cache id of tile hashes.
     tiles_file_id: AtomicU64,
-    /// Whether there is a file of leaf hashes.
-    pub leaf_level: Stored,
-    /// Whether there are files of half levels.
-    pub half_levels: Stored,
+    pub headers: FileHeaders,
     /// The segment files that were read last.
     files: Mutex<Vec<SegmentFile>>,
     appender: Mutex<Appender>,
@@ -74,7 +73,7 @@ pub(super) struct Store {
     /// Locked by a purge, and by an erasure for each segment, because both write the same new file. Lock it before
     /// the appender.
     pub rewriting: Mutex<()>,
-    pub stubs: Stubs,
+    stubs: Stubs,
 }
 
 impl Store {
@@ -104,8 +103,7 @@ impl Store {
             rows_id,
             hidden: Hidden::default(),
             tiles_file_id,
-            leaf_level: Stored::unknown(),
-            half_levels: Stored::unknown(),
+            headers: FileHeaders::new(collection),
             files: Mutex::default(),
             appender,
             replacing: Mutex::default(),
@@ -134,6 +132,14 @@ impl Store {
         self.collection
     }
 
+    pub fn tree(&self) -> MerkleTree<'_> {
+        MerkleTree::new(self, &self.tiles_file_id)
+    }
+
+    pub fn archived(&self) -> ArchivedSegments<'_> {
+        ArchivedSegments::new(self, &self.stubs)
+    }
+
     /// The current options.
     pub fn options(&self) -> LedgerOptions {
         let number = self.compression.load(Ordering::Relaxed);
@@ -144,10 +150,6 @@ impl Store {
     /// Sets the compression of new frames.
     pub fn set_compression(&self, compression: Compression) {
         self.compression.store(compression as u8, Ordering::Relaxed);
-    }
-
-    pub fn tiles_file_id(&self) -> u64 {
-        self.tiles_file_id.load(Ordering::Acquire)
     }
 
     /// The mutex for all operations that change files or publish views.
@@ -162,9 +164,11 @@ impl Store {
 
     /// Publishes `view`. The caller must hold the appender.
     pub fn publish(&self, view: View, _appender: &mut Appender) {
-        let epoch = view.epoch;
+        let (epoch, before) = (view.epoch, self.epoch());
+        assert!(epoch == before || epoch == before + 1, "a view follows from the current one");
+        assert_eq!(view.segment_count(), view.end.segment, "a view ends in its last segment");
         self.view.store(Arc::new(view));
-        if epoch != self.epoch() {
+        if epoch != before {
             self.rows_id.store(self.cache.new_file_id(Kind::Records), Ordering::Release);
             self.epoch.store(epoch, Ordering::Release);
         }
@@ -184,13 +188,8 @@ impl Store {
     /// Starts again at `position` and discards all cached knowledge of the files.
     pub fn restart(&self, position: LedgerPosition, appender: &mut Appender) {
         let epoch = self.current().epoch + 1;
-        self.tiles_file_id.store(self.cache.new_file_id(Kind::Tiles), Ordering::Release);
+        self.tree().forget_cached();
         self.publish(View::at(position, &self.cache, epoch), appender);
-    }
-
-    /// Discards all cached tile hashes.
-    pub fn forget_tiles(&self) {
-        self.tiles_file_id.store(self.cache.new_file_id(Kind::Tiles), Ordering::Release);
     }
 
     /// Discards the loaded indexes of the segments.
@@ -204,9 +203,57 @@ impl Store {
         self.dir.join(format!("blockchain_{number:06}.dat"))
     }
 
+    /// The temporary file that replaces segment `number`. The next open removes one that is left.
+    pub fn temporary_path(&self, number: u32) -> PathBuf {
+        self.dir.join(format!("blockchain_{number:06}.dat.tmp"))
+    }
+
+    /// Path of the file of `level`.
+    pub fn tile_path(&self, level: u8) -> PathBuf {
+        self.tiles_dir().join(tile_name(level))
+    }
+
+    /// The entries of `dir`.
+    pub fn list(&self, dir: &Path) -> Result<Vec<DirEntry>> {
+        self.pool().vfs().list(dir).during("list", dir)
+    }
+
+    /// The names of the files in `dir`.
+    pub fn names(&self, dir: &Path) -> Result<Vec<String>> {
+        let files = self.list(dir)?.into_iter().filter(|entry| !entry.is_dir);
+        Ok(files.map(|entry| entry.name).collect())
+    }
+
+    /// Syncs a folder.
+    pub fn sync_dir(&self, dir: &Path) -> Result<()> {
+        self.pool().vfs().sync_dir(dir).during("sync", dir)
+    }
+
+    /// Creates a file that begins with `header`, in the place of one that was left.
+    pub fn new_file(&self, path: &Path, header: &[u8]) -> Result<Arc<dyn VfsFile>> {
+        let create = || {
+            found(self.pool().vfs().unlink(path))?;
+            let file = self.pool().vfs().create(path, false)?;
+            file.write_all_at(header, 0).map(|()| file)
+        };
+        create().during("write", path)
+    }
+
+    /// Gives the file of a rewritten segment the name of the old one.
+    pub fn rename_segment(&self, from: &Path, number: u32) -> Result<()> {
+        let path = self.segment_path(number);
+        // A reader may open the old file again between the first `forget` and the rename. The
+        // second `forget` closes that handle.
+        self.pool().forget(&path);
+        self.pool().vfs().rename(from, &path).during("rename", &path)?;
+        self.pool().forget(&path);
+        Ok(())
+    }
+
     /// Opens a file for reading. A missing file is `corrupt`. A stub is read as the segment that it replaces.
     pub fn existing(&self, path: &Path) -> Result<Arc<dyn VfsFile>> {
-        let file = self.pool.get_with(path, Access::Read, |file| self.through_stub(path, file));
+        let file =
+            self.pool.get_with(path, Access::Read, |file| self.archived().through_stub(path, file));
         file.map_err(|error| match error.is_not_found() {
             true => Error::corrupt(path, 0, "the file is missing"),
             false => error,
@@ -215,7 +262,7 @@ impl Store {
 
     /// The open file of a segment, and its path. The pool finds a file by its path, which has to be
     /// built and hashed for each call. So it is asked only if it has closed the file.
-    pub fn segment_file(&self, place: Place) -> Result<(Arc<dyn VfsFile>, Arc<Path>)> {
+    pub fn segment_file(&self, place: BlockAddress) -> Result<(Arc<dyn VfsFile>, Arc<Path>)> {
         {
             let files = self.files.lock();
             let known = files.iter().find(|known| known.id == place.file_id);
@@ -243,7 +290,7 @@ impl Store {
         let path = self.segment_path(number);
         let file = self.existing(&path)?;
         let mut window = Window::new(file, path, read_bytes)?;
-        self.check_segment(number, &mut window)?;
+        self.headers.check_segment(number, &mut window)?;
         Ok(window)
     }
 
@@ -257,32 +304,6 @@ impl Store {
             // This reads many block heads, and a writer can hold the lock while it waits for the disk.
             quick::check()?;
             self.load_tail(&mut self.lock())?;
-        }
-    }
-
-    /// The cache key of the newest record of `key`.
-    pub fn record_place(&self, key: &[u8]) -> CacheKey {
-        (self.rows_id(), filter::hash(key))
-    }
-
-    /// The newest record of `key`, if it is cached at `place`.
-    #[inline(always)]
-    pub fn cached_record(&self, place: CacheKey, key: &[u8]) -> Option<CachedRecord> {
-        let record = row::decode(self.cache.find(place)?, key)?;
-        // In this order: when the document is in no file any more, the place is outdated before the record is shown.
-        if self.hidden.contains(record.leaf.seq) || self.rows_id() != place.0 {
-            return None;
-        }
-        Some(record)
-    }
-
-    /// Caches a record at `place`, if it is small. If the cache is full and has no earlier row of the
-    /// key, it only takes the record if this is read repeatedly.
-    pub fn cache_record(&self, place: CacheKey, leaf: &StoredLeaf, end_seq: u64, is_cached: bool) {
-        if (is_cached || self.cache.is_wanted(place))
-            && let Some(row) = row::encode(leaf, end_seq)
-        {
-            self.cache.insert(place, row);
         }
     }
 
@@ -317,13 +338,24 @@ impl Store {
         }
     }
 
+    /// Like [`Store::retrying`], for reads that need only finished segments.
+    pub fn retrying_unloaded<T>(&self, read: impl Fn(&View) -> Result<T>) -> Result<T> {
+        loop {
+            let view = self.current();
+            match read(&view) {
+                Err(error) if self.is_outdated(&error, view.epoch) => {}
+                result => return result,
+            }
+        }
+    }
+
     /// Whether a read with the view of this epoch may have failed only because files or objects were replaced since. If a file is
     /// being replaced at the moment, this waits for the new view.
     pub fn is_outdated(&self, error: &Error, epoch: u64) -> bool {
         if !matches!(error.code(), Code::Corrupt | Code::Unavailable) || quick::has_failed() {
             return false;
         }
-        if error.code() == Code::Unavailable && self.follow_replaced() {
+        if error.code() == Code::Unavailable && self.archived().follow_replaced() {
             return true;
         }
         drop(self.replacing.lock());

@@ -3,12 +3,12 @@
 
 use std::collections::BTreeMap;
 
+use super::ArchivedSegments;
 use super::object::Object;
 use super::shelf::{Demand, Shelf, newest, shelf_name};
 use super::stub::Stub;
 use crate::error::{Error, Result};
 use crate::ledger::Ledger;
-use crate::ledger::store::Store;
 use crate::proof::Positions;
 
 pub(super) const CHANGED: &str =
@@ -57,13 +57,13 @@ impl Shelf {
 impl Ledger {
     /// The shelves of all finished segments.
     pub fn shelves(&self) -> Result<Vec<UsedShelf>> {
-        let store = &*self.store;
+        let (store, archived) = (&*self.store, self.store.archived());
         // No segment returns meanwhile.
-        let _turn = store.stubs.turn.lock();
+        let _turn = archived.stubs.turn.lock();
         let view = store.current();
         let shelf = |place: usize| {
             let segment = store.segment(&view, place)?;
-            let outline = segment.archived.map(|_| store.outline(segment.number)).transpose()?;
+            let outline = segment.archived.map(|_| archived.outline(segment.number)).transpose()?;
             Ok(UsedShelf {
                 address: outline.map(|it| it.place),
                 name: shelf_name(&segment.trailer),
@@ -79,14 +79,15 @@ impl Ledger {
         mends: bool,
         proceed: &dyn Fn() -> Result<()>,
     ) -> Result<(Vec<UsedShelf>, u64)> {
+        let archived = self.store.archived();
         let (store, mut shelves, mut count) = (&*self.store, Vec::new(), 0);
-        for number in 1..=store.last_archived(&store.current())?.map_or(0, |last| last.number) {
+        for number in 1..=archived.last(&store.current())?.map_or(0, |last| last.number) {
             proceed()?;
-            mends.then(|| store.mend_objects(number)).transpose()?;
-            let (shelf, listing, stub) = store.follow_segment(number)?;
+            mends.then(|| archived.mend_objects(number)).transpose()?;
+            let (shelf, listing, stub) = archived.follow_segment(number)?;
             let trailer = &stub.outline.trailer;
             // The older object may be the last one with this document.
-            store.check_not_lost(trailer.first_seq, trailer.end_seq)?;
+            archived.check_not_lost(trailer.first_seq, trailer.end_seq)?;
             // A purge has given up a lost object, and nothing of it is left that a deletion could harm.
             let is_given_up =
                 |it: &Object| it.is_purged() && newest(&listing, &it.seqs()).is_none();
@@ -103,11 +104,11 @@ impl Ledger {
     }
 }
 
-impl Store {
+impl ArchivedSegments<'_> {
     /// Makes the objects of segment `number` again that an operator has replaced by a copy from before an erasure.
     fn mend_objects(&self, number: u32) -> Result<()> {
         let _turn = self.stubs.turn.lock();
-        if !self.is_archived(&self.current(), number)? {
+        if !self.contains(&self.store.current(), number)? {
             return Ok(());
         }
         let Stub { outline, mut objects } = self.stub(number)?;
@@ -137,7 +138,7 @@ impl Store {
             return Ok(());
         }
         let stored = {
-            let _rewriting = self.rewriting.lock();
+            let _rewriting = self.store.rewriting.lock();
             self.put_stub(number, &Stub::new(outline, objects))
         };
         stored.and_then(|()| self.tidy(&shelf, &listing, &mended, &|_, _| false, true)).map(drop)

@@ -7,6 +7,7 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 
+use super::ArchivedSegments;
 use super::checking::CHANGED;
 use super::following::Replaced;
 use super::object::{Chunk, Object, copy_from};
@@ -19,7 +20,6 @@ use crate::error::{Code, Error, Result, Storage};
 use crate::host::sync::Mutex;
 use crate::host::sync::atomic::{AtomicU64, Ordering};
 use crate::ledger::format::footer::{TRAILER_BYTES, Trailer};
-use crate::ledger::store::Store;
 use crate::ledger::write::recover::segment_number;
 
 /// An open archived segment.
@@ -83,21 +83,21 @@ impl Layout {
     }
 }
 
-impl Store {
+impl ArchivedSegments<'_> {
     /// Returns the file that readers use instead of `file`, which was just opened at `path`. This is another one for a stub.
     pub(in crate::ledger) fn through_stub(
         &self,
         path: &Path,
         file: Arc<dyn VfsFile>,
     ) -> Result<Arc<dyn VfsFile>> {
-        let view = self.current();
+        let view = self.store.current();
         let number = path.file_name().and_then(|name| segment_number(name.to_str()?));
         let Some(number) = number.filter(|number| *number as usize <= view.finished.len()) else {
             return Ok(file);
         };
         let mut header = [0; HEADER_BYTES];
         match file.read_exact_at(&mut header, 0).reading(path, 0, "") {
-            Ok(()) if self.is_stub_header(number, &header) => {}
+            Ok(()) if self.store.headers.is_stub_header(number, &header) => {}
             // The reader of the header reports its damage.
             Err(error) if error.code() != Code::Corrupt => return Err(error),
             _ => return Ok(file),
@@ -108,17 +108,17 @@ impl Store {
             return Err(Error::corrupt(path, 0, what));
         }
         let followed = self.stubs.followed.lock().get(&number).cloned();
-        self.archived_file(number, file, followed)
+        self.file(number, file, followed)
     }
 
     /// The archived segment `number`, whose stub is `local`. `stub` replaces the content of this file.
-    pub(super) fn archived_file(
+    pub(super) fn file(
         &self,
         number: u32,
         local: Arc<dyn VfsFile>,
         stub: Option<Arc<Stub>>,
     ) -> Result<Arc<dyn VfsFile>> {
-        let (path, mut header) = (self.segment_path(number), [0; HEADER_BYTES]);
+        let (path, mut header) = (self.store.segment_path(number), [0; HEADER_BYTES]);
         local.read_exact_at(&mut header, 0).during("read", &path)?;
         let trailer = match &stub {
             Some(stub) => stub.outline.trailer,
@@ -130,7 +130,7 @@ impl Store {
             path,
             header,
             trailer,
-            archive: self.pool().archive().cloned(),
+            archive: self.store.pool().archive().cloned(),
             replaced: self.stubs.replaced.clone(),
             layout: stub.map(Layout::new).map_or_else(OnceLock::new, OnceLock::from),
             shelf: OnceLock::new(),

@@ -7,14 +7,13 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use super::Destination;
 use super::object::{Object, PURGED};
 use super::shelf::{Demand, Listing, Shelf, newest};
 use super::stub::Stub;
+use super::{ArchivedSegments, Destination};
 use crate::error::{Code, Error, Result};
 use crate::host::sync::atomic::Ordering;
 use crate::ledger::Ledger;
-use crate::ledger::store::Store;
 use crate::proof::Positions;
 
 pub(in crate::ledger) const REPLACED: &str = "an erasure has replaced this object, and it has the erased documents; `blockdb archive --clean` deletes it";
@@ -42,10 +41,11 @@ impl Ledger {
     /// Lets this handle read the newest objects, for a ledger in a backup or in a recovered replica. The caller logs an erasure for what
     /// they lack. Segments for which `is_lost` accepts the error are left as they are.
     pub fn follow_archive(&self, is_lost: &dyn Fn(&Error) -> bool) -> Result<Followed> {
+        let archived = self.store.archived();
         let (store, mut followed) = (&*self.store, Followed::default());
         for number in 1..self.position().segment {
-            let follow = || match store.is_archived(&store.current(), number)? {
-                true => Ok(Some((store.stub(number)?, store.follow_segment(number)?.2))),
+            let follow = || match archived.contains(&store.current(), number)? {
+                true => Ok(Some((archived.stub(number)?, archived.follow_segment(number)?.2))),
                 false => Ok(None),
             };
             let (stored, stub) = match follow() {
@@ -66,13 +66,13 @@ impl Ledger {
 
     /// Notes that the collection is purged. This explains each document that its objects lack.
     pub fn note_purge(&self) {
-        self.store.stubs.is_purged.store(true, Ordering::Release);
+        self.store.archived().stubs.is_purged.store(true, Ordering::Release);
     }
 
     /// Adds what the objects of this log in `to` lack, if no stub names them. Other replicas have sent them.
     pub fn follow_unused(&self, to: &Destination, followed: &mut Followed) -> Result<()> {
-        let (store, archived_end) = (&*self.store, self.archived_end()?);
-        store.archive()?.prepare(&to.place)?;
+        let (archived, archived_end) = (self.store.archived(), self.archived_end()?);
+        archived.archive()?.prepare(&to.place)?;
         for shelf in Shelf::all(to)? {
             for ((first_seq, end_seq), generations) in shelf.list()? {
                 let generation = generations.last().copied().unwrap_or(1);
@@ -82,14 +82,14 @@ impl Ledger {
                 let name = shelf.object_name(&(first_seq..end_seq), generation);
                 let Some((bytes, _)) = shelf.place.read(&name, None)? else { continue };
                 let path = shelf.place.path(&name);
-                let mut blocks = store.unpack(&bytes, &path, None)?.blocks;
+                let mut blocks = archived.codec().unpack(&bytes, &path, None)?.blocks;
                 // The other replicas may have had leaves that this one lacks.
                 while let Some(last) = blocks.last()
                     && !self.has_block(last.head.end_seq(), &last.head.hash())?
                 {
                     blocks.pop();
                 }
-                followed.missing_since.add(&store.examine(&blocks, &path)?.missing);
+                followed.missing_since.add(&archived.codec().examine(&blocks, &path)?.missing);
                 followed.is_purged |= generation == PURGED && !blocks.is_empty();
             }
         }
@@ -97,7 +97,7 @@ impl Ledger {
     }
 }
 
-impl Store {
+impl ArchivedSegments<'_> {
     /// The stub through which readers see the archived segment `number`.
     pub(super) fn read_stub(&self, number: u32) -> Result<Arc<Stub>> {
         let followed = self.stubs.followed.lock().get(&number).cloned();
@@ -109,7 +109,7 @@ impl Store {
         let mut replaced = self.stubs.replaced.lock();
         let numbers = std::mem::take(&mut replaced.numbers);
         let followed = numbers.into_iter().try_for_each(|number| {
-            match self.is_archived(&self.current(), number)? {
+            match self.contains(&self.store.current(), number)? {
                 true => self.follow_segment(number).map(drop),
                 false => Ok(()),
             }
@@ -120,7 +120,7 @@ impl Store {
     /// Follows the objects of segment `number` before it is verified, if it is archived. Returns the objects that completed erasures have
     /// deleted, and that are there again.
     pub(in crate::ledger) fn follow_to_verify(&self, number: u32) -> Result<Vec<PathBuf>> {
-        if !self.is_archived(&self.current(), number)? {
+        if !self.contains(&self.store.current(), number)? {
             return Ok(Vec::new());
         }
         // In this order, because records are shown again after their older objects were deleted.
@@ -129,7 +129,7 @@ impl Store {
         objects.retain(|it| match it.is_purged() {
             // The leader may not have deleted the older ones yet.
             true => !archive.identity().can_be_late,
-            false => !self.hidden.meets(it.first_seq, it.end_seq),
+            false => !self.store.hidden.meets(it.first_seq, it.end_seq),
         });
         let (shelf, listing, _) = archive.noting(self.follow_segment(number))?;
         if archive.identity().can_be_late {
@@ -142,7 +142,8 @@ impl Store {
 
     /// Lets readers see the newest objects of the archived segment `number`. Returns their shelf, its objects, and their stub.
     pub(super) fn follow_segment(&self, number: u32) -> Result<(Shelf, Listing, Arc<Stub>)> {
-        let file_id = || self.segment(&self.current(), number as usize - 1).map(|it| it.file_id);
+        let file_id =
+            || self.store.segment(&self.store.current(), number as usize - 1).map(|it| it.file_id);
         let (before, stub) = (file_id()?, self.read_stub(number)?);
         let shelf = Shelf::of_stub(self.archive()?, &stub.outline)?;
         let (mut listing, mut objects) = (shelf.list()?, stub.objects.clone());
@@ -163,13 +164,13 @@ impl Store {
         let newer = Arc::new(Stub::new(stub.outline.clone(), objects));
         let segment = self.segment_of(number, &newer, self.summary(number)?.stub_bytes);
 
-        let appender = &mut *self.lock();
+        let appender = &mut *self.store.lock();
         // Otherwise an erasure has stored these objects or later ones meanwhile.
         if file_id()? == before {
-            let _replacing = self.replacing.lock();
-            self.hidden.lose(&lost);
+            let _replacing = self.store.replacing.lock();
+            self.store.hidden.lose(&lost);
             self.stubs.followed.lock().insert(number, newer.clone());
-            self.pool().forget(&self.segment_path(number));
+            self.store.pool().forget(&self.store.segment_path(number));
             self.publish_replaced(segment, appender);
         }
         Ok((shelf, listing, newer))
@@ -178,10 +179,10 @@ impl Store {
     /// Returns an error if a document from `first_seq` until `end_seq` is lost.
     pub(in crate::ledger) fn check_not_lost(&self, first_seq: u64, end_seq: u64) -> Result<()> {
         let is_unexplained = |_: &u64| !self.stubs.is_purged.load(Ordering::Acquire);
-        let lost = self.hidden.first_lost(first_seq, end_seq).filter(is_unexplained);
+        let lost = self.store.hidden.first_lost(first_seq, end_seq).filter(is_unexplained);
         let Some(seq) = lost else { return Ok(()) };
-        let view = self.current();
-        let Some(segment) = self.archived_at(&view, seq)? else { return Ok(()) };
+        let view = self.store.current();
+        let Some(segment) = self.segment_at(&view, seq)? else { return Ok(()) };
         let stub = self.read_stub(segment.number)?;
         let shelf = Shelf {
             place: self.archive()?.place(&stub.outline.place),

@@ -70,6 +70,13 @@ pub(super) struct Stubs {
     is_purged: AtomicBool,
 }
 
+/// Finds, reads and replaces the stubs and objects of one ledger.
+#[derive(Clone, Copy)]
+pub(super) struct ArchivedSegments<'a> {
+    store: &'a Store,
+    stubs: &'a Stubs,
+}
+
 /// Where the segments of one ledger move.
 #[derive(Clone, Debug)]
 pub struct Destination {
@@ -112,7 +119,7 @@ pub struct OldestLocal {
 impl Ledger {
     /// The number of leaves in archived segments.
     pub fn archived_end(&self) -> Result<u64> {
-        Ok(self.store.archived_trailer()?.map_or(0, |last| last.end_seq))
+        Ok(self.store.archived().last_trailer()?.map_or(0, |last| last.end_seq))
     }
 
     /// Empties the cache of the archive if this ledger uses it. So a verification that begins now fetches each object again.
@@ -126,12 +133,12 @@ impl Ledger {
 
     /// The archived segments. `None` if the ledger has none.
     pub fn archived(&self) -> Result<Option<ArchivedPart>> {
-        let store = &*self.store;
+        let (store, archived) = (&*self.store, self.store.archived());
         store.retrying_unloaded(|view| {
-            let Some(last) = store.last_archived(view)? else { return Ok(None) };
-            let outline = store.outline(last.number)?;
+            let Some(last) = archived.last(view)? else { return Ok(None) };
+            let outline = archived.outline(last.number)?;
             let mut part = ArchivedPart {
-                place: store.outline(1)?.place,
+                place: archived.outline(1)?.place,
                 segments: last.number,
                 end_seq: last.trailer.end_seq,
                 bytes: 0,
@@ -149,10 +156,10 @@ impl Ledger {
 
     /// Corrects the stubs with a damaged half. No read fails for them, because it uses the other half.
     pub fn mend_stubs(&self) -> Result<()> {
-        let store = &*self.store;
+        let (store, archived) = (&*self.store, self.store.archived());
         for number in 1..self.position().segment {
-            let is_archived = store.is_archived(&store.current(), number);
-            match is_archived.and_then(|it| it.then(|| store.mend_stub(number)).transpose()) {
+            let is_archived = archived.contains(&store.current(), number);
+            match is_archived.and_then(|it| it.then(|| archived.mend_stub(number)).transpose()) {
                 Err(error) if error.code() != Code::Corrupt => return Err(error),
                 // If both halves are damaged, the reads of this segment report it.
                 _ => {}
@@ -168,56 +175,49 @@ impl Ledger {
             return Ok(None);
         }
         store.retrying(|view| {
-            let archived = store.last_archived(view)?.map_or(0, |last| last.number);
-            if archived + 1 >= view.end.segment {
+            let count = store.archived().last(view)?.map_or(0, |last| last.number);
+            if count + 1 >= view.end.segment {
                 return Ok(None);
             }
             let mut local_bytes = if view.tail.is_some() { view.end.offset } else { 0 };
-            for place in archived as usize..view.finished.len() {
+            for place in count as usize..view.finished.len() {
                 local_bytes += store.segment(view, place)?.file_bytes();
             }
-            let end_seq = store.segment(view, archived as usize)?.trailer.end_seq;
+            let end_seq = store.segment(view, count as usize)?.trailer.end_seq;
             let last_time_us = store.find(view, Wanted::Seq(end_seq - 1))?.0.header().timestamp;
-            Ok(Some(OldestLocal { number: archived + 1, end_seq, last_time_us, local_bytes }))
+            Ok(Some(OldestLocal { number: count + 1, end_seq, last_time_us, local_bytes }))
         })
     }
 
     /// The positions between which the first leaf at or after `time_us` is, as far as the stubs tell it. The range is within one
     /// chunk, or it begins after all archived segments and ends with `u64::MAX`.
     pub fn seqs_around(&self, time_us: i64) -> Result<Range<u64>> {
-        let store = &*self.store;
+        let (store, archived) = (&*self.store, self.store.archived());
         store.retrying_unloaded(|view| {
-            let Some(last) = store.last_archived(view)? else { return Ok(0..u64::MAX) };
+            let Some(last) = archived.last(view)? else { return Ok(0..u64::MAX) };
             let is_before = |segment: &Segment| {
                 segment.archived.is_some_and(|summary| summary.last_time_us < time_us)
             };
             if is_before(last) {
                 return Ok(last.trailer.end_seq..u64::MAX);
             }
-            let place = store.count_segments(view, last.number as usize, is_before)?;
-            Ok(store.stub(place as u32 + 1)?.seqs_around(time_us))
+            let place = archived.count_segments(view, last.number as usize, is_before)?;
+            Ok(archived.stub(place as u32 + 1)?.seqs_around(time_us))
         })
     }
 }
 
-impl Store {
-    /// The archive of the database.
-    fn archive(&self) -> Result<&Arc<Archive>> {
-        self.pool().archive().ok_or_else(|| {
-            let detail = format!("{} has archived segments", self.dir().display());
-            Error::new(Code::Unsupported, detail)
-        })
+impl<'a> ArchivedSegments<'a> {
+    pub(super) fn new(store: &'a Store, stubs: &'a Stubs) -> Self {
+        ArchivedSegments { store, stubs }
     }
 
-    /// Like [`Store::retrying`], for reads that need only finished segments.
-    fn retrying_unloaded<T>(&self, read: impl Fn(&View) -> Result<T>) -> Result<T> {
-        loop {
-            let view = self.current();
-            match read(&view) {
-                Err(error) if self.is_outdated(&error, view.epoch) => {}
-                result => return result,
-            }
-        }
+    /// The archive of the database.
+    fn archive(&self) -> Result<&'a Arc<Archive>> {
+        self.store.pool().archive().ok_or_else(|| {
+            let detail = format!("{} has archived segments", self.store.dir().display());
+            Error::new(Code::Unsupported, detail)
+        })
     }
 
     /// The number of the first `count` segments for which `is_before` is true. These must come first.
@@ -230,7 +230,7 @@ impl Store {
         let (mut low, mut high) = (0, count);
         while low < high {
             let middle = low + (high - low) / 2;
-            match is_before(self.segment(view, middle)?) {
+            match is_before(self.store.segment(view, middle)?) {
                 true => low = middle + 1,
                 false => high = middle,
             }
@@ -239,22 +239,22 @@ impl Store {
     }
 
     /// The last one of the archived segments at the beginning of the ledger.
-    fn last_archived<'v>(&self, view: &'v View) -> Result<Option<&'v Arc<Segment>>> {
+    fn last<'v>(&self, view: &'v View) -> Result<Option<&'v Arc<Segment>>> {
         if view.finished.is_empty() {
             return Ok(None);
         }
-        match self.segment(view, 0) {
+        match self.store.segment(view, 0) {
             Ok(first) if first.archived.is_some() => {}
             // Reads of this segment report its damage. It must not stop those of others.
             Err(error) if error.code() != Code::Corrupt => return Err(error),
             _ => return Ok(None),
         }
         let count = self.count_segments(view, view.finished.len(), |it| it.archived.is_some())?;
-        self.segment(view, count - 1).map(Some)
+        self.store.segment(view, count - 1).map(Some)
     }
 
     /// The archived segment that contains leaf `seq`.
-    fn archived_at<'v>(&self, view: &'v View, seq: u64) -> Result<Option<&'v Arc<Segment>>> {
+    fn segment_at<'v>(&self, view: &'v View, seq: u64) -> Result<Option<&'v Arc<Segment>>> {
         let first = view.tail.as_ref().and_then(|tail| tail.index.as_ref()?.first());
         if first.is_some_and(|first| first.first_seq <= seq) {
             return Ok(None);
@@ -265,14 +265,14 @@ impl Store {
             Err(error) if error.code() == Code::Corrupt => count,
             place => place?,
         };
-        let segment = (place < count).then(|| self.segment(view, place)).transpose()?;
+        let segment = (place < count).then(|| self.store.segment(view, place)).transpose()?;
         Ok(segment.filter(|segment| segment.archived.is_some()))
     }
 
     /// The hashes of the leaves from `seq` to the end of their segment, if it is archived and its stub has them. So the tree
     /// continues after a segment without the archive.
     pub(super) fn stubbed_hashes(&self, view: &View, seq: u64) -> Result<Option<Vec<Hash>>> {
-        let Some(segment) = self.archived_at(view, seq)? else { return Ok(None) };
+        let Some(segment) = self.segment_at(view, seq)? else { return Ok(None) };
         let end_seq = segment.trailer.end_seq;
         if seq < stub::first_kept_hash(segment.trailer.first_seq..end_seq) {
             return Ok(None);
@@ -283,21 +283,21 @@ impl Store {
     }
 
     /// The trailer of the last archived segment.
-    pub(super) fn archived_trailer(&self) -> Result<Option<Trailer>> {
-        self.retrying_unloaded(|view| Ok(self.last_archived(view)?.map(|last| last.trailer)))
+    pub(super) fn last_trailer(&self) -> Result<Option<Trailer>> {
+        self.store.retrying_unloaded(|view| Ok(self.last(view)?.map(|last| last.trailer)))
     }
 
     /// The hash of the block that ends with `end_seq`, if it is the last one of an archived segment.
-    pub(super) fn archived_head(&self, end_seq: u64) -> Result<Option<Hash>> {
-        self.retrying(|view| {
-            let trailer = self.archived_at(view, end_seq - 1)?.map(|segment| segment.trailer);
+    pub(super) fn head_at(&self, end_seq: u64) -> Result<Option<Hash>> {
+        self.store.retrying(|view| {
+            let trailer = self.segment_at(view, end_seq - 1)?.map(|segment| segment.trailer);
             Ok(trailer.filter(|trailer| trailer.end_seq == end_seq).map(|trailer| trailer.head))
         })
     }
 
     /// Whether the segment `number` of `view` is archived.
-    pub(super) fn is_archived(&self, view: &View, number: u32) -> Result<bool> {
+    pub(super) fn contains(&self, view: &View, number: u32) -> Result<bool> {
         let place = number as usize - 1;
-        Ok(place < view.finished.len() && self.segment(view, place)?.archived.is_some())
+        Ok(place < view.finished.len() && self.store.segment(view, place)?.archived.is_some())
     }
 }

@@ -12,11 +12,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::Destination;
 use super::checking::Depth;
 use super::object::{Block, Facts, Header, Object};
 use super::shelf::{Demand, Listing, Settled, Shelf, newest, older};
 use super::stub::{Outline, Stub, first_kept_hash};
+use super::{ArchivedSegments, Destination};
 use crate::disk::Access;
 use crate::disk::archive::Place;
 use crate::disk::header::HEADER_BYTES;
@@ -26,9 +26,9 @@ use crate::ledger::format::footer::{IndexEntry, SparseIndex, Trailer};
 use crate::ledger::format::leaf::Tally;
 use crate::ledger::read::window::{STREAM_BYTES, Window};
 use crate::ledger::store::Store;
+use crate::ledger::tree::levels::SegmentKind;
 use crate::ledger::view::Segment;
 use crate::proof::{Frontier, Positions};
-use crate::table::cache::Kind;
 
 /// How a segment moves to the archive.
 pub struct Sending<'a> {
@@ -66,10 +66,10 @@ impl Ledger {
     /// Moves the finished segment `number` to the archive. It must be durable, and so must a block after it. Returns false if
     /// this has to wait for another replica or for an erasure.
     pub fn send_segment(&self, number: u32, sending: &Sending<'_>) -> Result<bool> {
-        let store = &*self.store;
+        let (store, archived) = (&*self.store, self.store.archived());
         let segment = store.segment(&*store.loaded()?, number as usize - 1)?.clone();
         let trailer = segment.trailer;
-        store.archive()?.prepare(&sending.to.place)?;
+        archived.archive()?.prepare(&sending.to.place)?;
         let shelf = Shelf::new(sending.to, &trailer);
         let listing = shelf.list()?;
         if !sending.creates && !listing.keys().any(|(_, end_seq)| *end_seq == trailer.end_seq) {
@@ -80,10 +80,10 @@ impl Ledger {
             sending,
             shelf,
             listing,
-            header: store.new_header()?,
+            header: archived.codec().new_header()?,
             window: store.window(number, STREAM_BYTES)?,
             offset: HEADER_BYTES as u64,
-            tree: store.frontier(trailer.first_seq)?,
+            tree: store.tree().frontier(trailer.first_seq)?,
             tally: Tally { last_time_us: i64::MIN, ..Tally::default() },
             present: Positions::default(),
             segment,
@@ -97,38 +97,38 @@ impl Ledger {
     /// Replaces the stub of the last archived segment by its blocks. The objects stay in the archive. Returns false if no segment
     /// is archived, or if this has to wait for an erasure.
     pub fn bring_back(&self, proceed: &dyn Fn() -> Result<()>) -> Result<bool> {
-        let store = &*self.store;
-        let _turn = store.stubs.turn.lock();
+        let (store, archived) = (&*self.store, self.store.archived());
+        let _turn = archived.stubs.turn.lock();
         let view = store.current();
-        let Some(last) = store.last_archived(&view)? else { return Ok(false) };
-        let (_, _, stub) = store.follow_segment(last.number)?;
-        store.check_not_lost(last.trailer.first_seq, last.trailer.end_seq)?;
-        store.bring_back(last.number, stub, proceed)
+        let Some(last) = archived.last(&view)? else { return Ok(false) };
+        let (_, _, stub) = archived.follow_segment(last.number)?;
+        archived.check_not_lost(last.trailer.first_seq, last.trailer.end_seq)?;
+        archived.bring_back(last.number, stub, proceed)
     }
 
     /// Names `place` in the stubs of the segments whose objects the operator has copied there, after it has compared these with
     /// their hashes. The first stub changes last, so an interrupted call continues.
     pub fn readdress(&self, place: &Arc<Place>, proceed: &dyn Fn() -> Result<()>) -> Result<()> {
-        let store = &*self.store;
-        let Some(last) = store.last_archived(&store.current())?.map(|last| last.number) else {
+        let (store, archived) = (&*self.store, self.store.archived());
+        let Some(last) = archived.last(&store.current())?.map(|last| last.number) else {
             return Ok(());
         };
-        if store.outline(1)?.place == place.address() {
+        if archived.outline(1)?.place == place.address() {
             return Ok(());
         }
-        store.archive()?.prepare(place)?;
+        archived.archive()?.prepare(place)?;
         for number in (1..=last).rev() {
             proceed()?;
-            let _turn = store.stubs.turn.lock();
-            let outline = store.outline(number)?;
+            let _turn = archived.stubs.turn.lock();
+            let outline = archived.outline(number)?;
             if outline.place == place.address() {
                 continue;
             }
             if place.list(&outline.shelf)?.is_empty() {
                 break;
             }
-            let (shelf, _, stub) = store.follow_segment(number)?;
-            store.check_not_lost(outline.trailer.first_seq, outline.trailer.end_seq)?;
+            let (shelf, _, stub) = archived.follow_segment(number)?;
+            archived.check_not_lost(outline.trailer.first_seq, outline.trailer.end_seq)?;
             shelf.check(&stub, Depth::Content).map_err(|error| match error.code() {
                 Code::Corrupt => error.note(format!("copy it again from {}", outline.place)),
                 _ => error,
@@ -136,7 +136,7 @@ impl Ledger {
             let Stub { mut outline, objects } = Stub::clone(&stub);
             place.address().clone_into(&mut outline.place);
             let _rewriting = store.rewriting.lock();
-            store.put_stub(number, &Stub::new(outline, objects))?;
+            archived.put_stub(number, &Stub::new(outline, objects))?;
         }
         Ok(())
     }
@@ -144,6 +144,7 @@ impl Ledger {
 
 impl Move<'_> {
     fn run(&mut self) -> Result<bool> {
+        let archived = self.store.archived();
         let (store, trailer) = (self.store, self.segment.trailer);
         let previous_hash =
             self.window.head(self.offset, trailer.footer_offset)?.header().previous_hash;
@@ -152,7 +153,7 @@ impl Move<'_> {
             (self.sending.proceed)()?;
             let (blocks, facts) = self.read_blocks()?;
             // An erasure looks for objects under this lock, after it has hidden its records. So it misses none.
-            let _turn = store.stubs.turn.lock();
+            let _turn = archived.stubs.turn.lock();
             if !self.may_continue()? {
                 return Ok(false);
             }
@@ -164,17 +165,17 @@ impl Move<'_> {
             trailer,
             previous_hash,
             tally: self.tally,
-            last_hashes: store.leaf_hashes(first, trailer.end_seq - first)?,
+            last_hashes: store.tree().leaf_hashes(first, trailer.end_seq - first)?,
             place: self.shelf.place.address().to_owned(),
             shelf: self.shelf.folder.clone(),
             stored_bytes: 0,
         };
-        let _turns = (store.stubs.turn.lock(), store.rewriting.lock());
+        let _turns = (archived.stubs.turn.lock(), store.rewriting.lock());
         (self.sending.proceed)()?;
         if !self.may_continue()? {
             return Ok(false);
         }
-        store.put_stub(self.segment.number, &Stub::new(outline, objects)).map(|()| true)
+        archived.put_stub(self.segment.number, &Stub::new(outline, objects)).map(|()| true)
     }
 
     /// Whether the file of the segment is the one with which the move began.
@@ -196,12 +197,14 @@ impl Move<'_> {
     fn read_blocks(&mut self) -> Result<(Vec<Block>, Facts)> {
         let (limit, mut raw_bytes) = (self.segment.trailer.footer_offset, 0);
         let (mut blocks, mut facts) = (Vec::new(), Facts::default());
-        while self.offset < limit && raw_bytes < self.store.object_bytes() {
+        let object_bytes = self.store.archived().codec().object_bytes();
+        while self.offset < limit && raw_bytes < object_bytes {
             let head = self.window.head(self.offset, limit)?;
             // This also leaves the whole block in the window, so the bytes that are sent are those that are hashed.
             let bytes = self.window.get(self.offset, head.block_bytes() as usize)?;
             let bytes = bytes.map(Bytes::copy_from_slice).unwrap_or_default();
-            let found = self.store.checked(&mut self.window, self.offset, &head, &mut self.tree)?;
+            let found =
+                self.store.tree().checked(&mut self.window, self.offset, &head, &mut self.tree)?;
             facts.add(&head, &found);
             self.tally.add_all(&found.tally);
             raw_bytes += head.raw_bytes();
@@ -215,18 +218,18 @@ impl Move<'_> {
     /// Makes sure that the archive has an object with these blocks, and returns its entry. `None` if another replica has to
     /// change it first.
     fn send(&mut self, blocks: &[Block], facts: &Facts) -> Result<Option<Object>> {
-        let (store, shelf) = (self.store, &self.shelf);
+        let (archived, shelf) = (self.store.archived(), &self.shelf);
         let seqs = blocks[0].head.first_seq()..blocks[blocks.len() - 1].head.end_seq();
         let is_new = newest(&self.listing, &seqs).is_none();
         if is_new {
-            store.create_object(shelf, &seqs, 1, store.pack(&self.header, blocks)?)?;
+            archived.create_object(shelf, &seqs, 1, &self.header, blocks)?;
             // Another replica may have sent it and erased from it since the list was made.
             self.listing = shelf.list()?;
         }
         let mut may_lack = facts.missing.clone();
         match self.sending.awaits_erasures {
             true => may_lack = Positions::all(),
-            false => may_lack.add(&store.hidden.all()),
+            false => may_lack.add(&self.store.hidden.all()),
         }
         let demand = Demand {
             seqs,
@@ -239,7 +242,7 @@ impl Move<'_> {
             may_write: self.sending.creates,
             generation_min: 1,
         };
-        let settled = store.settle_object(shelf, &mut self.listing, &demand);
+        let settled = archived.settle_object(shelf, &mut self.listing, &demand);
         let settled = settled.map_err(|error| match error.code() {
             Code::Corrupt => error.note(
                 "this node still has its blocks; if no other node uses the object, `blockdb archive --clean` deletes it, and they \
@@ -258,7 +261,7 @@ impl Move<'_> {
         }
         // This replica may have completed an erasure before it had an archive. Then the older objects would stay.
         if !self.sending.awaits_erasures && older(&self.listing, &object).next().is_some() {
-            store.tidy(
+            archived.tidy(
                 shelf,
                 &self.listing,
                 std::slice::from_ref(&object),
@@ -270,7 +273,7 @@ impl Move<'_> {
     }
 }
 
-impl Store {
+impl ArchivedSegments<'_> {
     /// Replaces the stub of segment `number` by the blocks that `stub` names. The caller has the turn.
     pub(super) fn bring_back(
         &self,
@@ -278,19 +281,19 @@ impl Store {
         stub: Arc<Stub>,
         proceed: &dyn Fn() -> Result<()>,
     ) -> Result<bool> {
-        let (trailer, path) = (stub.outline.trailer, self.segment_path(number));
-        let is_hidden = || self.hidden.meets(trailer.first_seq, trailer.end_seq);
+        let (trailer, path) = (stub.outline.trailer, self.store.segment_path(number));
+        let is_hidden = || self.store.hidden.meets(trailer.first_seq, trailer.end_seq);
         if is_hidden() {
             return Ok(false);
         }
-        let local = self.pool().vfs().open(&path, Access::Read).during("open", &path)?;
-        let file = self.archived_file(number, local, Some(stub))?;
+        let local = self.store.pool().vfs().open(&path, Access::Read).during("open", &path)?;
+        let file = self.file(number, local, Some(stub))?;
         let window = Window::new(file, path, STREAM_BYTES)?;
         // An erasure or a purge that has passed over the stub must find it again, with the objects.
         let mut rewriting = None;
         let replaced = self.replace_finished(number, |temporary| {
             let segment = self.write_blocks(number, window, trailer, temporary, proceed)?;
-            rewriting = Some(self.rewriting.lock());
+            rewriting = Some(self.store.rewriting.lock());
             proceed()?;
             match is_hidden() {
                 true => Err(Error::new(Code::Conflict, "an erasure has reached the segment")),
@@ -312,7 +315,7 @@ impl Store {
         path: &Path,
         proceed: &dyn Fn() -> Result<()>,
     ) -> Result<Segment> {
-        let file = self.new_file(path, &self.new_segment_header(number)?)?;
+        let file = self.store.create_segment(path, number, SegmentKind::Plain)?;
         let (mut index, mut offset) = (SparseIndex::default(), HEADER_BYTES as u64);
         while offset < trailer.footer_offset {
             proceed()?;
@@ -325,6 +328,6 @@ impl Store {
         let trailer = Trailer { entries: index.len(), ..trailer };
         let written = file.write_all_at(&index.footer(&trailer), offset);
         written.and_then(|()| file.sync_data()).during("write", path)?;
-        Ok(Segment::new(number, self.cache().new_file_id(Kind::Frames), trailer))
+        Ok(self.store.new_segment(number, trailer))
     }
 }

@@ -2,21 +2,24 @@
 
 use std::io;
 use std::ops::Range;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use sha2::{Digest, Sha256};
 
-use crate::disk::VfsFile;
+use super::ArchivedSegments;
+use crate::disk::archive::Archive;
 use crate::disk::encryption::{BackupKey, WrappedKey};
 use crate::disk::fields::{Field, fields};
+use crate::disk::{Vfs, VfsFile};
 use crate::error::{Code, Error, Result};
-use crate::ledger::format::block::{BlockBuilder, BlockHead};
+use crate::ledger::LedgerOptions;
+use crate::ledger::erasure::block::BlockEraser;
+use crate::ledger::format::block::BlockHead;
 use crate::ledger::format::leaf::Slot;
 use crate::ledger::inspect::{Inspection, inspect};
 use crate::ledger::read::window::{HOP_BYTES, Window};
-use crate::ledger::store::Store;
 use crate::proof::{Hash, Positions};
 
 const MAGIC: [u8; 8] = *b"BDBARCH1";
@@ -181,32 +184,48 @@ impl Facts {
     }
 }
 
-impl Store {
+/// Packs blocks into objects and takes these apart, with the keys of the folder.
+pub(super) struct ObjectCodec<'a> {
+    vfs: &'a dyn Vfs,
+    /// A file that has the master key of the folder.
+    first_segment: PathBuf,
+    collection: [u8; 16],
+    options: LedgerOptions,
+}
+
+impl<'a> ArchivedSegments<'a> {
+    pub(super) fn codec(&self) -> ObjectCodec<'a> {
+        let (store, options) = (self.store, self.store.options());
+        let (vfs, first_segment) = (&**store.pool().vfs(), store.segment_path(1));
+        ObjectCodec { vfs, first_segment, collection: store.collection(), options }
+    }
+}
+
+impl ObjectCodec<'_> {
     /// The size of a full object before compression. Tests with small segments get small objects.
-    pub(super) fn object_bytes(&self) -> u64 {
-        self.options().segment_bytes.min(OBJECT_BYTES)
+    pub fn object_bytes(&self) -> u64 {
+        self.options.segment_bytes.min(OBJECT_BYTES)
     }
 
     /// The header of a new object. It has a new key if the folder is encrypted.
-    pub(super) fn new_header(&self) -> Result<Header> {
+    pub fn new_header(&self) -> Result<Header> {
         Ok(Header::new(self.next_key(None)?))
     }
 
     /// A header with a new key, if the object at `path` that begins with `start` lacks the master key of the folder.
-    pub(super) fn renewed_header(&self, mut start: &[u8], path: &Path) -> Result<Option<Header>> {
+    pub fn renewed_header(&self, mut start: &[u8], path: &Path) -> Result<Option<Header>> {
         let keys = self.next_key(take_header(&mut start, path)?.as_ref())?;
         Ok(keys.map(|keys| Header::new(Some(keys))))
     }
 
     fn next_key(&self, current: Option<&WrappedKey>) -> Result<Option<(BackupKey, WrappedKey)>> {
-        let (encryption, path) = (self.pool().vfs().encryption(), self.segment_path(1));
-        Ok(encryption.map(|it| it.next_backup_key(&path, current)).transpose()?.flatten())
+        let (encryption, path) = (self.vfs.encryption(), &self.first_segment);
+        Ok(encryption.map(|it| it.next_backup_key(path, current)).transpose()?.flatten())
     }
 
     /// The object with these blocks.
-    pub(super) fn pack(&self, header: &Header, blocks: &[Block]) -> Result<Bytes> {
-        let (random, chunk_bytes) =
-            (self.archive()?.random(), self.object_bytes() / CHUNKS_OF_OBJECT);
+    pub fn pack(&self, archive: &Archive, header: &Header, blocks: &[Block]) -> Result<Bytes> {
+        let (random, chunk_bytes) = (archive.random(), self.object_bytes() / CHUNKS_OF_OBJECT);
         let (mut object, mut chunk) = (header.bytes.to_vec(), Vec::new());
         for (at, block) in blocks.iter().enumerate() {
             chunk.extend_from_slice(&block.bytes);
@@ -223,7 +242,7 @@ impl Store {
     }
 
     /// Takes the object at `path` apart. `known` is the key of a generation in a stub. If this one has another, a master key opens it.
-    pub(super) fn unpack(
+    pub fn unpack(
         &self,
         object: &Bytes,
         path: &Path,
@@ -267,7 +286,7 @@ impl Store {
     }
 
     fn open_key(&self, wrapped: &WrappedKey, path: &Path) -> Result<BackupKey> {
-        let opened = self.pool().vfs().encryption().map(|it| it.open_backup_key(wrapped));
+        let opened = self.vfs.encryption().map(|it| it.open_backup_key(wrapped));
         opened.transpose()?.flatten().ok_or_else(|| {
             let detail = format!(
                 "{} is encrypted with the master key {}, which this node lacks; all nodes with one archive need the same master keys",
@@ -279,7 +298,7 @@ impl Store {
     }
 
     /// Hashes the blocks of the object at `path`.
-    pub(super) fn examine(&self, blocks: &[Block], path: &Path) -> Result<Facts> {
+    pub fn examine(&self, blocks: &[Block], path: &Path) -> Result<Facts> {
         let mut facts = Facts::default();
         for block in blocks {
             facts.add(&block.head, &self.inspect_block(block, path)?);
@@ -288,13 +307,13 @@ impl Store {
     }
 
     /// Reads and hashes one block of the object at `path`.
-    pub(super) fn inspect_block(&self, block: &Block, path: &Path) -> Result<Inspection> {
+    pub fn inspect_block(&self, block: &Block, path: &Path) -> Result<Inspection> {
         self.inspected(block, &mut window_of(&block.bytes, path)?)
     }
 
     fn inspected(&self, Block { head, .. }: &Block, window: &mut Window) -> Result<Inspection> {
-        let found = inspect(window, 0, head, self.collection());
-        let has_own_hash = head.hash() == head.header().hash(self.collection(), head.end_seq() - 1);
+        let found = inspect(window, 0, head, self.collection);
+        let has_own_hash = head.hash() == head.header().hash(self.collection, head.end_seq() - 1);
         if found.faults.is_empty() && has_own_hash {
             return Ok(found);
         }
@@ -302,13 +321,9 @@ impl Store {
     }
 
     /// The blocks of the object at `path` without the documents `due`.
-    pub(super) fn without(
-        &self,
-        blocks: &[Block],
-        path: &Path,
-        due: &Positions,
-    ) -> Result<Vec<Block>> {
-        let (mut builder, mut erased) = (BlockBuilder::default(), Vec::new());
+    pub fn without(&self, blocks: &[Block], path: &Path, due: &Positions) -> Result<Vec<Block>> {
+        let (is_due, mut erased) = (|seq| due.contains(seq), Vec::new());
+        let mut eraser = BlockEraser::new(self.options.clone(), &is_due);
         for block in blocks {
             if !due.meets(block.head.first_seq(), block.head.end_seq() - 1) {
                 erased.push(block.clone());
@@ -316,9 +331,7 @@ impl Store {
             }
             let window = &mut window_of(&block.bytes, path)?;
             let leaves = self.inspected(block, window)?.leaves;
-            let is_due = |seq| due.contains(seq);
-            let bytes =
-                self.erased_block(window, 0, &block.head, &leaves, &is_due, &mut builder)?;
+            let bytes = eraser.erased(window, 0, &block.head, &leaves)?;
             split_blocks(&bytes.into(), path, &mut erased)?;
         }
         Ok(erased)

@@ -83,17 +83,17 @@ impl Ledger {
     /// The number of leaves for which [`Ledger::reference_at`] has references. The oldest format lacks the tiles for them.
     pub fn referable_end(&self) -> Result<u64> {
         let end_seq = self.archived_end()?;
-        Ok(if end_seq > 0 && self.store.has_half_levels()? { end_seq } else { 0 })
+        Ok(if end_seq > 0 && self.store.tree().has_half_levels()? { end_seq } else { 0 })
     }
 
     /// Like [`Ledger::reference_at`], but names the objects that readers use: the newest ones, in the place where they are now. A stub
     /// can name others for ever, for example after the settings have returned to an earlier place.
     pub fn newest_reference_at(&self, seq: u64) -> Result<Option<Reference>> {
         let Some(reference) = self.reference_at(seq)? else { return Ok(None) };
-        let (store, view) = (&*self.store, self.store.current());
-        let Some(segment) = store.archived_at(&view, seq)? else { return Ok(Some(reference)) };
-        let (shelf, _, stub) = store.follow_segment(segment.number)?;
-        store.check_not_lost(reference.first_seq(), reference.end_seq())?;
+        let (archived, view) = (self.store.archived(), self.store.current());
+        let Some(segment) = archived.segment_at(&view, seq)? else { return Ok(Some(reference)) };
+        let (shelf, _, stub) = archived.follow_segment(segment.number)?;
+        archived.check_not_lost(reference.first_seq(), reference.end_seq())?;
         let Stub { mut outline, objects } = Stub::clone(&stub);
         shelf.place.address().clone_into(&mut outline.place);
         Ok(Some(Reference { stub: Stub::new(outline, objects), ..reference }))
@@ -101,25 +101,26 @@ impl Ledger {
 
     /// The reference to the archived segment that contains leaf `seq`.
     pub fn reference_at(&self, seq: u64) -> Result<Option<Reference>> {
-        let store = &*self.store;
+        let (store, archived) = (&*self.store, self.store.archived());
         if seq >= self.referable_end()? {
             return Ok(None);
         }
         store.retrying_unloaded(|view| {
-            let Some(segment) = store.archived_at(view, seq)? else { return Ok(None) };
+            let Some(segment) = archived.segment_at(view, seq)? else { return Ok(None) };
             let trailer = &segment.trailer;
             let of_level = |level| {
                 let first = hashes_at(level, trailer.first_seq);
-                store.read_tile_hashes(level, first, hashes_at(level, trailer.end_seq) - first)
+                let count = hashes_at(level, trailer.end_seq) - first;
+                store.tree().read_tile_hashes(level, first, count)
             };
             let levels = (1..LEVELS_MAX).map(of_level).collect::<Result<_>>()?;
-            Ok(Some(Reference { stub: store.stub(segment.number)?, levels }))
+            Ok(Some(Reference { stub: archived.stub(segment.number)?, levels }))
         })
     }
 
     /// Whether this ledger can add references. One that stores the hashes of its leaves cannot.
     pub fn takes_references(&self) -> Result<bool> {
-        self.store.has_leaf_level().map(|has_leaf_level| !has_leaf_level)
+        self.store.tree().has_leaf_level().map(|has_leaf_level| !has_leaf_level)
     }
 
     /// Adds the segment of `reference`. A block must follow before the end of the ledger is stored. Returns `integrity_violation`
@@ -137,15 +138,15 @@ impl Ledger {
             return Err(Error::new(Code::IntegrityViolation, detail));
         }
         if view.tail.is_some() {
-            store.finish_tail(&mut view, appender)?;
+            appender.finish_tail(store, &mut view)?;
         }
         let number = view.segment_count() + 1;
         let path = store.segment_path(number);
-        appender.dirty.dir = true;
+        appender.note_dir(true);
         store.pool().forget(&path);
-        let segment = store.write_stub(&path, number, &reference.stub)?;
+        let segment = store.archived().write_stub(&path, number, &reference.stub)?;
         for (level, hashes) in (1..LEVELS_MAX).zip(&reference.levels).rev() {
-            store.write_tiles(level, (trailer.first_block, trailer.first_seq), hashes, appender)?;
+            appender.write_tiles(store, level, (trailer.first_block, trailer.first_seq), hashes)?;
         }
         view.add_finished(segment, &outline.tally);
         store.publish(view, appender);
@@ -155,13 +156,13 @@ impl Ledger {
     /// The number of records to which the ledger of a backup refers. A segment without records counts as one, because it needs the
     /// archive too. Until [`Ledger::align_archive`] has succeeded, references can follow copies, so this looks at all segments.
     pub fn referred_records(&self) -> Result<u64> {
-        let store = &*self.store;
+        let (store, archived) = (&*self.store, self.store.archived());
         let has_places = store.pool().archive().is_some_and(|archive| archive.has_places());
         if !has_places && self.archived_end()? == 0 {
             return Ok(0);
         }
-        let of_segment = |number| match store.is_archived(&store.current(), number) {
-            Ok(true) => Ok(store.outline(number)?.tally.records.max(1)),
+        let of_segment = |number| match archived.contains(&store.current(), number) {
+            Ok(true) => Ok(archived.outline(number)?.tally.records.max(1)),
             Err(error) if error.code() != Code::Corrupt => Err(error),
             // `check_segments` reports damage.
             _ => Ok(0),
@@ -172,11 +173,11 @@ impl Ledger {
     /// Gives the ledger of a backup the references of its source, and checks their objects. Where the source has none for the same
     /// blocks, these are fetched from the archive. Returns whether this was done.
     pub fn align_archive(&self, source: &ArchivedSource<'_>) -> Result<bool> {
-        let store = &*self.store;
+        let (store, archived) = (&*self.store, self.store.archived());
         if source.end_seq == 0 && self.referred_records()? == 0 {
             return Ok(false);
         }
-        let (archive, _turn) = (store.archive()?, store.stubs.turn.lock());
+        let (archive, _turn) = (archived.archive()?, archived.stubs.turn.lock());
         let count = self.position().segment.saturating_sub(1);
         let segment = |number: u32| store.segment(&store.current(), number as usize - 1).cloned();
 
@@ -193,9 +194,10 @@ impl Ledger {
             if !bug!("copy_dropped_unchecked") {
                 Shelf::of_stub(archive, &stub.outline)?.check(&stub, depth)?;
             }
-            let is_outdated = !is_copy && encoded(&store.stub(segment.number)?) != encoded(&stub);
+            let is_outdated =
+                !is_copy && encoded(&archived.stub(segment.number)?) != encoded(&stub);
             if is_copy || is_outdated && !bug!("references_not_renewed") {
-                store.put_stub(segment.number, &stub)?;
+                archived.put_stub(segment.number, &stub)?;
             }
             referred += 1;
         }
@@ -206,9 +208,9 @@ impl Ledger {
             if segment.archived.is_some() {
                 let stub = match source.stub_like(&segment)? {
                     Some(stub) => Arc::new(stub),
-                    None => store.follow_segment(number)?.2,
+                    None => archived.follow_segment(number)?.2,
                 };
-                store.bring_back(number, stub, &supervision::check_rights)?;
+                archived.bring_back(number, stub, &supervision::check_rights)?;
                 has_fetched = true;
             }
         }

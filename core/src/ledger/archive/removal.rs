@@ -5,14 +5,13 @@
 
 use std::collections::BTreeSet;
 
-use super::Destination;
 use super::object::Object;
 use super::shelf::{Demand, Listing, Shelf, newest, older, shelf_name};
 use super::stub::Stub;
+use super::{ArchivedSegments, Destination};
 use crate::disk::archive::Place;
 use crate::error::{Code, Error, Result};
 use crate::ledger::Ledger;
-use crate::ledger::store::Store;
 use crate::proof::Positions;
 
 const RETURNED: &str = "this object is from before an erasure, and has the erased documents; `blockdb archive --clean --yes` removes them";
@@ -42,10 +41,11 @@ impl Ledger {
     ///
     /// Returns `corrupt` if a damaged object keeps its documents. The other objects lose theirs.
     pub fn change_objects(&self, change: &Change<'_>) -> Result<bool> {
-        let store = &*self.store;
+        let archived = self.store.archived();
         for to in change.places {
-            let mounted = store.archive()?.check_mounted(&to.place, &to.folder);
-            store.archive()?.noting(mounted).map_err(|error| store.of_former(&to.place, error))?;
+            let archive = archived.archive()?;
+            let mounted = archive.noting(archive.check_mounted(&to.place, &to.folder));
+            mounted.map_err(|error| archived.of_former(&to.place, error))?;
         }
         let (mut is_done, mut damage, mut own) = (true, Ok(()), BTreeSet::new());
         let mut note = |changed: Result<bool>| {
@@ -54,20 +54,20 @@ impl Ledger {
                     damage = Err(error)
                 }
                 Err(error) if error.code() == Code::Corrupt => {}
-                changed => is_done &= store.archive()?.noting(changed)?,
+                changed => is_done &= archived.archive()?.noting(changed)?,
             }
             (change.proceed)()
         };
         for place in 0..self.position().segment.saturating_sub(1) as usize {
-            note(store.change_segment(place, change, &mut own))?;
+            note(archived.change_segment(place, change, &mut own))?;
         }
         // The segments of other replicas can end at other blocks.
         for to in change.places {
-            store.archive()?.noting(store.archive()?.prepare(&to.place))?;
-            for shelf in store.archive()?.noting(Shelf::all(to))? {
+            archived.archive()?.noting(archived.archive()?.prepare(&to.place))?;
+            for shelf in archived.archive()?.noting(Shelf::all(to))? {
                 if !own.contains(shelf.name()) && change.meets(shelf.first_seq(), u64::MAX) {
-                    let _turn = store.stubs.turn.lock();
-                    note(store.change_unused(&shelf, change))?;
+                    let _turn = archived.stubs.turn.lock();
+                    note(archived.change_unused(&shelf, change))?;
                 }
             }
         }
@@ -85,13 +85,14 @@ impl Ledger {
 
     /// Returns `corrupt` if the archive has an object from before the completed erasure of one of the records `erased`.
     pub fn check_not_returned(&self, erased: &Positions) -> Result<()> {
+        let archived = self.store.archived();
         let (store, view, mut next) = (&*self.store, self.store.current(), erased.first());
         while let Some(seq) = next
-            && let Some(segment) = store.archived_at(&view, seq)?
+            && let Some(segment) = archived.segment_at(&view, seq)?
         {
             next = erased.first_from(segment.trailer.end_seq);
             let (archive, Stub { outline, objects }) =
-                (store.archive()?, store.stub(segment.number)?);
+                (archived.archive()?, archived.stub(segment.number)?);
             let shelf = archive.noting(Shelf::of_stub(archive, &outline))?;
             let listing = archive.noting(shelf.list())?;
             let is_settled = |it: &&Object| {
@@ -107,14 +108,14 @@ impl Ledger {
 
     /// Returns `unavailable` if the place with the archived leaf `seq` does not answer.
     pub fn reach_archive(&self, seq: u64) -> Result<()> {
-        let (store, view) = (&*self.store, self.store.current());
-        let Some(segment) = store.archived_at(&view, seq)? else { return Ok(()) };
-        let (archive, outline) = (store.archive()?, store.outline(segment.number)?);
+        let (archived, view) = (self.store.archived(), self.store.current());
+        let Some(segment) = archived.segment_at(&view, seq)? else { return Ok(()) };
+        let (archive, outline) = (archived.archive()?, archived.outline(segment.number)?);
         archive.noting(Shelf::of_stub(archive, &outline).and_then(|shelf| shelf.list())).map(drop)
     }
 }
 
-impl Store {
+impl ArchivedSegments<'_> {
     /// Changes the objects of the finished segment at `place`, and adds the name of its shelf to `own`.
     fn change_segment(
         &self,
@@ -122,7 +123,7 @@ impl Store {
         change: &Change<'_>,
         own: &mut BTreeSet<String>,
     ) -> Result<bool> {
-        let segment = || self.segment(&self.current(), place).cloned();
+        let segment = || self.store.segment(&self.store.current(), place).cloned();
         let trailer = segment()?.trailer;
         own.insert(shelf_name(&trailer));
         if !change.meets(trailer.first_seq, trailer.end_seq) {
@@ -180,7 +181,7 @@ impl Store {
         let is_sound = |first_seq, _| settled.iter().any(|it| it.first_seq == first_seq);
         let tidied = self.tidy(shelf, &listing, &settled, &is_sound, change.may_write);
         if is_changed {
-            let _rewriting = self.rewriting.lock();
+            let _rewriting = self.store.rewriting.lock();
             self.put_stub(number, &Stub::new(outline, objects))?;
             self.archive()?.cache().clear();
         }
@@ -221,7 +222,7 @@ impl Store {
         }
         match due.is_all() {
             true => may_lack = Positions::all(),
-            false => may_lack.add(&self.hidden.all()),
+            false => may_lack.add(&self.store.hidden.all()),
         }
         let demand = Demand {
             due,

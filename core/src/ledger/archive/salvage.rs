@@ -14,6 +14,7 @@ use crate::host::supervision;
 use crate::ledger::format::footer::{IndexEntry, SparseIndex, Trailer};
 use crate::ledger::read::window::{HOP_BYTES, STREAM_BYTES, Window};
 use crate::ledger::store::Store;
+use crate::ledger::tree::levels::SegmentKind;
 use crate::ledger::view::View;
 use crate::ledger::{Ledger, LedgerPosition};
 use crate::proof::Positions;
@@ -26,28 +27,25 @@ impl Ledger {
     /// says which errors of the archive mean that its bytes are lost. Purged objects count as lost too. Returns the leaves of lost chunks.
     pub fn salvage(&self, source: &Ledger, is_lost: &dyn Fn(&Error) -> bool) -> Result<Positions> {
         let (target, from) = (&*self.store, &*source.store);
-        target.leaf_level.set(from.has_leaf_level()?);
+        let (salvage, archived) = (LedgerSalvage { source: from, target }, from.archived());
+        target.headers.leaf_level.set(from.tree().has_leaf_level()?);
         let mut lost = Positions::default();
         for number in 1..=source.position().segment {
             supervision::check_rights()?;
             let (old, new) = (from.segment_path(number), target.segment_path(number));
-            let is_archived = from.is_archived(&from.current(), number);
-            match is_archived.and_then(|it| it.then(|| from.read_stub(number)).transpose()) {
-                Ok(Some(stub)) => lost.add(&target.salvage_archived(from, number, &stub, is_lost)?),
+            let is_archived = archived.contains(&from.current(), number);
+            match is_archived.and_then(|it| it.then(|| archived.read_stub(number)).transpose()) {
+                Ok(Some(stub)) => lost.add(&salvage.copy_archived(number, &stub, is_lost)?),
                 Err(error) if error.code() != Code::Corrupt => return Err(error),
-                Err(_) => target.salvage_unfinished(from, number)?,
-                Ok(None) => target.salvage_file(from, &old, &new, None)?,
+                Err(_) => salvage.copy_unfinished(number)?,
+                Ok(None) => salvage.copy_file(&old, &new, None)?,
             }
         }
         let (vfs, tiles) = (target.pool().vfs(), target.tiles_dir());
         vfs.create_dir(&tiles).during("create", &tiles)?;
         for entry in list_found(&**vfs, &from.tiles_dir())? {
-            target.salvage_file(
-                from,
-                &from.tiles_dir().join(&entry.name),
-                &tiles.join(&entry.name),
-                None,
-            )?;
+            let old = from.tiles_dir().join(&entry.name);
+            salvage.copy_file(&old, &tiles.join(&entry.name), None)?;
         }
         target.sync_dir(&tiles)?;
         target.sync_dir(target.dir()).map(|()| lost)
@@ -100,10 +98,17 @@ impl Ledger {
     }
 }
 
-impl Store {
+/// Copies the files of a damaged ledger to an empty one.
+struct LedgerSalvage<'a> {
+    source: &'a Store,
+    target: &'a Store,
+}
+
+impl LedgerSalvage<'_> {
     /// Copies the sound blocks at the beginning of a finished segment that has lost its trailer, and gives them a new footer.
-    fn salvage_unfinished(&self, source: &Store, number: u32) -> Result<()> {
-        let (from, to) = (source.segment_path(number), self.segment_path(number));
+    fn copy_unfinished(&self, number: u32) -> Result<()> {
+        let LedgerSalvage { source, target } = *self;
+        let (from, to) = (source.segment_path(number), target.segment_path(number));
         let (mut index, mut offset, mut last) = (SparseIndex::default(), HEADER_BYTES as u64, None);
         let mut walk = || -> Result<()> {
             let mut window = source.window(number, HOP_BYTES)?;
@@ -118,31 +123,23 @@ impl Store {
         let trailer =
             last.and_then(|it| index.trailer(offset, it.id() + 1, it.end_seq(), it.hash()));
         match trailer {
-            Some(trailer) => {
-                self.salvage_file(source, &from, &to, Some((offset, index.footer(&trailer))))
-            }
+            Some(trailer) => self.copy_file(&from, &to, Some((offset, index.footer(&trailer)))),
             // Without a file of each number, no segment would be read.
-            None => self
-                .new_file(&to, &self.new_segment_header(number)?)?
+            None => target
+                .create_segment(&to, number, SegmentKind::Plain)?
                 .sync_data()
                 .during("sync", &to),
         }
     }
 
     /// Copies a file. With `footer`, its bytes take the place of all from this offset on.
-    fn salvage_file(
-        &self,
-        source: &Store,
-        from: &Path,
-        to: &Path,
-        footer: Option<(u64, Vec<u8>)>,
-    ) -> Result<()> {
-        let old = match source.existing(from) {
+    fn copy_file(&self, from: &Path, to: &Path, footer: Option<(u64, Vec<u8>)>) -> Result<()> {
+        let old = match self.source.existing(from) {
             // The copy lacks it too.
             Err(error) if error.code() == Code::Corrupt => return Ok(()),
             old => old?,
         };
-        let (new, length) = (self.new_file(to, &[])?, old.size().during("size", from)?);
+        let (new, length) = (self.target.new_file(to, &[])?, old.size().during("size", from)?);
         let (length, footer) = footer.unwrap_or((length, Vec::new()));
         let mut bytes = Vec::new();
         for start in (0..length).step_by(STREAM_BYTES) {
@@ -160,17 +157,17 @@ impl Store {
         new.write_all_at(&footer, length).and_then(|()| new.sync_data()).during("write", to)
     }
 
-    /// Writes the blocks of the archived segment `number` of `source`. Returns the leaves of its lost chunks.
-    fn salvage_archived(
+    /// Writes the blocks of the archived segment `number`. Returns the leaves of its lost chunks.
+    fn copy_archived(
         &self,
-        source: &Store,
         number: u32,
         stub: &Stub,
         is_lost: &dyn Fn(&Error) -> bool,
     ) -> Result<Positions> {
-        let (from, to) = (source.segment_path(number), self.segment_path(number));
+        let LedgerSalvage { source, target } = *self;
+        let (from, to) = (source.segment_path(number), target.segment_path(number));
         let (old, new) =
-            (source.existing(&from)?, self.new_file(&to, &self.new_segment_header(number)?)?);
+            (source.existing(&from)?, target.create_segment(&to, number, SegmentKind::Plain)?);
         let (mut offset, mut lost) = (HEADER_BYTES as u64, Positions::default());
         for object in &stub.objects {
             let ends =
@@ -190,7 +187,8 @@ impl Store {
             // A sound segment needs the index of a local one, which follows from the heads of its blocks.
             drop(new);
             let window = Window::new(old, from, STREAM_BYTES)?;
-            return self
+            return target
+                .archived()
                 .write_blocks(number, window, stub.outline.trailer, &to, &|| Ok(()))
                 .map(|_| lost);
         }

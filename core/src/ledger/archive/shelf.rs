@@ -11,14 +11,13 @@ use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
 
-use super::Destination;
-use super::object::{Block, Facts, HEADER_BYTES_MAX, Object, PURGED};
+use super::object::{Block, Facts, HEADER_BYTES_MAX, Header, Object, PURGED};
 use super::stub::Outline;
+use super::{ArchivedSegments, Destination};
 use crate::disk::archive::{Archive, Place};
 use crate::disk::encryption::BackupKey;
 use crate::error::{Code, Error, Result};
 use crate::ledger::format::footer::Trailer;
-use crate::ledger::store::Store;
 use crate::proof::{Hash, Positions};
 use crate::text::hex;
 
@@ -225,15 +224,17 @@ pub(super) fn older(listing: &Listing, object: &Object) -> impl Iterator<Item = 
     all.copied().filter(|generation| *generation < object.generation)
 }
 
-impl Store {
+impl ArchivedSegments<'_> {
     /// Creates a generation of an object, unless it exists.
     pub(super) fn create_object(
         &self,
         shelf: &Shelf,
         seqs: &Range<u64>,
         generation: u32,
-        bytes: Bytes,
+        header: &Header,
+        blocks: &[Block],
     ) -> Result<()> {
+        let bytes = self.codec().pack(self.archive()?, header, blocks)?;
         self.archive()?.check_owner(&shelf.place, &shelf.folder)?;
         shelf.place.create(&shelf.object_name(seqs, generation), bytes)
     }
@@ -244,10 +245,10 @@ impl Store {
             return Ok(false);
         }
         let (start, _) = shelf.read_range(object, 0..HEADER_BYTES_MAX, &|| Ok(()))?;
-        Ok(self.renewed_header(&start, &shelf.path(object))?.is_some())
+        Ok(self.codec().renewed_header(&start, &shelf.path(object))?.is_some())
     }
 
-    /// [`Store::settle_object`] for an object in a stub.
+    /// [`Self::settle_object`] for an object in a stub.
     pub(super) fn settle_stubbed(
         &self,
         shelf: &Shelf,
@@ -287,13 +288,13 @@ impl Store {
                     None => return Err(Error::corrupt(&path, 0, MISSING)),
                 }
             };
-            let found = self.unpack(&bytes, &path, demand.key)?;
+            let found = self.codec().unpack(&bytes, &path, demand.key)?;
             let facts = self.check_blocks(&found.blocks, &path, demand)?;
 
             let has_due = facts.has_any(due) || due.is_all() && generation != PURGED;
             let renews_key = demand.renews_key && generation != PURGED;
             let header =
-                renews_key.then(|| self.renewed_header(&bytes, &path)).transpose()?.flatten();
+                if renews_key { self.codec().renewed_header(&bytes, &path)? } else { None };
             if !has_due && header.is_none() && generation >= demand.generation_min {
                 let object = Object {
                     first_seq: seqs.start,
@@ -314,13 +315,8 @@ impl Store {
             }
             let next =
                 if due.is_all() { PURGED } else { demand.generation_min.max(generation + 1) };
-            let blocks = self.without(&found.blocks, &path, due)?;
-            self.create_object(
-                shelf,
-                seqs,
-                next,
-                self.pack(&header.unwrap_or(found.header), &blocks)?,
-            )?;
+            let blocks = self.codec().without(&found.blocks, &path, due)?;
+            self.create_object(shelf, seqs, next, &header.unwrap_or(found.header), &blocks)?;
         }
         let detail =
             format!("the objects in {} keep changing", shelf.place.path(&shelf.folder).display());
@@ -335,7 +331,7 @@ impl Store {
         };
         let facts = match demand.expected.filter(is_expected) {
             Some((_, facts)) => facts.clone(),
-            None => self.examine(blocks, path)?,
+            None => self.codec().examine(blocks, path)?,
         };
         let seqs = blocks
             .first()

@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
+use super::ArchivedSegments;
 use super::object::Object;
 use crate::disk::fields::{Field, fields};
 use crate::disk::header::HEADER_BYTES;
@@ -12,13 +13,11 @@ use crate::disk::{Access, VfsFile};
 use crate::error::{Code, Error, Reason, Result, Storage};
 use crate::ledger::format::footer::{IndexEntry, SparseIndex, Trailer};
 use crate::ledger::format::leaf::Tally;
-use crate::ledger::store::Store;
+use crate::ledger::tree::levels::SegmentKind;
 use crate::ledger::tree::tiles::HALF_WIDTH;
 use crate::ledger::view::{Segment, View};
 use crate::ledger::write::append::Appender;
-use crate::ledger::write::recover::purge_name;
 use crate::proof::{Hash, Positions};
-use crate::table::cache::Kind;
 
 /// The length and the checksum before each part of a half.
 const PREFIX_BYTES: u64 = 8;
@@ -195,11 +194,11 @@ fn from_either_half<T>(
     }
 }
 
-impl Store {
+impl ArchivedSegments<'_> {
     /// The file of segment `number` as it is on disk.
     fn open_stub(&self, number: u32) -> Result<(Arc<dyn VfsFile>, std::path::PathBuf)> {
-        let path = self.segment_path(number);
-        Ok((self.pool().vfs().open(&path, Access::Read).during("open", &path)?, path))
+        let path = self.store.segment_path(number);
+        Ok((self.store.pool().vfs().open(&path, Access::Read).during("open", &path)?, path))
     }
 
     /// The stub of the archived segment `number`.
@@ -246,16 +245,16 @@ impl Store {
 
     /// Writes and syncs the stub of segment `number` as the file `path`. Returns the segment that it will be.
     pub(super) fn write_stub(&self, path: &Path, number: u32, stub: &Stub) -> Result<Segment> {
-        let bytes = stub.encode(&self.stub_header(number)?);
-        let write = || self.new_file(path, &bytes)?.sync_data().during("write", path);
-        self.pool().archive().map_or_else(write, |archive| archive.despite_full_disk(write))?;
+        let bytes = stub.encode(&self.store.segment_header(number, SegmentKind::Stub)?);
+        let write = || self.store.new_file(path, &bytes)?.sync_data().during("write", path);
+        let archive = self.store.pool().archive();
+        archive.map_or_else(write, |archive| archive.despite_full_disk(write))?;
         Ok(self.segment_of(number, stub, bytes.len() as u64))
     }
 
     /// The segment `number` that readers see through `stub`.
     pub(super) fn segment_of(&self, number: u32, stub: &Stub, stub_bytes: u64) -> Segment {
-        let segment =
-            Segment::new(number, self.cache().new_file_id(Kind::Frames), stub.outline.trailer);
+        let segment = self.store.new_segment(number, stub.outline.trailer);
         Segment { archived: Some(stub.outline.summary(stub_bytes)), ..segment }
     }
 
@@ -270,33 +269,33 @@ impl Store {
         number: u32,
         write: impl FnOnce(&Path) -> Result<Segment>,
     ) -> Result<()> {
-        let temporary = self.dir().join(purge_name(number));
+        let temporary = self.store.temporary_path(number);
         let segment = write(&temporary).inspect_err(|_| {
             // If this fails too, the next open removes the file.
-            let _ = self.pool().vfs().unlink(&temporary);
+            let _ = self.store.pool().vfs().unlink(&temporary);
         })?;
-        let appender = &mut *self.lock();
-        let _replacing = self.replacing.lock();
-        self.rename_segment(&temporary, number)?;
+        let appender = &mut *self.store.lock();
+        let _replacing = self.store.replacing.lock();
+        self.store.rename_segment(&temporary, number)?;
         if self.stubs.followed.lock().remove(&number).is_some() {
             // A reader may have opened the new file through that stub.
-            self.pool().forget(&self.segment_path(number));
+            self.store.pool().forget(&self.store.segment_path(number));
         }
         // The old file is gone, so the new view is needed also if this fails.
-        let synced = self.sync_dir(self.dir());
-        appender.dirty.dir |= synced.is_err();
+        let synced = self.store.sync_dir(self.store.dir());
+        appender.note_dir(synced.is_err());
         self.publish_replaced(segment, appender);
         synced
     }
 
     /// Publishes a view with `segment` in the place of the one with its number. The caller has the lock `replacing`.
     pub(super) fn publish_replaced(&self, segment: Segment, appender: &mut Appender) {
-        let mut view = View::clone(&self.current());
+        let mut view = View::clone(&self.store.current());
         let old = view.finished[segment.number as usize - 1].get().map(|old| old.file_id);
-        let outdated: Vec<u64> = old.into_iter().chain([self.rows_id()]).collect();
+        let outdated: Vec<u64> = old.into_iter().chain([self.store.rows_id()]).collect();
         view.replace(segment);
         view.epoch += 1;
-        self.publish(view, appender);
-        self.cache().forget(&outdated);
+        self.store.publish(view, appender);
+        self.store.cache().forget(&outdated);
     }
 }

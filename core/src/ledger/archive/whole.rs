@@ -40,11 +40,11 @@ impl WholeObject {
 impl Ledger {
     /// The object with leaf `seq`, if this is archived.
     pub fn object_at(&self, seq: u64) -> Result<Option<WholeObject>> {
-        let store = &*self.store;
+        let (store, archived) = (&*self.store, self.store.archived());
         store.retrying_unloaded(|view| {
-            let Some(segment) = store.archived_at(view, seq)? else { return Ok(None) };
-            let stub = store.stub(segment.number)?;
-            let shelf = Shelf::of_stub(store.archive()?, &stub.outline)?;
+            let Some(segment) = archived.segment_at(view, seq)? else { return Ok(None) };
+            let stub = archived.stub(segment.number)?;
+            let shelf = Shelf::of_stub(archived.archive()?, &stub.outline)?;
             Ok(stub.objects.into_iter().find(|it| it.seqs().contains(&seq)).map(|entry| {
                 WholeObject {
                     place: shelf.place.clone(),
@@ -59,7 +59,8 @@ impl Ledger {
     /// Whether `bytes` are those of `object`, and no earlier master key opens them.
     pub fn is_sound_copy(&self, object: &WholeObject, bytes: &[u8]) -> Result<bool> {
         let path = object.place.path(&object.name);
-        Ok(object.entry.has_bytes(bytes) && self.store.renewed_header(bytes, &path)?.is_none())
+        Ok(object.entry.has_bytes(bytes)
+            && self.store.archived().codec().renewed_header(bytes, &path)?.is_none())
     }
 
     /// The leaves in `bytes`, which are an object of this log at `path`.
@@ -70,8 +71,8 @@ impl Ledger {
         key: Option<&BackupKey>,
     ) -> Result<Vec<StoredLeaf>> {
         let mut leaves = Vec::new();
-        for block in self.store.unpack(bytes, path, key)?.blocks {
-            leaves.extend(self.store.inspect_block(&block, path)?.leaves);
+        for block in self.store.archived().codec().unpack(bytes, path, key)?.blocks {
+            leaves.extend(self.store.archived().codec().inspect_block(&block, path)?.leaves);
             leaves.push(StoredLeaf::of_header(block.head.header()));
         }
         Ok(leaves)

@@ -1,5 +1,5 @@
-//! Removes documents from a damaged segment. An erasure or a purge first corrects single wrong bytes, and then passes
-//! over the remaining damage:
+//! The steps that an erasure and a purge share. If a segment is damaged, they first correct single wrong bytes, and then
+//! pass over the remaining damage:
 //! - A damaged piece without a document to remove is copied, so it stays as damaged as it was.
 //! - A damaged piece with such a document becomes zeros. Its records were unreadable before.
 //! - The other frames of its block are rewritten as usual. Their checksums are right, but the block cannot be compared
@@ -8,16 +8,20 @@
 //! A segment keeps its documents if its file header, its trailer or the head of its last block is damaged, or if a block with right checksums differs from the
 //! tree. The latter is a sign of tampering, and the documents are the evidence.
 
+use std::path::Path;
+
+use super::block::BlockEraser;
 use crate::disk::encryption::CHUNK_BYTES;
 use crate::disk::header::HEADER_BYTES;
 use crate::error::{Code, Result};
-use crate::ledger::format::block::{BlockBuilder, BlockHead, FrameKind, FrameRef, SlotRef};
+use crate::ledger::Ledger;
+use crate::ledger::format::block::{BlockHead, FrameKind, FrameRef, SlotRef};
 use crate::ledger::format::frame::read_slot;
 use crate::ledger::format::leaf::{Slot, StoredLeaf};
 use crate::ledger::inspect::inspect;
 use crate::ledger::read::window::{STREAM_BYTES, Window};
 use crate::ledger::store::Store;
-use crate::proof::{Hash, Positions, commitment};
+use crate::proof::{Frontier, Hash, Positions, commitment};
 
 /// What a rewrite of a segment does at damage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,81 +32,92 @@ pub(in crate::ledger) enum AtDamage {
     Pass,
 }
 
-impl Store {
-    /// Rewrites the segment `number`. If it is damaged, corrects it as far as possible and passes over the rest.
-    pub(in crate::ledger) fn despite_damage(
-        &self,
-        number: u32,
-        rewrite: impl Fn(AtDamage) -> Result<()>,
+/// One attempt to write a segment again without some documents. `rewrite.rs` does this for an erasure, and `purge.rs` for a purge.
+pub(super) struct SegmentRewrite<'a> {
+    pub store: &'a Store,
+    pub number: u32,
+    pub at_damage: AtDamage,
+    eraser: BlockEraser<'a>,
+}
+
+impl<'a> SegmentRewrite<'a> {
+    /// Calls `rewrite` for each of the first `count` segments, and `finished` after it. If a segment is damaged, corrects it as far as
+    /// possible and passes over the rest. Returns the first damage for which a segment keeps its documents.
+    pub fn each(
+        store: &'a Store,
+        count: u32,
+        is_due: &'a dyn Fn(u64) -> bool,
+        finished: &dyn Fn(),
+        rewrite: impl Fn(Self) -> Result<()>,
     ) -> Result<()> {
-        match rewrite(AtDamage::Fail) {
-            Err(error) if error.code() == Code::Corrupt => {
-                // The damage stays in the list unless it is corrected.
-                self.pool().damages().note(&error);
-                self.mend(&self.segment_path(number))?;
-                rewrite(AtDamage::Pass)
+        let mut outcome = Ok(());
+        for number in 1..=count {
+            let attempt = |at_damage| {
+                let eraser = BlockEraser::new(store.options(), is_due);
+                rewrite(SegmentRewrite { store, number, at_damage, eraser })
+            };
+            let rewritten = match attempt(AtDamage::Fail) {
+                Err(error) if error.code() == Code::Corrupt => {
+                    // The damage stays in the list unless it is corrected.
+                    store.pool().damages().note(&error);
+                    store.mend(&store.segment_path(number)).and_then(|_| attempt(AtDamage::Pass))
+                }
+                rewritten => rewritten,
+            };
+            match rewritten {
+                Err(error) if error.code() == Code::Corrupt => outcome = outcome.and(Err(error)),
+                result => result?,
             }
-            rewritten => rewritten,
+            finished();
         }
+        outcome
     }
 
-    /// Returns `corrupt` unless all checksums are right in the local segments that have one of the leaves `positions`.
-    pub(in crate::ledger) fn check_frames(&self, positions: &Positions) -> Result<()> {
-        let view = self.loaded()?;
-        for number in 1..=view.segment_count() {
-            let seqs = self.seqs_of(&view, number)?;
-            if !positions.meets(seqs.start, seqs.end) || self.is_archived(&view, number)? {
-                continue;
-            }
-            let (mut offset, limit) = (HEADER_BYTES as u64, self.blocks_end(&view, number)?);
-            let mut window = self.window(number, STREAM_BYTES)?;
-            while offset < limit {
-                let head = window.head(offset, limit)?;
-                window.check_frames(offset, &head)?;
-                offset += head.block_bytes();
-            }
-        }
-        Ok(())
-    }
-
-    /// The block at `offset`, which may be damaged, without the documents for which `is_due` returns true.
-    pub(in crate::ledger) fn salvaged_block(
-        &self,
+    /// The block at `offset` without the documents that are due. `tree` is the tree before the block if it is known, and then the
+    /// one after it.
+    pub fn block(
+        &mut self,
         window: &mut Window,
         offset: u64,
         head: &BlockHead,
-        is_due: &dyn Fn(u64) -> bool,
-        builder: &mut BlockBuilder,
+        tree: &mut Option<Frontier>,
     ) -> Result<Vec<u8>> {
-        let tree = match self.frontier(head.first_seq()) {
-            // The hashes of the last leaves before the block are computed from these leaves, which are damaged.
-            Err(error)
-                if error.code() == Code::Corrupt
-                    && error
-                        .place()
-                        .is_some_and(|(file, _)| !file.starts_with(self.tiles_dir())) =>
-            {
-                None
+        let store = self.store;
+        let load = || store.tree().frontier(head.first_seq());
+        if self.at_damage == AtDamage::Pass {
+            let is_of_leaves = |(file, _): (&Path, _)| !file.starts_with(store.tiles_dir());
+            *tree = match load() {
+                // The hashes of the last leaves before the block are computed from these leaves, which are damaged.
+                Err(it) if it.code() == Code::Corrupt && it.place().is_some_and(is_of_leaves) => {
+                    None
+                }
+                tree => Some(tree?),
+            };
+            if tree.is_none() || !window.has_sound_frames(offset, head)? {
+                return self.salvaged(window, offset, head);
             }
-            tree => Some(tree?),
-        };
-        if let Some(mut tree) = tree
-            && window.has_sound_frames(offset, head)?
-        {
-            let found = self.checked(window, offset, head, &mut tree)?;
-            return self.erased_block(window, offset, head, &found.leaves, is_due, builder);
         }
-        let leaves = inspect(window, offset, head, self.collection()).leaves;
+        let tree = match tree {
+            Some(tree) => tree,
+            empty => empty.insert(load()?),
+        };
+        let found = store.tree().checked(window, offset, head, tree)?;
+        self.eraser.erased(window, offset, head, &found.leaves)
+    }
+
+    /// [`SegmentRewrite::block`] for a block that cannot be compared with the tree.
+    fn salvaged(&mut self, window: &mut Window, offset: u64, head: &BlockHead) -> Result<Vec<u8>> {
+        let BlockEraser { builder, options, is_due } = &mut self.eraser;
+        let leaves = inspect(window, offset, head, self.store.collection()).leaves;
         for index in 0..head.frame_count(FrameKind::Leaves) {
             let frame = head.frame(FrameKind::Leaves, index);
             let stored = window.salvage(offset + frame.offset, frame.stored_bytes)?;
             builder.push_stored(FrameKind::Leaves, &frame, &stored);
         }
-        let options = self.options();
         for index in 0..head.frame_count(FrameKind::Bodies) {
             let frame = head.frame(FrameKind::Bodies, index);
             let seqs = head.first_seq() + frame.first_leaf..;
-            if !seqs.clone().take(frame.count).any(is_due) {
+            if !seqs.clone().take(frame.count).any(*is_due) {
                 let stored = window.salvage(offset + frame.offset, frame.stored_bytes)?;
                 builder.push_body_frame(&frame, &stored, options.compression);
                 continue;
@@ -128,6 +143,27 @@ impl Store {
             }
         }
         builder.finish(&head.header(), &head.hash(), head.raw_bytes(), options.compression)
+    }
+}
+
+impl Ledger {
+    /// Returns `corrupt` if a local segment with one of these leaves has a wrong checksum. [`Ledger::erase`] passes over such damage.
+    pub fn check_frames(&self, positions: &Positions) -> Result<()> {
+        let (store, view) = (&*self.store, self.store.loaded()?);
+        for number in 1..=view.segment_count() {
+            let seqs = store.seqs_of(&view, number)?;
+            if !positions.meets(seqs.start, seqs.end) || store.archived().contains(&view, number)? {
+                continue;
+            }
+            let (mut offset, limit) = (HEADER_BYTES as u64, store.blocks_end(&view, number)?);
+            let mut window = store.window(number, STREAM_BYTES)?;
+            while offset < limit {
+                let head = window.head(offset, limit)?;
+                window.check_frames(offset, &head)?;
+                offset += head.block_bytes();
+            }
+        }
+        Ok(())
     }
 }
 

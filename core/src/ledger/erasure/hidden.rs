@@ -11,7 +11,6 @@
 use crate::error::{Error, Result};
 use crate::host::sync::RwLock;
 use crate::host::sync::atomic::{AtomicBool, Ordering};
-use crate::ledger::format::leaf::StoredLeaf;
 use crate::ledger::store::Store;
 use crate::proof::Positions;
 
@@ -90,7 +89,7 @@ impl Store {
             if self.hidden.contains(seq) {
                 return Ok(true);
             }
-            self.check_not_lost(seq, seq + 1)?;
+            self.archived().check_not_lost(seq, seq + 1)?;
         }
         // A new view is visible a moment before its epoch, so the caller's view can be the newer one.
         if self.epoch() > epoch { Err(self.replaced()) } else { Ok(false) }
@@ -100,11 +99,5 @@ impl Store {
     #[cold]
     pub fn replaced(&self) -> Error {
         Error::corrupt(self.dir(), 0, "the files were replaced while they were read")
-    }
-
-    /// A leaf as readers may see it.
-    #[inline]
-    pub fn disclosed(&self, leaf: StoredLeaf, epoch: u64) -> Result<StoredLeaf> {
-        Ok(if self.is_hidden(leaf.seq, epoch)? { leaf.erased() } else { leaf })
     }
 }

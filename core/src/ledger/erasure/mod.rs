@@ -1,7 +1,8 @@
 //! The only changes of stored blocks: documents are hidden from readers and then removed from the segments, while their
 //! leaves stay.
 
-pub(super) mod damaged;
+pub(super) mod block;
+mod damaged;
 pub(super) mod hidden;
-pub(super) mod purge;
-pub(super) mod rewrite;
+mod purge;
+mod rewrite;

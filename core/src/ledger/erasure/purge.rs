@@ -14,93 +14,80 @@
 //! Some leaf frames contain commitments (`tree/leaf_hashes.rs`). The erased slots of these leaves have the
 //! same ones, so all body frames have one format.
 
-use super::damaged::AtDamage;
+use std::path::Path;
+
+use super::damaged::SegmentRewrite;
 use crate::disk::header::HEADER_BYTES;
 use crate::error::{Code, Error, Result, Storage};
-use crate::ledger::format::block::{BlockBuilder, BlockHead};
+use crate::ledger::Ledger;
+use crate::ledger::format::block::BlockHead;
 use crate::ledger::format::footer::{IndexEntry, SparseIndex, Trailer};
 use crate::ledger::read::locate::read_trailer;
 use crate::ledger::read::window::{STREAM_BYTES, Window};
-use crate::ledger::store::Store;
-use crate::ledger::view::{Segment, View};
-use crate::ledger::write::recover::purge_name;
-use crate::proof::Frontier;
-use crate::table::cache::Kind;
+use crate::ledger::tree::levels::SegmentKind;
+use crate::ledger::view::View;
 
-impl Store {
-    /// Erases all bodies, except for those of segments whose damage cannot be passed over. Then
-    /// returns the first damage. Readers can continue meanwhile.
-    pub fn purge(&self, finished: &dyn Fn()) -> Result<()> {
-        let _turn = self.rewriting.lock();
-        self.load_tail(&mut self.lock())?;
-        let mut purged = Ok(());
-        for number in 1..=self.current().segment_count() {
-            match self.despite_damage(number, |at_damage| self.purge_segment(number, at_damage)) {
-                Err(error) if error.code() == Code::Corrupt => purged = purged.and(Err(error)),
-                result => result?,
-            }
-            finished();
-        }
-        purged
+impl Ledger {
+    /// For a dropped collection: erases the body of every record, segment by segment, and keeps all
+    /// leaves, roots and proofs. It can be repeated after a crash. Returns `corrupt` if a segment keeps
+    /// its bodies (`erasure/damaged.rs` lists the causes). Other segments are erased.
+    pub fn purge_bodies(&self) -> Result<()> {
+        self.purge_bodies_with(&|| {})
     }
 
-    fn purge_segment(&self, number: u32, at_damage: AtDamage) -> Result<()> {
-        let appender = &mut *self.lock();
-        self.load_tail(appender)?;
-        let mut view = View::clone(&self.current());
-        let mut window = self.window(number, STREAM_BYTES)?;
-        let limit = self.blocks_end(&view, number)?;
+    /// [`Ledger::purge_bodies`], with a call of `finished` after each segment.
+    pub fn purge_bodies_with(&self, finished: &dyn Fn()) -> Result<()> {
+        if self.sealed_end_seq() != self.position().end_seq {
+            let detail = "blocks are sealed and not yet appended; append or unseal them first";
+            return Err(Error::new(Code::Internal, detail));
+        }
+        let store = &*self.store;
+        let _turn = store.rewriting.lock();
+        store.load_tail(&mut store.lock())?;
+        let count = store.current().segment_count();
+        SegmentRewrite::each(store, count, &|_| true, finished, SegmentRewrite::purge)
+    }
+}
+
+impl SegmentRewrite<'_> {
+    fn purge(mut self) -> Result<()> {
+        let (store, number) = (self.store, self.number);
+        let appender = &mut *store.lock();
+        store.load_tail(appender)?;
+        let mut view = View::clone(&store.current());
+        let mut window = store.window(number, STREAM_BYTES)?;
+        let limit = store.blocks_end(&view, number)?;
         if window.is_archived() || read_trailer(&mut window)?.is_some_and(|trailer| trailer.purged)
         {
             return Ok(());
         }
-        let temporary = self.dir().join(purge_name(number));
-        let trailer = self.write_purged(&mut window, number, limit, &temporary, at_damage);
+        let temporary = store.temporary_path(number);
+        let trailer = self.write_purged(&mut window, limit, &temporary);
         let trailer = trailer.inspect_err(|_| {
             // If this fails too, the next open removes the file.
-            let _ = self.pool().vfs().unlink(&temporary);
+            let _ = store.pool().vfs().unlink(&temporary);
         })?;
         // Windows refuses to replace open files on some volumes.
         drop(window);
-        let _replacing = self.replacing.lock();
-        self.rename_segment(&temporary, number)?;
-        self.sync_dir(self.dir())?;
-        view.replace(Segment::new(number, self.cache().new_file_id(Kind::Frames), trailer));
+        let _replacing = store.replacing.lock();
+        store.rename_segment(&temporary, number)?;
+        store.sync_dir(store.dir())?;
+        view.replace(store.new_segment(number, trailer));
         view.epoch += 1;
-        self.publish(view, appender);
+        store.publish(view, appender);
         Ok(())
     }
 
     /// Writes and syncs the erased copy of a segment whose blocks end at `limit`.
-    fn write_purged(
-        &self,
-        window: &mut Window,
-        number: u32,
-        limit: u64,
-        temporary: &std::path::Path,
-        at_damage: AtDamage,
-    ) -> Result<Trailer> {
-        let file = self.new_file(temporary, &self.new_segment_header(number)?)?;
+    fn write_purged(&mut self, window: &mut Window, limit: u64, path: &Path) -> Result<Trailer> {
+        let file = self.store.create_segment(path, self.number, SegmentKind::Plain)?;
         let (mut offset, mut target) = (HEADER_BYTES as u64, HEADER_BYTES as u64);
         let mut index = SparseIndex::default();
-        let mut last = None::<BlockHead>;
-        let mut builder = BlockBuilder::default();
-        let mut tree = Frontier::new();
+        let (mut last, mut tree) = (None::<BlockHead>, None);
         while offset < limit {
             let after = last.as_ref().map(BlockHead::id);
-            let (start, head) = window.next_head(offset, limit, after, at_damage)?;
-            let bytes = match at_damage {
-                AtDamage::Pass => {
-                    self.salvaged_block(window, start, &head, &|_| true, &mut builder)?
-                }
-                AtDamage::Fail => {
-                    if last.is_none() {
-                        tree = self.frontier(head.first_seq())?;
-                    }
-                    let leaves = self.checked(window, start, &head, &mut tree)?.leaves;
-                    self.erased_block(window, start, &head, &leaves, &|_| true, &mut builder)?
-                }
-            };
+            let (start, head) = window.next_head(offset, limit, after, self.at_damage)?;
+            let bytes = self.block(window, start, &head, &mut tree)?;
             // Blocks whose heads are damaged become zeros.
             let entry = IndexEntry {
                 first_seq: head.first_seq(),
@@ -109,13 +96,13 @@ impl Store {
             };
             if start > offset {
                 file.write_all_at(&vec![0; (start - offset) as usize], target)
-                    .during("write", temporary)?;
+                    .during("write", path)?;
                 index.add(entry);
             } else {
                 index.note(entry);
             }
             target = entry.offset;
-            file.write_all_at(&bytes, target).during("write", temporary)?;
+            file.write_all_at(&bytes, target).during("write", path)?;
             offset = start + head.block_bytes();
             target += bytes.len() as u64;
             last = Some(head);
@@ -125,8 +112,8 @@ impl Store {
         let trailer = trailer
             .ok_or_else(|| Error::corrupt(window.path(), offset, "the segment has no block"))?;
         let trailer = Trailer { purged: true, ..trailer };
-        file.write_all_at(&index.footer(&trailer), target).during("write", temporary)?;
-        file.sync_data().during("write", temporary)?;
+        file.write_all_at(&index.footer(&trailer), target).during("write", path)?;
+        file.sync_data().during("write", path)?;
         Ok(trailer)
     }
 }

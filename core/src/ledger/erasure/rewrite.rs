@@ -10,33 +10,28 @@
 //! waiting.
 //!
 //! The blocks have other offsets in the new file. A restart point from before names an offset of the old one. So the file
-//! header says that the segment was written again, and [`Store::settled_end`] finds the end by the hash of the last block.
+//! header says that the segment was written again, and `Store::settled_end` finds the end by the hash of the last block.
 //! Thus neither the restart point nor the segment depends on the order in which they are replaced.
 //!
 //! A block with an erased slot is hashed and compared with the tree before (`purge.rs` explains why).
 
-use std::ops::Range;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 
-use super::damaged::AtDamage;
+use super::damaged::{AtDamage, SegmentRewrite};
 use crate::disk::VfsFile;
-use crate::disk::found::found;
 use crate::disk::header::HEADER_BYTES;
 use crate::error::{Code, Error, Result, Storage};
-use crate::ledger::format::block::{BlockBuilder, BlockHead, FrameKind, SlotRef};
+use crate::ledger::Ledger;
+use crate::ledger::format::block::FrameKind;
 use crate::ledger::format::footer::{IndexEntry, SparseIndex, Trailer};
 use crate::ledger::format::frame::read_slot;
-use crate::ledger::format::leaf::{Slot, StoredLeaf};
-use crate::ledger::inspect::{Inspection, inspect};
-use crate::ledger::position::LedgerPosition;
+use crate::ledger::format::leaf::Slot;
 use crate::ledger::read::window::{HOP_BYTES, STREAM_BYTES, Window};
-use crate::ledger::store::Store;
-use crate::ledger::tree::hashing::commitments;
-use crate::ledger::view::{Segment, View};
+use crate::ledger::tree::levels::SegmentKind;
+use crate::ledger::view::View;
 use crate::ledger::write::append::Appender;
-use crate::ledger::write::recover::purge_name;
-use crate::proof::{Frontier, Positions};
+use crate::proof::Positions;
 use crate::table::cache::Kind;
 
 /// The appender waits while at most this many bytes are copied and synced, unless blocks are appended faster than copied.
@@ -45,8 +40,8 @@ const LEFT_BYTES_MAX: u64 = 1 << 20;
 const PASSES_MAX: usize = 5;
 
 /// The new file of a segment, while it is written.
-struct Copy<'a> {
-    store: &'a Store,
+struct SegmentCopy<'a> {
+    rewrite: SegmentRewrite<'a>,
     file: Arc<dyn VfsFile>,
     path: PathBuf,
     /// The records to erase.
@@ -55,228 +50,54 @@ struct Copy<'a> {
     from: u64,
     to: u64,
     index: SparseIndex,
-    builder: BlockBuilder,
-    at_damage: AtDamage,
     /// The number of the last copied block, and the first leaf after it.
     last_block: Option<u64>,
     next_seq: u64,
 }
 
-impl Store {
-    /// Erases the documents of the records `due`, which must be hidden and below the end. Calls `finished` after each
-    /// segment. Archived segments stay as they are (`archive/removal.rs`).
-    ///
-    /// A segment keeps its documents if `damaged.rs` cannot pass over its damage. Then returns the first damage.
-    pub fn erase(&self, due: &Positions, finished: &dyn Fn()) -> Result<()> {
-        let mut erased = Ok(());
-        for number in 1..=self.loaded()?.segment_count() {
-            match self.despite_damage(number, |at_damage| self.erase_in(number, due, at_damage)) {
-                Err(error) if error.code() == Code::Corrupt => erased = erased.and(Err(error)),
-                result => result?,
-            }
-            finished();
-        }
-        erased
+impl Ledger {
+    /// Removes the documents of hidden records below the end from the segments. Blocks can be added meanwhile. `finished`
+    /// is called after each segment. Returns `corrupt` if a segment keeps its documents (`erasure/damaged.rs` lists the causes).
+    /// Archived segments stay as they are (`archive/removal.rs`).
+    pub fn erase(&self, positions: &Positions, finished: &dyn Fn()) -> Result<()> {
+        let (count, is_due) = (self.store.loaded()?.segment_count(), |seq| positions.contains(seq));
+        SegmentRewrite::each(&self.store, count, &is_due, finished, |it| it.erase(positions))
     }
+}
 
-    fn erase_in(&self, number: u32, due: &Positions, at_damage: AtDamage) -> Result<()> {
-        let _turn = self.rewriting.lock();
-        let view = self.loaded()?;
-        let seqs = self.seqs_of(&view, number)?;
-        if seqs.is_empty() || !due.meets(seqs.start, seqs.end) || self.is_archived(&view, number)? {
+impl SegmentRewrite<'_> {
+    fn erase(self, due: &Positions) -> Result<()> {
+        let SegmentRewrite { store, number, at_damage, .. } = self;
+        let _turn = store.rewriting.lock();
+        let view = store.loaded()?;
+        let seqs = store.seqs_of(&view, number)?;
+        if seqs.is_empty()
+            || !due.meets(seqs.start, seqs.end)
+            || store.archived().contains(&view, number)?
+        {
             return Ok(());
         }
-        let limit = self.blocks_end(&view, number)?;
-        let mut window = self.window(number, HOP_BYTES)?;
+        let limit = store.blocks_end(&view, number)?;
+        let mut window = store.window(number, HOP_BYTES)?;
         if at_damage == AtDamage::Fail && !holds_documents(&mut window, limit, due)? {
             return Ok(());
         }
-        let path = self.dir().join(purge_name(number));
-        let replaced = self.new_copy(number, path.clone(), due).and_then(|mut copy| {
-            (copy.at_damage, copy.next_seq) = (at_damage, seqs.start);
+        let replaced = SegmentCopy::new(self, due, seqs.start).and_then(|mut copy| {
             let mut limit = limit;
             for _ in 0..PASSES_MAX {
-                copy.extend(&mut self.window(number, STREAM_BYTES)?, limit)?;
+                copy.extend(&mut store.window(number, STREAM_BYTES)?, limit)?;
                 copy.sync()?;
-                let view = self.loaded()?;
-                limit = self.blocks_end(&view, number)?;
+                limit = store.blocks_end(&*store.loaded()?, number)?;
                 if limit.saturating_sub(copy.from) <= LEFT_BYTES_MAX {
                     break;
                 }
             }
-            self.replace(number, copy, &mut self.lock())
+            copy.replace(&mut store.lock())
         });
         replaced.inspect_err(|_| {
             // If this fails too, the next open removes the file.
-            let _ = self.pool().vfs().unlink(&path);
+            let _ = store.pool().vfs().unlink(&store.temporary_path(number));
         })
-    }
-
-    /// The leaves of a segment.
-    pub(super) fn seqs_of(&self, view: &View, number: u32) -> Result<Range<u64>> {
-        let place = number as usize - 1;
-        if place < view.finished.len() {
-            return match self.segment(view, place) {
-                // A restore has left this file for a lost segment.
-                Err(error) if error.code() == Code::Corrupt && self.is_empty_segment(number) => {
-                    Ok(0..0)
-                }
-                segment => segment.map(|it| it.trailer.first_seq..it.trailer.end_seq),
-            };
-        }
-        let first = view.tail.as_ref().and_then(|tail| tail.index.as_ref()?.first());
-        let first_seq =
-            match (first.filter(|it| it.offset == HEADER_BYTES as u64), place.checked_sub(1)) {
-                (Some(first), _) => first.first_seq,
-                (None, Some(before)) => self.segment(view, before)?.trailer.end_seq,
-                (None, None) => 0,
-            };
-        Ok(first_seq..view.end.end_seq)
-    }
-
-    /// Whether the file of a segment has only its header.
-    fn is_empty_segment(&self, number: u32) -> bool {
-        self.window(number, HEADER_BYTES).is_ok_and(|it| it.file_bytes() == HEADER_BYTES as u64)
-    }
-
-    /// The end of the blocks in a segment.
-    pub fn blocks_end(&self, view: &View, number: u32) -> Result<u64> {
-        match number as usize <= view.finished.len() {
-            true => Ok(self.segment(view, number as usize - 1)?.trailer.footer_offset),
-            false => Ok(view.end.offset),
-        }
-    }
-
-    fn new_copy<'a>(&'a self, number: u32, path: PathBuf, due: &'a Positions) -> Result<Copy<'a>> {
-        let file = self.new_file(&path, &self.rewritten_segment_header(number)?)?;
-        let (index, builder) = (SparseIndex::default(), BlockBuilder::default());
-        let (from, to) = (HEADER_BYTES as u64, HEADER_BYTES as u64);
-        let (at_damage, last_block, next_seq) = (AtDamage::Fail, None, 0);
-        Ok(Copy {
-            store: self,
-            file,
-            path,
-            due,
-            from,
-            to,
-            index,
-            builder,
-            at_damage,
-            last_block,
-            next_seq,
-        })
-    }
-
-    /// Creates the file of a rewritten segment.
-    pub fn new_file(&self, path: &Path, header: &[u8]) -> Result<Arc<dyn VfsFile>> {
-        let create = || {
-            found(self.pool().vfs().unlink(path))?;
-            let file = self.pool().vfs().create(path, false)?;
-            file.write_all_at(header, 0).map(|()| file)
-        };
-        create().during("write", path)
-    }
-
-    /// Gives the file of a rewritten segment the name of the old one.
-    pub fn rename_segment(&self, from: &Path, number: u32) -> Result<()> {
-        let path = self.segment_path(number);
-        // A reader may open the old file again between the first `forget` and the rename. The
-        // second `forget` closes that handle.
-        self.pool().forget(&path);
-        self.pool().vfs().rename(from, &path).during("rename", &path)?;
-        self.pool().forget(&path);
-        Ok(())
-    }
-
-    /// Adds the blocks that were appended meanwhile to the copy, and puts it in the place of the old file.
-    fn replace(&self, number: u32, mut copy: Copy<'_>, appender: &mut Appender) -> Result<()> {
-        self.load_tail(appender)?;
-        let mut view = View::clone(&self.current());
-        let limit = self.blocks_end(&view, number)?;
-        let is_finished = number as usize <= view.finished.len();
-        let is_synced = copy.from == limit && !is_finished;
-        copy.extend(&mut self.window(number, STREAM_BYTES)?, limit)?;
-        let old_file_id = match is_finished {
-            true => {
-                let old = self.segment(&view, number as usize - 1)?;
-                let (old_file_id, old) = (old.file_id, old.trailer);
-                let (footer_offset, entries) = (copy.to, copy.index.len());
-                let trailer = Trailer { footer_offset, entries, ..old };
-                let footer = copy.index.footer(&trailer);
-                copy.file.write_all_at(&footer, copy.to).during("write", &copy.path)?;
-                view.replace(Segment::new(number, self.cache().new_file_id(Kind::Frames), trailer));
-                old_file_id
-            }
-            false => {
-                let missing =
-                    || Error::new(Code::Internal, "the unfinished segment is not indexed");
-                let tail = view.tail.as_mut().ok_or_else(missing)?;
-                tail.index = Some(copy.index.clone());
-                view.end.offset = copy.to;
-                std::mem::replace(&mut tail.file_id, self.cache().new_file_id(Kind::Frames))
-            }
-        };
-        if !is_synced {
-            copy.sync()?;
-        }
-        let _replacing = self.replacing.lock();
-        self.rename_segment(&copy.path, number)?;
-        // The old file is gone. So the new view is needed also if this fails: with the old one, the next block would be
-        // written to a wrong offset.
-        let synced = self.sync_dir(self.dir());
-        appender.dirty.dir |= synced.is_err();
-        let old_rows_id = self.rows_id();
-        view.epoch += 1;
-        self.publish(view, appender);
-        self.cache().forget(&[old_file_id, old_rows_id]);
-        synced
-    }
-
-    /// Corrects the end of the current view, if no file was read yet and the last segment was written again since the
-    /// restart point.
-    pub fn settle(&self, appender: &mut Appender) -> Result<()> {
-        let mut view = View::clone(&self.current());
-        if view.is_loaded() {
-            return Ok(());
-        }
-        let mut window = self.window(view.end.segment, HOP_BYTES)?;
-        let offset = self.settled_end(&mut window, &view.end)?;
-        if offset != view.end.offset {
-            view.end.offset = offset;
-            self.publish(view, appender);
-        }
-        Ok(())
-    }
-
-    /// The offset at which the blocks of the last segment end. If the segment was written again since the restart point
-    /// with the position `end`, this is another offset than the one in `end`.
-    pub fn settled_end(&self, window: &mut Window, end: &LedgerPosition) -> Result<u64> {
-        if end.segment == 0 || !self.is_rewritten(end.segment, window)? {
-            return Ok(end.offset);
-        }
-        let (mut offset, limit) = (HEADER_BYTES as u64, window.file_bytes());
-        let mut last_id = None;
-        while offset < limit {
-            let head = match window.head(offset, limit) {
-                Err(error) if error.code() == Code::Corrupt => {
-                    match window.find_head(offset + 1, limit, last_id)? {
-                        Some((next, head)) => {
-                            offset = next;
-                            head
-                        }
-                        None => break,
-                    }
-                }
-                head => head?,
-            };
-            offset += head.block_bytes();
-            last_id = Some(head.id());
-            if (head.end_seq(), head.hash()) == (end.end_seq, end.head) {
-                return Ok(offset);
-            }
-        }
-        // The caller compares the blocks with the position, and reports the damage.
-        Ok(end.offset)
     }
 }
 
@@ -310,14 +131,70 @@ fn holds_documents(window: &mut Window, limit: u64, due: &Positions) -> Result<b
     Ok(false)
 }
 
-impl Copy<'_> {
+impl<'a> SegmentCopy<'a> {
+    /// Creates the file for a segment that begins with leaf `next_seq`.
+    fn new(rewrite: SegmentRewrite<'a>, due: &'a Positions, next_seq: u64) -> Result<Self> {
+        let SegmentRewrite { store, number, .. } = rewrite;
+        let (path, index) = (store.temporary_path(number), SparseIndex::default());
+        let file = store.create_segment(&path, number, SegmentKind::Rewritten)?;
+        let (from, to) = (HEADER_BYTES as u64, HEADER_BYTES as u64);
+        Ok(SegmentCopy { rewrite, file, path, due, from, to, index, last_block: None, next_seq })
+    }
+
+    /// Adds the blocks that were appended meanwhile to the copy, and puts it in the place of the old file.
+    fn replace(mut self, appender: &mut Appender) -> Result<()> {
+        let SegmentRewrite { store, number, .. } = self.rewrite;
+        store.load_tail(appender)?;
+        let mut view = View::clone(&store.current());
+        let limit = store.blocks_end(&view, number)?;
+        let is_finished = number as usize <= view.finished.len();
+        let is_synced = self.from == limit && !is_finished;
+        self.extend(&mut store.window(number, STREAM_BYTES)?, limit)?;
+        let old_file_id = match is_finished {
+            true => {
+                let old = store.segment(&view, number as usize - 1)?;
+                let (old_file_id, old) = (old.file_id, old.trailer);
+                let (footer_offset, entries) = (self.to, self.index.len());
+                let trailer = Trailer { footer_offset, entries, ..old };
+                let footer = self.index.footer(&trailer);
+                self.file.write_all_at(&footer, self.to).during("write", &self.path)?;
+                view.replace(store.new_segment(number, trailer));
+                old_file_id
+            }
+            false => {
+                let missing =
+                    || Error::new(Code::Internal, "the unfinished segment is not indexed");
+                let tail = view.tail.as_mut().ok_or_else(missing)?;
+                tail.index = Some(self.index.clone());
+                view.end.offset = self.to;
+                std::mem::replace(&mut tail.file_id, store.cache().new_file_id(Kind::Frames))
+            }
+        };
+        if !is_synced {
+            self.sync()?;
+        }
+        assert!(self.from >= limit, "the new file has all blocks of the old one");
+        let _replacing = store.replacing.lock();
+        store.rename_segment(&self.path, number)?;
+        // The old file is gone. So the new view is needed also if this fails: with the old one, the next block would be
+        // written to a wrong offset.
+        let synced = store.sync_dir(store.dir());
+        appender.note_dir(synced.is_err());
+        let old_rows_id = store.rows_id();
+        view.epoch += 1;
+        store.publish(view, appender);
+        store.cache().forget(&[old_file_id, old_rows_id]);
+        synced
+    }
+
     /// Copies the blocks that follow, up to `limit`.
     fn extend(&mut self, window: &mut Window, limit: u64) -> Result<()> {
         // Neighbouring blocks that do not change are copied together.
         let mut unchanged_from = self.from;
         let mut offset = self.from;
         while offset < limit {
-            let (start, head) = window.next_head(offset, limit, self.last_block, self.at_damage)?;
+            let (start, head) =
+                window.next_head(offset, limit, self.last_block, self.rewrite.at_damage)?;
             let follows_damage = start > offset;
             if follows_damage && self.due.meets(self.next_seq, head.first_seq()) {
                 self.copy_bytes(window, unchanged_from, offset)?;
@@ -339,19 +216,7 @@ impl Copy<'_> {
                 false => self.index.note(entry),
             }
             if is_due {
-                let (store, due, builder) = (self.store, self.due, &mut self.builder);
-                let bytes = match self.at_damage {
-                    AtDamage::Fail => {
-                        store.without_documents(window, offset, &head, due, builder)?
-                    }
-                    AtDamage::Pass => store.salvaged_block(
-                        window,
-                        offset,
-                        &head,
-                        &|seq| due.contains(seq),
-                        builder,
-                    )?,
-                };
+                let bytes = self.rewrite.block(window, offset, &head, &mut None)?;
                 self.write(&bytes)?;
                 unchanged_from = end;
             }
@@ -365,7 +230,7 @@ impl Copy<'_> {
     fn copy_bytes(&mut self, window: &mut Window, mut from: u64, end: u64) -> Result<()> {
         while from < end {
             let size = (end - from).min(STREAM_BYTES as u64) as usize;
-            let bytes = match self.at_damage {
+            let bytes = match self.rewrite.at_damage {
                 AtDamage::Fail => window.get(from, size)?.map(<[u8]>::to_vec),
                 AtDamage::Pass => Some(window.salvage(from, size)?),
             };
@@ -386,98 +251,5 @@ impl Copy<'_> {
 
     fn sync(&self) -> Result<()> {
         self.file.sync_data().during("write", &self.path)
-    }
-}
-
-impl Store {
-    /// The block at `offset` without the documents of the records `due`.
-    fn without_documents(
-        &self,
-        window: &mut Window,
-        offset: u64,
-        head: &BlockHead,
-        due: &Positions,
-        builder: &mut BlockBuilder,
-    ) -> Result<Vec<u8>> {
-        let found = self.checked(window, offset, head, &mut self.frontier(head.first_seq())?)?;
-        self.erased_block(window, offset, head, &found.leaves, &|seq| due.contains(seq), builder)
-    }
-
-    /// Reads and hashes the block at `offset`. Returns `corrupt` if it is damaged or differs from the tree. `tree`
-    /// contains the leaves before the block, and then also those of the block.
-    pub fn checked(
-        &self,
-        window: &mut Window,
-        offset: u64,
-        head: &BlockHead,
-        tree: &mut Frontier,
-    ) -> Result<Inspection> {
-        let found = inspect(window, offset, head, self.collection());
-        if let Some(fault) = found.faults.first() {
-            return Err(Error::corrupt(window.path(), fault.offset, fault.what.clone()));
-        }
-        let is_right = match found.whole_hashes() {
-            Some(hashes) => self.grow_if_right(tree, head, hashes)?,
-            None => false,
-        };
-        if !is_right {
-            let what = "the block's leaves differ from the tree; its documents are kept";
-            return Err(Error::corrupt(window.path(), offset, what));
-        }
-        Ok(found)
-    }
-
-    /// The block at `offset`, with the slots erased for which `is_due` returns true. `leaves` are those of the block,
-    /// with their documents.
-    pub fn erased_block(
-        &self,
-        window: &mut Window,
-        offset: u64,
-        head: &BlockHead,
-        leaves: &[StoredLeaf],
-        is_due: &dyn Fn(u64) -> bool,
-        builder: &mut BlockBuilder,
-    ) -> Result<Vec<u8>> {
-        let options = self.options();
-        for index in 0..head.frame_count(FrameKind::Leaves) {
-            let frame = head.frame(FrameKind::Leaves, index);
-            builder.push_stored(FrameKind::Leaves, &frame, window.stored(offset, &frame)?);
-        }
-        self.push_slots(window, offset, head, leaves, is_due, builder)?;
-        builder.finish(&head.header(), &head.hash(), head.raw_bytes(), options.compression)
-    }
-
-    /// Adds the body frames of the block at `offset` to `builder`, as [`Store::erased_block`] does.
-    pub fn push_slots(
-        &self,
-        window: &mut Window,
-        offset: u64,
-        head: &BlockHead,
-        leaves: &[StoredLeaf],
-        is_due: &dyn Fn(u64) -> bool,
-        builder: &mut BlockBuilder,
-    ) -> Result<()> {
-        let options = self.options();
-        for index in 0..head.frame_count(FrameKind::Bodies) {
-            let frame = head.frame(FrameKind::Bodies, index);
-            let start = frame.first_leaf as usize;
-            let slots = leaves.get(start..start + frame.count).unwrap_or_default();
-            let changes =
-                |leaf: &StoredLeaf| matches!(leaf.slot, Slot::Live { .. }) && is_due(leaf.seq);
-            if !slots.iter().any(changes) {
-                let stored = window.stored(offset, &frame)?;
-                builder.push_body_frame(&frame, stored, options.compression);
-                continue;
-            }
-            for (leaf, commitment) in slots.iter().zip(commitments(slots)) {
-                let commitment = commitment.ok_or_else(StoredLeaf::lacks_body)?;
-                let slot = match &leaf.slot {
-                    Slot::Live { salt, body } if !is_due(leaf.seq) => SlotRef::Live(salt, body),
-                    _ => SlotRef::Erased(&commitment),
-                };
-                builder.push_slot(slot, options.frame_bytes, options.compression);
-            }
-        }
-        Ok(())
     }
 }

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 
-use super::locate::Place;
+use super::locate::BlockAddress;
 use super::window::check_frame;
 use crate::error::Result;
 use crate::ledger::format::block::FrameRef;
@@ -35,7 +35,7 @@ impl ReadAhead {
     pub fn frame(
         &mut self,
         store: &Store,
-        place: Place,
+        place: BlockAddress,
         first_seq: u64,
         frame: &FrameRef,
         spent: Option<Bytes>,
@@ -72,7 +72,7 @@ impl ReadAhead {
     fn read(
         &mut self,
         store: &Store,
-        place: Place,
+        place: BlockAddress,
         frame: &FrameRef,
         is_long: bool,
     ) -> Result<Bytes> {

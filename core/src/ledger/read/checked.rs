@@ -26,7 +26,7 @@ impl Ledger {
             let what = format!("the block with leaf {seq} differs from its header");
             Error::corrupt(self.store.dir(), 0, what)
         };
-        let mut frontier = self.store.frontier(seqs.start)?;
+        let mut frontier = self.store.tree().frontier(seqs.start)?;
         let (mut leaves, mut checked, mut bytes) = (Vec::new(), 0, 0);
         for leaf in self.iter(seqs.start, true).for_hashing() {
             let leaf = leaf?;

@@ -126,8 +126,9 @@ impl LedgerIter {
         };
         let block = self.block.insert(block);
         let mut leaf = block.leaf(self.seq, self.with_bodies, !self.is_for_hashing)?;
-        if self.with_bodies || !matches!(leaf.slot, Slot::Skipped) {
-            leaf = self.store.disclosed(leaf, view.epoch)?;
+        let has_body = self.with_bodies || !matches!(leaf.slot, Slot::Skipped);
+        if has_body && self.store.is_hidden(leaf.seq, view.epoch)? {
+            leaf = leaf.erased();
         }
         self.seq += 1;
         Ok(Some(leaf))
@@ -159,11 +160,11 @@ impl OpenBlock {
         let OpenBlock { mut number, mut offset, head, mut windows, .. } = self;
         let expected = (head.id() + 1, head.end_seq());
         offset += head.block_bytes();
-        let mut limit = limit(store, view, number)?;
+        let mut limit = store.blocks_end(view, number)?;
         if offset >= limit {
             number += 1;
             offset = HEADER_BYTES as u64;
-            limit = self::limit(store, view, number)?;
+            limit = store.blocks_end(view, number)?;
             windows = store.window(number, STREAM_BYTES)?.twice();
         }
         let head = windows[0].head(offset, limit)?;
@@ -211,15 +212,5 @@ impl OpenBlock {
             *held = Some((frame, raw));
         }
         Ok(held.as_ref().expect("filled above"))
-    }
-}
-
-/// The end of the blocks in segment `number`.
-fn limit(store: &Store, view: &View, number: u32) -> Result<u64> {
-    match (number as usize).checked_sub(1) {
-        Some(place) if place < view.finished.len() => {
-            Ok(store.segment(view, place)?.trailer.footer_offset)
-        }
-        _ => Ok(view.end.offset),
     }
 }

@@ -1,7 +1,8 @@
 //! Finds the position of a block. The index of a finished segment is in its footer and is read
 //! during the search. The unfinished segment is indexed by reading its block heads once. Between
-//! two indexed blocks, the search follows the block heads.
+//! two indexed blocks, the search follows the block heads. It also finds where the blocks of a segment end.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -21,7 +22,7 @@ use crate::table::cache::Kind;
 
 /// The position of a block.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::ledger) struct Place {
+pub(in crate::ledger) struct BlockAddress {
     pub number: u32,
     pub file_id: u64,
     pub offset: u64,
@@ -63,14 +64,101 @@ impl Store {
             Error::corrupt(window.path(), at, "the finished segment has no valid trailer")
         })?;
         let file_id = self.cache().new_file_id(Kind::Frames);
-        let archived = window.is_archived().then(|| self.summary(number)).transpose()?;
+        let archived = window.is_archived().then(|| self.archived().summary(number)).transpose()?;
         Ok(cell.get_or_init(|| {
             Arc::new(Segment { archived, ..Segment::new(number, file_id, trailer) })
         }))
     }
 
+    /// The finished segment `number` in a new file, which shares nothing in the cache with the old one.
+    pub fn new_segment(&self, number: u32, trailer: Trailer) -> Segment {
+        Segment::new(number, self.cache().new_file_id(Kind::Frames), trailer)
+    }
+
+    /// The leaves of a segment.
+    pub fn seqs_of(&self, view: &View, number: u32) -> Result<Range<u64>> {
+        let place = number as usize - 1;
+        if place < view.finished.len() {
+            return match self.segment(view, place) {
+                // A restore has left this file for a lost segment.
+                Err(error) if error.code() == Code::Corrupt && self.is_empty_segment(number) => {
+                    Ok(0..0)
+                }
+                segment => segment.map(|it| it.trailer.first_seq..it.trailer.end_seq),
+            };
+        }
+        let first = view.tail.as_ref().and_then(|tail| tail.index.as_ref()?.first());
+        let first_seq =
+            match (first.filter(|it| it.offset == HEADER_BYTES as u64), place.checked_sub(1)) {
+                (Some(first), _) => first.first_seq,
+                (None, Some(before)) => self.segment(view, before)?.trailer.end_seq,
+                (None, None) => 0,
+            };
+        Ok(first_seq..view.end.end_seq)
+    }
+
+    /// Whether the file of a segment has only its header.
+    fn is_empty_segment(&self, number: u32) -> bool {
+        self.window(number, HEADER_BYTES).is_ok_and(|it| it.file_bytes() == HEADER_BYTES as u64)
+    }
+
+    /// The end of the blocks in a segment.
+    pub fn blocks_end(&self, view: &View, number: u32) -> Result<u64> {
+        match number as usize <= view.finished.len() {
+            true => Ok(self.segment(view, number as usize - 1)?.trailer.footer_offset),
+            false => Ok(view.end.offset),
+        }
+    }
+
+    /// Corrects the end of the current view, if no file was read yet and the last segment was written again since the
+    /// restart point.
+    pub fn settle(&self, appender: &mut Appender) -> Result<()> {
+        let mut view = View::clone(&self.current());
+        if view.is_loaded() {
+            return Ok(());
+        }
+        let mut window = self.window(view.end.segment, HOP_BYTES)?;
+        let offset = self.settled_end(&mut window, &view.end)?;
+        if offset != view.end.offset {
+            view.end.offset = offset;
+            self.publish(view, appender);
+        }
+        Ok(())
+    }
+
+    /// The offset at which the blocks of the last segment end. If the segment was written again since the restart point
+    /// with the position `end`, this is another offset than the one in `end`.
+    pub fn settled_end(&self, window: &mut Window, end: &LedgerPosition) -> Result<u64> {
+        if end.segment == 0 || !self.headers.is_rewritten(end.segment, window)? {
+            return Ok(end.offset);
+        }
+        let (mut offset, limit) = (HEADER_BYTES as u64, window.file_bytes());
+        let mut last_id = None;
+        while offset < limit {
+            let head = match window.head(offset, limit) {
+                Err(error) if error.code() == Code::Corrupt => {
+                    match window.find_head(offset + 1, limit, last_id)? {
+                        Some((next, head)) => {
+                            offset = next;
+                            head
+                        }
+                        None => break,
+                    }
+                }
+                head => head?,
+            };
+            offset += head.block_bytes();
+            last_id = Some(head.id());
+            if (head.end_seq(), head.hash()) == (end.end_seq, end.head) {
+                return Ok(offset);
+            }
+        }
+        // The caller compares the blocks with the position, and reports the damage.
+        Ok(end.offset)
+    }
+
     /// The head and position of the block `wanted`. It must be before the end of the ledger.
-    pub fn find(&self, view: &View, wanted: Wanted) -> Result<(BlockHead, Place)> {
+    pub fn find(&self, view: &View, wanted: Wanted) -> Result<(BlockHead, BlockAddress)> {
         let mut place = self.locate(view, wanted)?;
         loop {
             let head = match self.head(place) {
@@ -102,7 +190,7 @@ impl Store {
     }
 
     /// The first valid head after the one at `place`, which is damaged.
-    fn head_after(&self, place: Place) -> Result<Option<(u64, BlockHead)>> {
+    fn head_after(&self, place: BlockAddress) -> Result<Option<(u64, BlockHead)>> {
         let path = self.segment_path(place.number);
         let mut window = Window::new(self.existing(&path)?, path, HOP_BYTES)?;
         match window.is_archived() {
@@ -151,20 +239,20 @@ impl Store {
     }
 
     /// The last indexed block at or before the target.
-    fn locate(&self, view: &View, wanted: Wanted) -> Result<Place> {
+    fn locate(&self, view: &View, wanted: Wanted) -> Result<BlockAddress> {
         if let Some(tail) = &view.tail
             && let Some(entry) = tail.index.as_ref().and_then(|index| index.find(wanted))
         {
             let (number, file_id, limit) = (tail.number, tail.file_id, view.end.offset);
-            return Ok(Place { number, file_id, offset: entry.offset, limit });
+            return Ok(BlockAddress { number, file_id, offset: entry.offset, limit });
         }
         if let Some(damaged) = self.damaged_start(view, wanted)? {
             return Ok(damaged);
         }
         let segment = self.segment_with(view, wanted)?;
         let entry = self.footer_entry(segment, wanted)?;
-        let (number, file_id) = (segment.number, segment.file_id);
-        Ok(Place { number, file_id, offset: entry.offset, limit: segment.trailer.footer_offset })
+        let (offset, limit) = (entry.offset, segment.trailer.footer_offset);
+        Ok(BlockAddress { number: segment.number, file_id: segment.file_id, offset, limit })
     }
 
     /// The finished segment with the target. The damage of other segments does not matter.
@@ -203,7 +291,7 @@ impl Store {
 
     /// The start of the unfinished segment if its first block is damaged, so that the index does not contain it, and the
     /// target is in this segment.
-    fn damaged_start(&self, view: &View, wanted: Wanted) -> Result<Option<Place>> {
+    fn damaged_start(&self, view: &View, wanted: Wanted) -> Result<Option<BlockAddress>> {
         let Some(tail) = &view.tail else { return Ok(None) };
         let offset = HEADER_BYTES as u64;
         let first = tail.index.as_ref().and_then(SparseIndex::first);
@@ -218,7 +306,7 @@ impl Store {
             }
         };
         let (number, file_id, limit) = (tail.number, tail.file_id, view.end.offset);
-        Ok(is_reached.then_some(Place { number, file_id, offset, limit }))
+        Ok(is_reached.then_some(BlockAddress { number, file_id, offset, limit }))
     }
 
     fn footer_entry(&self, segment: &Segment, wanted: Wanted) -> Result<IndexEntry> {
@@ -261,7 +349,7 @@ impl Store {
         })
     }
 
-    fn head(&self, place: Place) -> Result<BlockHead> {
+    fn head(&self, place: BlockAddress) -> Result<BlockHead> {
         let head = self.cached(place.file_id, place.offset, || {
             let path = self.segment_path(place.number);
             let file = self.existing(&path)?;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::ahead::ReadAhead;
-use super::locate::Place;
+use super::locate::BlockAddress;
 use crate::error::Result;
 use crate::ledger::format::block::{BlockHead, FrameKind, FrameRef};
 use crate::ledger::format::footer::Wanted;
@@ -22,7 +22,7 @@ use crate::ledger::view::View;
 pub struct LedgerReader {
     store: Arc<Store>,
     view: Option<Arc<View>>,
-    block: Option<(BlockHead, Place)>,
+    block: Option<(BlockHead, BlockAddress)>,
     frames: [Option<(FrameRef, Bytes)>; 2],
     /// Sequence numbers of the leaves that are in both frames.
     held: Range<u64>,
@@ -155,8 +155,7 @@ impl LedgerReader {
     /// Loads the block and the frames of the leaf at `seq`, unless they are the remembered ones.
     fn load(&mut self, seq: u64, with_body: bool) -> Result<()> {
         (self.held, self.is_hidden) = (0..0, false);
-        let holds =
-            |(head, _): &&(BlockHead, Place)| head.first_seq() <= seq && seq < head.end_seq();
+        let holds = |(head, _): &&(BlockHead, _)| head.first_seq() <= seq && seq < head.end_seq();
         if self.block.as_ref().filter(holds).is_none() {
             self.frames = [None, None];
             let view = self.view.as_ref().expect("loaded by the caller");

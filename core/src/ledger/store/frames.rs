@@ -10,7 +10,7 @@ use crate::ledger::format::block::{FrameKind, FrameRef};
 use crate::ledger::format::footer::Wanted;
 use crate::ledger::format::frame::{copy_slot, read_leaf, read_slot};
 use crate::ledger::format::leaf::{Slot, StoredLeaf};
-use crate::ledger::read::locate::Place;
+use crate::ledger::read::locate::BlockAddress;
 use crate::ledger::read::window::check_frame;
 
 /// Larger frames are not decompressed into the buffers of a thread, which stay allocated.
@@ -68,7 +68,7 @@ impl Store {
     fn single_slot(
         &self,
         frame: &FrameRef,
-        place: Place,
+        place: BlockAddress,
         body_len: u64,
         leaf: u64,
     ) -> Result<Slot> {
@@ -95,7 +95,7 @@ impl Store {
         &self,
         buffers: &mut Buffers,
         frame: &FrameRef,
-        place: Place,
+        place: BlockAddress,
         body_len: u64,
         leaf: u64,
     ) -> Result<Slot> {
@@ -112,12 +112,12 @@ impl Store {
     }
 
     /// The raw bytes of a frame of the block at `place`.
-    pub fn frame(&self, place: Place, frame: &FrameRef) -> Result<Bytes> {
+    pub fn frame(&self, place: BlockAddress, frame: &FrameRef) -> Result<Bytes> {
         self.cached(place.file_id, place.offset + frame.offset, || self.read_frame(place, frame))
     }
 
     /// The raw bytes of a frame, from the file.
-    pub fn read_frame(&self, place: Place, frame: &FrameRef) -> Result<Bytes> {
+    pub fn read_frame(&self, place: BlockAddress, frame: &FrameRef) -> Result<Bytes> {
         let ((file, path), offset) = (self.segment_file(place)?, place.offset + frame.offset);
         let mut stored = vec![0; frame.stored_bytes];
         read_exact(&*file, &path, offset, &mut stored)?;
@@ -131,7 +131,7 @@ impl Store {
         &self,
         raw: &Bytes,
         frame: &FrameRef,
-        place: Place,
+        place: BlockAddress,
         seq: u64,
         leaf: u64,
     ) -> Result<StoredLeaf> {
@@ -147,7 +147,7 @@ impl Store {
         &self,
         raw: &Bytes,
         frame: &FrameRef,
-        place: Place,
+        place: BlockAddress,
         body_len: u64,
         leaf: u64,
     ) -> Result<Slot> {
@@ -159,7 +159,7 @@ impl Store {
 
     /// The error for a frame whose checksum is correct and whose content is invalid.
     #[cold]
-    pub fn malformed(&self, place: Place, frame: &FrameRef) -> Error {
+    pub fn malformed(&self, place: BlockAddress, frame: &FrameRef) -> Error {
         let path = self.segment_path(place.number);
         Error::corrupt(&path, place.offset + frame.offset, "the frame's content is malformed")
     }

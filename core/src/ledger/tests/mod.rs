@@ -155,7 +155,7 @@ impl Bench {
     /// An empty ledger that stores its leaf level or not.
     fn create(&self, has_leaf_level: bool) -> Ledger {
         let ledger = self.open(LedgerPosition::default());
-        ledger.store.leaf_level.set(has_leaf_level);
+        ledger.store.headers.leaf_level.set(has_leaf_level);
         ledger
     }
 

@@ -31,7 +31,7 @@ fn assert_tree_of(bench: &Bench, ledger: &Ledger, leaves: &[Hash]) {
     assert_eq!(*last, hash);
     let levels = naive_tiles(leaves);
     let names = ["0.dat", "0.half.dat", "1.dat", "1.half.dat", "2.dat"];
-    let lowest = usize::from(!ledger.store.has_leaf_level().expect("readable"));
+    let lowest = usize::from(!ledger.store.tree().has_leaf_level().expect("readable"));
     for (level, hashes) in levels.iter().enumerate().skip(lowest) {
         let file = bench.disk.read_file(dir().join("tiles").join(names[level]));
         assert_eq!(file[64..], *hashes.as_flattened(), "level {level} of {}", leaves.len());
@@ -100,7 +100,7 @@ fn a_reopened_ledger_continues_the_same_tree() {
             add(&ledger, count, |seq| Sample::record(seq, 20));
             ledger = bench.open(ledger.sync().expect("a working disk"));
         }
-        assert_eq!(ledger.store.has_leaf_level().expect("readable"), has_leaf_level);
+        assert_eq!(ledger.store.tree().has_leaf_level().expect("readable"), has_leaf_level);
         assert_tree(&bench, &ledger);
         assert_sound(&ledger);
     }
@@ -141,7 +141,7 @@ fn proofs_are_made_of_the_tiles() {
 fn a_ledger_without_half_levels_gets_them_only_when_its_tiles_are_rebuilt() {
     let bench = Bench::new(1 << 20, 4096);
     let ledger = bench.create(true);
-    ledger.store.half_levels.set(false);
+    ledger.store.headers.half_levels.set(false);
     add(&ledger, 400, |seq| Sample::record(seq, 10));
     let ledger = bench.open(ledger.sync().expect("a working disk"));
     assert_eq!(ledger.cut().expect("nothing to cut"), 0);
@@ -162,7 +162,7 @@ fn a_ledger_without_half_levels_gets_them_only_when_its_tiles_are_rebuilt() {
         }
     };
     prove_all();
-    ledger.store.rebuild_tiles().expect("sound leaves");
+    ledger.rebuild_tiles().expect("sound leaves");
     assert_eq!(names(), ["0.dat", "0.half.dat", "1.dat", "1.half.dat"]);
     assert_tree(&bench, &ledger);
     prove_all();

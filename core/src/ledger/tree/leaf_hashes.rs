@@ -9,14 +9,13 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use super::hashing::hash_leaves;
-use super::tiles::HALF_WIDTH;
+use super::tiles::{HALF_WIDTH, MerkleTree};
 use crate::error::{Error, Result};
 use crate::ledger::format::block::{BlockHead, FrameKind, FrameRef};
 use crate::ledger::format::footer::Wanted;
 use crate::ledger::format::frame::commitment_in;
 use crate::ledger::format::leaf::{Slot, StoredLeaf};
-use crate::ledger::read::locate::Place;
-use crate::ledger::store::Store;
+use crate::ledger::read::locate::BlockAddress;
 use crate::ledger::view::View;
 use crate::proof::Hash;
 
@@ -37,13 +36,13 @@ pub(in crate::ledger) fn has_own_commitment(seq: u64, block: &Range<u64>, body_b
     body_bytes >= LONG_BODY_BYTES || !is_in_block
 }
 
-impl Store {
+impl MerkleTree<'_> {
     /// The hashes of `count` leaves from `first` on. All must be before the end of the ledger.
     pub fn leaf_hashes(&self, first: u64, count: u64) -> Result<Vec<Hash>> {
-        self.retrying(|view| self.hash_range(view, first..first + count))
+        self.store.retrying(|view| self.hash_range(view, first..first + count))
     }
 
-    /// Compares hashes that were computed from the documents with [`Store::leaf_hashes`] from `first`
+    /// Compares hashes that were computed from the documents with [`Self::leaf_hashes`] from `first`
     /// on. Returns `corrupt` for the first leaf whose document does not match its stored commitment.
     pub fn check_leaf_hashes(&self, first: u64, hashes: &[Hash]) -> Result<()> {
         let own = self.leaf_hashes(first, hashes.len() as u64)?;
@@ -51,10 +50,10 @@ impl Store {
             return Ok(());
         };
         let seq = first + at as u64;
-        let view = self.loaded()?;
-        let (_, place) = self.find(&view, Wanted::Seq(seq))?;
+        let view = self.store.loaded()?;
+        let (_, place) = self.store.find(&view, Wanted::Seq(seq))?;
         let what = format!("the document of leaf {seq} does not match the commitment in its leaf");
-        Err(Error::corrupt(&self.segment_path(place.number), place.offset, what))
+        Err(Error::corrupt(&self.store.segment_path(place.number), place.offset, what))
     }
 
     fn hash_range(&self, view: &View, range: Range<u64>) -> Result<Vec<Hash>> {
@@ -63,14 +62,14 @@ impl Store {
         let mut stored = Vec::new();
         let mut seq = range.start;
         while seq < range.end {
-            if let Some(hashes) = self.stubbed_hashes(view, seq)? {
+            if let Some(hashes) = self.store.archived().stubbed_hashes(view, seq)? {
                 for hash in hashes.into_iter().take((range.end - seq) as usize) {
                     stored.push((leaves.len() + stored.len(), hash));
                     seq += 1;
                 }
                 continue;
             }
-            let (head, place) = self.find(view, Wanted::Seq(seq))?;
+            let (head, place) = self.store.find(view, Wanted::Seq(seq))?;
             let (first_seq, header_seq) = (head.first_seq(), head.end_seq() - 1);
             let end = range.end.min(header_seq);
             self.read_for_hash(&head, place, seq - first_seq..end - first_seq, &mut leaves)?;
@@ -80,7 +79,7 @@ impl Store {
             seq = header_seq + 1;
         }
         // All leaves are hashed together, also if they are in many small blocks.
-        let mut hashes = hash_leaves(self.collection(), &leaves)?;
+        let mut hashes = hash_leaves(self.store.collection(), &leaves)?;
         for (place, hash) in stored {
             hashes.insert(place, hash);
         }
@@ -92,17 +91,17 @@ impl Store {
     fn read_for_hash(
         &self,
         head: &BlockHead,
-        place: Place,
+        place: BlockAddress,
         wanted: Range<u64>,
         leaves: &mut Vec<StoredLeaf>,
     ) -> Result<()> {
         let (mut leaf_frame, mut body_frame) = (None, None);
         for leaf in wanted {
             let (frame, raw) = hold(&mut leaf_frame, head, FrameKind::Leaves, leaf, |frame| {
-                self.frame(place, frame)
+                self.store.frame(place, frame)
             })?;
             let seq = head.first_seq() + leaf;
-            let mut stored = self.leaf_in(raw, frame, place, seq, leaf)?;
+            let mut stored = self.store.leaf_in(raw, frame, place, seq, leaf)?;
             let own = commitment_in(raw, frame.count, (leaf - frame.first_leaf) as usize);
             stored.slot = match own {
                 // Of an erased document, too, only the commitment is hashed.
@@ -112,7 +111,7 @@ impl Store {
                         hold(&mut body_frame, head, FrameKind::Bodies, leaf, |frame| {
                             self.body_frame_once(place, frame)
                         })?;
-                    self.slot_in(raw, frame, place, stored.body_len, leaf)?
+                    self.store.slot_in(raw, frame, place, stored.body_len, leaf)?
                 }
             };
             leaves.push(stored);
@@ -121,12 +120,12 @@ impl Store {
     }
 
     /// A body frame for hashing. A full cache does not get it, because the hashes are cached.
-    fn body_frame_once(&self, place: Place, frame: &FrameRef) -> Result<Bytes> {
-        match self.cache().has_room() {
-            true => self.frame(place, frame),
-            false => match self.cache().find((place.file_id, place.offset + frame.offset)) {
+    fn body_frame_once(&self, place: BlockAddress, frame: &FrameRef) -> Result<Bytes> {
+        match self.store.cache().has_room() {
+            true => self.store.frame(place, frame),
+            false => match self.store.cache().find((place.file_id, place.offset + frame.offset)) {
                 Some(raw) => Ok(raw),
-                None => self.read_frame(place, frame),
+                None => self.store.read_frame(place, frame),
             },
         }
     }

@@ -5,9 +5,10 @@
 //! A ledger keeps the levels with which it began, so that the version that created it can still read
 //! it. The file headers name them. All segments of a ledger must agree.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
-use super::tiles::{hash_offset, hashes_at};
+use super::tiles::{MerkleTree, hash_offset, hashes_at};
 use crate::disk::VfsFile;
 use crate::disk::header::{FileHeader, FileKind, HEADER_BYTES};
 use crate::error::{Error, Result};
@@ -31,15 +32,30 @@ const SEGMENT_FEATURES: u32 = FEATURE_NO_LEAF_LEVEL | FEATURE_REWRITTEN | FEATUR
 /// Offset of the features in a file header.
 const FEATURES_OFFSET: u64 = 20;
 
-/// Whether a ledger stores certain levels. This is unknown until a file header was read.
+/// What the header of a segment file states about the file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u32)]
+pub(in crate::ledger) enum SegmentKind {
+    Plain = 0,
+    Rewritten = FEATURE_REWRITTEN,
+    Stub = FEATURE_ARCHIVED,
+}
+
+/// Encodes and checks the file headers of one ledger, and remembers the levels that they state.
 #[derive(Debug)]
+pub(in crate::ledger) struct FileHeaders {
+    collection: [u8; 16],
+    /// Whether there is a file of leaf hashes.
+    pub leaf_level: Stored,
+    /// Whether there are files of half levels.
+    pub half_levels: Stored,
+}
+
+/// Whether a ledger stores certain levels. This is unknown until a file header was read.
+#[derive(Debug, Default)]
 pub(in crate::ledger) struct Stored(AtomicU8);
 
 impl Stored {
-    pub fn unknown() -> Stored {
-        Stored(AtomicU8::new(0))
-    }
-
     fn get(&self) -> Option<bool> {
         match self.0.load(Ordering::Relaxed) {
             0 => None,
@@ -52,19 +68,19 @@ impl Stored {
     }
 }
 
-impl Store {
+impl MerkleTree<'_> {
     /// Whether the ledger stores the hashes of its leaves. A new ledger does not.
     pub fn has_leaf_level(&self) -> Result<bool> {
-        if let Some(known) = self.leaf_level.get() {
+        if let Some(known) = self.store.headers.leaf_level.get() {
             return Ok(known);
         }
-        let number = self.current().end.segment;
+        let number = self.store.current().end.segment;
         if number == 0 {
             return Ok(false);
         }
-        self.window(number, HEADER_BYTES)?;
+        self.store.window(number, HEADER_BYTES)?;
         // `window` has noted what the file header states.
-        Ok(self.leaf_level.get() == Some(true))
+        Ok(self.store.headers.leaf_level.get() == Some(true))
     }
 
     /// Whether the ledger stores every level above the leaves, and not only those of tlog-tiles.
@@ -72,14 +88,16 @@ impl Store {
         if !self.has_leaf_level()? {
             return Ok(true);
         }
-        if let Some(known) = self.half_levels.get() {
+        if let Some(known) = self.store.headers.half_levels.get() {
             return Ok(known);
         }
-        if self.current().end.end_seq == 0 {
+        if self.store.current().end.end_seq == 0 {
             return Ok(true);
         }
-        let found = self.check_tile_header(0, &*self.existing(&self.tile_path(0))?)?;
-        self.half_levels.set(found);
+        let path = self.store.tile_path(0);
+        let found =
+            self.store.headers.check_tile_header(0, &*self.store.existing(&path)?, &path)?;
+        self.store.headers.half_levels.set(found);
         Ok(found)
     }
 
@@ -103,33 +121,41 @@ impl Store {
     pub fn lowest_tiles(&self, size: u64) -> Result<PathBuf> {
         let lowest = u8::from(!self.has_leaf_level()?);
         Ok(match self.tile_bytes(lowest, size)? {
-            Some(_) => self.tile_path(lowest),
-            None => self.dir().to_owned(),
+            Some(_) => self.store.tile_path(lowest),
+            None => self.store.dir().to_owned(),
         })
+    }
+}
+
+impl Store {
+    /// The file header for a new file of segment `number`.
+    pub fn segment_header(&self, number: u32, kind: SegmentKind) -> Result<[u8; HEADER_BYTES]> {
+        let has_leaf_level = self.tree().has_leaf_level()?;
+        if kind == SegmentKind::Plain {
+            self.headers.leaf_level.set(has_leaf_level);
+        }
+        let features = if has_leaf_level { 0 } else { FEATURE_NO_LEAF_LEVEL };
+        Ok(self.headers.segment_header(number).encode_with(features | kind as u32))
+    }
+
+    /// Creates the file `path` with the header of segment `number`.
+    pub fn create_segment(
+        &self,
+        path: &Path,
+        number: u32,
+        kind: SegmentKind,
+    ) -> Result<Arc<dyn VfsFile>> {
+        self.new_file(path, &self.segment_header(number, kind)?)
+    }
+}
+
+impl FileHeaders {
+    pub fn new(collection: [u8; 16]) -> FileHeaders {
+        FileHeaders { collection, leaf_level: Stored::default(), half_levels: Stored::default() }
     }
 
     fn segment_header(&self, number: u32) -> FileHeader {
-        FileHeader { kind: FileKind::LedgerSegment, owner: self.collection(), number }
-    }
-
-    /// The file header of a new segment.
-    pub fn new_segment_header(&self, number: u32) -> Result<[u8; HEADER_BYTES]> {
-        let has_leaf_level = self.has_leaf_level()?;
-        self.leaf_level.set(has_leaf_level);
-        let features = if has_leaf_level { 0 } else { FEATURE_NO_LEAF_LEVEL };
-        Ok(self.segment_header(number).encode_with(features))
-    }
-
-    /// The file header of a segment that an erasure writes again.
-    pub fn rewritten_segment_header(&self, number: u32) -> Result<[u8; HEADER_BYTES]> {
-        let features = if self.has_leaf_level()? { 0 } else { FEATURE_NO_LEAF_LEVEL };
-        Ok(self.segment_header(number).encode_with(features | FEATURE_REWRITTEN))
-    }
-
-    /// The file header of a stub.
-    pub fn stub_header(&self, number: u32) -> Result<[u8; HEADER_BYTES]> {
-        let features = if self.has_leaf_level()? { 0 } else { FEATURE_NO_LEAF_LEVEL };
-        Ok(self.segment_header(number).encode_with(features | FEATURE_ARCHIVED))
+        FileHeader { kind: FileKind::LedgerSegment, owner: self.collection, number }
     }
 
     /// Whether `header` is that of a stub of segment `number`.
@@ -166,7 +192,7 @@ impl Store {
 
     fn tile_header(&self, level: u8) -> FileHeader {
         let number = u32::from(level / 2) | u32::from(level % 2) << 8;
-        FileHeader { kind: FileKind::Tiles, owner: self.collection(), number }
+        FileHeader { kind: FileKind::Tiles, owner: self.collection, number }
     }
 
     /// The file header of `level`. `half_levels` states whether the ledger stores half levels.
@@ -175,8 +201,8 @@ impl Store {
     }
 
     /// Checks the file header of `level`. Returns whether the ledger stores half levels.
-    pub fn check_tile_header(&self, level: u8, file: &dyn VfsFile) -> Result<bool> {
-        let (header, path) = (self.tile_header(level), self.tile_path(level));
-        Ok(header.read_with(FEATURE_HALF_LEVELS, file, &path)? & FEATURE_HALF_LEVELS != 0)
+    pub fn check_tile_header(&self, level: u8, file: &dyn VfsFile, path: &Path) -> Result<bool> {
+        let features = self.tile_header(level).read_with(FEATURE_HALF_LEVELS, file, path)?;
+        Ok(features & FEATURE_HALF_LEVELS != 0)
     }
 }

@@ -10,18 +10,22 @@
 //! leaves.
 
 use std::cell::RefCell;
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::Bytes;
 
 use crate::disk::header::HEADER_BYTES;
 use crate::error::{Error, Result, Storage};
+use crate::host::sync::atomic::{AtomicU64, Ordering};
+use crate::ledger::format::block::BlockHead;
+use crate::ledger::inspect::{Inspection, inspect};
+use crate::ledger::read::window::Window;
 use crate::ledger::store::Store;
 use crate::proof::batch::parents;
 use crate::proof::source::fold_peaks;
 use crate::proof::tile::{TILE_HEIGHT, TILE_WIDTH, tile_level_hashes};
 use crate::proof::{Frontier, Hash, HashSource};
+use crate::table::cache::Kind;
 
 /// The number of stored levels for a 64-bit size.
 pub(in crate::ledger) const LEVELS_MAX: u8 = (u64::BITS / HALF_HEIGHT as u32) as u8;
@@ -47,7 +51,7 @@ pub(in crate::ledger) fn hash_offset(index: u64) -> u64 {
 }
 
 /// The file name of `level`. Every second file has the suffix `half`.
-fn tile_name(level: u8) -> String {
+pub(in crate::ledger) fn tile_name(level: u8) -> String {
     format!("{}{}.dat", level / 2, if level.is_multiple_of(2) { "" } else { ".half" })
 }
 
@@ -115,7 +119,7 @@ impl LedgerTiles {
             let detail = format!("tile level {level} has {available} hashes");
             return Err(Error::new(crate::error::Code::NotFound, detail));
         }
-        Ok(self.store.tile_hashes(2 * level, first, count)?.into_flattened())
+        Ok(self.store.tree().tile_hashes(2 * level, first, count)?.into_flattened())
     }
 
     /// Compares hashes of tile level `level`, starting at `first`, with those of the ledger. The caller
@@ -124,28 +128,31 @@ impl LedgerTiles {
     /// Returns `corrupt` for the first hash that differs.
     pub fn check_tile(&self, level: u8, first: u64, hashes: &[Hash]) -> Result<()> {
         let level = 2 * level;
-        match self.store.has_level(level)? {
-            true => self.store.check_hashes(level, first, hashes),
+        match self.store.tree().has_level(level)? {
+            true => self.store.tree().check_hashes(level, first, hashes),
             false => {
                 let above = level_above(hashes.to_vec());
-                self.store.check_hashes(level + 1, first / HALF_WIDTH, &above)?;
+                self.store.tree().check_hashes(level + 1, first / HALF_WIDTH, &above)?;
                 let compared = above.len() * HALF_WIDTH as usize;
-                self.store.check_leaf_hashes(first + compared as u64, &hashes[compared..])
+                self.store.tree().check_leaf_hashes(first + compared as u64, &hashes[compared..])
             }
         }
     }
-}
 
-impl LedgerTiles {
     /// The frontier of the tree of the first `size` leaves.
     pub fn frontier(&self, size: u64) -> Result<Frontier> {
-        self.store.frontier(size)
+        self.store.tree().frontier(size)
+    }
+
+    /// A source for one proof.
+    pub fn path(&self) -> TilePath<'_> {
+        TilePath { tiles: self, held: RefCell::default() }
     }
 }
 
 impl HashSource for LedgerTiles {
     fn node(&self, level: u8, index: u64) -> Result<Hash> {
-        self.store.node(self.size, level, index)
+        self.store.tree().node(self.size, level, index)
     }
 }
 
@@ -157,22 +164,15 @@ pub struct TilePath<'a> {
     held: RefCell<[Option<(u64, Bytes)>; LEVELS_MAX as usize]>,
 }
 
-impl LedgerTiles {
-    /// A source for one proof.
-    pub fn path(&self) -> TilePath<'_> {
-        TilePath { tiles: self, held: RefCell::default() }
-    }
-}
-
 impl HashSource for TilePath<'_> {
     fn node(&self, level: u8, index: u64) -> Result<Hash> {
-        let place = Place::of(self.tiles.size, level, index)?;
+        let place = NodeAddress::of(self.tiles.size, level, index)?;
         let mut held = self.held.borrow_mut();
         let held = &mut held[usize::from(place.level)];
         match held {
             Some((tile, nodes)) if *tile == place.tile => Ok(place.hash(nodes)),
             _ => {
-                let nodes = self.tiles.store.half_tile(&place)?;
+                let nodes = self.tiles.store.tree().half_tile(&place)?;
                 let hash = place.hash(&nodes);
                 *held = Some((place.tile, nodes));
                 Ok(hash)
@@ -184,8 +184,7 @@ impl HashSource for TilePath<'_> {
         // All edges of one size end at the same leaf. The height of the first subtree distinguishes
         // them.
         let place = EDGES | end << 6 | u64::from((end - start).ilog2());
-        let store = &self.tiles.store;
-        let root = store.cached(store.tiles_file_id(), place, || {
+        let root = self.tiles.store.tree().cached(place, || {
             fold_peaks(self, start, end).map(|root| Bytes::copy_from_slice(&root))
         })?;
         Ok(hash_at(&root, 0))
@@ -193,7 +192,7 @@ impl HashSource for TilePath<'_> {
 }
 
 /// The position of a node: its half tile, and its index there.
-struct Place {
+struct NodeAddress {
     /// The lowest stored level of the half tile.
     level: u8,
     tile: u64,
@@ -202,10 +201,10 @@ struct Place {
     node: u64,
 }
 
-impl Place {
+impl NodeAddress {
     /// The position of the root of the 2^`height` leaves that start at `index` << `height`, in a
     /// log of `size` leaves.
-    fn of(size: u64, height: u8, index: u64) -> Result<Place> {
+    fn of(size: u64, height: u8, index: u64) -> Result<NodeAddress> {
         if index >= size.checked_shr(height.into()).unwrap_or(0) {
             return Err(Error::invalid(format!("a log of {size} leaves has no such node")));
         }
@@ -214,7 +213,7 @@ impl Place {
         let tile = first / HALF_WIDTH;
         let width = (hashes_at(level, size) - tile * HALF_WIDTH).min(HALF_WIDTH);
         let below: u64 = (0..above).map(|height| width >> height).sum();
-        Ok(Place { level, tile, width, node: below + ((first % HALF_WIDTH) >> above) })
+        Ok(NodeAddress { level, tile, width, node: below + ((first % HALF_WIDTH) >> above) })
     }
 
     fn hash(&self, nodes: &[u8]) -> Hash {
@@ -226,21 +225,36 @@ fn hash_at(bytes: &[u8], at: usize) -> Hash {
     bytes[at..at + HASH_BYTES].try_into().expect("32 bytes")
 }
 
-impl Store {
-    /// Path of the file of `level`.
-    pub(in crate::ledger) fn tile_path(&self, level: u8) -> PathBuf {
-        self.tiles_dir().join(tile_name(level))
+/// Reads the hashes of a ledger's tree, from tiles or from leaves, and compares blocks with them.
+#[derive(Clone, Copy)]
+pub(in crate::ledger) struct MerkleTree<'a> {
+    pub(super) store: &'a Store,
+    cache_id: &'a AtomicU64,
+}
+
+impl<'a> MerkleTree<'a> {
+    pub fn new(store: &'a Store, cache_id: &'a AtomicU64) -> Self {
+        MerkleTree { store, cache_id }
+    }
+
+    /// Discards all cached tile hashes.
+    pub fn forget_cached(&self) {
+        self.cache_id.store(self.store.cache().new_file_id(Kind::Tiles), Ordering::Release);
+    }
+
+    fn cached(&self, key: u64, read: impl FnOnce() -> Result<Bytes>) -> Result<Bytes> {
+        self.store.cached(self.cache_id.load(Ordering::Acquire), key, read)
     }
 
     /// The root of the 2^`height` leaves that start at `index` << `height`, in a log of `size`
     /// leaves.
     fn node(&self, size: u64, height: u8, index: u64) -> Result<Hash> {
-        let place = Place::of(size, height, index)?;
+        let place = NodeAddress::of(size, height, index)?;
         Ok(place.hash(&self.half_tile(&place)?))
     }
 
     /// The frontier of the tree of the first `size` leaves.
-    pub(in crate::ledger) fn frontier(&self, size: u64) -> Result<Frontier> {
+    pub fn frontier(&self, size: u64) -> Result<Frontier> {
         let heights = (0..64u8).rev().filter(|height| size >> height & 1 == 1);
         let peaks = heights.map(|height| self.node(size, height, (size >> height) - 1));
         Frontier::from_peaks(size, peaks.collect::<Result<_>>()?)
@@ -271,22 +285,17 @@ impl Store {
             1 => format!("this is not the root of the leaves from {} on", index * HALF_WIDTH),
             _ => "this is not the hash of the tile below".to_owned(),
         };
-        Err(Error::corrupt(&self.tile_path(level), hash_offset(index), what))
+        Err(Error::corrupt(&self.store.tile_path(level), hash_offset(index), what))
     }
 
     /// Reads `count` hashes of a stored level from its file, starting at `first`.
-    pub(in crate::ledger) fn read_tile_hashes(
-        &self,
-        level: u8,
-        first: u64,
-        count: u64,
-    ) -> Result<Vec<Hash>> {
+    pub fn read_tile_hashes(&self, level: u8, first: u64, count: u64) -> Result<Vec<Hash>> {
         let mut hashes = vec![[0; HASH_BYTES]; count as usize];
         if count == 0 {
             return Ok(hashes);
         }
-        let path = self.tile_path(level);
-        let file = self.existing(&path)?;
+        let path = self.store.tile_path(level);
+        let file = self.store.existing(&path)?;
         let offset = hash_offset(first);
         let read = file.read_exact_at(hashes.as_flattened_mut(), offset);
         read.reading(&path, offset, "the tile file ends too early")?;
@@ -294,10 +303,10 @@ impl Store {
     }
 
     /// The nodes of the half tile at `place`, lowest level first.
-    fn half_tile(&self, place: &Place) -> Result<Bytes> {
-        let Place { level, tile, width, .. } = *place;
+    fn half_tile(&self, place: &NodeAddress) -> Result<Bytes> {
+        let NodeAddress { level, tile, width, .. } = *place;
         let key = u64::from(level) << 60 | tile << 5 | width;
-        self.cached(self.tiles_file_id(), key, || {
+        self.cached(key, || {
             let mut hashes = self.tile_hashes(level, tile * HALF_WIDTH, width)?;
             let mut nodes = Vec::with_capacity(2 * HALF_WIDTH as usize * HASH_BYTES);
             nodes.extend_from_slice(hashes.as_flattened());
@@ -307,5 +316,56 @@ impl Store {
             }
             Ok(nodes.into())
         })
+    }
+
+    /// Adds a block, whose leaves have these hashes, to the tree before it. Returns false if the root
+    /// differs from the one in the block's header, or a new tile from the stored one.
+    pub fn grow_if_right(
+        &self,
+        frontier: &mut Frontier,
+        head: &BlockHead,
+        mut hashes: Vec<Hash>,
+    ) -> Result<bool> {
+        let mut levels = Levels::default();
+        extend(frontier, &hashes, &mut levels);
+        if frontier.root() != head.header().merkle_root {
+            return Ok(false);
+        }
+        extend(frontier, &[head.hash()], &mut levels);
+        hashes.push(head.hash());
+        levels[0] = hashes;
+        for (level, hashes) in (0..).zip(&levels) {
+            let first = hashes_at(level, head.first_seq());
+            if self.has_level(level)?
+                && self.read_tile_hashes(level, first, hashes.len() as u64)? != *hashes
+            {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Reads and hashes the block at `offset`. Returns `corrupt` if it is damaged or differs from the tree. `tree`
+    /// contains the leaves before the block, and then also those of the block.
+    pub fn checked(
+        &self,
+        window: &mut Window,
+        offset: u64,
+        head: &BlockHead,
+        tree: &mut Frontier,
+    ) -> Result<Inspection> {
+        let found = inspect(window, offset, head, self.store.collection());
+        if let Some(fault) = found.faults.first() {
+            return Err(Error::corrupt(window.path(), fault.offset, fault.what.clone()));
+        }
+        let is_right = match found.whole_hashes() {
+            Some(hashes) => self.grow_if_right(tree, head, hashes)?,
+            None => false,
+        };
+        if !is_right {
+            let what = "the block's leaves differ from the tree; its documents are kept";
+            return Err(Error::corrupt(window.path(), offset, what));
+        }
+        Ok(found)
     }
 }

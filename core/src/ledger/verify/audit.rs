@@ -57,13 +57,13 @@ impl Start {
             return Ok(Start::first());
         };
         let header_seq = head.end_seq() - 1;
-        let frontier = match store.frontier(header_seq) {
+        let frontier = match store.tree().frontier(header_seq) {
             Ok(mut frontier) if frontier.root() == head.header().merkle_root => {
                 frontier.push(head.hash());
                 Some(frontier)
             }
             Ok(_) => {
-                let path = store.lowest_tiles(header_seq)?;
+                let path = store.tree().lowest_tiles(header_seq)?;
                 let what =
                     format!("the tiles do not give the root in the header of block {before}");
                 let (kind, block, seq) = (FaultKind::Damaged, Some(before), None);

@@ -35,14 +35,16 @@ struct Tiles {
 impl Tiles {
     fn open(store: &Store, level: u8, size: u64, fault: Report<'_>) -> Result<Tiles> {
         let path = store.tile_path(level);
-        if hashes_at(level, size) == 0 || missing_is_none(store.has_level(level))? == Some(false) {
+        if hashes_at(level, size) == 0
+            || missing_is_none(store.tree().has_level(level))? == Some(false)
+        {
             return Ok(Tiles { window: None, path });
         }
         let file = missing_is_none(store.existing(&path))?;
         let window = match file {
             None => None,
             Some(file) => {
-                if let Err(error) = store.check_tile_header(level, file.as_ref()) {
+                if let Err(error) = store.headers.check_tile_header(level, &*file, &path) {
                     report(&error, &path, fault)?;
                 }
                 Some(Window::new(file, path.clone(), STREAM_BYTES)?)

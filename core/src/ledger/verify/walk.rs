@@ -122,7 +122,7 @@ fn open(
     fault: Report<'_>,
 ) -> Result<Option<SegmentWalk>> {
     let path = store.segment_path(number);
-    let replaced = store.follow_to_verify(number);
+    let replaced = store.archived().follow_to_verify(number);
     let file = store.existing(&path);
     if let Some(error) =
         file.as_ref().err().filter(|error| error.reason() == Some(Reason::StubDamaged))
@@ -132,11 +132,11 @@ fn open(
     // `check_segments` has already reported a missing file.
     let Some(file) = missing_is_none(file)? else { return Ok(None) };
     let mut window = Window::new(file.clone(), path.clone(), HOP_BYTES)?;
-    if let Err(error) = store.check_segment(number, &mut window) {
+    if let Err(error) = store.headers.check_segment(number, &mut window) {
         report(&error, &path, fault)?;
     }
     if window.is_archived() {
-        match store.check_stub(number).and(replaced) {
+        match store.archived().check_stub(number).and(replaced) {
             Ok(replaced) => replaced.into_iter().for_each(|path| {
                 let (kind, what) = (FaultKind::Damaged, REPLACED.to_owned());
                 fault(Fault { kind, path, offset: 0, block: None, seq: None, what });
@@ -327,7 +327,7 @@ pub(super) fn check_files(store: &Store, fault: Report<'_>) -> Result<LedgerPosi
     check_segments(store, &end, &names, tail_bytes, &mut say)?;
     for name in tile_names.iter().filter(|name| tiles::named_level(name).is_none()) {
         let (kind, what) = match rebuild::is_left(name) {
-            // `Store::cut` removes this file.
+            // `Ledger::cut` removes this file.
             true => (FaultKind::Trailing, "left by an interrupted repair"),
             false => (FaultKind::Unknown, "not a file of tiles"),
         };
@@ -337,7 +337,7 @@ pub(super) fn check_files(store: &Store, fault: Report<'_>) -> Result<LedgerPosi
         let path = store.tile_path(level);
         // If the file header that states the levels is damaged, they are unknown. That fault is
         // reported separately.
-        let expected = match missing_is_none(store.tile_bytes(level, end.end_seq))? {
+        let expected = match missing_is_none(store.tree().tile_bytes(level, end.end_seq))? {
             None => found,
             Some(expected) => expected,
         };
@@ -385,7 +385,7 @@ fn check_segments(
     for name in names.iter().filter(|name| name.starts_with("blockchain_")) {
         let is_left = name.strip_suffix(".tmp").is_some_and(|name| segment_number(name).is_some());
         if is_left {
-            // `Store::cut` removes this file.
+            // `Ledger::cut` removes this file.
             let what = "left by an interrupted purge or erasure";
             say(FaultKind::Trailing, store.dir().join(name), 0, what);
         } else if segment_number(name).is_none() {

@@ -10,8 +10,7 @@
 use super::seal::{SealedBlock, load_frontier};
 use crate::error::{Code, Error, Result};
 use crate::host::supervision;
-use crate::ledger::Ledger;
-use crate::ledger::format::block::{BlockBuilder, BlockHead};
+use crate::ledger::erasure::block::BlockEraser;
 use crate::ledger::format::footer::Wanted;
 use crate::ledger::format::leaf::StoredLeaf;
 use crate::ledger::inspect::inspect;
@@ -23,11 +22,8 @@ use crate::ledger::tree::hashing::{LEAVES_READ_AT_ONCE, commitments, hash_leaves
 use crate::ledger::tree::leaf_hashes::has_own_commitment;
 use crate::ledger::tree::tiles::{Levels, extend};
 use crate::ledger::view::View;
+use crate::ledger::{Ledger, LedgerOptions};
 use crate::proof::{Frontier, Hash};
-
-/// The file that was read last, with its cache id. The id is needed because a purge replaces a file
-/// under the same name.
-type Held = Option<(u64, Window)>;
 
 impl Ledger {
     /// Appends the blocks of `source` that follow this ledger's end, up to the one with the leaf before `end_seq`,
@@ -43,14 +39,13 @@ impl Ledger {
         if end.end_seq >= end_seq {
             return Ok(0);
         }
-        let mut edge = load_frontier(target, &end)?;
-        let has_leaf_level = target.has_leaf_level()?;
-        let (mut held, mut bytes) = (None, 0);
-        while edge.size() < end_seq {
+        let edge = load_frontier(target, &end)?;
+        let has_leaf_level = target.tree().has_leaf_level()?;
+        let (mut copier, mut bytes) = (BlockCopier { source, has_leaf_level, edge, held: None }, 0);
+        while copier.edge.size() < end_seq {
             supervision::check_rights()?;
-            let id = self.position().blocks;
-            let block = source.whole_block(id, has_leaf_level, &mut edge, &mut held)?;
-            target.append(&block)?;
+            let block = copier.whole_block(self.position().blocks)?;
+            self.append_ref(&block)?;
             bytes += block.stored_bytes() as u64;
         }
         Ok(bytes)
@@ -66,7 +61,7 @@ impl Ledger {
         };
         let (first, head) = self.header_of_seq(end_seq - 1)?.ok_or_else(|| broken(end.blocks))?;
         // The stubs have the hashes of archived blocks, so the chain continues after them.
-        let archived = self.store.archived_trailer()?.filter(|it| end_seq <= it.end_seq);
+        let archived = self.store.archived().last_trailer()?.filter(|it| end_seq <= it.end_seq);
         let (next, mut last) =
             archived.map_or((first.id + 1, head), |it| (it.first_block + it.blocks, it.head));
         for id in next..end.blocks {
@@ -87,7 +82,7 @@ impl Ledger {
 
     /// The root of all leaves. Leaves from `from_seq` on are read and hashed again.
     pub fn root_read_back(&self, from_seq: u64) -> Result<Hash> {
-        let mut edge = self.store.frontier(from_seq)?;
+        let mut edge = self.store.tree().frontier(from_seq)?;
         let mut leaves = LedgerIter::new(self.store.clone(), from_seq, true).for_hashing();
         loop {
             supervision::check_rights()?;
@@ -103,7 +98,7 @@ impl Ledger {
 /// Returns `integrity_violation` if the source does not contain the blocks that end at `end`.
 fn check_follows(source: &Store, end: &LedgerPosition) -> Result<()> {
     let Some(last) = end.blocks.checked_sub(1) else { return Ok(()) };
-    if source.archived_head(end.end_seq)? == Some(end.head) {
+    if source.archived().head_at(end.end_seq)? == Some(end.head) {
         return Ok(());
     }
     let found = source.block(Wanted::Block(last))?;
@@ -122,43 +117,39 @@ fn check_follows(source: &Store, end: &LedgerPosition) -> Result<()> {
     ))
 }
 
-impl Store {
-    /// Reads block `id` and prepares it for a ledger that stores its leaf level or not. Advances `edge`
-    /// to the end of the block.
-    fn whole_block(
-        &self,
-        id: u64,
-        has_leaf_level: bool,
-        edge: &mut Frontier,
-        held: &mut Held,
-    ) -> Result<SealedBlock> {
+/// Reads consecutive blocks of one ledger, and prepares them for another one.
+struct BlockCopier<'a> {
+    source: &'a Store,
+    /// Whether the target stores its leaf level.
+    has_leaf_level: bool,
+    /// The tree before the next block.
+    edge: Frontier,
+    /// The file that was read last, with its cache id. The id is needed because a purge replaces a file under the same name.
+    held: Option<(u64, Window)>,
+}
+
+impl BlockCopier<'_> {
+    /// Reads block `id`, and advances the edge to its end.
+    fn whole_block(&mut self, id: u64) -> Result<SealedBlock> {
         loop {
-            let view = self.loaded()?;
-            match self.read_block(&view, id, has_leaf_level, edge, held) {
-                Err(error) if self.is_outdated(&error, view.epoch) => {
-                    *held = None;
-                }
+            let view = self.source.loaded()?;
+            match self.read_block(&view, id) {
+                Err(error) if self.source.is_outdated(&error, view.epoch) => self.held = None,
                 result => return result,
             }
         }
     }
 
-    fn read_block(
-        &self,
-        view: &View,
-        id: u64,
-        has_leaf_level: bool,
-        edge: &mut Frontier,
-        held: &mut Held,
-    ) -> Result<SealedBlock> {
-        let (head, place) = self.find(view, Wanted::Block(id))?;
+    fn read_block(&mut self, view: &View, id: u64) -> Result<SealedBlock> {
+        let BlockCopier { source, has_leaf_level, ref mut edge, ref mut held } = *self;
+        let (head, place) = source.find(view, Wanted::Block(id))?;
         let offset = place.offset;
         if held.as_ref().is_none_or(|(file_id, _)| *file_id != place.file_id) {
-            *held = Some((place.file_id, self.window(place.number, STREAM_BYTES)?));
+            *held = Some((place.file_id, source.window(place.number, STREAM_BYTES)?));
         }
         let (_, window) = held.as_mut().expect("filled above");
         window.fetch_block(offset, &head)?;
-        let found = inspect(window, offset, &head, self.collection());
+        let found = inspect(window, offset, &head, source.collection());
         if let Some(fault) = found.faults.first() {
             return Err(Error::corrupt(window.path(), fault.offset, fault.what.clone()));
         }
@@ -172,7 +163,7 @@ impl Store {
         if grown.root() != header.merkle_root || grown.size() != header.first_seq + header.count {
             return Err(wrong("the root of the block's leaves differs from its header"));
         }
-        if hash != header.hash(self.collection(), grown.size()) {
+        if hash != header.hash(source.collection(), grown.size()) {
             return Err(wrong("the block's hash differs from that of its header"));
         }
         extend(&mut grown, &[hash], &mut tiles);
@@ -181,51 +172,39 @@ impl Store {
             tiles[0] = hashes;
         }
         let end_seq = header.first_seq + header.count;
-        self.check_not_lost(header.first_seq, end_seq)?;
-        let is_hidden = |seq| self.hidden.contains(seq);
-        let bytes = match has_leaf_level == self.has_leaf_level()? {
-            true if self.hidden.meets(header.first_seq, end_seq) => {
-                let mut builder = BlockBuilder::default();
-                self.erased_block(window, offset, &head, &found.leaves, &is_hidden, &mut builder)?
+        source.archived().check_not_lost(header.first_seq, end_seq)?;
+        let is_hidden = |seq| source.hidden.contains(seq);
+        let mut eraser = BlockEraser::new(source.options(), &is_hidden);
+        let bytes = match has_leaf_level == source.tree().has_leaf_level()? {
+            true if source.hidden.meets(header.first_seq, end_seq) => {
+                eraser.erased(window, offset, &head, &found.leaves)?
             }
             true => {
-                let path = self.segment_path(place.number);
+                let path = source.segment_path(place.number);
                 let cut_short = || Error::corrupt(&path, offset, "the file ends inside a block");
                 let bytes = window.get(offset, head.block_bytes() as usize)?;
                 bytes.ok_or_else(cut_short)?.to_vec()
             }
-            false => self.converted(window, offset, &head, &found.leaves, has_leaf_level)?,
+            false => {
+                // The target needs other commitments in its leaf frames.
+                let LedgerOptions { frame_bytes, compression, .. } = eraser.options;
+                let block = header.first_seq..end_seq;
+                for (leaf, commitment) in found.leaves.iter().zip(commitments(&found.leaves)) {
+                    let commitment = commitment.ok_or_else(StoredLeaf::lacks_body)?;
+                    let with_commitment =
+                        !has_leaf_level && has_own_commitment(leaf.seq, &block, leaf.body_len);
+                    let leaf = leaf.leaf_ref(source.collection(), commitment);
+                    eraser.builder.push_leaf(&leaf, with_commitment, frame_bytes, compression);
+                }
+                eraser.with_bodies(window, offset, &head, &found.leaves)?
+            }
         };
-        if self.epoch() > view.epoch {
+        if source.epoch() > view.epoch {
             // The block may be from the old file, and contain documents that are not hidden any more.
-            return Err(self.replaced());
+            return Err(source.replaced());
         }
         *edge = grown;
         let (first_seq, count, tally) = (header.first_seq, header.count, found.tally);
         Ok(SealedBlock { header, hash, first_seq, count, bytes, tiles, tally })
-    }
-
-    /// The block at `offset` with new leaf frames, for a ledger that stores its leaf level or not.
-    /// `leaves` are those of the block, with their bodies.
-    fn converted(
-        &self,
-        window: &mut Window,
-        offset: u64,
-        head: &BlockHead,
-        leaves: &[StoredLeaf],
-        has_leaf_level: bool,
-    ) -> Result<Vec<u8>> {
-        let (mut builder, options) = (BlockBuilder::default(), self.options());
-        let block = head.first_seq()..head.end_seq() - 1;
-        for (leaf, commitment) in leaves.iter().zip(commitments(leaves)) {
-            let commitment = commitment.ok_or_else(StoredLeaf::lacks_body)?;
-            let with_commitment =
-                !has_leaf_level && has_own_commitment(leaf.seq, &block, leaf.body_len);
-            let leaf = leaf.leaf_ref(self.collection(), commitment);
-            builder.push_leaf(&leaf, with_commitment, options.frame_bytes, options.compression);
-        }
-        let is_hidden = |seq| self.hidden.contains(seq);
-        self.push_slots(window, offset, head, leaves, &is_hidden, &mut builder)?;
-        builder.finish(&head.header(), &head.hash(), head.raw_bytes(), options.compression)
     }
 }

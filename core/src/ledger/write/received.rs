@@ -17,7 +17,7 @@ impl Ledger {
     /// Returns `integrity_violation` if the block does not continue this ledger.
     pub fn append_received(&self, leaves: &[StoredLeaf], closing: &Leaf) -> Result<u64> {
         let (store, end, collection) = (&*self.store, self.position(), self.collection());
-        let (options, has_leaf_level) = (store.options(), store.has_leaf_level()?);
+        let (options, has_leaf_level) = (store.options(), store.tree().has_leaf_level()?);
         let mut frontier = load_frontier(store, &end)?;
         let (first_seq, count) = (end.end_seq, leaves.len() as u64);
         let block = first_seq..first_seq + count;

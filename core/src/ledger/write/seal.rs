@@ -76,8 +76,9 @@ thread_local! {
 impl Sealer {
     /// Continues at `end`.
     pub fn load(store: &Store, end: &LedgerPosition) -> Result<Sealer> {
-        let has_leaf_level = store.has_leaf_level()?;
+        let has_leaf_level = store.tree().has_leaf_level()?;
         let frontier = load_frontier(store, end)?;
+        assert_eq!(frontier.size(), end.end_seq, "the tree continues at the end of the ledger");
         Ok(Sealer { frontier, blocks: end.blocks, head: end.head, has_leaf_level })
     }
 
@@ -196,11 +197,11 @@ pub(in crate::ledger) fn load_frontier(store: &Store, end: &LedgerPosition) -> R
         return Ok(Frontier::new());
     };
     let view = store.current();
-    if view.tail.is_none() && store.is_archived(&view, end.segment)? {
+    if view.tail.is_none() && store.archived().contains(&view, end.segment)? {
         // Only a copy ends like this. The root in its next block confirms the tiles.
-        return store.frontier(end.end_seq);
+        return store.tree().frontier(end.end_seq);
     }
-    let mut frontier = store.frontier(before)?;
+    let mut frontier = store.tree().frontier(before)?;
     let view = store.loaded()?;
     let (head, place) = store.find(&view, Wanted::Seq(before))?;
     if head.end_seq() != end.end_seq || head.hash() != end.head {
@@ -212,7 +213,7 @@ pub(in crate::ledger) fn load_frontier(store: &Store, end: &LedgerPosition) -> R
         ));
     }
     if frontier.root() != head.header().merkle_root {
-        let path = store.lowest_tiles(before)?;
+        let path = store.tree().lowest_tiles(before)?;
         let what = "the tiles do not give the root in the last block's header";
         return Err(Error::corrupt(&path, 0, what));
     }
