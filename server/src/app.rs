@@ -11,7 +11,7 @@ use blockdb::api::catalogue::{On, needs};
 use blockdb::api::operation::{Control, Offer};
 use blockdb::api::parts::{self, Revisions};
 use blockdb::database::Database;
-use blockdb::groups::Hub;
+use blockdb::groups::{Hub, PrefixFeed};
 use blockdb::proof::{Receipt, decode_leaf};
 use blockdb::{
     Code, Db, Document, Error, OperationResult, ProveOptions, Record, Result, Timestamp,
@@ -313,7 +313,7 @@ impl App {
     pub async fn present(&self, prefix: &str) -> Result<Timestamp> {
         let Some(hub) = self.hub.clone() else { return Ok(self.now()) };
         let prefix = prefix.to_owned();
-        self.call(move |_| hub.present(&prefix)).await
+        self.call(move |_| PrefixFeed::new(&hub, &prefix).present()).await
     }
 
     /// Whether [`App::db`] has the collections of several groups.

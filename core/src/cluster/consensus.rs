@@ -154,7 +154,7 @@ impl Waiting for tokio::runtime::Handle {
 struct Consensus<C: GroupTypes, W> {
     node: Node<C>,
     log: RaftLog,
-    erasing: Mutex<Erasing>,
+    erasing: Mutex<LogErasure>,
     log_bytes_max: u64,
     behind_bytes_max: u64,
     waiting: W,
@@ -165,7 +165,7 @@ struct Consensus<C: GroupTypes, W> {
 
 /// Entries that have to be removed from all files of the log, because they contain erased documents.
 #[derive(Clone, Copy, Debug, Default)]
-struct Erasing {
+struct LogErasure {
     /// The first segment without such entries.
     first_kept: u64,
     /// The last such entry.
@@ -188,7 +188,7 @@ impl<C: GroupTypes, W> Consensus<C, W> {
             .min();
         let first_to_keep = |bytes_max| self.log.first_to_keep(bytes_max);
         // Entries with erased documents are kept only for nodes that lack them, and only for some time.
-        let Erasing { last, first_for_others, .. } = *self.erasing.lock();
+        let LogErasure { last, first_for_others, .. } = *self.erasing.lock();
         let earliest =
             first_to_keep(self.behind_bytes_max.max(self.log_bytes_max)).max(first_for_others);
         let latest = first_to_keep(self.log_bytes_max).max(last + 1);
@@ -218,7 +218,7 @@ impl<C: GroupTypes, W: Waiting> Agreement for Consensus<C, W> {
     fn begin_erasure(&self) -> Result<u64> {
         let (first_kept, last) = self.log.begin_new_file()?;
         let mut erasing = self.erasing.lock();
-        *erasing = Erasing { first_kept, last, ..*erasing };
+        *erasing = LogErasure { first_kept, last, ..*erasing };
         Ok(last)
     }
 

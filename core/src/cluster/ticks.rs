@@ -16,9 +16,9 @@ use super::types::GroupTypes;
 
 /// Whether Raft has accepted a message of a leader since the last check. Clones share the flag.
 #[derive(Clone, Debug, Default)]
-pub struct Heard(Arc<AtomicBool>);
+pub struct LeaderSeen(Arc<AtomicBool>);
 
-impl Heard {
+impl LeaderSeen {
     /// Notes such a message.
     pub(super) fn note(&self) {
         self.0.store(true, Ordering::Relaxed);
@@ -29,7 +29,11 @@ impl Heard {
 ///
 /// The timer runs again at most two of the shortest election timeouts after the last message. An election begins after three.
 /// So no election is delayed.
-pub async fn pause_while_led<C: GroupTypes>(node: Node<C>, heard: Heard, waiting: impl Waiting) {
+pub async fn pause_while_led<C: GroupTypes>(
+    node: Node<C>,
+    heard: LeaderSeen,
+    waiting: impl Waiting,
+) {
     let interval = Duration::from_millis(node.config().election_timeout_min);
     loop {
         C::sleep(waiting.until_next(interval)).await;

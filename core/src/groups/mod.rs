@@ -4,7 +4,7 @@
 //! ```text
 //!   a call on one collection ───────────▶ the server sends it to the leader of its group
 //!
-//!   all other calls ──▶ Spread (an Engine) ──▶ Hub ──┬── this node leads the group: answered here
+//!   all other calls ──▶ ClusterEngine ───────▶ Hub ──┬── this node leads the group: answered here
 //!                         transactions, feeds,       └── Links ──▶ the hub of its leader
 //!                         lists, backups
 //! ```
@@ -36,11 +36,15 @@ pub use healing::Healer;
 pub use messages::calls::may_wait;
 pub use messages::hub::Hub;
 pub use messages::links::{Change, Lead, Links, Members, Message, NodeFacts};
+pub use placement::allocator::ReplicaAllocator;
 pub use placement::mover::Mover;
 pub use placement::orders::NewGroups;
 pub use placement::survey::{ReplicaReport, Survey};
 pub use raft::RaftLead;
 pub use recovery::copies::CollectionCopy;
-pub use recovery::loss::{Loss, Remains, Started};
+pub use recovery::erasures::RecoveryErasures;
+pub use recovery::loss::{RecoveryPlan, Remains, StartedReplica, Survivors};
 pub use transactions::coordinator::coordinator_of;
+pub use transactions::settling::Settler;
+pub use whole::feed::PrefixFeed;
 pub use whole::gathering::{add_stats, stats_of_node};

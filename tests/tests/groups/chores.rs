@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use blockdb::groups::Mover;
+use blockdb::groups::{Mover, Settler};
 use blockdb::shard::two_phase::TxnId;
 use blockdb::{Code, Result};
 
@@ -43,17 +43,18 @@ impl World {
             node.hub.keep_branches();
             node.hub.expire_branches();
         }
-        for ((node, group), Replica { member, seen, .. }) in self.replicas() {
+        for ((node, group), Replica { member, settler, .. }) in self.replicas() {
             member.apply().map_err(text)?;
-            let Some(node) = self.node(node).filter(|node| node.hub.has_unsettled(group)) else {
+            let Some(node) = self.node(node).filter(|node| Settler::has_work(&node.hub, group))
+            else {
                 continue;
             };
-            let Some(mut notes) = locked(&seen).take() else { continue };
+            let Some(mut taken) = locked(&settler).take() else { continue };
             self.spawn("settle", 0, move |world| {
-                if let Err(error) = node.hub.settle(group, &mut notes) {
+                if let Err(error) = taken.round(&node.hub, group) {
                     world.note(format!("settling fails: {error}"));
                 }
-                *locked(&seen) = Some(notes);
+                *locked(&settler) = Some(taken);
                 Ok(())
             });
         }

@@ -4,13 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, Weak};
 
-use blockdb::groups::{Change, Lead, Members};
+use blockdb::groups::{Change, Lead, Members, Settler};
 use blockdb::shard::Shard;
 use blockdb::shard::placement::directory::ReplicaId;
 use blockdb::shard::replica::agreement::Agreement;
 use blockdb::shard::replica::epoch::Permit;
 use blockdb::shard::replica::member::LogPosition;
-use blockdb::shard::two_phase::TxnId;
 use blockdb::{Code, Db, Error, Result};
 use bytes::Bytes;
 
@@ -41,7 +40,7 @@ pub struct Replica {
     pub db: Db,
     pub member: Arc<Member>,
     /// The notes of `Hub::settle`. `None` while a round runs.
-    pub seen: Arc<Mutex<Option<BTreeMap<TxnId, u64>>>>,
+    pub settler: Arc<Mutex<Option<Settler>>>,
 }
 
 impl Replica {
@@ -53,7 +52,7 @@ impl Replica {
         shard.join(member.clone())?;
         member.apply()?;
         db.database().finish_opening()?;
-        Ok(Replica { db, member, seen: Arc::new(Mutex::new(Some(BTreeMap::new()))) })
+        Ok(Replica { db, member, settler: Arc::new(Mutex::new(Some(Settler::default()))) })
     }
 
     pub fn shard(&self) -> &Arc<Shard> {

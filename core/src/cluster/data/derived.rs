@@ -27,7 +27,7 @@ use crate::table::{Manifest, Table};
 const ATTEMPTS_MAX: usize = 32;
 
 /// The derived files of one collection.
-pub struct Derived {
+pub struct DerivedSnapshot {
     collection: Arc<OpenCollection>,
     manifest: Manifest,
     /// Their files exist as long as these references do.
@@ -35,7 +35,7 @@ pub struct Derived {
 }
 
 /// Returns the last restart point, and the derived files that belong to it.
-pub fn with_restart_point(shard: &Shard) -> Result<(RestartPoint, Vec<Derived>)> {
+pub fn with_restart_point(shard: &Shard) -> Result<(RestartPoint, Vec<DerivedSnapshot>)> {
     let mut collections = Vec::new();
     for view in shard.snapshot().collections.values() {
         if !view.descriptor.status.is_emptied() && view.collection.ledger.archived_end()? > 0 {
@@ -44,12 +44,17 @@ pub fn with_restart_point(shard: &Shard) -> Result<(RestartPoint, Vec<Derived>)>
     }
     collections.cold_sort_by_key(|collection| collection.id);
     for _ in 0..ATTEMPTS_MAX {
-        let mut derived: Vec<Derived> = collections.iter().map(Derived::of).collect();
+        let mut derived: Vec<DerivedSnapshot> =
+            collections.iter().map(DerivedSnapshot::of).collect();
         let restart = shard.restart_point();
-        if derived.iter().all(|taken| Derived::of(&taken.collection).manifest == taken.manifest) {
+        if derived
+            .iter()
+            .all(|taken| DerivedSnapshot::of(&taken.collection).manifest == taken.manifest)
+        {
             // An earlier program refuses such a manifest, after it has deleted its own data. Without one, it rebuilds the tables.
-            let has_new_words =
-                |taken: &Derived| taken.manifest.indexes.iter().any(|index| index.has_all_words);
+            let has_new_words = |taken: &DerivedSnapshot| {
+                taken.manifest.indexes.iter().any(|index| index.has_all_words)
+            };
             derived.retain(|taken| !has_new_words(taken) || shard.all_read(Level::Queries));
             return Ok((restart, derived));
         }
@@ -57,8 +62,8 @@ pub fn with_restart_point(shard: &Shard) -> Result<(RestartPoint, Vec<Derived>)>
     Err(Error::new(Code::Unavailable, "the tables keep changing, so the copy will be restarted"))
 }
 
-impl Derived {
-    fn of(collection: &Arc<OpenCollection>) -> Derived {
+impl DerivedSnapshot {
+    fn of(collection: &Arc<OpenCollection>) -> DerivedSnapshot {
         // Manifest and tables change together under this lock.
         let work = collection.table_work.lock();
         let (mut manifest, indexes) = (work.manifest.clone(), collection.indexes.load_full());
@@ -66,7 +71,7 @@ impl Derived {
         let sets = indexes.iter().map(|index| &index.tables).chain([&collection.tables]);
         let tables =
             sets.flat_map(|set| set.load().tables().cloned().collect::<Vec<_>>()).collect();
-        Derived { collection: collection.clone(), manifest, tables }
+        DerivedSnapshot { collection: collection.clone(), manifest, tables }
     }
 
     pub fn id(&self) -> CollectionId {

@@ -127,7 +127,7 @@ impl ReceivingFolder {
     }
 
     /// Deletes the data in the folder and begins to receive a copy.
-    pub fn begin(&self) -> Result<Taking<'_>> {
+    pub fn begin(&self) -> Result<IncomingCopy<'_>> {
         let (vfs, dir) = (&*self.options.host.vfs, &self.dir);
         mark(vfs, dir, &self.before)?;
         make_folders(vfs, dir, &FOLDERS)?;
@@ -139,7 +139,7 @@ impl ReceivingFolder {
             remove_others(vfs, &folder, Some(&token))?;
         }
         make_folders(vfs, dir, &FOLDERS)?;
-        Ok(Taking { folder: self, open: None, restart: None })
+        Ok(IncomingCopy { folder: self, open: None, restart: None })
     }
 }
 
@@ -167,7 +167,7 @@ fn mark(vfs: &dyn Vfs, dir: &Path, (id, before): &(CollectionId, RestartPoint)) 
 }
 
 /// A copy that is being received.
-pub struct Taking<'f> {
+pub struct IncomingCopy<'f> {
     folder: &'f ReceivingFolder,
     /// The file that the last piece belongs to.
     open: Option<(PathBuf, Arc<dyn VfsFile>)>,
@@ -175,7 +175,7 @@ pub struct Taking<'f> {
     restart: Option<(CollectionId, RestartPoint)>,
 }
 
-impl Taking<'_> {
+impl IncomingCopy<'_> {
     /// Stores a piece.
     pub fn take(&mut self, piece: &CopyPiece) -> Result<()> {
         if piece.path == RESTART {

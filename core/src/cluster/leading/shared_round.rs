@@ -21,11 +21,11 @@ pub struct SharedRound<T> {
     begun: AtomicU64,
     /// Number of calls so far.
     calls: AtomicU64,
-    last: watch::Sender<Ended<T>>,
+    last: watch::Sender<RoundResult<T>>,
 }
 
 /// A round that has ended.
-struct Ended<T> {
+struct RoundResult<T> {
     number: u64,
     /// `None` before the first round.
     result: Option<Result<T>>,
@@ -37,7 +37,7 @@ impl<T> Default for SharedRound<T> {
             is_running: AtomicBool::new(false),
             begun: AtomicU64::new(0),
             calls: AtomicU64::new(0),
-            last: watch::Sender::new(Ended { number: 0, result: None }),
+            last: watch::Sender::new(RoundResult { number: 0, result: None }),
         }
     }
 }
@@ -64,7 +64,7 @@ impl<T: Clone> SharedRound<T> {
                 self.gather().await;
                 let number = self.begun.fetch_add(1, Ordering::AcqRel) + 1;
                 let result = ask().await;
-                turn.ended = Some(Ended { number, result: Some(copied(&result)) });
+                turn.ended = Some(RoundResult { number, result: Some(copied(&result)) });
                 return result;
             }
             // This never fails, because the sender belongs to `self`.
@@ -89,20 +89,20 @@ impl<T: Clone> SharedRound<T> {
         }
     }
 
-    fn take_turn(&self) -> Option<Turn<'_, T>> {
+    fn take_turn(&self) -> Option<RoundGuard<'_, T>> {
         let taken =
             self.is_running.compare_exchange(false, true, Ordering::AcqRel, Ordering::Acquire);
-        taken.is_ok().then(|| Turn { round: self, ended: None })
+        taken.is_ok().then(|| RoundGuard { round: self, ended: None })
     }
 }
 
 /// Held by the caller that runs a round. If this caller is cancelled, another one runs a new round.
-struct Turn<'a, T> {
+struct RoundGuard<'a, T> {
     round: &'a SharedRound<T>,
-    ended: Option<Ended<T>>,
+    ended: Option<RoundResult<T>>,
 }
 
-impl<T> Drop for Turn<'_, T> {
+impl<T> Drop for RoundGuard<'_, T> {
     fn drop(&mut self) {
         // Release the turn first, so that the callers that wake up now can take it.
         self.round.is_running.store(false, Ordering::Release);

@@ -10,7 +10,7 @@ use crate::log::{FramePlace, Position};
 const ALIGN_BYTES: u64 = 8;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Place {
+struct FrameSlot {
     /// Offset within the segment, in units of eight bytes. This is enough for segments of 32 GiB.
     offset_units: u32,
     frame_bytes: u32,
@@ -57,7 +57,7 @@ impl Runs {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::cluster) struct EntryIndex {
     first_index: u64,
-    places: VecDeque<Place>,
+    places: VecDeque<FrameSlot>,
     generations: Runs,
     terms: Runs,
 }
@@ -118,7 +118,7 @@ impl EntryIndex {
         }
         debug_assert_eq!(id.index, self.end_index());
         let offset_units = (place.start.offset / ALIGN_BYTES) as u32;
-        self.places.push_back(Place { offset_units, frame_bytes: place.bytes });
+        self.places.push_back(FrameSlot { offset_units, frame_bytes: place.bytes });
         self.generations.push(id.index, place.start.generation);
         self.terms.push(id.index, id.leader_id.term);
     }

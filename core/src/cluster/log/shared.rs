@@ -12,7 +12,7 @@ use std::sync::Arc;
 use super::encoding::{HardState, decode_entry};
 use super::group::Group;
 use super::state::GroupState;
-use super::turn::{Taken, Turn};
+use super::turn::{CommitterRole, RoleGuard};
 use super::writer::RaftLogWriter;
 use crate::cluster::types::{Entry, LogId, Vote};
 use crate::error::{Error, Result};
@@ -24,7 +24,7 @@ use crate::shard::environment::Environment;
 #[derive(Debug)]
 pub(in crate::cluster) struct Shared {
     pub writer: Mutex<RaftLogWriter>,
-    turn: Turn,
+    turn: CommitterRole,
     frames: FrameReader,
     pub group: Arc<Group>,
     env: Option<Arc<Environment>>,
@@ -38,7 +38,7 @@ impl Shared {
         env: Option<Arc<Environment>>,
     ) -> Self {
         let writer = Mutex::new(RaftLogWriter::new(log, group.clone()));
-        Shared { writer, turn: Turn::default(), frames, group, env }
+        Shared { writer, turn: CommitterRole::default(), frames, group, env }
     }
 
     /// Appends `entries`. Returns when they are durable.
@@ -248,7 +248,7 @@ impl Shared {
 /// If the disk is full, the group has failed, and the batch counts as done. If the log is
 /// unusable, it does not. Frames of an earlier batch may have been lost by a failed sync, so the threads that wait for
 /// them must take their turn and find the error.
-fn write_batch(writer: &mut RaftLogWriter, turn: &mut Taken<'_>) -> Result<u64> {
+fn write_batch(writer: &mut RaftLogWriter, turn: &mut RoleGuard<'_>) -> Result<u64> {
     let batch = writer.batch();
     let written = writer.write_batch();
     if written.is_err() && writer.open_log().is_some_and(|log| !log.poisoned()) {

@@ -6,33 +6,33 @@ use crate::host::sync::{Condvar, Mutex};
 
 /// The role of the committer.
 #[derive(Debug, Default)]
-pub(in crate::cluster) struct Turn {
-    state: Mutex<State>,
+pub(in crate::cluster) struct CommitterRole {
+    state: Mutex<RoleState>,
     ended: Condvar,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct RoleState {
     taken: bool,
     /// The last completed batch, whether or not it succeeded.
     done_batch: u64,
 }
 
 /// The role while a thread holds it. Dropping this value releases the role.
-pub(in crate::cluster) struct Taken<'a> {
-    turn: &'a Turn,
+pub(in crate::cluster) struct RoleGuard<'a> {
+    turn: &'a CommitterRole,
     /// The last completed batch. The holder updates it.
     pub done_batch: u64,
 }
 
-impl Turn {
+impl CommitterRole {
     /// Waits until the role is free and takes it.
-    pub fn take(&self) -> Taken<'_> {
+    pub fn take(&self) -> RoleGuard<'_> {
         self.take_for(u64::MAX).expect("no batch has that number")
     }
 
     /// Waits until the role is free and takes it. Returns `None` if another thread has completed `batch` meanwhile.
-    pub fn take_for(&self, batch: u64) -> Option<Taken<'_>> {
+    pub fn take_for(&self, batch: u64) -> Option<RoleGuard<'_>> {
         let mut state = self.state.lock();
         while state.taken && state.done_batch < batch {
             self.ended.wait(&mut state);
@@ -41,11 +41,11 @@ impl Turn {
             return None;
         }
         state.taken = true;
-        Some(Taken { turn: self, done_batch: state.done_batch })
+        Some(RoleGuard { turn: self, done_batch: state.done_batch })
     }
 }
 
-impl Drop for Taken<'_> {
+impl Drop for RoleGuard<'_> {
     fn drop(&mut self) {
         let mut state = self.turn.state.lock();
         state.taken = false;

@@ -15,7 +15,7 @@ use crate::log::{FrameKind, FrameMeta, FramePlace, LogWriter, Position};
 pub(in crate::cluster) struct RaftLogWriter {
     /// `None` if the log is closed.
     log: Option<LogWriter>,
-    pending: Vec<Pending>,
+    pending: Vec<PendingFrame>,
     pending_bytes: usize,
     /// Bytes written since the last call of [`RaftLogWriter::take_written_bytes`].
     written_bytes: u64,
@@ -26,13 +26,13 @@ pub(in crate::cluster) struct RaftLogWriter {
 
 /// A frame in the buffer.
 #[derive(Debug)]
-struct Pending {
+struct PendingFrame {
     frame_bytes: u32,
-    what: What,
+    what: FrameContent,
 }
 
 #[derive(Debug)]
-enum What {
+enum FrameContent {
     Entry(Entry),
     /// The first removed index.
     Truncation(u64),
@@ -72,14 +72,14 @@ impl RaftLogWriter {
     /// Adds an entry.
     pub fn push_entry(&mut self, entry: Entry) -> Result<()> {
         let payload = encode_payload(&entry.payload)?;
-        self.push(FrameKind::Entry, entry.log_id, &payload, What::Entry(entry))
+        self.push(FrameKind::Entry, entry.log_id, &payload, FrameContent::Entry(entry))
     }
 
     /// Adds a truncation that removes the entries from `first_void` on.
     pub fn push_truncation(&mut self, first_void: u64) -> Result<()> {
         let payload = first_void.to_le_bytes();
         let id = LogId::new_term_index(0, first_void);
-        self.push(FrameKind::Truncate, id, &payload, What::Truncation(first_void))
+        self.push(FrameKind::Truncate, id, &payload, FrameContent::Truncation(first_void))
     }
 
     /// Adds a state, which becomes the group's state. `oldest` is the first segment that is still needed. If it is
@@ -87,12 +87,18 @@ impl RaftLogWriter {
     pub fn push_state(&mut self, hard: HardState, oldest: Option<u64>) -> Result<()> {
         let oldest = if let Some(oldest) = oldest { oldest } else { self.log()?.segments()[0].0 };
         let id = LogId::new_term_index(0, 0);
-        self.push(FrameKind::State, id, &hard.encode(oldest), What::State)?;
+        self.push(FrameKind::State, id, &hard.encode(oldest), FrameContent::State)?;
         self.group.state.lock().hard = hard;
         Ok(())
     }
 
-    fn push(&mut self, kind: FrameKind, id: LogId, payload: &[u8], what: What) -> Result<()> {
+    fn push(
+        &mut self,
+        kind: FrameKind,
+        id: LogId,
+        payload: &[u8],
+        what: FrameContent,
+    ) -> Result<()> {
         let frame_bytes = self.log()?.frame_bytes(0, payload.len());
         self.make_room(frame_bytes)?;
         let (shard, term, index) = (self.group.number, id.leader_id.term, id.index);
@@ -103,10 +109,10 @@ impl RaftLogWriter {
         Ok(())
     }
 
-    fn note(&mut self, frame_bytes: usize, what: What) {
+    fn note(&mut self, frame_bytes: usize, what: FrameContent) {
         self.pending_bytes += frame_bytes;
         let frame_bytes = frame_bytes as u32;
-        self.pending.push(Pending { frame_bytes, what });
+        self.pending.push(PendingFrame { frame_bytes, what });
     }
 
     /// Writes the buffer if the next frame would make it larger than `RAFT_WRITE_BYTES_MAX`.
@@ -129,13 +135,13 @@ impl RaftLogWriter {
         self.written_bytes += pending_bytes;
         let mut offset = end.offset - pending_bytes;
         let mut state = self.group.state.lock();
-        for Pending { frame_bytes, what } in pending {
+        for PendingFrame { frame_bytes, what } in pending {
             let place = FramePlace { start: Position { offset, ..end }, bytes: frame_bytes };
             offset += u64::from(frame_bytes);
             match what {
-                What::Entry(entry) => state.push(entry, place),
-                What::Truncation(first_void) => state.truncate(first_void),
-                What::State => {}
+                FrameContent::Entry(entry) => state.push(entry, place),
+                FrameContent::Truncation(first_void) => state.truncate(first_void),
+                FrameContent::State => {}
             }
         }
         Ok(())

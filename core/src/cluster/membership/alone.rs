@@ -19,25 +19,25 @@ use crate::shard::Shard;
 use crate::shard::replica::agreement::Agreement;
 
 /// A stopped replica that has applied its whole log.
-pub(super) struct Alone {
+pub(super) struct OfflineReplica {
     pub database: Arc<Database>,
-    writer: Arc<Writer>,
+    writer: Arc<SoleVoter>,
 }
 
 /// Agrees to each entry that the shard proposes.
-struct Writer {
+struct SoleVoter {
     shard: Weak<Shard>,
     log: RaftLog,
 }
 
-impl Alone {
+impl OfflineReplica {
     /// Opens the replica in `dir`, and runs `change` on it. Afterwards its restart point covers all entries.
     pub fn change<T>(
         dir: &Path,
         options: &Options,
-        change: impl FnOnce(&Alone) -> Result<T>,
+        change: impl FnOnce(&OfflineReplica) -> Result<T>,
     ) -> Result<T> {
-        Alone::read(dir, options, |alone| {
+        OfflineReplica::read(dir, options, |alone| {
             let shard = &alone.database.shard;
             shard.open_epoch()?;
             let changed = change(alone)?;
@@ -50,12 +50,12 @@ impl Alone {
     pub fn read<T>(
         dir: &Path,
         options: &Options,
-        read: impl FnOnce(&Alone) -> Result<T>,
+        read: impl FnOnce(&OfflineReplica) -> Result<T>,
     ) -> Result<T> {
         let database = Database::open(dir, &options.clone().create(false).as_member())?;
         let (shard, log) = (database.shard.clone(), founding::open_log(&database)?);
-        let writer = Arc::new(Writer { shard: Arc::downgrade(&shard), log: log.clone() });
-        let alone = Alone { database, writer };
+        let writer = Arc::new(SoleVoter { shard: Arc::downgrade(&shard), log: log.clone() });
+        let alone = OfflineReplica { database, writer };
         let found = alone.begin().and_then(|()| read(&alone));
         let stored = found.and_then(|found| shard.make_restart_point().map(|()| found));
         let closed = log.close().map(drop).and(alone.database.close());
@@ -79,7 +79,7 @@ impl Alone {
     }
 }
 
-impl Writer {
+impl SoleVoter {
     fn append(&self, payload: Payload) -> Result<()> {
         let closed = || Error::new(Code::Closed, "the database was closed");
         let shard = self.shard.upgrade().ok_or_else(closed)?;
@@ -90,7 +90,7 @@ impl Writer {
     }
 }
 
-impl Agreement for Writer {
+impl Agreement for SoleVoter {
     fn propose(&self, entry: Bytes) -> Result<()> {
         self.append(Payload::Normal(Command::new(entry)?))
     }

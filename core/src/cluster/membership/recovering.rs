@@ -16,7 +16,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use super::alone::Alone;
+use super::alone::OfflineReplica;
 use super::ended::{Ended, KEEP_GROUPS};
 use super::founding::{is_member, open_stopped_log};
 use super::joining::keep_number;
@@ -105,7 +105,7 @@ pub fn continue_alone(
     let erasures = read_erasures(dir, options, erasures)?;
     let (found, before) = (newest(dir, options)?, begin_cluster(dir, options)?);
     let own = before.get_node(&found.node).cloned().ok_or_else(|| removed(found.node, dir))?;
-    Alone::change(dir, options, |alone| {
+    OfflineReplica::change(dir, options, |alone| {
         let (database, state) = (&alone.database, alone.database.shard.snapshot());
         let directory = state.directory.clone().unwrap_or_default();
         let known = state.collections.values().map(|view| view.descriptor.incarnation());
@@ -176,7 +176,7 @@ pub fn read_replica<T>(
     options: &Options,
     read: impl FnOnce(&Database) -> T,
 ) -> Result<T> {
-    Alone::read(dir, options, |alone| Ok(read(&alone.database)))
+    OfflineReplica::read(dir, options, |alone| Ok(read(&alone.database)))
 }
 
 /// Returns the end of the log of the stopped replica in `dir`, even if it has left its group. `None` if it has no complete data.
@@ -204,7 +204,7 @@ pub fn succeed(
     directory: &Directory,
     erasures: Option<&str>,
 ) -> Result<AppliedErasures> {
-    let applied = Alone::change(dir, options, |alone| {
+    let applied = OfflineReplica::change(dir, options, |alone| {
         let root_id = alone.database.shard.env.root_id;
         let erasures = erasures.map(|text| ErasureFile::for_recovery(text, root_id)).transpose()?;
         alone.set_members(only(successor.node, own)?)?;

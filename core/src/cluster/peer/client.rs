@@ -18,8 +18,8 @@ use tonic::{Request, Status};
 
 use super::channels::{Channels, NodeCertificate};
 use super::convert::{self, Recipient};
-use super::questions::Asking;
-use super::sending::Sending;
+use super::questions::ReadIndexCalls;
+use super::sending::AppendCalls;
 use crate::cluster::types::{Member, NodeId, TypeConfig, Vote};
 use crate::collection::CollectionId;
 use crate::error::{Error, Result};
@@ -68,8 +68,8 @@ impl Peers {
             certificate: self.certificate.clone(),
             client: if self.is_sharing { self.votes.clone() } else { Channels::default() },
             votes: self.votes.clone(),
-            sending: Sending::default(),
-            asking: Asking::default(),
+            sending: AppendCalls::default(),
+            asking: ReadIndexCalls::default(),
             only: None,
         }
     }
@@ -94,8 +94,8 @@ pub struct Peer {
     pub(super) certificate: Arc<ArcSwapOption<NodeCertificate>>,
     client: Channels,
     votes: Channels,
-    sending: Sending,
-    pub(super) asking: Asking,
+    sending: AppendCalls,
+    pub(super) asking: ReadIndexCalls,
     /// The only collection that the node stores, if its last answer has named one.
     only: Option<CollectionId>,
 }

@@ -12,7 +12,7 @@ use crate::cluster::consensus::Node;
 use crate::cluster::leading::confirming;
 use crate::cluster::log::raft_log::RaftLog;
 use crate::cluster::membership::returning::Probation;
-use crate::cluster::ticks::Heard;
+use crate::cluster::ticks::LeaderSeen;
 use crate::cluster::types::{NodeId, TypeConfig};
 use crate::collection::CollectionId;
 use crate::database::Database;
@@ -28,7 +28,7 @@ pub(super) struct Follower {
     database: Arc<Database>,
     /// The only collection that this node stores, if it is a light one.
     only: Option<CollectionId>,
-    pub heard: Heard,
+    pub heard: LeaderSeen,
 }
 
 impl Follower {
@@ -40,7 +40,7 @@ impl Follower {
     ) -> Self {
         let only =
             database.shard.current().light.is_some().then_some(database.shard.env.database_id);
-        Follower { own, node, probation, log, database, only, heard: Heard::default() }
+        Follower { own, node, probation, log, database, only, heard: LeaderSeen::default() }
     }
 
     /// Appends the entries of a request.

@@ -30,7 +30,7 @@ fn failed(what: impl Into<String>) -> Error {
 
 /// The questions to a leader for its newest entry.
 #[derive(Default)]
-pub(super) struct Asking {
+pub(super) struct ReadIndexCalls {
     open: Open<wire::LatestRequest, wire::LatestResponse>,
     /// Whether the leader runs an earlier version, which needs a call for each question.
     is_unknown: bool,

@@ -21,7 +21,7 @@ type Answer = Result<wire::AppendResponse, Status>;
 
 /// The requests to one node.
 #[derive(Default)]
-pub(super) struct Sending {
+pub(super) struct AppendCalls {
     /// The open call that sends entries.
     open: Open,
     /// The last request, if its caller has stopped waiting. It has taken the open call. The lock makes this type `Sync`.
@@ -31,7 +31,7 @@ pub(super) struct Sending {
 type Open = dialogue::Open<wire::AppendRequest, wire::AppendResponse>;
 type Running = Pin<Box<dyn Future<Output = (Open, Answer)> + Send>>;
 
-impl Sending {
+impl AppendCalls {
     /// Sends a request and returns the response. Before that, waits for the end of the last request. The call over `client`
     /// uses `certificates`.
     pub async fn send(

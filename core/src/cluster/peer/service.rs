@@ -27,7 +27,7 @@ use crate::cluster::log::raft_log::RaftLog;
 use crate::cluster::membership::joining;
 use crate::cluster::membership::members;
 use crate::cluster::membership::returning::Probation;
-use crate::cluster::ticks::Heard;
+use crate::cluster::ticks::LeaderSeen;
 use crate::cluster::types::TypeConfig;
 use crate::database::Database;
 use crate::disk::encryption::is_encrypted_folder;
@@ -123,7 +123,7 @@ impl PeerService {
     }
 
     /// Reports the messages of leaders that this service passes to Raft.
-    pub fn heard(&self) -> Heard {
+    pub fn heard(&self) -> LeaderSeen {
         self.follower.heard.clone()
     }
 

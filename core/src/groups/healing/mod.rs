@@ -21,7 +21,7 @@ use self::actions::{Action, ClusterState, NodeState};
 use crate::cluster::membership::joining::VOTERS_MAX;
 use crate::cluster::membership::records::{self, Absence, NodeRecord, Role};
 use crate::error::{Code, Error, Result};
-use crate::groups::messages::calls::{At, BRIEF, Call, messages};
+use crate::groups::messages::calls::{BRIEF, Call, CallContext, messages};
 use crate::groups::messages::hub::{Hub, Replica};
 use crate::groups::messages::links::{Change, Members};
 use crate::groups::placement::survey::Survey;
@@ -37,7 +37,7 @@ messages! {
 impl Call for Announce {
     type Reply = ();
 
-    fn answer(&self, at: &At<'_>) -> Result<()> {
+    fn answer(&self, at: &CallContext<'_>) -> Result<()> {
         let note = |record: &mut NodeRecord| record.absence = Some(Absence::Maintenance);
         records::change(at.database(), self.node, note)
     }
@@ -48,7 +48,7 @@ impl Call for IsWhole {
     const NEEDS_LEAD: bool = false;
     const WITHIN: Duration = BRIEF;
 
-    fn answer(&self, at: &At<'_>) -> Result<bool> {
+    fn answer(&self, at: &CallContext<'_>) -> Result<bool> {
         Ok(at.shard().current().light.is_none())
     }
 }
@@ -63,32 +63,23 @@ impl Hub {
         }
     }
 
-    /// Begins to balance the replicas if a node has none, and would get some. It is new, or has returned.
-    pub fn share_with_empty_nodes(&self, survey: &Survey) -> Result<()> {
-        let layout = survey.layout();
-        let is_empty = |node: &u64| layout.groups.values().all(|group| !group.nodes.contains(node));
-        let mut targets = survey.plan(true).filter_map(|(_, step)| step.target());
-        match layout.nodes.keys().any(is_empty) && targets.any(|node| is_empty(&node)) {
-            true => self.change_wishes(|wishes| wishes.is_balancing = true),
-            false => Ok(()),
-        }
+    fn root_replica(&self) -> Result<Arc<Replica>> {
+        self.replica(0).ok_or_else(|| Error::new(Code::Closed, "the node has stopped"))
     }
+}
 
-    fn apply_action(self: &Arc<Self>, number: u64, action: Action) -> Result<()> {
-        let change = |change: &dyn Fn(&mut NodeRecord)| records::change(&self.root, number, change);
-        match action {
+impl Action {
+    fn apply(self, hub: &Arc<Hub>, number: u64) -> Result<()> {
+        let change = |change: &dyn Fn(&mut NodeRecord)| records::change(&hub.root, number, change);
+        match self {
             Action::Note(absence) => change(&|record| record.absence = absence),
-            Action::Demote => self.root_replica()?.lead.change(Change::Demote(number)),
+            Action::Demote => hub.root_replica()?.lead.change(Change::Demote(number)),
             Action::Fill => change(&|record| record.role = Role::Filling),
-            Action::Enrol if self.call_at(number, 0, &IsWhole {})? => {
+            Action::Enrol if hub.call_at(number, 0, &IsWhole {})? => {
                 change(&|record| record.role = Role::Voter)
             }
             Action::Enrol => Ok(()),
         }
-    }
-
-    fn root_replica(&self) -> Result<Arc<Replica>> {
-        self.replica(0).ok_or_else(|| Error::new(Code::Closed, "the node has stopped"))
     }
 }
 
@@ -126,8 +117,7 @@ impl Healer {
         let nodes = self.examine(records, &members, &survey, hub.now_us());
         let cluster = ClusterState { nodes, are_groups_whole: survey.are_groups_whole(), patience };
         self.problems = cluster.problems();
-        let applied =
-            cluster.actions().into_iter().map(|(node, action)| hub.apply_action(node, action));
+        let applied = cluster.actions().into_iter().map(|(node, action)| action.apply(hub, node));
         applied.fold(Ok(()), Result::and)
     }
 

@@ -51,7 +51,7 @@ pub trait Call: Named {
     }
 
     /// Answers it.
-    fn answer(&self, at: &At<'_>) -> Result<Self::Reply>;
+    fn answer(&self, at: &CallContext<'_>) -> Result<Self::Reply>;
 }
 
 /// Declares structs that are sent between nodes.
@@ -79,14 +79,14 @@ macro_rules! messages {
 pub(in crate::groups) use messages;
 
 /// The replica that answers a call.
-pub struct At<'a> {
+pub struct CallContext<'a> {
     pub hub: &'a Arc<Hub>,
     pub replica: &'a Replica,
     /// The permit of the leader when the call arrived.
     pub permit: Permit,
 }
 
-impl At<'_> {
+impl CallContext<'_> {
     pub fn database(&self) -> &Arc<Database> {
         &self.replica.database
     }
@@ -134,7 +134,7 @@ impl Hub {
         })?;
         let shard = &replica.database.shard;
         let permit = if C::NEEDS_LEAD { shard.permit()? } else { Permit::to_read() };
-        call.answer(&At { hub: self, replica: &replica, permit }).map_err(|error| {
+        call.answer(&CallContext { hub: self, replica: &replica, permit }).map_err(|error| {
             match error.code() {
                 // The collection is in another group. The caller asks the directory, as for one that does not exist.
                 Code::NotLeader if crate::shard::state::is_elsewhere(&error) => {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use super::calls::Call;
@@ -10,10 +10,10 @@ use super::links::{Lead, Links, Message};
 use super::wire::{decode, encode};
 use crate::database::Database;
 use crate::error::{Code, Error, Result};
-use crate::groups::recovery::loss::{Remains, Started};
+use crate::groups::recovery::loss::Survivors;
 use crate::groups::transactions::branches::Branches;
-use crate::groups::transactions::coordinator::Coordinated;
-use crate::groups::whole::usage::Counted;
+use crate::groups::transactions::coordinator::OpenTransactions;
+use crate::groups::whole::usage::UsageCache;
 use crate::host::backoff::Backoff;
 use crate::host::sync::atomic::{AtomicBool, Ordering};
 use crate::host::sync::{Mutex, RwLock};
@@ -42,14 +42,12 @@ pub struct Hub {
     pub(in crate::groups) root: Arc<Database>,
     pub(in crate::groups) links: Arc<dyn Links>,
     replicas: RwLock<BTreeMap<u32, Arc<Replica>>>,
-    /// The replicas whose Raft nodes run, also those that answer no calls yet.
-    pub(in crate::groups) started: RwLock<BTreeMap<u32, Arc<Started>>>,
-    /// The content of the stopped replicas that a recovery has examined. Reading it again would replay their logs.
-    pub(in crate::groups) examined: Mutex<BTreeMap<u32, Remains>>,
+    /// The replicas from which a group could be recovered.
+    pub survivors: Survivors,
     /// For each group, the node that is asked next if this one does not know the leader.
     guesses: Mutex<BTreeMap<u32, u64>>,
-    pub(in crate::groups) coordinated: Coordinated,
-    pub(in crate::groups) counted: Counted,
+    pub(in crate::groups) coordinated: OpenTransactions,
+    pub(in crate::groups) counted: UsageCache,
     is_stopping: AtomicBool,
 }
 
@@ -72,11 +70,10 @@ impl Hub {
             root: root.clone(),
             links,
             replicas: RwLock::default(),
-            started: RwLock::default(),
-            examined: Mutex::default(),
+            survivors: Survivors::default(),
             guesses: Mutex::default(),
-            coordinated: Coordinated::default(),
-            counted: Counted::default(),
+            coordinated: OpenTransactions::default(),
+            counted: UsageCache::default(),
             is_stopping: AtomicBool::new(false),
         });
         root.set_other_groups(Arc::new(Arc::downgrade(&hub)));
@@ -315,6 +312,11 @@ impl Hub {
             self.links.send(calls.map(|(node, group, call)| message(node, group, call)).collect());
         answers.into_iter().map(|answer| decode(C::NAME, &answer?)).collect()
     }
+}
+
+/// Returns the hub, unless its node has stopped.
+pub(in crate::groups) fn running(hub: &Weak<Hub>) -> Result<Arc<Hub>> {
+    hub.upgrade().ok_or_else(|| Error::new(Code::Closed, "the node has stopped"))
 }
 
 /// The advice for a further group without a majority.

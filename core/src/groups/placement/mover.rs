@@ -14,7 +14,7 @@ use std::time::Duration;
 use super::backlog::Backlog;
 use crate::collection::{CollectionId, Descriptor};
 use crate::error::{Code, Error, Result};
-use crate::groups::messages::calls::{At, BRIEF, Call, messages};
+use crate::groups::messages::calls::{BRIEF, Call, CallContext, messages};
 use crate::groups::messages::hub::Hub;
 use crate::proof::LeafKind;
 use crate::shard::placement::carried::CarriedLeaf;
@@ -58,7 +58,7 @@ macro_rules! steps {
         impl Call for $call {
             type Reply = $reply;
 
-            fn answer(&self, $at: &At<'_>) -> Result<$reply> {
+            fn answer(&self, $at: &CallContext<'_>) -> Result<$reply> {
                 let $this = self;
                 $answer
             }
@@ -101,13 +101,13 @@ impl Call for HasNoTrace {
     const NEEDS_LEAD: bool = false;
     const WITHIN: Duration = BRIEF;
 
-    fn answer(&self, at: &At<'_>) -> Result<bool> {
+    fn answer(&self, at: &CallContext<'_>) -> Result<bool> {
         Ok(at.shard().current().applied >= self.index && has_no_trace_of(at.shard(), self.id))
     }
 }
 
 /// Waits until no replica of the group has files of a collection that comes back. They would need the old files to replay their logs.
-fn wait_for_deletion(at: &At<'_>, id: CollectionId) -> Result<()> {
+fn wait_for_deletion(at: &CallContext<'_>, id: CollectionId) -> Result<()> {
     // A replica deletes the files when all earlier records are in blocks, and only the leader can end blocks.
     at.shard().seal_all()?;
     let (members, group) = (at.replica.lead.members(), at.shard().env.group);
@@ -125,7 +125,7 @@ fn wait_for_deletion(at: &At<'_>, id: CollectionId) -> Result<()> {
 }
 
 /// Fetches at least one block, if the source has one, and logs the whole blocks among the fetched leaves. Returns their size.
-fn pull(at: &At<'_>, order: Order, from: u32) -> Result<u64> {
+fn pull(at: &CallContext<'_>, order: Order, from: u32) -> Result<u64> {
     let Some(view) = MoveTarget(at.shard()).arriving(order.id) else { return Ok(0) };
     let (mut leaves, mut ends) = (Vec::<CarriedLeaf>::new(), Vec::new());
     while ends.is_empty() {
@@ -151,97 +151,90 @@ fn pull(at: &At<'_>, order: Order, from: u32) -> Result<u64> {
 
 impl Hub {
     /// Takes the next step of the move of the collection `name`. Returns its place afterwards. This node must lead group 0.
-    pub(in crate::groups) fn advance_move(
-        self: &Arc<Self>,
-        name: &str,
-    ) -> Result<Option<Placement>> {
+    pub(super) fn advance_move(self: &Arc<Self>, name: &str) -> Result<Option<Placement>> {
         let place = self.directory().places.get(name).cloned();
         let Some((place, moving)) = place.as_ref().and_then(|place| Some((place, place.moving?)))
         else {
             return Ok(place);
         };
-        let next = match self.step(place, moving) {
-            Err(error)
-                if is_final(&error)
-                    && matches!(moving.phase, Phase::Copying | Phase::Switching) =>
-            {
-                let phase = if moving.phase == Phase::Copying {
-                    Phase::Withdrawing
-                } else {
-                    Phase::Cancelling
-                };
-                Some(Placement {
-                    failure: Some(error.detail().to_owned()),
-                    ..in_phase(place, moving, phase)
-                })
-            }
-            next => next?,
-        };
-        if let Some(next) = next {
+        let running = RunningMove { hub: self, place, moving };
+        if let Some(next) = running.step().or_else(|error| running.give_up(error).map(Some))? {
             self.replace_place(name, Some(place), next)?;
         }
         Ok(self.directory().places.get(name).cloned())
     }
+}
 
-    /// Returns how many leaves of a moving collection the target lacks.
-    fn lacking(self: &Arc<Self>, id: CollectionId, moving: Move) -> Result<u64> {
-        let copied = self.try_call(moving.to, &Size { id })?;
-        Ok(self.try_call(moving.from, &Size { id })?.saturating_sub(copied))
+/// The move of one collection, in the phase that the directory has recorded.
+struct RunningMove<'a> {
+    hub: &'a Arc<Hub>,
+    place: &'a Placement,
+    moving: Move,
+}
+
+impl RunningMove<'_> {
+    /// Returns the next state of the place, if the phase has ended.
+    fn step(&self) -> Result<Option<Placement>> {
+        let RunningMove { hub, place, moving: Move { from, to, phase } } = *self;
+        let order = Order { id: place.id, stamp: place.stamp };
+        let arrived = || Placement { group: to, failure: None, ..self.in_phase(Phase::Cleaning) };
+        Ok(match phase {
+            Phase::Copying => {
+                let source = hub.try_call(from, &Describe { id: place.id })?;
+                hub.try_call(to, &Expect { order, source })?;
+                let (bytes, _) = hub.try_call(to, &Pull { order, from })?;
+                (bytes < CAUGHT_UP_BYTES).then(|| self.in_phase(Phase::Switching))
+            }
+            Phase::Switching => {
+                // The target has adopted the collection if it is not arriving any more. `Adopt` checks this.
+                let target = match hub.try_call(to, &Pull { order, from })? {
+                    (_, Some(target)) => target,
+                    (_, None) => hub.try_call(from, &Describe { id: place.id })?,
+                };
+                let departure = hub.try_call(from, &Stop { order, target })?;
+                hub.try_call(to, &Adopt { order, from, departure })?;
+                Some(arrived())
+            }
+            // The best remaining replica of the target may lack the collection.
+            Phase::Cleaning if hub.directory().groups.get(&to).is_some_and(|it| it.is_waiting) => {
+                let detail = format!("group {to} waits for its recovery");
+                return Err(Error::new(Code::Unavailable, detail));
+            }
+            Phase::Cleaning => {
+                hub.try_call(from, &Forget { order })?;
+                Some(Placement { moving: None, ..place.clone() })
+            }
+            Phase::Cancelling | Phase::Withdrawing if self.withdraw(order)? => {
+                hub.try_call(from, &Resume { order })?;
+                Some(Placement { moving: None, ..place.clone() })
+            }
+            Phase::Cancelling | Phase::Withdrawing => Some(arrived()),
+        })
     }
 
     /// Gives up a move in its target. Returns false if it is too late.
-    fn withdraw(self: &Arc<Self>, order: Order, moving: Move) -> Result<bool> {
-        let may_be_skipped = moving.phase == Phase::Withdrawing && moving.to != 0;
-        match self.try_call(moving.to, &Withdraw { order }) {
+    fn withdraw(&self, order: Order) -> Result<bool> {
+        let may_be_skipped = self.moving.phase == Phase::Withdrawing && self.moving.to != 0;
+        match self.hub.try_call(self.moving.to, &Withdraw { order }) {
             // Before the switch, the target cannot have taken over. It deletes its copy when it runs again (`strays.rs`).
             Err(error) if may_be_skipped && error.code() == Code::Unavailable => Ok(true),
             withdrawn => withdrawn,
         }
     }
 
-    /// Returns the next state of the place, if the phase has ended.
-    fn step(self: &Arc<Self>, place: &Placement, moving: Move) -> Result<Option<Placement>> {
-        let (Move { from, to, phase }, order) =
-            (moving, Order { id: place.id, stamp: place.stamp });
-        let arrived =
-            || Placement { group: to, failure: None, ..in_phase(place, moving, Phase::Cleaning) };
-        Ok(match phase {
-            Phase::Copying => {
-                let source = self.try_call(from, &Describe { id: place.id })?;
-                self.try_call(to, &Expect { order, source })?;
-                let (bytes, _) = self.try_call(to, &Pull { order, from })?;
-                (bytes < CAUGHT_UP_BYTES).then(|| in_phase(place, moving, Phase::Switching))
-            }
-            Phase::Switching => {
-                // The target has adopted the collection if it is not arriving any more. `Adopt` checks this.
-                let target = match self.try_call(to, &Pull { order, from })? {
-                    (_, Some(target)) => target,
-                    (_, None) => self.try_call(from, &Describe { id: place.id })?,
-                };
-                let departure = self.try_call(from, &Stop { order, target })?;
-                self.try_call(to, &Adopt { order, from, departure })?;
-                Some(arrived())
-            }
-            // The best remaining replica of the target may lack the collection.
-            Phase::Cleaning if self.directory().groups.get(&to).is_some_and(|it| it.is_waiting) => {
-                let detail = format!("group {to} waits for its recovery");
-                return Err(Error::new(Code::Unavailable, detail));
-            }
-            Phase::Cleaning => {
-                self.try_call(from, &Forget { order })?;
-                Some(Placement { moving: None, ..place.clone() })
-            }
-            Phase::Cancelling | Phase::Withdrawing if self.withdraw(order, moving)? => {
-                self.try_call(from, &Resume { order })?;
-                Some(Placement { moving: None, ..place.clone() })
-            }
-            Phase::Cancelling | Phase::Withdrawing => Some(arrived()),
-        })
+    /// Returns the state that gives up the move after a failed step. Returns the error if the step has to be repeated.
+    fn give_up(&self, error: Error) -> Result<Placement> {
+        let phase = match self.moving.phase {
+            Phase::Copying if is_final(&error) => Phase::Withdrawing,
+            Phase::Switching if is_final(&error) => Phase::Cancelling,
+            _ => return Err(error),
+        };
+        Ok(Placement { failure: Some(error.detail().to_owned()), ..self.in_phase(phase) })
     }
-}
 
-fn in_phase(place: &Placement, moving: Move, phase: Phase) -> Placement {
-    Placement { moving: Some(Move { phase, ..moving }), ..place.clone() }
+    fn in_phase(&self, phase: Phase) -> Placement {
+        Placement { moving: Some(Move { phase, ..self.moving }), ..self.place.clone() }
+    }
 }
 
 /// Whether a step would fail in the same way again.
@@ -318,6 +311,9 @@ impl Mover {
             return Ok(None);
         };
         let backlog = self.backlogs.entry(name.to_owned()).or_default();
-        backlog.obstacle(hub.now_us(), || hub.lacking(id, moving))
+        backlog.obstacle(hub.now_us(), || {
+            let copied = hub.try_call(moving.to, &Size { id })?;
+            Ok(hub.try_call(moving.from, &Size { id })?.saturating_sub(copied))
+        })
     }
 }

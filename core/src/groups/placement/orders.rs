@@ -1,4 +1,4 @@
-//! What operators ask of a cluster with several groups. The leader of group 0 records it in the directory, and `steward.rs` and
+//! What operators ask of a cluster with several groups. The leader of group 0 records it in the directory, and `allocator.rs` and
 //! `mover.rs` carry it out.
 
 use std::collections::BTreeMap;
@@ -6,12 +6,10 @@ use std::sync::Arc;
 
 use super::mover::Describe;
 use super::plan::{self, REPLICAS_OF_NODE_MAX, Step};
-use super::survey::ReplicaReport;
 use crate::collection::name::{is_reserved, validate_name};
 use crate::error::{Code, Error, Result};
 use crate::groups::messages::hub::{Hub, if_lost};
-use crate::groups::messages::links::Members;
-use crate::shard::placement::directory::{Group, Move, Phase, Placement, node_of};
+use crate::shard::placement::directory::{Group, Move, Phase, Placement};
 use crate::shard::placement::moving::check_indexes;
 use crate::shard::replica::level::Level;
 
@@ -205,55 +203,6 @@ impl Hub {
             .is_ok_and(|place| place.is_some_and(|place| !place.is_settled()))
         {}
         Ok(())
-    }
-
-    /// Prepares the removal of a node. Returns the groups whose replicas have to move away from it first. A node that does not answer has
-    /// none, unless a group needs it for its majority.
-    pub fn vacate(self: &Arc<Self>, node: u64) -> Result<Vec<u32>> {
-        let survey = self.survey()?;
-        let own =
-            || survey.directory.groups.iter().filter(|(_, group)| group.replica_on(node).is_some());
-        if survey.reports.get(&node).is_none_or(Result::is_err) {
-            let has_majority = |leader: &ReplicaReport| {
-                let Members { voters, caught_up, .. } = &leader.members;
-                let others = voters.intersection(caught_up).filter(|id| node_of(**id) != node);
-                2 * others.count() > voters.len()
-            };
-            let is_needed = |(number, group): &(&u32, &Arc<Group>)| {
-                let has_data = group.is_founded && group.awaited().is_none();
-                has_data && !survey.leader(**number).is_some_and(has_majority)
-            };
-            return match own().find(is_needed) {
-                None => Ok(Vec::new()),
-                Some((number, _)) => Err(Error::new(
-                    Code::PreconditionFailed,
-                    format!(
-                        "node {node} has a replica of group {number}, which has no majority without it: start its nodes first. {}",
-                        if_lost(*number)
-                    ),
-                )),
-            };
-        }
-        let layout = survey.layout();
-        let others = layout
-            .nodes
-            .iter()
-            .filter(|(number, other)| **number != node && other.keeps_replicas)
-            .count();
-        let stays = |group: &Group| group.replicas.iter().any(|id| node_of(*id) == node);
-        if let Some((number, group)) =
-            own().find(|(_, group)| stays(group) && group.replicas.len() > others)
-        {
-            return Err(Error::new(
-                Code::PreconditionFailed,
-                format!(
-                    "group {number} has {} replicas, and only {others} nodes would be left for them: add a node first",
-                    group.replicas.len()
-                ),
-            ));
-        }
-        self.change_wishes(|wishes| wishes.leaving.extend([node]))?;
-        Ok(own().map(|(number, _)| *number).collect())
     }
 }
 

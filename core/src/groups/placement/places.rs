@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use crate::collection::CollectionId;
 use crate::error::{Code, Error, Result};
-use crate::groups::messages::calls::{At, BRIEF, Call, messages};
+use crate::groups::messages::calls::{BRIEF, Call, CallContext, messages};
 use crate::groups::messages::hub::{Hub, LEADER_WITHIN};
 use crate::shard::commit::acts::Act;
 use crate::shard::placement::directory::{Directory, Listing, Placement};
@@ -30,7 +30,7 @@ messages! {
 impl Call for Version {
     type Reply = u64;
 
-    fn answer(&self, at: &At<'_>) -> Result<u64> {
+    fn answer(&self, at: &CallContext<'_>) -> Result<u64> {
         at.newest(|| Ok(at.shard().current().applied))
     }
 }
@@ -38,7 +38,7 @@ impl Call for Version {
 impl Call for Locate {
     type Reply = u64;
 
-    fn answer(&self, at: &At<'_>) -> Result<u64> {
+    fn answer(&self, at: &CallContext<'_>) -> Result<u64> {
         let place = at.hub.directory().places.get(&self.name).cloned();
         if let Some(place) = place.filter(|place| place.group != 0 && place.is_settled())
             && at.hub.call(place.group, &IsDropped { id: place.id })?
@@ -58,7 +58,7 @@ impl Call for Reach {
     const NEEDS_LEAD: bool = false;
     const WITHIN: Duration = BRIEF;
 
-    fn answer(&self, at: &At<'_>) -> Result<()> {
+    fn answer(&self, at: &CallContext<'_>) -> Result<()> {
         at.hub.wait(BRIEF, || (at.shard().current().applied >= self.index).then_some(()));
         Ok(())
     }
@@ -67,7 +67,7 @@ impl Call for Reach {
 impl Call for IsDropped {
     type Reply = bool;
 
-    fn answer(&self, at: &At<'_>) -> Result<bool> {
+    fn answer(&self, at: &CallContext<'_>) -> Result<bool> {
         let state = at.shard().snapshot();
         Ok(state.collections.get(&self.id).is_some_and(|view| view.descriptor.tombstone.is_some()))
     }

@@ -21,6 +21,7 @@ use crate::disk::found::{found, list_found};
 use crate::error::{Code, Error, Result, Storage};
 use crate::groups::messages::hub::Hub;
 use crate::groups::messages::links::{Change, Members};
+use crate::groups::recovery::erasures::RecoveryErasures;
 use crate::shard::background::restart::RestartPoint;
 use crate::shard::placement::directory::{Directory, Group, Recovery, ReplicaId};
 use crate::shard::replica::member::Identity;
@@ -28,7 +29,7 @@ use crate::shard::replica::renewal::begin_empty;
 
 /// The folder of a replica on this node.
 #[derive(Clone, Debug)]
-pub struct Folder {
+pub struct ReplicaFolder {
     /// The number of its group.
     pub group: u32,
     /// Its path.
@@ -46,7 +47,7 @@ pub enum Needed {
     Copy(Box<ReceivingFolder>, Target),
 }
 
-impl Folder {
+impl ReplicaFolder {
     /// The id of the replica whose data is in the folder, or was before an interrupted copy.
     pub(in crate::groups) fn replica(&self) -> Result<Option<ReplicaId>> {
         match founding::is_member(&self.options, &self.dir)? {
@@ -72,6 +73,86 @@ impl Folder {
         vfs.remove_dir(dir).during("remove", dir)?;
         vfs.sync_dir(dir.parent().unwrap_or(dir)).during("remove", dir)
     }
+
+    /// Prepares the folder for the replica `id`. Founds the group if this is its first replica. If a recovery applies a file of erasures,
+    /// `note` gets the result.
+    pub fn prepare(
+        &self,
+        hub: &Arc<Hub>,
+        id: ReplicaId,
+        note: &dyn Fn(&AppliedErasures),
+    ) -> Result<Needed> {
+        let ReplicaFolder { group, dir, options } = self;
+        let identity = Identity { node: id, ..members::own(&hub.root)?.0 };
+        if self.replica()? != Some(id) {
+            // Data is deleted or begun here, so an outdated directory is not enough.
+            let directory = hub.newest_directory()?;
+            let listed = directory
+                .groups
+                .get(group)
+                .filter(|listed| listed.replica_on(hub.node) == Some(id));
+            let listed = listed.ok_or_else(|| {
+                Error::new(Code::Conflict, "the group does not want this replica any more")
+            })?;
+            let recovery = listed.recovery.as_ref();
+            if let Some(recovery) = recovery.filter(|it| it.to == id && it.from.is_some()) {
+                let applied = self.succeed(&hub.root, recovery, &directory)?;
+                if recovery.has_erasures {
+                    note(&applied);
+                }
+                return Ok(Needed::Nothing);
+            }
+            self.delete()?;
+            if !listed.is_founded {
+                let incarnation = recovery.map(|it| it.incarnation);
+                return self.found(&hub.root, identity, incarnation).map(|()| Needed::Nothing);
+            }
+        } else if receiving::interrupted(options, dir)?.is_none() {
+            return Ok(Needed::Nothing);
+        }
+        let target = identity_target(Recipient { node: identity, group: *group });
+        Ok(Needed::Copy(Box::new(ReceivingFolder::without_data(dir, options)?), target))
+    }
+
+    /// Turns the replica from which a group is recovered into its successor, the only voter.
+    fn succeed(
+        &self,
+        root: &Database,
+        recovery: &Recovery,
+        directory: &Directory,
+    ) -> Result<AppliedErasures> {
+        let ReplicaFolder { group, dir, options } = self;
+        if self.replica()? != recovery.from {
+            let detail =
+                format!("{} lacks the data from which group {group} was recovered", dir.display());
+            return Err(Error::new(Code::NotFound, detail));
+        }
+        let (identity, own) = members::own(root)?;
+        let successor = (Identity { node: recovery.to, ..identity }, own);
+        let erasures = recovery.has_erasures.then(|| RecoveryErasures(root).read()).transpose()?;
+        let (incarnation, erasures) = (recovery.incarnation, erasures.as_deref());
+        recovering::succeed(dir, options, successor, incarnation, directory, erasures)
+    }
+
+    /// Creates the first replica of a group. It has an `incarnation` if it replaces a group that was given up.
+    pub(in crate::groups) fn found(
+        &self,
+        root: &Database,
+        identity: Identity,
+        incarnation: Option<u64>,
+    ) -> Result<()> {
+        let ReplicaFolder { dir, options, .. } = self;
+        let created = Database::open(dir, &options.clone().create(true))?;
+        incarnation.map_or(Ok(()), |incarnation| begin_empty(&created.shard, incarnation))?;
+        created.close_completely()?;
+        let (_, own) = members::own(root)?;
+        let members = Membership::new(
+            vec![BTreeSet::from([identity.node])],
+            BTreeMap::from([(identity.node, own)]),
+        );
+        let members = members.map_err(|error| Error::new(Code::Internal, error.to_string()))?;
+        founding::found(dir, options, identity.node, identity.group, &members)
+    }
 }
 
 impl Hub {
@@ -86,10 +167,10 @@ impl Hub {
     }
 
     /// Returns the folder of this node for a group. From now on, earlier versions refuse the node's folder.
-    pub fn folder(&self, group: u32) -> Result<Folder> {
+    pub fn folder(&self, group: u32) -> Result<ReplicaFolder> {
         let shard = &self.root.shard;
         shard.sealer.add_group(&shard.env, group)?;
-        Ok(Folder {
+        Ok(ReplicaFolder {
             group,
             dir: self.root.group_dir(group),
             options: self.root.group_options(group)?,
@@ -107,94 +188,6 @@ impl Hub {
         };
         let is_removed = folder.replica()?.is_none_or(|id| listed.has_removed(id));
         if is_removed { folder.delete().map(|()| true) } else { Ok(false) }
-    }
-
-    /// Prepares the folder for the replica `id`. Founds the group if this is its first replica. If a recovery applies a file of erasures,
-    /// `note` gets the result.
-    pub fn prepare_replica(
-        self: &Arc<Self>,
-        folder: &Folder,
-        id: ReplicaId,
-        note: &dyn Fn(&AppliedErasures),
-    ) -> Result<Needed> {
-        let Folder { group, dir, options } = folder;
-        let identity = Identity { node: id, ..members::own(&self.root)?.0 };
-        if folder.replica()? != Some(id) {
-            // Data is deleted or begun here, so an outdated directory is not enough.
-            let directory = self.newest_directory()?;
-            let listed = directory
-                .groups
-                .get(group)
-                .filter(|listed| listed.replica_on(self.node) == Some(id));
-            let listed = listed.ok_or_else(|| {
-                Error::new(Code::Conflict, "the group does not want this replica any more")
-            })?;
-            let recovery = listed.recovery.as_ref();
-            if let Some(recovery) = recovery.filter(|it| it.to == id && it.from.is_some()) {
-                let applied = self.succeed(folder, recovery, &directory)?;
-                if recovery.has_erasures {
-                    note(&applied);
-                }
-                return Ok(Needed::Nothing);
-            }
-            folder.delete()?;
-            if !listed.is_founded {
-                let incarnation = recovery.map(|it| it.incarnation);
-                return self.found(folder, identity, incarnation).map(|()| Needed::Nothing);
-            }
-        } else if receiving::interrupted(options, dir)?.is_none() {
-            return Ok(Needed::Nothing);
-        }
-        let target = identity_target(Recipient { node: identity, group: *group });
-        Ok(Needed::Copy(Box::new(ReceivingFolder::without_data(dir, options)?), target))
-    }
-
-    /// Turns the replica from which a group is recovered into its successor, the only voter.
-    fn succeed(
-        &self,
-        folder: &Folder,
-        recovery: &Recovery,
-        directory: &Directory,
-    ) -> Result<AppliedErasures> {
-        if folder.replica()? != recovery.from {
-            let detail = format!(
-                "{} lacks the data from which group {} was recovered",
-                folder.dir.display(),
-                folder.group
-            );
-            return Err(Error::new(Code::NotFound, detail));
-        }
-        let (identity, own) = members::own(&self.root)?;
-        let successor = (Identity { node: recovery.to, ..identity }, own);
-        let erasures = recovery.has_erasures.then(|| self.recorded_erasures()).transpose()?;
-        recovering::succeed(
-            &folder.dir,
-            &folder.options,
-            successor,
-            recovery.incarnation,
-            directory,
-            erasures.as_deref(),
-        )
-    }
-
-    /// Creates the first replica of a group. It has an `incarnation` if it replaces a group that was given up.
-    pub(in crate::groups) fn found(
-        &self,
-        folder: &Folder,
-        identity: Identity,
-        incarnation: Option<u64>,
-    ) -> Result<()> {
-        let Folder { dir, options, .. } = folder;
-        let created = Database::open(dir, &options.clone().create(true))?;
-        incarnation.map_or(Ok(()), |incarnation| begin_empty(&created.shard, incarnation))?;
-        created.close_completely()?;
-        let (_, own) = members::own(&self.root)?;
-        let members = Membership::new(
-            vec![BTreeSet::from([identity.node])],
-            BTreeMap::from([(identity.node, own)]),
-        );
-        let members = members.map_err(|error| Error::new(Code::Internal, error.to_string()))?;
-        founding::found(dir, options, identity.node, identity.group, &members)
     }
 
     /// Whether this node leads a group whose members are not those that the directory wants.

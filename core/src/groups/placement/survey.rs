@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::plan::{self, Layout, Step};
 use crate::collection::name::is_reserved;
 use crate::error::{Code, Error, Result};
-use crate::groups::messages::calls::{At, BRIEF, Call, messages};
+use crate::groups::messages::calls::{BRIEF, Call, CallContext, messages};
 use crate::groups::messages::hub::{Hub, if_lost};
 use crate::groups::messages::links::{Change, Members, NodeFacts};
 use crate::groups::whole::restoring::waiting;
@@ -40,7 +40,7 @@ impl Call for Report {
     const NEEDS_LEAD: bool = false;
     const WITHIN: Duration = BRIEF;
 
-    fn answer(&self, at: &At<'_>) -> Result<NodeReport> {
+    fn answer(&self, at: &CallContext<'_>) -> Result<NodeReport> {
         let replicas = at.hub.replicas().into_iter().map(|(group, replica)| {
             let (shard, members) = (&replica.database.shard, replica.lead.members());
             let state = shard.snapshot();
@@ -58,7 +58,7 @@ impl Call for Report {
 impl Call for HandOver {
     type Reply = ();
 
-    fn answer(&self, at: &At<'_>) -> Result<()> {
+    fn answer(&self, at: &CallContext<'_>) -> Result<()> {
         match at.replica.lead.members().caught_up.contains(&self.to) {
             true => at.replica.lead.change(Change::HandOver(self.to)),
             false => Err(Error::new(

@@ -6,13 +6,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::copies::{Candidate, Choice, CollectionCopy, Deleted};
+use super::copies::{Candidate, CollectionCopy, CopyChoice, DeletedCopy};
+use super::loss::RecoveryPlan;
 use crate::collection::CollectionId;
 use crate::database::GROUPS;
 use crate::database::recovery::SHARD;
 use crate::disk::found::list_found;
 use crate::error::{Code, Error, Result};
-use crate::groups::messages::calls::{At, Call, messages};
+use crate::groups::messages::calls::{Call, CallContext, messages};
 use crate::groups::messages::hub::Hub;
 use crate::groups::placement::mover::Resume;
 use crate::groups::placement::orders::REPLICAS_DEFAULT;
@@ -34,7 +35,7 @@ messages! {
 impl Call for Enlist {
     type Reply = ();
 
-    fn answer(&self, at: &At<'_>) -> Result<()> {
+    fn answer(&self, at: &CallContext<'_>) -> Result<()> {
         let (act, state) = (Act::begin(at.shard())?, at.shard().snapshot());
         let key = Listing::group_key(self.group);
         if state.collections[&state.system].get(key.as_bytes(), None)?.is_some() {
@@ -49,7 +50,7 @@ impl Call for Enlist {
 impl Call for Copies {
     type Reply = Vec<CollectionCopy>;
 
-    fn answer(&self, at: &At<'_>) -> Result<Self::Reply> {
+    fn answer(&self, at: &CallContext<'_>) -> Result<Self::Reply> {
         at.newest(|| Ok(CollectionCopy::all(at.shard().env.group, &at.shard().snapshot())))
     }
 }
@@ -57,7 +58,7 @@ impl Call for Copies {
 impl Call for Abandon {
     type Reply = ();
 
-    fn answer(&self, at: &At<'_>) -> Result<()> {
+    fn answer(&self, at: &CallContext<'_>) -> Result<()> {
         MoveSource(at.shard()).abandon(self.order, self.records_max)
     }
 }
@@ -84,68 +85,81 @@ impl Hub {
         }
         Ok(())
     }
+}
 
-    /// Compares the copies `own` of the waiting group `group`, and the places that name this group, with all other copies.
+impl RecoveryPlan {
+    /// Compares the copies `own` of this waiting group, and the places that name this group, with all other copies.
     pub(super) fn choose_copies(
-        self: &Arc<Self>,
+        &self,
+        hub: &Arc<Hub>,
         survey: &Survey,
-        group: u32,
         own: &[CollectionCopy],
-    ) -> Result<Vec<Choice>> {
-        let (directory, incarnation) = (&survey.directory, self.root.incarnation());
+    ) -> Result<Vec<CopyChoice>> {
+        let (group, directory, incarnation) =
+            (self.group, &survey.directory, hub.root.incarnation());
         let placed = directory.places.iter().filter(|(_, place)| place.group == group);
         let names = own.iter().map(|it| &it.name).chain(placed.map(|(name, _)| name));
         let mut candidates: BTreeMap<String, Vec<Candidate>> =
             names.map(|name| (name.clone(), Vec::new())).collect();
-        let mut add = |copies: Vec<CollectionCopy>, runs: bool| -> Vec<Choice> {
+        let mut add = |copies: Vec<CollectionCopy>, runs: bool| -> Vec<CopyChoice> {
             for copy in copies {
                 if let Some(known) = candidates.get_mut(&copy.name) {
                     known.push(Candidate::new(copy, runs, incarnation));
                 }
             }
             let choices = candidates.iter();
-            choices.map(|(name, all)| Choice::new(name, directory.places.get(name), all)).collect()
+            choices
+                .map(|(name, all)| CopyChoice::new(name, directory.places.get(name), all))
+                .collect()
         };
 
         let (mut waiting, mut running) = (own.to_vec(), Vec::new());
         for other in directory.founded().into_iter().skip(1).filter(|other| *other != group) {
             if directory.groups[&other].is_waiting {
-                let loss = self.ask_for_remains(survey, other)?;
-                waiting.extend(loss.best().into_iter().flat_map(|(_, it)| it.copies.clone()));
+                let plan = Self::ask_nodes(hub, survey, other)?;
+                waiting.extend(plan.best().into_iter().flat_map(|(_, it)| it.copies.clone()));
             } else {
                 running.push(other);
             }
         }
         add(waiting, false);
-        let choices = add(self.call(0, &Copies {})?, true);
+        let choices = add(hub.call(0, &Copies {})?, true);
         // The groups that were just recovered may still be starting, so they are only asked if their copies can matter.
-        if choices.iter().all(Choice::changes_nothing) {
+        if choices.iter().all(CopyChoice::changes_nothing) {
             return Ok(choices);
         }
         let reason = "its collections must be compared with those of the waiting groups";
-        let copies = self.call_all(&running, &Copies {}).map_err(|error| error.note(reason))?;
+        let copies = hub.call_all(&running, &Copies {}).map_err(|error| error.note(reason))?;
         Ok(add(copies.concat(), true))
     }
+}
 
-    /// Carries out a choice. The waiting groups delete their copies when they are recovered. Unless the operator `gives_up` records,
+impl CopyChoice {
+    /// Carries out this choice. The waiting groups delete their copies when they are recovered. Unless the operator `gives_up` records,
     /// this fails if a copy has got some since the choice. It can be repeated after a crash, with a new choice.
-    pub(super) fn adopt(self: &Arc<Self>, choice: &Choice, gives_up: bool) -> Result<()> {
-        let Choice { name, place: before, .. } = choice;
+    pub(super) fn adopt(&self, hub: &Arc<Hub>, gives_up: bool) -> Result<()> {
+        let CopyChoice { name, place: before, .. } = self;
+        let changed =
+            || format!("the group of collection {name:?} has changed meanwhile; try again");
+        let correct_place = |before: Option<&Placement>, next| {
+            let is_replaced = hub.replace_place(name, before, next)?;
+            is_replaced.then_some(()).ok_or_else(|| Error::new(Code::Conflict, changed()))
+        };
         // The place comes first, so that no client finds the name free in between.
-        if let Some(next) = choice.next_place() {
-            self.correct_place(name, before.as_ref(), next)?;
+        if let Some(next) = self.next_place() {
+            correct_place(before.as_ref(), next)?;
         }
-        let place = self.directory().places.get(name).cloned();
-        let order = |id: CollectionId| Order { id, stamp: self.stamp_of(place.as_ref()) };
-        for Deleted { candidate, .. } in choice.deleted.iter().filter(|it| it.candidate.runs) {
+        let place = hub.directory().places.get(name).cloned();
+        let order = |id: CollectionId| Order { id, stamp: hub.stamp_of(place.as_ref()) };
+        for DeletedCopy { candidate, .. } in self.deleted.iter().filter(|it| it.candidate.runs) {
             let copy = &candidate.copy;
             let records_max = if gives_up { u64::MAX } else { copy.records };
-            let deleted = self.call(copy.group, &Abandon { order: order(copy.id), records_max });
+            let deleted = hub.call(copy.group, &Abandon { order: order(copy.id), records_max });
             let has_grown = deleted.as_ref().is_err_and(|it| it.code() == Code::PreconditionFailed);
             if let Some(place) = place.as_ref().filter(|_| has_grown) {
                 // The operator must be able to export the new records.
                 let earlier = before.clone().unwrap_or(Placement { group: 0, ..place.clone() });
-                self.correct_place(name, Some(place), earlier)?;
+                correct_place(Some(place), earlier)?;
             }
             deleted?;
         }
@@ -154,20 +168,13 @@ impl Hub {
         }
         // No mover ends a move that the new place has replaced. Further groups delete their stray copies by themselves.
         let unfinished = before.as_ref().filter(|it| it.moving.is_some_and(|it| it.to == 0));
-        let kept: BTreeSet<_> = choice.kept.iter().map(|it| (it.copy.group, it.copy.id)).collect();
+        let kept: BTreeSet<_> = self.kept.iter().map(|it| (it.copy.group, it.copy.id)).collect();
         if let Some(arriving) = unfinished.filter(|it| !kept.contains(&(0, it.id))) {
-            self.call(0, &Abandon { order: order(arriving.id), records_max: u64::MAX })?;
+            hub.call(0, &Abandon { order: order(arriving.id), records_max: u64::MAX })?;
         }
-        match choice.kept.as_ref().filter(|it| it.runs && it.copy.is_leaving) {
-            Some(kept) => self.call(kept.copy.group, &Resume { order: order(kept.copy.id) }),
+        match self.kept.as_ref().filter(|it| it.runs && it.copy.is_leaving) {
+            Some(kept) => hub.call(kept.copy.group, &Resume { order: order(kept.copy.id) }),
             None => Ok(()),
         }
-    }
-
-    fn correct_place(&self, name: &str, before: Option<&Placement>, next: Placement) -> Result<()> {
-        let changed =
-            || format!("the group of collection {name:?} has changed meanwhile; try again");
-        let is_replaced = self.replace_place(name, before, next)?;
-        is_replaced.then_some(()).ok_or_else(|| Error::new(Code::Conflict, changed()))
     }
 }

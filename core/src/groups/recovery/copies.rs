@@ -103,7 +103,7 @@ impl Candidate {
 
 /// A copy that is deleted.
 #[derive(Clone, Debug)]
-pub(super) struct Deleted {
+pub(super) struct DeletedCopy {
     pub candidate: Candidate,
     /// Whether it has changes that the kept copy lacks.
     pub is_unique: bool,
@@ -112,20 +112,20 @@ pub(super) struct Deleted {
 
 /// What happens to the copies with one name.
 #[derive(Clone, Debug)]
-pub(super) struct Choice {
+pub(super) struct CopyChoice {
     pub name: String,
     /// The place of the name when the copies were compared.
     pub place: Option<Placement>,
     /// The copy that continues.
     pub kept: Option<Candidate>,
-    pub deleted: Vec<Deleted>,
+    pub deleted: Vec<DeletedCopy>,
     /// Whether the collection that the place names was dropped in another group.
     is_dropped_elsewhere: bool,
 }
 
-impl Choice {
+impl CopyChoice {
     /// Compares all `candidates` with the name `name`.
-    pub fn new(name: &str, place: Option<&Placement>, candidates: &[Candidate]) -> Choice {
+    pub fn new(name: &str, place: Option<&Placement>, candidates: &[Candidate]) -> CopyChoice {
         let rank = |it: &Candidate| {
             (it.copy.is_dropped, it.size_at_loss, !it.copy.is_leaving, it.copy.is_at(place))
         };
@@ -151,10 +151,10 @@ impl Choice {
                 None => format!("group {group} continues it with {records} records"),
             };
             let is_unique = it.has_changed || it.size_at_loss > own.size_at_loss;
-            Deleted { candidate: it.clone(), is_unique, reason }
+            DeletedCopy { candidate: it.clone(), is_unique, reason }
         });
         let dropped = place.and_then(|place| best.get(&place.id)).filter(|it| it.copy.is_dropped);
-        Choice {
+        CopyChoice {
             name: name.to_owned(),
             place: place.cloned(),
             kept: kept.cloned(),
@@ -196,7 +196,7 @@ impl Choice {
                  it, or lacked it."
             )
         });
-        let deleted = self.deleted.iter().map(|Deleted { candidate, is_unique, reason }| {
+        let deleted = self.deleted.iter().map(|DeletedCopy { candidate, is_unique, reason }| {
             let CollectionCopy { group, records, .. } = candidate.copy;
             let loss = match (is_unique, candidate.runs) {
                 (false, _) => String::new(),
@@ -260,7 +260,7 @@ mod tests {
         };
         let candidates =
             copies.iter().map(|it| Candidate::new(it.clone(), it.group == 0, RECOVERED));
-        let choice = Choice::new("a", Some(&place), &Vec::from_iter(candidates));
+        let choice = CopyChoice::new("a", Some(&place), &Vec::from_iter(candidates));
         let deleted = choice.deleted.iter().map(|it| (it.candidate.copy.group, it.is_unique));
         (choice.next_place().map(|it| it.group), deleted.collect())
     }

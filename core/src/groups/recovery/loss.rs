@@ -4,15 +4,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::copies::{Choice, CollectionCopy};
+use super::copies::{CollectionCopy, CopyChoice};
 use crate::cluster::RaftLog;
 use crate::cluster::membership::recovering::{newest_of_replica, read_replica};
 use crate::database::Database;
 use crate::error::{Code, Error, Result};
-use crate::groups::messages::calls::{At, BRIEF, Call, messages};
+use crate::groups::messages::calls::{BRIEF, Call, CallContext, messages};
 use crate::groups::messages::hub::Hub;
 use crate::groups::messages::links::{Lead, Members};
 use crate::groups::placement::survey::Survey;
+use crate::host::sync::{Mutex, RwLock};
 use crate::shard::placement::directory::{Group, Placement, ReplicaId, node_of};
 use crate::shard::two_phase::TxnId;
 
@@ -39,7 +40,7 @@ messages! {
 }
 
 /// A replica whose Raft node runs. It may still wait for a leader.
-pub struct Started {
+pub struct StartedReplica {
     /// Its id.
     pub id: ReplicaId,
     /// Its data.
@@ -66,7 +67,7 @@ impl Remains {
     }
 }
 
-impl Started {
+impl StartedReplica {
     fn remains(&self) -> Remains {
         // The log of a replica that was just copied is empty.
         let applied = self.database.shard.applied_member().map(|(at, _)| (at.term, at.index));
@@ -76,14 +77,54 @@ impl Started {
     }
 }
 
+/// The replicas of this node from which a group could be recovered.
+#[derive(Default)]
+pub struct Survivors {
+    /// The replicas whose Raft nodes run, also those that answer no calls yet.
+    started: RwLock<BTreeMap<u32, Arc<StartedReplica>>>,
+    /// The content of the stopped replicas that a recovery has examined. Reading it again would replay their logs.
+    examined: Mutex<BTreeMap<u32, Remains>>,
+}
+
+impl Survivors {
+    /// Notes the replica of `group` whose Raft node has started, or with `None` that it has stopped.
+    pub fn note_started(&self, group: u32, started: Option<StartedReplica>) {
+        match started {
+            Some(started) => self.started.write().insert(group, Arc::new(started)),
+            None => self.started.write().remove(&group),
+        };
+    }
+
+    /// The replica that an unfinished recovery has stopped on this node, or that the node had before the recovery of group 0.
+    fn set_aside(&self, hub: &Hub, group: u32) -> Result<Option<Remains>> {
+        let is_unlisted = |it: &Arc<Group>| it.is_recovering() && it.replica_on(hub.node).is_none();
+        if !hub.directory().groups.get(&group).is_some_and(is_unlisted) {
+            return Ok(None);
+        }
+        let (dir, options) = (hub.root.group_dir(group), hub.root.group_options(group)?);
+        let mut examined = self.examined.lock();
+        let Some(end) = newest_of_replica(&dir, &options)? else { return Ok(None) };
+        let is_same = |it: &&Remains| (it.id, it.term, it.entry) == (end.node, end.term, end.entry);
+        if let Some(known) = examined.get(&group).filter(is_same) {
+            return Ok(Some(known.clone()));
+        }
+        let read = |data: &Database| {
+            Remains::of(end.node, (end.term, end.entry), Members::default(), data)
+        };
+        let remains = read_replica(&dir, &options, read)?;
+        examined.insert(group, remains.clone());
+        Ok(Some(remains))
+    }
+}
+
 impl Call for Examine {
     /// The replica of the node, and the prepared transactions of its other groups that write to the group.
     type Reply = (Option<Remains>, Vec<TxnId>);
     const NEEDS_LEAD: bool = false;
     const WITHIN: Duration = BRIEF.saturating_mul(20);
 
-    fn answer(&self, at: &At<'_>) -> Result<Self::Reply> {
-        let started = at.hub.started.read().get(&self.group).cloned();
+    fn answer(&self, at: &CallContext<'_>) -> Result<Self::Reply> {
+        let started = at.hub.survivors.started.read().get(&self.group).cloned();
         let mut open = Vec::new();
         for replica in at.hub.replicas().values() {
             let shard = &replica.database.shard;
@@ -98,14 +139,14 @@ impl Call for Examine {
         }
         match started {
             Some(started) => Ok((Some(started.remains()), open)),
-            None => Ok((at.hub.set_aside(self.group)?, open)),
+            None => Ok((at.hub.survivors.set_aside(at.hub, self.group)?, open)),
         }
     }
 }
 
-/// The state of a group that has no majority.
+/// What is left of a group without a majority, and what its recovery would keep and lose.
 #[derive(Debug)]
-pub struct Loss {
+pub struct RecoveryPlan {
     /// Its number.
     pub group: u32,
     /// Its nodes, each with its replica if it answers and has one that runs.
@@ -119,13 +160,81 @@ pub struct Loss {
     /// Sentences that name the collections which change their group, and the copies which are deleted.
     pub findings: Vec<String>,
     /// What happens to the collections of a group that waits after the recovery of group 0.
-    pub(super) choices: Vec<Choice>,
+    pub(super) choices: Vec<CopyChoice>,
     pub(super) listed: Arc<Group>,
     /// The node on which the group would begin again.
     pub(super) founder: u64,
 }
 
-impl Loss {
+impl RecoveryPlan {
+    /// Finds what a recovery of a group would keep and lose. Fails with `precondition_failed` if the group needs none.
+    pub fn examine(hub: &Arc<Hub>, group: u32) -> Result<Self> {
+        let survey = hub.survey()?;
+        let mut plan = Self::ask_nodes(hub, &survey, group)?;
+        if survey.works(group) || plan.has_majority() {
+            let detail = format!(
+                "group {group} need not be recovered: more than half of its replicas run, and elect a leader by themselves"
+            );
+            return Err(Error::new(Code::PreconditionFailed, detail));
+        }
+        let copies = plan.best().map(|(_, best)| best.copies.clone()).unwrap_or_default();
+        let mut places = survey.directory.places.clone();
+        if plan.listed.is_waiting {
+            plan.choices = plan.choose_copies(hub, &survey, &copies)?;
+            plan.findings = plan.choices.iter().flat_map(CopyChoice::findings).collect();
+            places.extend(
+                plan.choices.iter().filter_map(|it| Some((it.name.clone(), it.next_place()?))),
+            );
+        } else {
+            let outdated =
+                copies.iter().filter(|it| !it.is_dropped && !it.is_at(places.get(&it.name)));
+            plan.findings = outdated.map(describe_outdated).collect();
+        }
+        let records = |it: &CollectionCopy| (it.id, if it.is_dropped { 0 } else { it.records });
+        let records: BTreeMap<_, _> = copies.iter().map(records).collect();
+        let own = places.iter().filter(|(_, place)| place.group == group);
+        plan.collections =
+            own.map(|(name, place)| (name.clone(), records.get(&place.id).copied())).collect();
+        Ok(plan)
+    }
+
+    /// Asks all nodes for their replicas of a group. The result lists no collections yet.
+    pub(super) fn ask_nodes(hub: &Arc<Hub>, survey: &Survey, group: u32) -> Result<Self> {
+        let listed = survey.directory.groups.get(&group).cloned();
+        let listed = listed.ok_or_else(|| not_further(group))?;
+        let (mut nodes, mut transactions) = (BTreeMap::new(), Vec::new());
+        nodes.extend(listed.all().map(|id| (node_of(id), None)));
+        let running = survey.members.keys().filter(|node| survey.facts(**node).is_some());
+        let calls: Vec<_> = running.map(|node| (*node, 0, Examine { group })).collect();
+        for ((node, ..), answer) in calls.iter().zip(hub.call_each_at(&calls)) {
+            // An earlier version could not apply the record of the recovery.
+            let advice =
+                || format!("node {node} must respond, with a version that recovers groups");
+            let (remains, open) = answer.map_err(|error| error.note(advice()))?;
+            transactions.extend(open);
+            let counts =
+                |it: &Remains| listed.is_recovering() || listed.replica_on(*node) == Some(it.id);
+            if let Some(remains) = remains.filter(counts) {
+                nodes.insert(*node, Some(remains));
+            }
+        }
+        transactions.sort_unstable();
+        transactions.dedup();
+        let places = survey.directory.places.iter();
+        let moves = places.filter(|(_, place)| is_moving_with(place, group));
+        Ok(RecoveryPlan {
+            group,
+            nodes,
+            collections: BTreeMap::new(),
+            transactions,
+            moves: moves.map(|(name, _)| name.clone()).collect(),
+            findings: Vec::new(),
+            choices: Vec::new(),
+            listed,
+            founder: founder(survey).unwrap_or(hub.node),
+        })
+    }
+
     /// The replica with the newest entry, and its node. It has all acknowledged writes that any of the others has. The entries of a
     /// replica that has missed an earlier recovery were given up then, so they do not count.
     pub fn best(&self) -> Option<(u64, &Remains)> {
@@ -144,106 +253,6 @@ impl Loss {
         // During a change, the old and the new voters need a majority each.
         let members = self.best().map(|(_, best)| &best.members).filter(|it| !it.is_changing);
         members.is_some_and(|it| 2 * it.voters.iter().filter(answers).count() > it.voters.len())
-    }
-}
-
-impl Hub {
-    /// Notes the replica of `group` whose Raft node has started, or with `None` that it has stopped.
-    pub fn note_started(&self, group: u32, started: Option<Started>) {
-        match started {
-            Some(started) => self.started.write().insert(group, Arc::new(started)),
-            None => self.started.write().remove(&group),
-        };
-    }
-
-    /// The replica that an unfinished recovery has stopped on this node, or that the node had before the recovery of group 0.
-    fn set_aside(&self, group: u32) -> Result<Option<Remains>> {
-        let is_unlisted =
-            |it: &Arc<Group>| it.is_recovering() && it.replica_on(self.node).is_none();
-        if !self.directory().groups.get(&group).is_some_and(is_unlisted) {
-            return Ok(None);
-        }
-        let (dir, options) = (self.root.group_dir(group), self.root.group_options(group)?);
-        let mut examined = self.examined.lock();
-        let Some(end) = newest_of_replica(&dir, &options)? else { return Ok(None) };
-        let is_same = |it: &&Remains| (it.id, it.term, it.entry) == (end.node, end.term, end.entry);
-        if let Some(known) = examined.get(&group).filter(is_same) {
-            return Ok(Some(known.clone()));
-        }
-        let read = |data: &Database| {
-            Remains::of(end.node, (end.term, end.entry), Members::default(), data)
-        };
-        let remains = read_replica(&dir, &options, read)?;
-        examined.insert(group, remains.clone());
-        Ok(Some(remains))
-    }
-
-    /// Asks all nodes for their replicas of a group. The result lists no collections yet.
-    pub(super) fn ask_for_remains(self: &Arc<Self>, survey: &Survey, group: u32) -> Result<Loss> {
-        let listed = survey.directory.groups.get(&group).cloned();
-        let listed = listed.ok_or_else(|| not_further(group))?;
-        let (mut nodes, mut transactions) = (BTreeMap::new(), Vec::new());
-        nodes.extend(listed.all().map(|id| (node_of(id), None)));
-        let running = survey.members.keys().filter(|node| survey.facts(**node).is_some());
-        let calls: Vec<_> = running.map(|node| (*node, 0, Examine { group })).collect();
-        for ((node, ..), answer) in calls.iter().zip(self.call_each_at(&calls)) {
-            // An earlier version could not apply the record of the recovery.
-            let advice =
-                || format!("node {node} must respond, with a version that recovers groups");
-            let (remains, open) = answer.map_err(|error| error.note(advice()))?;
-            transactions.extend(open);
-            let counts =
-                |it: &Remains| listed.is_recovering() || listed.replica_on(*node) == Some(it.id);
-            if let Some(remains) = remains.filter(counts) {
-                nodes.insert(*node, Some(remains));
-            }
-        }
-        transactions.sort_unstable();
-        transactions.dedup();
-        let places = survey.directory.places.iter();
-        let moves = places.filter(|(_, place)| is_moving_with(place, group));
-        Ok(Loss {
-            group,
-            nodes,
-            collections: BTreeMap::new(),
-            transactions,
-            moves: moves.map(|(name, _)| name.clone()).collect(),
-            findings: Vec::new(),
-            choices: Vec::new(),
-            listed,
-            founder: founder(survey).unwrap_or(self.node),
-        })
-    }
-
-    /// Finds what a recovery of a group would keep and lose. Fails with `precondition_failed` if the group needs none.
-    pub fn examine_group(self: &Arc<Self>, group: u32) -> Result<Loss> {
-        let survey = self.survey()?;
-        let mut loss = self.ask_for_remains(&survey, group)?;
-        if survey.works(group) || loss.has_majority() {
-            let detail = format!(
-                "group {group} need not be recovered: more than half of its replicas run, and elect a leader by themselves"
-            );
-            return Err(Error::new(Code::PreconditionFailed, detail));
-        }
-        let copies = loss.best().map(|(_, best)| best.copies.clone()).unwrap_or_default();
-        let mut places = survey.directory.places.clone();
-        if loss.listed.is_waiting {
-            loss.choices = self.choose_copies(&survey, group, &copies)?;
-            loss.findings = loss.choices.iter().flat_map(Choice::findings).collect();
-            places.extend(
-                loss.choices.iter().filter_map(|it| Some((it.name.clone(), it.next_place()?))),
-            );
-        } else {
-            let outdated =
-                copies.iter().filter(|it| !it.is_dropped && !it.is_at(places.get(&it.name)));
-            loss.findings = outdated.map(describe_outdated).collect();
-        }
-        let records = |it: &CollectionCopy| (it.id, if it.is_dropped { 0 } else { it.records });
-        let records: BTreeMap<_, _> = copies.iter().map(records).collect();
-        let own = places.iter().filter(|(_, place)| place.group == group);
-        loss.collections =
-            own.map(|(name, place)| (name.clone(), records.get(&place.id).copied())).collect();
-        Ok(loss)
     }
 }
 

@@ -23,13 +23,14 @@
 
 pub(super) mod adopting;
 pub(super) mod copies;
-mod erasures;
+pub(super) mod erasures;
 pub(super) mod loss;
 pub(super) mod reconciling;
 
 use std::sync::Arc;
 
-use self::loss::Loss;
+use self::erasures::RecoveryErasures;
+use self::loss::RecoveryPlan;
 use crate::document::Timestamp;
 use crate::error::{Code, Error, Result};
 use crate::groups::messages::hub::Hub;
@@ -37,28 +38,23 @@ use crate::shard::incarnation::incarnation_after;
 use crate::shard::placement::directory::{Group, Recovery};
 use crate::shard::replica::level::Level;
 
-impl Hub {
-    /// Records that a group continues from its best replica, as `loss` has found it. This node must lead group 0.
+impl RecoveryPlan {
+    /// Records that the group continues from its best replica. This node must lead group 0.
     ///
     /// `gives_up` is needed if the group has no replica, and begins again without collections, and if the recovery
-    /// [deletes records](Loss::deletes_records). `erasures` is a file of erasures, whose records the group erases again.
-    pub fn recover_group(
-        self: &Arc<Self>,
-        loss: &Loss,
-        gives_up: bool,
-        erasures: Option<&str>,
-    ) -> Result<()> {
-        self.root.shard.check_remaining_read(Level::Archives, "the recovery of a group")?;
-        let (number, best) = (loss.group, loss.best());
+    /// [deletes records](Self::deletes_records). `erasures` is a file of erasures, whose records the group erases again.
+    pub fn execute(&self, hub: &Arc<Hub>, gives_up: bool, erasures: Option<&str>) -> Result<()> {
+        hub.root.shard.check_remaining_read(Level::Archives, "the recovery of a group")?;
+        let (number, best) = (self.group, self.best());
         let refused = |detail: String| Err(Error::new(Code::PreconditionFailed, detail));
         let node = match (best, gives_up) {
-            (Some((node, _)), _) if gives_up == loss.deletes_records() => node,
+            (Some((node, _)), _) if gives_up == self.deletes_records() => node,
             (Some(_), false) => {
                 return refused(format!(
                     "the recovery of group {number} would delete records that only one copy of a collection has: `blockdb cluster recover --group {number}` lists them. Export them, and then add --give-up --yes"
                 ));
             }
-            (None, true) => loss.founder,
+            (None, true) => self.founder,
             (Some((node, _)), true) => {
                 return refused(format!(
                     "node {node} has a replica of group {number}: run this without --give-up, and drop the collections that you do not want"
@@ -71,15 +67,15 @@ impl Hub {
             }
         };
         let (best, (replicas, leaving)) = (best.map(|(_, best)| best), Default::default());
-        let (is_founded, listed) = (best.is_some(), Group::clone(&loss.listed));
+        let (is_founded, listed) = (best.is_some(), Group::clone(&self.listed));
         let mut next = Group { replicas, leaving, is_founded, is_waiting: false, ..listed };
         // A recovered directory may lack the records that have added some of the replicas.
-        let remains = || loss.nodes.values().flatten();
+        let remains = || self.nodes.values().flatten();
         next.assigned = remains().map(|it| (it.id >> 32) as u32 + 1).fold(next.assigned, u32::max);
         next.add_replica(node);
-        let directory = self.directory();
+        let directory = hub.directory();
         let known = directory.incarnations().chain(remains().map(|it| it.incarnation));
-        let known = known.chain([self.root.incarnation()]);
+        let known = known.chain([hub.root.incarnation()]);
         next.recovery = Some(Recovery {
             node,
             kept_until: best.map(|best| Timestamp::from_micros(best.time_us).to_string()),
@@ -87,14 +83,14 @@ impl Hub {
             to: next.replicas[0],
             term: best.map_or(0, |best| best.term),
             entry: best.map_or(0, |best| best.entry),
-            incarnation: incarnation_after(known, self.root.shard.env.times.now_us()),
+            incarnation: incarnation_after(known, hub.root.shard.env.times.now_us()),
             has_erasures: erasures.is_some(),
             is_done: false,
         });
-        erasures.map_or(Ok(()), |text| self.record_erasures(text))?;
-        loss.choices.iter().try_for_each(|choice| self.adopt(choice, gives_up))?;
+        erasures.map_or(Ok(()), |text| RecoveryErasures(&hub.root).record(text))?;
+        self.choices.iter().try_for_each(|choice| choice.adopt(hub, gives_up))?;
         // The moves come before the group. Otherwise one could take a step with the successor, whose data may be older.
-        self.cancel_moves_of(number)?;
-        self.replace_group(number, Some(&loss.listed), next)
+        hub.cancel_moves_of(number)?;
+        hub.replace_group(number, Some(&self.listed), next)
     }
 }

@@ -9,7 +9,7 @@ use super::loss::is_moving_with;
 use crate::collection::name::is_reserved;
 use crate::collection::{CollectionId, Status};
 use crate::error::{Code, Error, Result};
-use crate::groups::messages::calls::{At, Call, messages};
+use crate::groups::messages::calls::{Call, CallContext, messages};
 use crate::groups::messages::hub::Hub;
 use crate::shard::placement::directory::{Group, Move, Phase, Placement, Recovery};
 use crate::shard::placement::moving::{MoveSource, Order};
@@ -22,7 +22,7 @@ messages! {
 impl Call for Reconcile {
     type Reply = Vec<CollectionId>;
 
-    fn answer(&self, at: &At<'_>) -> Result<Self::Reply> {
+    fn answer(&self, at: &CallContext<'_>) -> Result<Self::Reply> {
         // The state is older than the directory. So a late call cannot touch a collection that has arrived after the recovery.
         let state = at.newest(|| Ok(at.shard().snapshot()))?;
         let (directory, group) = (at.hub.newest_directory()?, at.shard().env.group);

@@ -18,7 +18,7 @@ use crate::api::request::RequestId;
 use crate::api::transaction::{CommitInfo, WrittenInfo};
 use crate::document::Document;
 use crate::error::{Code, Error, Result};
-use crate::groups::messages::calls::{At, BRIEF, Call, LONG, PART_BYTES, messages};
+use crate::groups::messages::calls::{BRIEF, Call, CallContext, LONG, PART_BYTES, messages};
 use crate::groups::messages::wire::unreadable;
 use crate::proof::Hash;
 use crate::shard::state::is_elsewhere;
@@ -87,7 +87,7 @@ impl Within {
     /// Runs `act` on the branch.
     fn run<T>(
         &self,
-        at: &At<'_>,
+        at: &CallContext<'_>,
         act: impl FnOnce(&EmbeddedSession, &str) -> Result<T>,
     ) -> Result<T> {
         let branches = &at.replica.branches;
@@ -137,7 +137,7 @@ macro_rules! once {
                 false
             }
 
-            fn answer(&self, $at: &At<'_>) -> Result<$reply> {
+            fn answer(&self, $at: &CallContext<'_>) -> Result<$reply> {
                 let $this = self;
                 $answer
             }
@@ -215,7 +215,7 @@ once! {
 
 /// Runs `act` on a branch, and ends it.
 fn last_step<T>(
-    at: &At<'_>,
+    at: &CallContext<'_>,
     txn: TxnId,
     act: impl FnOnce(&EmbeddedSession) -> Result<T>,
 ) -> Result<T> {
@@ -229,7 +229,7 @@ fn query_of(request: &Bytes) -> Result<FindQuery> {
 }
 
 /// Takes the next records of a search, and keeps the rest.
-fn next_part(at: &At<'_>, mut rest: Records, records_max: usize) -> Result<Found> {
+fn next_part(at: &CallContext<'_>, mut rest: Records, records_max: usize) -> Result<Found> {
     let (mut records, mut bytes) = (Vec::new(), 0);
     while records.len() < records_max && bytes < PART_BYTES {
         let Some(record) = rest.next().transpose()? else {
@@ -247,7 +247,7 @@ impl Call for End {
     type Reply = ();
     const NEEDS_LEAD: bool = false;
 
-    fn answer(&self, at: &At<'_>) -> Result<()> {
+    fn answer(&self, at: &CallContext<'_>) -> Result<()> {
         at.replica.branches.end(self.txn);
         Ok(())
     }
@@ -257,7 +257,7 @@ impl Call for Keep {
     type Reply = ();
     const WITHIN: Duration = BRIEF;
 
-    fn answer(&self, at: &At<'_>) -> Result<()> {
+    fn answer(&self, at: &CallContext<'_>) -> Result<()> {
         at.replica.branches.keep(&self.txns, at.hub.now_us());
         Ok(())
     }

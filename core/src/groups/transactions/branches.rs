@@ -26,10 +26,10 @@ const FENCE_US: u64 = 60_000_000;
 
 /// The branches of one replica. All times are monotonic microseconds.
 #[derive(Default)]
-pub struct Branches(Mutex<Table>);
+pub struct Branches(Mutex<BranchTable>);
 
 #[derive(Default)]
-struct Table {
+struct BranchTable {
     open: BTreeMap<TxnId, Branch>,
     /// The cuts for which no further branch passes its check, each with its end, and with the permit under which the running commits have
     /// ended.

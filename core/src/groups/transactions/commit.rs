@@ -14,7 +14,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::branch_calls::{Check, Commit, Confirm, Prepare, Staged};
-use super::coordinator::{Coordinator, Inner, lost_branch};
+use super::coordinator::{Coordinator, TxnProgress, lost_branch};
+use super::outcome::Outcome;
 use super::settling::{Decide, Resolve};
 use crate::api::request::RequestId;
 use crate::api::transaction::{CommitInfo, WrittenInfo};
@@ -41,7 +42,7 @@ impl Coordinator {
     /// Takes the steps 1 to 3. After an error, the transaction is not committed, unless the error is `unavailable`.
     pub(in crate::groups) fn decide(
         &self,
-        inner: &mut Inner,
+        inner: &mut TxnProgress,
         request: Option<RequestId>,
     ) -> Result<Decided> {
         let writers: Vec<u32> =
@@ -93,7 +94,7 @@ impl Coordinator {
         found.ok_or_else(|| self.abort(others, self.judged(error, u64::MAX)))
     }
 
-    fn check_all(&self, inner: &Inner) -> Result<()> {
+    fn check_all(&self, inner: &TxnProgress) -> Result<()> {
         let lock_timeout_ms = self.lock_timeout_ms(true);
         inner.branches.iter().try_for_each(|(group, node)| {
             let checked =
@@ -102,7 +103,7 @@ impl Coordinator {
         })
     }
 
-    fn confirm_readers(&self, inner: &mut Inner, writers: &[u32]) -> Result<()> {
+    fn confirm_readers(&self, inner: &mut TxnProgress, writers: &[u32]) -> Result<()> {
         let readers = inner.branches.iter().filter(|(group, _)| !writers.contains(group));
         let calls: Vec<_> =
             readers.map(|(group, node)| (*node, *group, Confirm { txn: self.txn })).collect();
@@ -154,10 +155,10 @@ impl Coordinator {
         };
         let result = || {
             let request = request.ok_or_else(|| unknown(failure))?;
-            let found = self
-                .hub
-                .outcome_of_branch(&request, self.txn, &home.participants)
-                .map_err(|error| unknown(&error))?;
+            let outcome = Outcome { request, fences: false, ends: Some(self.txn) };
+            let found = outcome.gather(&self.hub, Some(&home.participants));
+            let found = found.map_err(|error| unknown(&error))?;
+            let found = found.filter(|found| found.transaction == self.txn.to_string());
             Ok(found.map(|found| Decided { found: Some(found), ..Decided::default() }))
         };
         let Some((own, staged)) = prepared.first_key_value() else {

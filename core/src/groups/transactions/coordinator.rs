@@ -11,6 +11,7 @@ use std::sync::Arc;
 use blockdb_proto::{Message, v1};
 
 use super::branch_calls::{Count, End, Found, Keep, More, Read, Search, Within, Write};
+use super::cut::{ConsistentCut, Snap};
 use crate::api::engine::{Records, Session};
 use crate::api::find::FindQuery;
 use crate::api::range::Keyed;
@@ -45,7 +46,7 @@ pub fn coordinator_of(id: &str) -> Option<u64> {
 
 /// The open transactions of this node, each with the nodes and groups of its branches.
 #[derive(Default)]
-pub struct Coordinated(Mutex<BTreeMap<TxnId, Vec<(u64, u32)>>>);
+pub struct OpenTransactions(Mutex<BTreeMap<TxnId, Vec<(u64, u32)>>>);
 
 impl Hub {
     /// Tells the branches of all open transactions of this node that it still runs. Must be called twice a second.
@@ -79,10 +80,10 @@ pub struct Coordinator {
     end_us: u64,
     /// The directory of the cut, if it is read-only.
     cut: Option<Arc<Directory>>,
-    inner: Mutex<Inner>,
+    inner: Mutex<TxnProgress>,
 }
 
-pub(in crate::groups) struct Inner {
+pub(in crate::groups) struct TxnProgress {
     state: TransactionState,
     /// The error that has ended it, if the caller has not.
     failure: Option<Error>,
@@ -109,16 +110,15 @@ impl Coordinator {
             (hub.root.shard.env.host.clock.wall_us(), hub.now_us() + options.timeout_ms * 1000);
         let (txn, cut, branches) = match options.read_only {
             true => {
-                hub.snapshots(options).map(|(txn, cut, branches)| (txn, Some(cut), branches))?
+                let cut = ConsistentCut::take(hub, &[], |cut| Snap { cut, options })?;
+                (cut.id, Some(cut.directory), cut.leaders)
             }
             false => (hub.new_id(), None, BTreeMap::new()),
         };
-        hub.coordinated
-            .0
-            .lock()
-            .insert(txn, branches.iter().map(|(group, node)| (*node, *group)).collect());
+        let replicas = branches.iter().map(|(group, node)| (*node, *group));
+        hub.coordinated.0.lock().insert(txn, replicas.collect());
         let (state, writes, places) = (TransactionState::Active, Vec::new(), BTreeMap::new());
-        let inner = Mutex::new(Inner { state, failure: None, branches, writes, places });
+        let inner = Mutex::new(TxnProgress { state, failure: None, branches, writes, places });
         Ok(Coordinator {
             hub: hub.clone(),
             txn,
@@ -132,7 +132,7 @@ impl Coordinator {
     }
 
     /// Runs a call on the open transaction. An error that is more than a refusal of this call ends the transaction.
-    fn run<T>(&self, call: impl FnOnce(&mut Inner) -> Result<T>) -> Result<T> {
+    fn run<T>(&self, call: impl FnOnce(&mut TxnProgress) -> Result<T>) -> Result<T> {
         let mut inner = self.inner.lock();
         self.check(&mut inner)?;
         call(&mut inner).map_err(|error| match ends_transaction(&error) {
@@ -142,7 +142,7 @@ impl Coordinator {
     }
 
     /// Fails if the transaction has ended. Ends it if its time is over.
-    fn check(&self, inner: &mut Inner) -> Result<()> {
+    fn check(&self, inner: &mut TxnProgress) -> Result<()> {
         if inner.state == TransactionState::Active && self.hub.now_us() >= self.end_us {
             let detail =
                 format!("the transaction exceeded its timeout of {} ms", self.options.timeout_ms);
@@ -160,14 +160,14 @@ impl Coordinator {
         }
     }
 
-    fn fail(&self, inner: &mut Inner, error: Error) -> Error {
+    fn fail(&self, inner: &mut TxnProgress, error: Error) -> Error {
         inner.failure = Some(error.again());
         self.end(inner, TransactionState::RolledBack);
         error
     }
 
     /// Ends the branches that are left. If a message is lost, its branch ends when it gets no more signs of life.
-    fn end(&self, inner: &mut Inner, state: TransactionState) {
+    fn end(&self, inner: &mut TxnProgress, state: TransactionState) {
         inner.state = state;
         self.hub.coordinated.0.lock().remove(&self.txn);
         for (group, node) in std::mem::take(&mut inner.branches) {
@@ -196,7 +196,7 @@ impl Coordinator {
     /// Sends a read or a write to the branch in the group of the collection `name`. Also returns this group.
     fn send<C: Call>(
         &self,
-        inner: &mut Inner,
+        inner: &mut TxnProgress,
         name: &str,
         call: impl Fn(Within) -> C,
     ) -> Result<(u32, C::Reply)> {
@@ -224,7 +224,7 @@ impl Coordinator {
 
     fn send_to<C: Call>(
         &self,
-        inner: &mut Inner,
+        inner: &mut TxnProgress,
         group: u32,
         name: &str,
         call: &impl Fn(Within) -> C,
@@ -293,7 +293,7 @@ impl Coordinator {
                 request: request.clone().into(),
             })?;
             let (hub, node) = (self.hub.clone(), inner.branches[&group]);
-            Ok(Box::new(Searched { hub, node, group, records: records.into_iter(), cursor })
+            Ok(Box::new(BranchCursor { hub, node, group, records: records.into_iter(), cursor })
                 as Records)
         })
     }
@@ -411,7 +411,7 @@ impl Drop for Coordinator {
 }
 
 /// The records of a search in a branch.
-struct Searched {
+struct BranchCursor {
     hub: Arc<Hub>,
     node: u64,
     group: u32,
@@ -419,7 +419,7 @@ struct Searched {
     cursor: Option<u64>,
 }
 
-impl Iterator for Searched {
+impl Iterator for BranchCursor {
     type Item = Result<Record>;
 
     fn next(&mut self) -> Option<Self::Item> {
@@ -441,7 +441,7 @@ impl Iterator for Searched {
     }
 }
 
-impl Drop for Searched {
+impl Drop for BranchCursor {
     fn drop(&mut self) {
         if let Some(cursor) = self.cursor {
             self.hub.post(self.node, self.group, &More { cursor, is_wanted: false });

@@ -15,7 +15,7 @@ use std::time::Duration;
 use super::branch_calls::End;
 use crate::api::embedded::transaction::EmbeddedSession;
 use crate::error::{Code, Error, Result};
-use crate::groups::messages::calls::{At, Call, messages};
+use crate::groups::messages::calls::{Call, CallContext, messages};
 use crate::groups::messages::hub::{Hub, LEADER_WITHIN, is_unknown};
 use crate::host::bugs::bug;
 use crate::shard::placement::directory::Directory;
@@ -48,7 +48,7 @@ fn disturbed() -> Error {
 impl Call for Hold {
     type Reply = ();
 
-    fn answer(&self, at: &At<'_>) -> Result<()> {
+    fn answer(&self, at: &CallContext<'_>) -> Result<()> {
         let branches = &at.replica.branches;
         let within_us = (HOLD + HOLD_PER_GROUP * self.later).as_micros() as u64;
         let hold = || branches.try_hold(self.cut, at.hub.now_us(), within_us).then_some(());
@@ -64,7 +64,7 @@ impl Call for Hold {
     }
 }
 
-impl At<'_> {
+impl CallContext<'_> {
     /// Takes step 2 with `take`.
     pub(in crate::groups) fn take_held<T>(
         &self,
@@ -82,7 +82,7 @@ impl At<'_> {
 impl Call for Snap {
     type Reply = ();
 
-    fn answer(&self, at: &At<'_>) -> Result<()> {
+    fn answer(&self, at: &CallContext<'_>) -> Result<()> {
         let begin = || EmbeddedSession::branch(at.database(), self.cut.0, self.options, None);
         at.replica.branches.add(self.cut, at.take_held(self.cut, begin)?, at.hub.now_us());
         Ok(())
@@ -92,84 +92,64 @@ impl Call for Snap {
 impl Call for Release {
     type Reply = ();
 
-    fn answer(&self, at: &At<'_>) -> Result<()> {
+    fn answer(&self, at: &CallContext<'_>) -> Result<()> {
         at.replica.branches.release(self.cut, at.hub.now_us());
         Ok(())
     }
 }
 
-/// The groups of a cut, each with the node of its leader.
-pub type Leaders = BTreeMap<u32, u64>;
-
 /// A cut whose groups have taken step 2.
-pub struct Cut<T> {
+pub struct ConsistentCut<T> {
     pub id: TxnId,
     pub directory: Arc<Directory>,
-    pub leaders: Leaders,
+    /// Its groups, each with the node of its leader.
+    pub leaders: BTreeMap<u32, u64>,
     /// The answer of each group, in ascending order of the groups.
     pub taken: Vec<T>,
 }
 
-impl Hub {
-    /// Takes a snapshot in each group.
-    pub(in crate::groups) fn snapshots(
-        self: &Arc<Self>,
-        options: TransactionOptions,
-    ) -> Result<(TxnId, Arc<Directory>, Leaders)> {
-        self.cut(&[], |cut| Snap { cut, options }).map(|cut| (cut.id, cut.directory, cut.leaders))
-    }
-
-    /// Takes a cut of all groups that are not in `without`. `second` makes the call for step 2, which must use [`At::take_held`].
-    pub(in crate::groups) fn cut<C: Call>(
-        self: &Arc<Self>,
+impl<T> ConsistentCut<T> {
+    /// Takes a cut of all groups that are not in `without`. `second` makes the call for step 2, which must use [`CallContext::take_held`].
+    pub fn take<C: Call<Reply = T>>(
+        hub: &Arc<Hub>,
         without: &[u32],
         second: impl Fn(TxnId) -> C,
-    ) -> Result<Cut<C::Reply>> {
-        let end_us = self.after(CUT_WITHIN);
+    ) -> Result<Self> {
+        let end_us = hub.after(CUT_WITHIN);
         loop {
-            let (id, mut leaders) = (self.new_id(), Leaders::new());
-            let attempt = self.try_without_switches(|directory| {
+            let (id, mut leaders) = (hub.new_id(), BTreeMap::new());
+            let attempt = hub.try_without_switches(|directory| {
                 let mut groups = directory.founded();
                 groups.retain(|group| !without.contains(group));
-                let taken = self.try_cut(id, &groups, &mut leaders, &second)?;
-                Ok((directory.clone(), taken))
+                for (&group, later) in groups.iter().zip((0..groups.len() as u32).rev()) {
+                    let (node, held) =
+                        hub.call_leader(group, &Hold { cut: id, later }, LEADER_WITHIN);
+                    leaders.extend(node.map(|node| (group, node)));
+                    held?;
+                }
+                let calls = leaders.iter().map(|(group, node)| (*node, *group, second(id)));
+                let taken = hub.call_each_at(&Vec::from_iter(calls)).into_iter();
+                Ok((directory.clone(), taken.collect::<Result<_>>()?))
             });
             let error = match attempt {
                 Ok((Ok((directory, taken)), true)) => {
-                    return Ok(Cut { id, directory, leaders, taken });
+                    return Ok(ConsistentCut { id, directory, leaders, taken });
                 }
                 Ok((Ok(_), false)) => disturbed(),
                 Ok((Err(error), _)) | Err(error) => error,
             };
             for (group, node) in leaders {
-                self.post(node, group, &Release { cut: id });
-                self.post(node, group, &End { txn: id });
+                hub.post(node, group, &Release { cut: id });
+                hub.post(node, group, &End { txn: id });
             }
             if !is_unknown(&error) && !matches!(error.code(), Code::Conflict | Code::NotLeader) {
                 return Err(error);
             }
-            if self.is_over(end_us) {
+            if hub.is_over(end_us) {
                 return Err(error.with_code(Code::Unavailable));
             }
             // The commits that have waited go first.
-            self.links.pause(Duration::from_millis(10));
+            hub.links.pause(Duration::from_millis(10));
         }
-    }
-
-    fn try_cut<C: Call>(
-        self: &Arc<Self>,
-        cut: TxnId,
-        groups: &[u32],
-        leaders: &mut Leaders,
-        second: &impl Fn(TxnId) -> C,
-    ) -> Result<Vec<C::Reply>> {
-        for (&group, later) in groups.iter().zip((0..groups.len() as u32).rev()) {
-            let (node, held) = self.call_leader(group, &Hold { cut, later }, LEADER_WITHIN);
-            leaders.extend(node.map(|node| (group, node)));
-            held?;
-        }
-        let calls: Vec<_> =
-            leaders.iter().map(|(group, node)| (*node, *group, second(cut))).collect();
-        self.call_each_at(&calls).into_iter().collect()
     }
 }

@@ -3,21 +3,18 @@
 //! Each group that a request has written to stores its own part of the result, and this part moves with its collection. So the whole
 //! result is the sum of what the groups have.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::coordinator::Coordinator;
 use crate::api::embedded::{Embedded, named};
 use crate::api::engine::Engine;
 use crate::api::request::RequestId;
-use crate::api::transaction::{CommitInfo, Transaction};
+use crate::api::transaction::CommitInfo;
 use crate::api::{OperationList, OperationResults};
 use crate::error::{Code, Error, Result};
-use crate::groups::messages::calls::{At, Call, LONG, USUAL, messages};
+use crate::groups::messages::calls::{Call, CallContext, LONG, USUAL, messages};
 use crate::groups::messages::hub::{Hub, is_unknown};
 use crate::limits::ANSWER_BYTES_MAX;
-use crate::shard::commit::entry::Actor;
 use crate::shard::commit::requests::Answer;
 use crate::shard::two_phase::TxnId;
 use crate::transaction::TransactionOptions;
@@ -51,7 +48,7 @@ impl Call for Run {
         self.request.is_some()
     }
 
-    fn answer(&self, at: &At<'_>) -> Result<OperationResults> {
+    fn answer(&self, at: &CallContext<'_>) -> Result<OperationResults> {
         let list = OperationList::from_json(&self.operations)?;
         let list = if self.is_limited { list.holding_at_most(ANSWER_BYTES_MAX) } else { list };
         // The stored result of a request is only complete if all its collections are here.
@@ -81,7 +78,7 @@ impl Call for Run {
 impl Call for Outcome {
     type Reply = Option<CommitInfo>;
 
-    fn answer(&self, at: &At<'_>) -> Result<Self::Reply> {
+    fn answer(&self, at: &CallContext<'_>) -> Result<Self::Reply> {
         let (branches, lane) = (&at.replica.branches, self.request.lane);
         if self.fences {
             branches.fence(lane, at.hub.now_us());
@@ -107,95 +104,24 @@ impl Call for Outcome {
     }
 }
 
-impl Hub {
-    /// Returns the result of the transaction that was committed under the id `request`. If there is none, there will be none.
-    pub(in crate::groups) fn outcome(
-        self: &Arc<Self>,
-        request: &RequestId,
-    ) -> Result<Option<CommitInfo>> {
-        self.gather_outcome(&Outcome { request: *request, fences: true, ends: None }, None)
-    }
-
-    /// Returns the result of `request`, after the transaction `txn`, which writes to `groups`, has ended for good.
-    pub(in crate::groups) fn outcome_of_branch(
-        self: &Arc<Self>,
-        request: &RequestId,
-        txn: TxnId,
-        groups: &[u32],
-    ) -> Result<Option<CommitInfo>> {
-        let found = self.gather_outcome(
-            &Outcome { request: *request, fences: false, ends: Some(txn) },
-            Some(groups),
-        )?;
-        Ok(found.filter(|found| found.transaction == txn.to_string()))
-    }
-
-    /// Asks the groups `likely`, or all groups. If one has a part, asks all groups for theirs.
-    fn gather_outcome(
-        self: &Arc<Self>,
-        call: &Outcome,
-        likely: Option<&[u32]>,
-    ) -> Result<Option<CommitInfo>> {
-        let has_part =
-            |groups: &[u32]| Ok(self.call_all(groups, call)?.iter().any(Option::is_some));
+impl Outcome {
+    /// Returns the whole result. Asks the groups `likely`, or all groups. If one has a part, asks all groups for theirs.
+    pub fn gather(&self, hub: &Arc<Hub>, likely: Option<&[u32]>) -> Result<Option<CommitInfo>> {
+        let has_part = |groups: &[u32]| Ok(hub.call_all(groups, self)?.iter().any(Option::is_some));
         let is_committed = match likely {
             Some(groups) => has_part(groups)?,
-            None => self.without_switches(|directory| has_part(&directory.founded()))?,
+            None => hub.without_switches(|directory| has_part(&directory.founded()))?,
         };
         if !is_committed {
             return Ok(None);
         }
         // A group may have been asked before it had prepared its part.
-        let parts = self.without_switches(|directory| self.call_all(&directory.founded(), call))?;
+        let parts = hub.without_switches(|directory| hub.call_all(&directory.founded(), self))?;
         Ok(parts.into_iter().flatten().reduce(|mut whole, part| {
             whole.records.extend(part.records);
             // The home has the earliest time, and times have a fixed width.
             whole.timestamp = whole.timestamp.min(part.timestamp);
             whole
         }))
-    }
-
-    /// Executes a list of operations as one transaction.
-    pub(in crate::groups) fn run(
-        self: &Arc<Self>,
-        list: &OperationList,
-        options: TransactionOptions,
-        request: Option<&RequestId>,
-        actor: &Actor,
-    ) -> Result<OperationResults> {
-        let directory = self.directory();
-        let groups: BTreeSet<u32> =
-            list.operations().map(|(_, name, _)| directory.group_of(name)).collect();
-        if groups.len() <= 1 {
-            let (operations, is_limited, actor) =
-                (list.to_json(), list.is_limited(), actor.as_deref().map(str::to_owned));
-            let run = Run { operations, is_limited, options, request: request.copied(), actor };
-            match self.call(groups.first().copied().unwrap_or(0), &run) {
-                // Nothing was written. A coordinator finds out where the collection is.
-                Err(error) if error.code() == Code::CollectionNotFound => {}
-                done => return done,
-            }
-        }
-        let begin =
-            || Ok(Transaction::of(Box::new(Coordinator::begin(self, options, actor)?), options));
-        let Some(request) = request else { return list.run(begin, None) };
-        let request = request.of_content(&[b"run", list.to_json().as_bytes()]);
-        let earlier = || -> Result<Option<OperationResults>> {
-            let directory = self.directory();
-            let written = list.operations().filter(|(.., document)| document.is_some());
-            let groups = Vec::from_iter(
-                written.map(|(_, name, _)| directory.group_of(name)).collect::<BTreeSet<_>>(),
-            );
-            let commit = self
-                .gather_outcome(&Outcome { request, fences: false, ends: None }, Some(&groups))?;
-            commit
-                .map(|commit| list.again(commit, |name, key| self.get(name, key, None)))
-                .transpose()
-        };
-        // Most requests are new, and groups refuse a second commit. So the result is only looked up after a failure.
-        list.run_until(begin, Some(&request), |error| match error.code() {
-            Code::Unavailable => Ok(None),
-            _ => earlier(),
-        })
     }
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use crate::document::Timestamp;
 use crate::error::{Code, Error, Result};
-use crate::groups::messages::calls::{At, Call, messages};
+use crate::groups::messages::calls::{Call, CallContext, messages};
 use crate::groups::messages::hub::{Hub, Replica, if_lost};
 use crate::shard::Shard;
 use crate::shard::commit::committer::Committed;
@@ -33,7 +33,7 @@ messages! {
 impl Call for Decide {
     type Reply = (Verdict, i64);
 
-    fn answer(&self, at: &At<'_>) -> Result<Self::Reply> {
+    fn answer(&self, at: &CallContext<'_>) -> Result<Self::Reply> {
         // Another participant may need seconds to prepare large writes.
         if self.can_wait && at.replica.branches.is_advancing(self.asking.terms.txn, at.hub.now_us())
         {
@@ -49,7 +49,7 @@ impl Call for Decide {
 impl Call for Resolve {
     type Reply = Vec<Committed>;
 
-    fn answer(&self, at: &At<'_>) -> Result<Self::Reply> {
+    fn answer(&self, at: &CallContext<'_>) -> Result<Self::Reply> {
         let resolved = at.shard().participant().resolve_each(&self.decided);
         let resolved = resolved.into_iter().collect::<Result<Vec<_>>>();
         // A deposed leader may not know the transaction at all.
@@ -94,37 +94,51 @@ impl Hub {
         }
         problems
     }
+}
 
-    /// Whether [`Hub::settle`] has something to do.
-    pub fn has_unsettled(&self, group: u32) -> bool {
-        self.replica(group).is_some_and(|replica| {
+/// Ends the transactions that coordinators have left in one replica.
+#[derive(Debug, Default)]
+pub struct Settler {
+    /// Since when each transaction is prepared, by the monotonic clock. The clock of an earlier leader may have been wrong.
+    since_us: BTreeMap<TxnId, u64>,
+}
+
+impl Settler {
+    /// Whether [`Settler::round`] has something to do.
+    pub fn has_work(hub: &Hub, group: u32) -> bool {
+        hub.replica(group).is_some_and(|replica| {
             let state = replica.database.shard.current();
             state.two_phase.has_prepared() || state.two_phase.decisions().next().is_some()
         })
     }
 
-    /// Takes one round for the replica of `group`. Must be called twice a second. `seen` is for this function alone: it notes since
-    /// when each transaction is prepared, because the clock of an earlier leader may have been wrong.
-    ///
-    /// After an error, the next round tries again.
-    pub fn settle(self: &Arc<Self>, group: u32, seen: &mut BTreeMap<TxnId, u64>) -> Result<()> {
-        let Some(replica) = self.replica(group) else { return Ok(()) };
-        let (shard, now_us) = (&replica.database.shard, self.now_us());
+    /// Takes one round for the replica of `group`. Must be called twice a second. After an error, the next round tries again.
+    pub fn round(&mut self, hub: &Arc<Hub>, group: u32) -> Result<()> {
+        let Some(replica) = hub.replica(group) else { return Ok(()) };
+        let (shard, now_us) = (&replica.database.shard, hub.now_us());
         let prepared = shard.participant().prepared();
         // Followers note the times too, so that a new leader need not wait again.
-        *seen = prepared
-            .iter()
-            .map(|it| (it.terms.txn, *seen.get(&it.terms.txn).unwrap_or(&now_us)))
-            .collect();
+        let since = |txn: TxnId| (txn, *self.since_us.get(&txn).unwrap_or(&now_us));
+        self.since_us = prepared.iter().map(|it| since(it.terms.txn)).collect();
         if !shard.leads() {
             return Ok(());
         }
-        let is_old = |prepared: &PreparedInfo| seen[&prepared.terms.txn] + PREPARED_US <= now_us;
-        let asked = self.ask_homes(shard, prepared.into_iter().filter(is_old).collect());
-        self.complete_decisions(group, shard).and(asked)
+        let is_old = |it: &PreparedInfo| self.since_us[&it.terms.txn] + PREPARED_US <= now_us;
+        let round = SettlingRound { hub, group, shard };
+        let asked = round.ask_homes(prepared.into_iter().filter(is_old).collect());
+        round.complete_decisions().and(asked)
     }
+}
 
-    fn ask_homes(self: &Arc<Self>, shard: &Shard, old: Vec<PreparedInfo>) -> Result<()> {
+/// The calls of one round, on the leader of `group`.
+struct SettlingRound<'a> {
+    hub: &'a Arc<Hub>,
+    group: u32,
+    shard: &'a Shard,
+}
+
+impl SettlingRound<'_> {
+    fn ask_homes(&self, old: Vec<PreparedInfo>) -> Result<()> {
         if old.is_empty() {
             return Ok(());
         }
@@ -132,14 +146,15 @@ impl Hub {
             .iter()
             .map(|asking| (asking.terms.home, Decide { asking: asking.clone(), can_wait: true }));
         let (mut decided, mut failure) = (Vec::new(), Ok(()));
-        for (prepared, answer) in old.iter().zip(self.call_each(calls.collect(), Duration::ZERO)) {
+        let answers = self.hub.call_each(calls.collect(), Duration::ZERO);
+        for (prepared, answer) in old.iter().zip(answers) {
             match answer {
                 Ok((verdict, time_us)) => decided.push((prepared.terms.txn, verdict, time_us)),
                 Err(error) => failure = Err(error),
             }
         }
         if !decided.is_empty() {
-            let resolved = shard.participant().resolve_each(&decided);
+            let resolved = self.shard.participant().resolve_each(&decided);
             resolved.into_iter().try_for_each(|resolved| resolved.map(drop))?;
         }
         failure
@@ -147,37 +162,29 @@ impl Hub {
 
     /// Handles the `error` of a group that was to resolve transactions. A recovered one may have lost their records, and then
     /// refuses for ever. This must not hold up the others.
-    fn skip_lost(
-        self: &Arc<Self>,
-        group: u32,
-        decided: &[(TxnId, Verdict, i64)],
-        error: Error,
-    ) -> Result<()> {
+    fn skip_lost(&self, group: u32, decided: &[(TxnId, Verdict, i64)], error: Error) -> Result<()> {
         let was_recovered =
-            self.directory().groups.get(&group).is_some_and(|it| it.recovery.is_some());
+            self.hub.directory().groups.get(&group).is_some_and(|it| it.recovery.is_some());
         if !was_recovered || error.code() != Code::Conflict {
             return Err(error);
         }
         decided.iter().try_for_each(|one| {
-            match self.try_call(group, &Resolve { decided: vec![*one] }) {
+            match self.hub.try_call(group, &Resolve { decided: vec![*one] }) {
                 Err(error) if error.code() != Code::Conflict => Err(error),
                 _ => Ok(()),
             }
         })
     }
 
-    fn complete_decisions(self: &Arc<Self>, home: u32, shard: &Shard) -> Result<()> {
-        let state = shard.snapshot();
+    fn complete_decisions(&self) -> Result<()> {
+        let state = self.shard.snapshot();
         let mut txns = BTreeSet::new();
         let mut by_group = BTreeMap::<u32, Vec<(TxnId, Verdict, i64)>>::new();
         for (txn, decision) in state.two_phase.decisions().take(DECISIONS_AT_ONCE) {
             txns.insert(txn);
-            for share in decision.shares.iter().filter(|share| share.shard != home) {
-                by_group.entry(share.shard).or_default().push((
-                    txn,
-                    decision.verdict,
-                    decision.time_us,
-                ));
+            for share in decision.shares.iter().filter(|share| share.shard != self.group) {
+                let decided = (txn, decision.verdict, decision.time_us);
+                by_group.entry(share.shard).or_default().push(decided);
             }
         }
         if txns.is_empty() {
@@ -186,12 +193,9 @@ impl Hub {
         let calls =
             by_group.iter().map(|(group, decided)| (*group, Resolve { decided: decided.clone() }));
         let mut failure = Ok(());
-        for ((group, decided), answer) in
-            by_group.iter().zip(self.call_each(calls.collect(), Duration::ZERO))
-        {
-            if let Err(error) =
-                answer.map(drop).or_else(|error| self.skip_lost(*group, decided, error))
-            {
+        let answers = self.hub.call_each(calls.collect(), Duration::ZERO);
+        for ((group, decided), answer) in by_group.iter().zip(answers) {
+            if let Err(error) = answer.map(drop).or_else(|it| self.skip_lost(*group, decided, it)) {
                 for (txn, ..) in decided {
                     txns.remove(txn);
                 }
@@ -199,7 +203,7 @@ impl Hub {
             }
         }
         if !txns.is_empty() {
-            shard.participant().acknowledge_each(&Vec::from_iter(txns))?;
+            self.shard.participant().acknowledge_each(&Vec::from_iter(txns))?;
         }
         failure
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use crate::access::administrator;
 use crate::error::Result;
-use crate::groups::messages::calls::{At, Call, messages};
+use crate::groups::messages::calls::{Call, CallContext, messages};
 use crate::groups::messages::hub::Hub;
 
 messages! {
@@ -17,7 +17,7 @@ messages! {
 impl Call for CreateAdministrator {
     type Reply = String;
 
-    fn answer(&self, at: &At<'_>) -> Result<String> {
+    fn answer(&self, at: &CallContext<'_>) -> Result<String> {
         administrator::create(at.database())
     }
 }

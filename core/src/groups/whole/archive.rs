@@ -6,8 +6,8 @@ use std::time::Duration;
 use crate::database::archive::unused::Uses;
 use crate::disk::archive::{NodeReport, Peers};
 use crate::error::{Code, Error, Result};
-use crate::groups::messages::calls::{At, BRIEF, Call, LONG, messages};
-use crate::groups::messages::hub::Hub;
+use crate::groups::messages::calls::{BRIEF, Call, CallContext, LONG, messages};
+use crate::groups::messages::hub::{Hub, running};
 
 messages! {
     /// Returns the markers that this node has read.
@@ -23,7 +23,7 @@ impl Call for DescribeArchive {
     const NEEDS_LEAD: bool = false;
     const WITHIN: Duration = BRIEF.saturating_mul(3);
 
-    fn answer(&self, at: &At<'_>) -> Result<NodeReport> {
+    fn answer(&self, at: &CallContext<'_>) -> Result<NodeReport> {
         at.shard().env.archive.report()
     }
 }
@@ -32,7 +32,7 @@ impl Call for UsedShelves {
     type Reply = Uses;
     const NEEDS_LEAD: bool = false;
 
-    fn answer(&self, at: &At<'_>) -> Result<Uses> {
+    fn answer(&self, at: &CallContext<'_>) -> Result<Uses> {
         let (hub, replicas, mut uses) = (at.hub, at.hub.replicas(), Uses::default());
         let is_stopped = |group: &&u32| {
             !replicas.contains_key(group) && hub.nodes_of(**group).contains(&hub.node)
@@ -53,7 +53,7 @@ impl Call for CheckObjects {
     type Reply = (Uses, Option<String>);
     const WITHIN: Duration = LONG;
 
-    fn answer(&self, at: &At<'_>) -> Result<Self::Reply> {
+    fn answer(&self, at: &CallContext<'_>) -> Result<Self::Reply> {
         let mut uses = Uses::default();
         match uses.add_checked(at.shard(), self.mends) {
             Err(error) if error.code() == Code::Unavailable => {
@@ -91,7 +91,7 @@ impl Hub {
 
 impl Peers for Weak<Hub> {
     fn reports(&self) -> Result<Vec<(u64, Option<NodeReport>)>> {
-        let hub = self.upgrade().ok_or_else(|| Error::new(Code::Closed, "the node has stopped"))?;
+        let hub = running(self)?;
         let others = hub.links.nodes()?.into_keys().filter(|node| *node != hub.node);
         let calls: Vec<_> = others.map(|node| (node, 0, DescribeArchive {})).collect();
         let answers = calls.iter().zip(hub.call_each_at(&calls));

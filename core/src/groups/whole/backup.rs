@@ -22,9 +22,10 @@ use crate::database::backup::{BackupReport, CUTS_MAX, erased_too_fast};
 use crate::database::others::{OtherGroups, Usage};
 use crate::database::proofs::timestamps::KeptStamp;
 use crate::error::{Code, Error, Result};
-use crate::groups::messages::calls::{At, Call, messages};
-use crate::groups::messages::hub::Hub;
+use crate::groups::messages::calls::{Call, CallContext, messages};
+use crate::groups::messages::hub::{Hub, running};
 use crate::groups::placement::mover::Leaves;
+use crate::groups::transactions::cut::ConsistentCut;
 use crate::host::supervision;
 use crate::ledger::{ArchivedSource, Reference};
 use crate::proof::LeafKind;
@@ -43,7 +44,7 @@ messages! {
 impl Call for Refer {
     type Reply = (u64, Option<Reference>);
 
-    fn answer(&self, at: &At<'_>) -> Result<Self::Reply> {
+    fn answer(&self, at: &CallContext<'_>) -> Result<Self::Reply> {
         let ledger = &at.shard().collection(self.id)?.ledger;
         Ok((ledger.referable_end()?, ledger.newest_reference_at(self.seq)?))
     }
@@ -52,7 +53,7 @@ impl Call for Refer {
 impl Call for EndBlocks {
     type Reply = (i64, Vec<Original>);
 
-    fn answer(&self, at: &At<'_>) -> Result<Self::Reply> {
+    fn answer(&self, at: &CallContext<'_>) -> Result<Self::Reply> {
         let shard = at.shard();
         let cut = at.take_held(self.cut, || Cut::everywhere(shard))?;
         Ok((cut.time_us, Original::all_of(shard, &cut)?))
@@ -66,14 +67,15 @@ impl Hub {
         if let Some(group) = without.iter().find(|it| !directory.groups.contains_key(it)) {
             return Err(not_further(*group));
         }
-        let cut = self.cut(without, |cut| EndBlocks { cut }).map_err(|error| {
-            match error.code() == Code::Unavailable && !directory.groups.is_empty() {
-                true => error.note(
-                    "scheduled backups can leave out a lost group: set backup.without_groups",
-                ),
-                false => error,
-            }
-        })?;
+        let cut =
+            ConsistentCut::take(self, without, |cut| EndBlocks { cut }).map_err(
+                |error| match error.code() == Code::Unavailable && !directory.groups.is_empty() {
+                    true => error.note(
+                        "scheduled backups can leave out a lost group: set backup.without_groups",
+                    ),
+                    false => error,
+                },
+            )?;
         let time_us = cut.taken.iter().map(|(time_us, _)| *time_us).max().unwrap_or_default();
         let lacking = cut.directory.places.iter().filter(|(_, it)| without.contains(&it.group));
         let names = lacking.map(|(name, _)| name.clone()).collect();
@@ -83,10 +85,6 @@ impl Hub {
             collections.extend(originals.into_iter().map(|original| (group, original)));
         }
         Ok(Originals { time_us, collections, partial: (!without.is_empty()).then_some(partial) })
-    }
-
-    fn backup(self: &Arc<Self>, dir: &Path, keep: &Keep, without: &[u32]) -> Result<BackupReport> {
-        in_passes(|| self.backup_once(dir, keep, without))
     }
 
     fn backup_once(
@@ -99,39 +97,48 @@ impl Hub {
         let refers = mirror.refers(&self.root.shard.env.archive)?;
         for _ in 0..CUTS_MAX {
             let (state, mut lacks_documents) = (self.end_blocks(without)?, false);
-            for (group, original) in &state.collections {
-                lacks_documents |= self.fetch(&mut mirror, *group, original, refers)?;
+            let collections = state
+                .collections
+                .iter()
+                .map(|(group, original)| BackedUpCollection { hub: self, group: *group, original });
+            for collection in collections.clone() {
+                lacks_documents |= collection.fetch(&mut mirror, refers)?;
             }
             // They may have been erased after the cut. The next cut contains the leaves that say so.
             if !lacks_documents {
                 let mut sources = BTreeMap::new();
-                for (group, original) in &state.collections {
-                    let refer = |seq| self.refer(*group, &original.descriptor, seq);
-                    let end_seq = if refers { refer(u64::MAX)?.0 } else { 0 };
-                    let reference_at = Box::new(move |seq| Ok(refer(seq)?.1));
-                    sources
-                        .insert(original.descriptor.id, ArchivedSource { end_seq, reference_at });
+                for collection in collections {
+                    let end_seq = if refers { collection.refer(u64::MAX)?.0 } else { 0 };
+                    let reference_at = Box::new(move |seq| Ok(collection.refer(seq)?.1));
+                    let id = collection.original.descriptor.id;
+                    sources.insert(id, ArchivedSource { end_seq, reference_at });
                 }
                 return mirror.finish_backup(&state, keep, &sources);
             }
         }
         Err(erased_too_fast())
     }
+}
 
+/// A collection as of the cut of a backup, and the group that had it then.
+#[derive(Clone, Copy)]
+struct BackedUpCollection<'a> {
+    hub: &'a Arc<Hub>,
+    group: u32,
+    original: &'a Original,
+}
+
+impl BackedUpCollection<'_> {
     /// Calls [`Refer`], if this node has an archive. Nodes of earlier versions do not know the call, and have no archived segments.
-    fn refer(
-        self: &Arc<Self>,
-        group: u32,
-        of: &Descriptor,
-        seq: u64,
-    ) -> Result<(u64, Option<Reference>)> {
-        if !self.root.shard.env.archive.settings().moves_segments() {
+    fn refer(self, seq: u64) -> Result<(u64, Option<Reference>)> {
+        let BackedUpCollection { hub, group, original: Original { descriptor: of, .. } } = self;
+        if !hub.root.shard.env.archive.settings().moves_segments() {
             return Ok((0, None));
         }
         let call = Refer { id: of.id, seq };
-        match self.call(group, &call) {
+        match hub.call(group, &call) {
             Err(error) if error.code() == Code::CollectionNotFound => {
-                self.in_group_of(&of.name, |group| self.call(group, &call))
+                hub.in_group_of(&of.name, |group| hub.call(group, &call))
             }
             Err(error) if error.code() == Code::Unsupported => Ok((0, None)),
             answer => answer,
@@ -139,13 +146,8 @@ impl Hub {
     }
 
     /// Adds the leaves of a collection that the backup lacks. Returns whether some of them are records without a document.
-    fn fetch(
-        self: &Arc<Self>,
-        mirror: &mut Mirror,
-        group: u32,
-        original: &Original,
-        refers: bool,
-    ) -> Result<bool> {
+    fn fetch(self, mirror: &mut Mirror, refers: bool) -> Result<bool> {
+        let BackedUpCollection { hub, group, original } = self;
         let Descriptor { id, name, .. } = &original.descriptor;
         // The end of the archived segment whose leaves are being copied. `None` after the last such segment.
         let (mut lacks_documents, mut segment_end) = (false, refers.then_some(0));
@@ -153,17 +155,17 @@ impl Hub {
             supervision::check_rights()?;
             let call = Leaves { id: *id, first_seq: mirror.size(*id) };
             if segment_end.is_some_and(|end_seq| end_seq <= call.first_seq) {
-                let (_, reference) = self.refer(group, &original.descriptor, call.first_seq)?;
+                let (_, reference) = self.refer(call.first_seq)?;
                 let reference = reference.filter(|it| it.end_seq() < original.end_seq);
                 segment_end = reference.as_ref().map(Reference::end_seq);
                 if reference.map_or(Ok(false), |it| mirror.put_reference(*id, &it))? {
                     continue;
                 }
             }
-            let leaves = match self.call(group, &call) {
+            let leaves = match hub.call(group, &call) {
                 // It has moved since the cut. Its leaves are the same in every group.
                 Err(error) if error.code() == Code::CollectionNotFound => {
-                    self.in_group_of(name, |group| self.call(group, &call))?
+                    hub.in_group_of(name, |group| hub.call(group, &call))?
                 }
                 leaves => leaves?,
             };
@@ -172,10 +174,8 @@ impl Hub {
                     format!("the leader of its group lacks leaf {} of {name:?}", call.first_seq);
                 return Err(Error::new(Code::Unavailable, detail));
             }
-            for carried in leaves
-                .into_iter()
-                .take((segment_end.unwrap_or(original.end_seq) - call.first_seq) as usize)
-            {
+            let wanted = segment_end.unwrap_or(original.end_seq) - call.first_seq;
+            for carried in leaves.into_iter().take(wanted as usize) {
                 let leaf = carried.decode()?;
                 lacks_documents |= leaf.kind == LeafKind::Record && carried.opening.is_none();
                 mirror
@@ -189,31 +189,27 @@ impl Hub {
 
 impl OtherGroups for Weak<Hub> {
     fn backup(&self, dir: &Path, keep: &Keep, without: &[u32]) -> Result<BackupReport> {
-        self.upgrade()
-            .ok_or_else(|| Error::new(Code::Closed, "the node has stopped"))?
-            .backup(dir, keep, without)
+        let hub = running(self)?;
+        in_passes(|| hub.backup_once(dir, keep, without))
     }
 
     fn send_backup(&self, attempt: &Attempt<'_>) -> Result<Sent> {
-        let hub = self.upgrade().ok_or_else(|| Error::new(Code::Closed, "the node has stopped"))?;
+        let hub = running(self)?;
         send_with(&hub.root, &hub, attempt)
     }
 
     fn purge_dropped(&self, name: &str, actor: &Actor) -> Result<Vec<Tombstone>> {
-        self.upgrade()
-            .ok_or_else(|| Error::new(Code::Closed, "the node has stopped"))?
-            .purge_dropped(name, actor)
+        running(self)?.purge_dropped(name, actor)
     }
 
     fn record_timestamp(&self, id: CollectionId, stamp: KeptStamp) -> Result<()> {
-        let hub = self.upgrade().ok_or_else(|| Error::new(Code::Closed, "the node has stopped"))?;
+        let hub = running(self)?;
         let KeptStamp { text, authority, token } = stamp;
         hub.call(0, &RecordTimestamp { id, text, authority, token: token.into() })
     }
 
     fn archive_uses(&self, checks: Option<bool>) -> Result<Uses> {
-        let hub = self.upgrade().ok_or_else(|| Error::new(Code::Closed, "the node has stopped"))?;
-        hub.archive_uses(checks)
+        running(self)?.archive_uses(checks)
     }
 
     fn usage(&self, tenant: &str, except: Option<u32>) -> Usage {
@@ -226,8 +222,6 @@ impl OtherGroups for Weak<Hub> {
         applied: u64,
         ids: &[CollectionId],
     ) -> Result<Vec<u64>> {
-        self.upgrade()
-            .ok_or_else(|| Error::new(Code::Closed, "the node has stopped"))?
-            .unconfirmed_nodes(group, applied, ids)
+        running(self)?.unconfirmed_nodes(group, applied, ids)
     }
 }

@@ -3,10 +3,12 @@
 //! A server uses it for the requests that do not concern exactly one collection. It sends the others to the engine of their group, so
 //! most calls on one collection are not offered here. `get`, `get_many` and `scan` are, for jobs inside of the server.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
-use super::gathering::Perform;
+use super::feed::PrefixFeed;
+use super::gathering::{CollectionLister, Get, Perform, ScatterGather, add_stats};
 use crate::access::Guard;
 use crate::api::Db;
 use crate::api::engine::{CollectionInfos, Committed, Engine, Events, Follow, Records, Session};
@@ -25,20 +27,23 @@ use crate::api::range::Keyed;
 use crate::api::record::Record;
 use crate::api::request::RequestId;
 use crate::api::results::{BulkResult, InsertMany};
-use crate::api::transaction::CommitInfo;
+use crate::api::transaction::{CommitInfo, Transaction};
 use crate::api::trust::Trust;
 use crate::database::Database;
 use crate::database::backup::BackupReport;
+use crate::database::erasure::expire::ExpiryReport;
 use crate::document::{Document, Object};
 use crate::error::{Code, Error, Result};
 use crate::groups::messages::hub::Hub;
 use crate::groups::transactions::coordinator::Coordinator;
+use crate::groups::transactions::outcome::{Outcome, Run};
 use crate::shard::commit::entry::Actor;
 use crate::shard::read::KeyRange;
 use crate::transaction::TransactionOptions;
 
+/// The collections of all groups, as one caller uses them.
 #[derive(Debug)]
-struct Spread {
+struct ClusterEngine {
     hub: Arc<Hub>,
     actor: Actor,
 }
@@ -46,12 +51,12 @@ struct Spread {
 impl Hub {
     /// Returns a handle of the whole database.
     pub fn whole(self: &Arc<Self>) -> Result<Db> {
-        let engine = Arc::new(Spread { hub: self.clone(), actor: None });
+        let engine = Arc::new(ClusterEngine { hub: self.clone(), actor: None });
         Ok(Db { engine, ..Db::of_database(self.root.clone())? })
     }
 }
 
-impl Spread {
+impl ClusterEngine {
     /// Creates a collection in group 0, where names are unique. Then it moves to another group if collections are spread.
     fn create(&self, name: &str, perform: &Perform) -> Result<String> {
         let hub = &self.hub;
@@ -65,7 +70,7 @@ impl Spread {
     }
 }
 
-impl Guardable for Spread {
+impl Guardable for ClusterEngine {
     fn execute(&self, execution: &dyn Execution, guard: Option<&Guard>) -> Result<()> {
         let (hub, facts, path) = (&self.hub, execution.facts(), execution.path());
         if facts.is_of_node {
@@ -78,15 +83,16 @@ impl Guardable for Spread {
             actor,
             can_repeat: facts.can_repeat,
         };
+        let all = ScatterGather { hub, perform: &perform, guard };
         let answer = match execution.collection() {
             Some(name) if path == CreateCollection::FACTS.path() => self.create(name, &perform)?,
             Some(name) => hub.in_group_of(name, |group| hub.call(group, &perform))?,
-            None if path == Expire::FACTS.path() => hub.expire(&perform)?,
-            None if path == Verify::FACTS.path() => hub.verify(&perform, execution.control())?,
-            None if path == Erasures::FACTS.path() => hub.erasures(&perform)?,
-            None if path == StatsOfDatabase::FACTS.path() => hub.stats(&perform)?,
-            None if path == EraseSubject::FACTS.path() => hub.erase_subject(&perform, guard)?,
-            None if path == ExportSubject::FACTS.path() => hub.export_subject(&perform, guard)?,
+            None if path == Expire::FACTS.path() => all.sum(ExpiryReport::add)?,
+            None if path == Verify::FACTS.path() => all.verify(execution.control())?,
+            None if path == Erasures::FACTS.path() => all.erasures()?,
+            None if path == StatsOfDatabase::FACTS.path() => all.sum(add_stats)?,
+            None if path == EraseSubject::FACTS.path() => all.erase_subject()?,
+            None if path == ExportSubject::FACTS.path() => all.export_subject()?,
             // Keys, tokens, roles and tenants belong to group 0. The server sends these requests to its leader.
             None => {
                 execution.run(&hub.root, &self.actor, guard)?;
@@ -116,13 +122,13 @@ macro_rules! of_groups {
     )*};
 }
 
-impl Engine for Spread {
+impl Engine for ClusterEngine {
     fn perform(&self, execution: &dyn Execution) -> Result<()> {
         self.execute(execution, None)
     }
 
     fn collections(&self, prefix: &str, last: Option<&str>) -> Result<CollectionInfos> {
-        self.hub.collections(prefix, last)
+        CollectionLister::begin(&self.hub, prefix, last)
     }
 
     fn begin(&self, options: TransactionOptions) -> Result<Box<dyn Session>> {
@@ -135,19 +141,52 @@ impl Engine for Spread {
         options: TransactionOptions,
         request: Option<&RequestId>,
     ) -> Result<OperationResults> {
-        self.hub.run(list, options, request, &self.actor)
+        let (hub, actor) = (&self.hub, &self.actor);
+        let directory = hub.directory();
+        let groups: BTreeSet<u32> =
+            list.operations().map(|(_, name, _)| directory.group_of(name)).collect();
+        if groups.len() <= 1 {
+            let (operations, is_limited, actor) =
+                (list.to_json(), list.is_limited(), actor.as_deref().map(str::to_owned));
+            let run = Run { operations, is_limited, options, request: request.copied(), actor };
+            match hub.call(groups.first().copied().unwrap_or(0), &run) {
+                // Nothing was written. A coordinator finds out where the collection is.
+                Err(error) if error.code() == Code::CollectionNotFound => {}
+                done => return done,
+            }
+        }
+        let begin = || Ok(Transaction::of(self.begin(options)?, options));
+        let Some(request) = request else { return list.run(begin, None) };
+        let request = request.of_content(&[b"run", list.to_json().as_bytes()]);
+        let earlier = || -> Result<Option<OperationResults>> {
+            let directory = hub.directory();
+            let written = list.operations().filter(|(.., document)| document.is_some());
+            let groups = Vec::from_iter(
+                written.map(|(_, name, _)| directory.group_of(name)).collect::<BTreeSet<_>>(),
+            );
+            let commit =
+                Outcome { request, fences: false, ends: None }.gather(hub, Some(&groups))?;
+            commit
+                .map(|commit| list.again(commit, |name, key| self.get(name, key, None)))
+                .transpose()
+        };
+        // Most requests are new, and groups refuse a second commit. So the result is only looked up after a failure.
+        list.run_until(begin, Some(&request), |error| match error.code() {
+            Code::Unavailable => Ok(None),
+            _ => earlier(),
+        })
     }
 
     fn outcome(&self, request: &RequestId) -> Result<Option<CommitInfo>> {
-        self.hub.outcome(request)
+        Outcome { request: *request, fences: true, ends: None }.gather(&self.hub, None)
     }
 
     fn changes_of(&self, prefix: &str, cursor: Option<&str>) -> Result<Events> {
-        self.hub.changes_of(prefix, cursor)
+        PrefixFeed::new(&self.hub, prefix).changes(cursor)
     }
 
     fn watch_of(&self, prefix: &str, cursor: Option<&str>) -> Result<Box<dyn Follow>> {
-        self.hub.watch_of(prefix, cursor)
+        PrefixFeed::new(&self.hub, prefix).watch(cursor)
     }
 
     fn backup(&self, dir: &Path) -> Result<BackupReport> {
@@ -159,7 +198,8 @@ impl Engine for Spread {
     }
 
     fn get(&self, name: &str, key: &str, revision: Option<u64>) -> Result<Option<Record>> {
-        self.hub.get(name, key, revision)
+        let get = Get { collection: name.to_owned(), key: key.to_owned(), revision };
+        self.hub.in_group_of(name, |group| self.hub.call(group, &get))
     }
 
     /// Reads one key after the other, so the records can be from different moments.
@@ -211,6 +251,6 @@ impl Engine for Spread {
     }
 
     fn acting_for(&self, actor: Actor) -> Option<Box<dyn Guardable>> {
-        Some(Box::new(Spread { hub: self.hub.clone(), actor }))
+        Some(Box::new(ClusterEngine { hub: self.hub.clone(), actor }))
     }
 }

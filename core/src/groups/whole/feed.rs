@@ -23,7 +23,7 @@ use crate::api::watch::Stopper;
 use crate::collection::name::is_reserved;
 use crate::document::Timestamp;
 use crate::error::{Code, Reason, Result};
-use crate::groups::messages::calls::{At, Call, PART_BYTES, messages};
+use crate::groups::messages::calls::{Call, CallContext, PART_BYTES, messages};
 use crate::groups::messages::hub::{Hub, LEADER_WITHIN};
 use crate::shard::placement::carried::{advance_to, times_ahead};
 use crate::shard::placement::directory::Directory;
@@ -44,7 +44,7 @@ messages! {
 impl Call for LastTime {
     type Reply = i64;
 
-    fn answer(&self, at: &At<'_>) -> Result<i64> {
+    fn answer(&self, at: &CallContext<'_>) -> Result<i64> {
         at.newest(|| match self.is_whole {
             true => Ok(at.shard().readers().after_all_prepared()?.last_time_us),
             false => Ok(at.shard().current().last_time_us),
@@ -52,17 +52,20 @@ impl Call for LastTime {
     }
 }
 
-impl Call for Events {
-    type Reply = (Vec<(Mark, Record)>, bool);
+/// Some events of a group, and whether it has more.
+type EventPage = (Vec<(Mark, Record)>, bool);
 
-    fn answer(&self, at: &At<'_>) -> Result<Self::Reply> {
+impl Call for Events {
+    type Reply = EventPage;
+
+    fn answer(&self, at: &CallContext<'_>) -> Result<Self::Reply> {
         // A deposed leader has all commits up to this time, but not the collections that have arrived since.
         at.newest(|| self.read(at))
     }
 }
 
 impl Events {
-    fn read(&self, at: &At<'_>) -> Result<(Vec<(Mark, Record)>, bool)> {
+    fn read(&self, at: &CallContext<'_>) -> Result<EventPage> {
         advance_to(at.shard(), self.until_us)?;
         let (mut events, mut bytes) = (Vec::new(), 0);
         for event in follow::events_after(&at.shard().snapshot(), &self.prefix, self.after)? {
@@ -83,7 +86,7 @@ impl Events {
 impl Call for CheckCursor {
     type Reply = Mark;
 
-    fn answer(&self, at: &At<'_>) -> Result<Mark> {
+    fn answer(&self, at: &CallContext<'_>) -> Result<Mark> {
         at.newest(|| places::mark_of(at.database(), &at.shard().snapshot(), &self.cursor))
     }
 }
@@ -99,92 +102,16 @@ pub fn groups_of(directory: &Directory, prefix: &str) -> Vec<u32> {
 }
 
 impl Hub {
-    /// Returns a time between the earlier and the later commits to the collections whose names begin with `prefix`.
-    pub fn present(self: &Arc<Self>, prefix: &str) -> Result<Timestamp> {
-        self.without_switches(|directory| {
-            let groups = groups_of(directory, prefix);
-            let until_us = self.last_time(&groups, true)?;
-            self.events(
-                &groups,
-                &Events { prefix: prefix.to_owned(), after: Mark::at_time(until_us), until_us },
-            )?;
-            Ok(Timestamp::from_micros(until_us))
-        })
-    }
-
     /// Describes the groups that this node leads, and whose times are too far ahead for the others.
     pub fn times_ahead(&self) -> Vec<String> {
         let replicas = self.replicas();
         let shards = replicas.values().map(|replica| &replica.database.shard);
         shards.filter(|shard| shard.leads()).filter_map(|shard| times_ahead(shard)).collect()
     }
-
-    fn events(
-        self: &Arc<Self>,
-        groups: &[u32],
-        call: &Events,
-    ) -> Result<Vec<<Events as Call>::Reply>> {
-        // Consumers take `precondition_failed` for an invalid cursor.
-        self.call_all(groups, call).map_err(|error| match error.reason() {
-            Some(Reason::TimeAhead) => error.with_code(Code::Unavailable),
-            _ => error,
-        })
-    }
-
-    fn last_time(self: &Arc<Self>, groups: &[u32], is_whole: bool) -> Result<i64> {
-        Ok(self.call_all(groups, &LastTime { is_whole })?.into_iter().max().unwrap_or(i64::MIN))
-    }
-
-    fn mark_of(self: &Arc<Self>, cursor: &str) -> Result<Mark> {
-        if let LogBound::Place(Place::Time(time)) = LogBound::parse(cursor)? {
-            return Ok(Mark::at_time(time.micros()));
-        }
-        self.without_switches(|directory| {
-            let calls = directory
-                .founded()
-                .into_iter()
-                .map(|group| (group, CheckCursor { cursor: cursor.to_owned() }));
-            let answers = self.call_each(calls.collect(), LEADER_WITHIN);
-            // A refusal only counts if all groups have answered.
-            let rank = |answer: &Result<Mark>| {
-                answer.as_ref().err().map(|error| error.code() == Code::PreconditionFailed)
-            };
-            answers.into_iter().min_by_key(rank).expect("group 0 was asked")
-        })
-    }
-
-    /// Returns the changes up to the present, from the beginning or after `cursor`.
-    pub(in crate::groups) fn changes_of(
-        self: &Arc<Self>,
-        prefix: &str,
-        cursor: Option<&str>,
-    ) -> Result<engine::Events> {
-        let after = cursor.map_or(Ok(Mark::at_time(i64::MIN)), |cursor| self.mark_of(cursor))?;
-        let until_us =
-            self.without_switches(|directory| self.last_time(&groups_of(directory, prefix), true))?;
-        let mut feed = Some(Feed::new(self, prefix, after));
-        Ok(Box::new(std::iter::from_fn(move || {
-            let next = feed.as_mut()?.next_until(until_us).transpose();
-            feed.take_if(|_| !matches!(next, Some(Ok(_))));
-            next
-        })))
-    }
-
-    /// Follows the changes after `cursor`, or from the next commit.
-    pub(in crate::groups) fn watch_of(
-        self: &Arc<Self>,
-        prefix: &str,
-        cursor: Option<&str>,
-    ) -> Result<Box<dyn Follow>> {
-        let after = match cursor {
-            Some(cursor) => self.mark_of(cursor)?,
-            None => Mark::at_time(self.present(prefix)?.micros()),
-        };
-        Ok(Box::new(Feed::new(self, prefix, after)))
-    }
 }
 
-struct Feed {
+/// The changes of the collections whose names begin with a prefix, in all groups.
+pub struct PrefixFeed {
     hub: Arc<Hub>,
     prefix: String,
     /// All events up to this mark were fetched.
@@ -196,19 +123,79 @@ struct Feed {
     stopper: Stopper,
 }
 
-impl Feed {
-    fn new(hub: &Arc<Hub>, prefix: &str, after: Mark) -> Self {
+impl PrefixFeed {
+    /// A feed from the beginning.
+    pub fn new(hub: &Arc<Hub>, prefix: &str) -> Self {
+        let after = Mark::at_time(i64::MIN);
         let (hub, prefix, stopper) = (hub.clone(), prefix.to_owned(), Stopper::new(|| {}));
-        Feed { hub, prefix, after, ready: VecDeque::new(), until_us: i64::MIN, stopper }
+        PrefixFeed { hub, prefix, after, ready: VecDeque::new(), until_us: i64::MIN, stopper }
+    }
+
+    /// Returns a time between the earlier and the later commits to its collections.
+    pub fn present(&self) -> Result<Timestamp> {
+        self.hub.without_switches(|directory| {
+            let until_us = self.last_time(directory, true)?;
+            self.events(directory, Mark::at_time(until_us), until_us)?;
+            Ok(Timestamp::from_micros(until_us))
+        })
+    }
+
+    /// Returns the changes up to the present, from the beginning or after `cursor`.
+    pub(super) fn changes(mut self, cursor: Option<&str>) -> Result<engine::Events> {
+        self.after = cursor.map_or(Ok(self.after), |cursor| self.mark_of(cursor))?;
+        let until_us = self.hub.without_switches(|directory| self.last_time(directory, true))?;
+        let mut feed = Some(self);
+        Ok(Box::new(std::iter::from_fn(move || {
+            let next = feed.as_mut()?.next_until(until_us).transpose();
+            feed.take_if(|_| !matches!(next, Some(Ok(_))));
+            next
+        })))
+    }
+
+    /// Follows the changes after `cursor`, or from the next commit.
+    pub(super) fn watch(mut self, cursor: Option<&str>) -> Result<Box<dyn Follow>> {
+        self.after = match cursor {
+            Some(cursor) => self.mark_of(cursor)?,
+            None => Mark::at_time(self.present()?.micros()),
+        };
+        Ok(Box::new(self))
+    }
+
+    fn events(&self, directory: &Directory, after: Mark, until_us: i64) -> Result<Vec<EventPage>> {
+        let call = Events { prefix: self.prefix.clone(), after, until_us };
+        let pages = self.hub.call_all(&groups_of(directory, &self.prefix), &call);
+        // Consumers take `precondition_failed` for an invalid cursor.
+        pages.map_err(|error| match error.reason() {
+            Some(Reason::TimeAhead) => error.with_code(Code::Unavailable),
+            _ => error,
+        })
+    }
+
+    fn last_time(&self, directory: &Directory, is_whole: bool) -> Result<i64> {
+        let times = self.hub.call_all(&groups_of(directory, &self.prefix), &LastTime { is_whole });
+        Ok(times?.into_iter().max().unwrap_or(i64::MIN))
+    }
+
+    fn mark_of(&self, cursor: &str) -> Result<Mark> {
+        if let LogBound::Place(Place::Time(time)) = LogBound::parse(cursor)? {
+            return Ok(Mark::at_time(time.micros()));
+        }
+        self.hub.without_switches(|directory| {
+            let groups = directory.founded().into_iter();
+            let calls = groups.map(|group| (group, CheckCursor { cursor: cursor.to_owned() }));
+            let answers = self.hub.call_each(calls.collect(), LEADER_WITHIN);
+            // A refusal only counts if all groups have answered.
+            let rank = |answer: &Result<Mark>| {
+                answer.as_ref().err().map(|error| error.code() == Code::PreconditionFailed)
+            };
+            answers.into_iter().min_by_key(rank).expect("group 0 was asked")
+        })
     }
 
     /// Returns the next event with a time up to `until_us`.
     fn next_until(&mut self, until_us: i64) -> Result<Option<Event>> {
         while self.ready.is_empty() && self.after < Mark::at_time(until_us) {
-            let call = Events { prefix: self.prefix.clone(), after: self.after, until_us };
-            let parts = self.hub.without_switches(|directory| {
-                self.hub.events(&groups_of(directory, &self.prefix), &call)
-            })?;
+            let parts = self.hub.without_switches(|it| self.events(it, self.after, until_us))?;
             // Events after the last one of an incomplete part are fetched again.
             let incomplete = parts.iter().filter(|(_, has_more)| *has_more);
             let end = incomplete.filter_map(|(events, _)| Some(events.last()?.0)).min();
@@ -224,7 +211,7 @@ impl Feed {
     }
 }
 
-impl Follow for Feed {
+impl Follow for PrefixFeed {
     fn next(&mut self, timeout: Duration) -> Result<Option<Event>> {
         let end_us = self.hub.after(timeout);
         let mut has_looked = false;
@@ -240,8 +227,7 @@ impl Follow for Feed {
                 self.hub.links.pause(left.min(LOOK_AGAIN));
             }
             // If this directory is outdated, group 0 has a newer entry, and the round finds the other groups.
-            let last_us =
-                self.hub.last_time(&groups_of(&self.hub.directory(), &self.prefix), false)?;
+            let last_us = self.last_time(&self.hub.directory(), false)?;
             (self.until_us, has_looked) = (self.until_us.max(last_us), true);
         }
         Ok(None)

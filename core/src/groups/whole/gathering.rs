@@ -3,6 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
 use super::feed::groups_of;
 use crate::access::Guard;
 use crate::api::Db;
@@ -14,7 +17,6 @@ use crate::api::operation::erasure::ErasureText;
 use crate::api::operation::subjects::{EraseSubject, ExportSubject};
 use crate::api::operation::{self, Answer, Control, Operation};
 use crate::api::record::Record;
-use crate::database::erasure::expire::ExpiryReport;
 use crate::database::erasure::file::ErasureFile;
 use crate::database::erasure::subjects::{SubjectExport, SubjectReport};
 use crate::database::stats::DatabaseStats;
@@ -22,7 +24,7 @@ use crate::database::verify::verdict::Source;
 use crate::database::verify::{Interrupted, VerifyReport};
 use crate::document::Document;
 use crate::error::Result;
-use crate::groups::messages::calls::{At, Call, LONG, PART_BYTES, messages};
+use crate::groups::messages::calls::{Call, CallContext, LONG, PART_BYTES, messages};
 use crate::groups::messages::hub::Hub;
 use crate::groups::messages::wire::{from_json, to_json};
 use crate::shard::operations::EffortStats;
@@ -48,7 +50,7 @@ impl Call for Perform {
         self.can_repeat
     }
 
-    fn answer(&self, at: &At<'_>) -> Result<String> {
+    fn answer(&self, at: &CallContext<'_>) -> Result<String> {
         let db = Db::of_database(at.database().clone())?;
         let engine = Embedded::by(at.database().clone(), self.actor.as_deref().map(Arc::from));
         let db = Db { engine: Arc::new(engine), ..db };
@@ -62,7 +64,7 @@ impl Call for Perform {
 impl Call for List {
     type Reply = (Vec<String>, bool);
 
-    fn answer(&self, at: &At<'_>) -> Result<Self::Reply> {
+    fn answer(&self, at: &CallContext<'_>) -> Result<Self::Reply> {
         at.newest(|| {
             let (mut infos, mut bytes) = (Vec::new(), 0);
             for info in Embedded::new(at.database().clone())
@@ -83,7 +85,7 @@ impl Call for List {
 impl Call for HasLog {
     type Reply = bool;
 
-    fn answer(&self, at: &At<'_>) -> Result<bool> {
+    fn answer(&self, at: &CallContext<'_>) -> Result<bool> {
         at.newest(|| Ok(at.database().has_log(&self.log_name)))
     }
 }
@@ -91,50 +93,33 @@ impl Call for HasLog {
 impl Call for Get {
     type Reply = Option<Record>;
 
-    fn answer(&self, at: &At<'_>) -> Result<Option<Record>> {
+    fn answer(&self, at: &CallContext<'_>) -> Result<Option<Record>> {
         at.newest(|| {
             Embedded::new(at.database().clone()).get(&self.collection, &self.key, self.revision)
         })
     }
 }
 
-impl Hub {
-    /// Reads a record.
-    pub(in crate::groups) fn get(
-        self: &Arc<Self>,
-        name: &str,
-        key: &str,
-        revision: Option<u64>,
-    ) -> Result<Option<Record>> {
-        let get = Get { collection: name.to_owned(), key: key.to_owned(), revision };
-        self.in_group_of(name, |group| self.call(group, &get))
+/// Lists the collections of all groups by name.
+pub(super) struct CollectionLister {
+    hub: Arc<Hub>,
+    /// Fetched collections that were not returned yet.
+    ready: std::vec::IntoIter<CollectionInfo>,
+    rest: Option<List>,
+}
+
+impl CollectionLister {
+    /// Fetches the first part at once, so that its error is that of this call.
+    pub fn begin(hub: &Arc<Hub>, prefix: &str, last: Option<&str>) -> Result<CollectionInfos> {
+        let mut lister = Self { hub: hub.clone(), ready: Default::default(), rest: None };
+        lister.fetch(List { prefix: prefix.to_owned(), last: last.map(str::to_owned) })?;
+        Ok(Box::new(lister))
     }
 
-    /// Lists the collections of all groups by name.
-    pub(in crate::groups) fn collections(
-        self: &Arc<Self>,
-        prefix: &str,
-        last: Option<&str>,
-    ) -> Result<CollectionInfos> {
-        let hub = self.clone();
-        let (first, mut next) =
-            hub.list_part(List { prefix: prefix.to_owned(), last: last.map(str::to_owned) })?;
-        let mut ready = first.into_iter();
-        Ok(Box::new(std::iter::from_fn(move || {
-            if ready.len() == 0 {
-                match hub.list_part(next.take()?) {
-                    Ok((infos, rest)) => (ready, next) = (infos.into_iter(), rest),
-                    Err(error) => return Some(Err(error)),
-                }
-            }
-            ready.next().map(Ok)
-        })))
-    }
-
-    /// Returns the first collections of a list, and the call for the rest.
-    fn list_part(self: &Arc<Self>, list: List) -> Result<(Vec<CollectionInfo>, Option<List>)> {
-        let parts = self.without_switches(|directory| {
-            self.call_all(&groups_of(directory, &list.prefix), &list)
+    /// Fetches the first collections of a list, and notes the call for the rest.
+    fn fetch(&mut self, list: List) -> Result<()> {
+        let parts = self.hub.without_switches(|directory| {
+            self.hub.call_all(&groups_of(directory, &list.prefix), &list)
         })?;
         let (mut infos, mut ends) = (Vec::<CollectionInfo>::new(), Vec::new());
         for (part, has_more) in parts {
@@ -146,75 +131,66 @@ impl Hub {
         let end = ends.into_iter().min();
         infos.retain(|info| end.as_ref().is_none_or(|end| info.name <= *end));
         infos.cold_sort_by(|a, b| a.name.cmp(&b.name));
-        Ok((infos, end.map(|end| List { last: Some(end), ..list })))
+        self.rest = end.map(|end| List { last: Some(end), ..list });
+        self.ready = infos.into_iter();
+        Ok(())
     }
+}
 
-    /// Returns the statistics of the leader of group 0, with the sums of all groups where these have their own figures.
-    pub(in crate::groups) fn stats(self: &Arc<Self>, perform: &Perform) -> Result<String> {
-        let parts =
-            self.without_switches(|directory| self.call_all(&directory.founded(), perform))?;
+impl Iterator for CollectionLister {
+    type Item = Result<CollectionInfo>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        if self.ready.len() == 0
+            && let Err(error) = self.rest.take().map(|rest| self.fetch(rest))?
+        {
+            return Some(Err(error));
+        }
+        self.ready.next().map(Ok)
+    }
+}
+
+/// An operation that all groups execute. Its methods combine their answers, as JSON.
+pub(super) struct ScatterGather<'a> {
+    pub hub: &'a Arc<Hub>,
+    pub perform: &'a Perform,
+    /// The rights of the caller.
+    pub guard: Option<&'a Guard>,
+}
+
+impl ScatterGather<'_> {
+    /// Returns the answer of the leader of group 0, to which `add` has added those of the other groups.
+    pub fn sum<A: Serialize + DeserializeOwned>(&self, add: fn(&mut A, &A)) -> Result<String> {
+        let parts = self.scatter(self.perform)?;
         let (root, others) = parts.split_first().expect("group 0 is among them");
-        let mut whole: DatabaseStats = from_json(root)?;
+        let mut whole: A = from_json(root)?;
         for json in others {
-            add_stats(&mut whole, &from_json(json)?);
+            add(&mut whole, &from_json(json)?);
         }
         to_json(&whole)
     }
 
     /// Erases the records about a person in all groups.
-    pub(in crate::groups) fn erase_subject(
-        self: &Arc<Self>,
-        perform: &Perform,
-        guard: Option<&Guard>,
-    ) -> Result<String> {
-        let operation: EraseSubject = perform.arguments.deserialize()?;
+    pub fn erase_subject(&self) -> Result<String> {
+        let operation: EraseSubject = self.perform.arguments.deserialize()?;
         let mut whole = SubjectReport::default();
-        for json in self.perform_in_all(perform, &operation.limited(&self.root, guard)?)? {
+        for json in self.scatter_with(&operation.limited(&self.hub.root, self.guard)?)? {
             whole.add(answer_of(&json)?);
         }
         to_json(&whole)
     }
 
     /// Returns a page of the records about a person in all groups.
-    pub(in crate::groups) fn export_subject(
-        self: &Arc<Self>,
-        perform: &Perform,
-        guard: Option<&Guard>,
-    ) -> Result<String> {
-        let operation: ExportSubject = perform.arguments.deserialize()?;
-        let parts = self.perform_in_all(perform, &operation.limited(&self.root, guard)?)?;
+    pub fn export_subject(&self) -> Result<String> {
+        let operation: ExportSubject = self.perform.arguments.deserialize()?;
+        let parts = self.scatter_with(&operation.limited(&self.hub.root, self.guard)?)?;
         let parts = parts.iter().map(|json| answer_of(json)).collect::<Result<_>>()?;
         to_json(&SubjectExport::combined(parts)?)
     }
 
-    /// Executes an operation with other arguments in all groups. The groups do not know the rights of the caller, so the
-    /// arguments must contain them.
-    fn perform_in_all(
-        self: &Arc<Self>,
-        perform: &Perform,
-        arguments: &impl Operation,
-    ) -> Result<Vec<String>> {
-        let perform =
-            Perform { arguments: Document::from_serialize(arguments)?, ..perform.clone() };
-        self.without_switches(|directory| self.call_all(&directory.founded(), &perform))
-    }
-
-    /// Counts or erases what has expired in all groups.
-    pub(in crate::groups) fn expire(self: &Arc<Self>, perform: &Perform) -> Result<String> {
-        let parts =
-            self.without_switches(|directory| self.call_all(&directory.founded(), perform))?;
-        let (root, others) = parts.split_first().expect("group 0 is among them");
-        let mut whole: ExpiryReport = from_json(root)?;
-        for json in others {
-            whole.add(&from_json(json)?);
-        }
-        to_json(&whole)
-    }
-
     /// Returns one file with the erasures of all groups.
-    pub(in crate::groups) fn erasures(self: &Arc<Self>, perform: &Perform) -> Result<String> {
-        let parts =
-            self.without_switches(|directory| self.call_all(&directory.founded(), perform))?;
+    pub fn erasures(&self) -> Result<String> {
+        let parts = self.scatter(self.perform)?;
         let texts = parts.iter().map(|json| Ok(from_json::<ErasureText>(json)?.text));
         let texts = texts.collect::<Result<Vec<String>>>()?;
         let (root, others) = texts.split_first().expect("group 0 is among them");
@@ -222,17 +198,14 @@ impl Hub {
     }
 
     /// Verifies all groups, one after the other, or the log that a checkpoint or a receipt names.
-    pub(in crate::groups) fn verify(
-        self: &Arc<Self>,
-        perform: &Perform,
-        control: &Control<'_>,
-    ) -> Result<String> {
+    pub fn verify(&self, control: &Control<'_>) -> Result<String> {
+        let ScatterGather { hub, perform, .. } = *self;
         let options = perform.arguments.deserialize::<Verify>()?.options(control)?;
-        let (whole, is_complete) = self.try_without_switches(|directory| {
+        let (whole, is_complete) = hub.try_without_switches(|directory| {
             let (groups, mut whole) = (directory.founded(), VerifyReport::default());
             let mut owners = std::collections::BTreeMap::new();
             for log_name in options.claimed_logs()? {
-                let has_log = self.call_all(&groups, &HasLog { log_name: log_name.clone() })?;
+                let has_log = hub.call_all(&groups, &HasLog { log_name: log_name.clone() })?;
                 let found = groups.iter().zip(has_log).find(|(_, has_log)| *has_log);
                 // After a restore, a collection continues logs with other numbers.
                 let name = log_name.split('~').next().unwrap_or_default();
@@ -250,9 +223,8 @@ impl Hub {
                 }
                 let own = options.of_group(&|log_name| owners.get(log_name) == Some(group))?;
                 let arguments = Document::from_serialize(&Verify::of(&own))?;
-                whole.add(answer_of(
-                    &self.call(*group, &Perform { arguments, ..perform.clone() })?,
-                )?);
+                let answer = hub.call(*group, &Perform { arguments, ..perform.clone() })?;
+                whole.add(answer_of(&answer)?);
                 (control.progress)(done as u64 + 1, groups.len() as u64);
             }
             Ok(whole)
@@ -266,6 +238,17 @@ impl Hub {
         whole.collections.cold_sort_by(|a, b| a.name.cmp(&b.name));
         whole.assess(&options, Source::Folder)?;
         to_json(&whole)
+    }
+
+    /// Executes the operation with other arguments in all groups. The groups do not know the rights of the caller, so the
+    /// arguments must contain them.
+    fn scatter_with(&self, arguments: &impl Operation) -> Result<Vec<String>> {
+        let arguments = Document::from_serialize(arguments)?;
+        self.scatter(&Perform { arguments, ..self.perform.clone() })
+    }
+
+    fn scatter(&self, perform: &Perform) -> Result<Vec<String>> {
+        self.hub.without_switches(|directory| self.hub.call_all(&directory.founded(), perform))
     }
 }
 

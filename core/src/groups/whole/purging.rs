@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::api::operation::collections::Dropped;
 use crate::collection::descriptor::Tombstone;
 use crate::error::Result;
-use crate::groups::messages::calls::{At, Call, LONG, messages};
+use crate::groups::messages::calls::{Call, CallContext, LONG, messages};
 use crate::groups::messages::hub::Hub;
 use crate::groups::messages::wire::{from_json, to_json};
 use crate::shard::commit::entry::Actor;
@@ -24,7 +24,7 @@ impl Call for PurgeDropped {
         false
     }
 
-    fn answer(&self, at: &At<'_>) -> Result<Option<String>> {
+    fn answer(&self, at: &CallContext<'_>) -> Result<Option<String>> {
         let actor = self.actor.as_deref().map(Arc::from);
         let purged = at.database().purge_own_dropped(&self.name, &actor)?;
         purged.map(|tombstone| to_json(&Dropped::from(tombstone))).transpose()

@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::collection::CollectionId;
 use crate::disk::found::list_found;
 use crate::error::Result;
-use crate::groups::messages::calls::{At, Call, messages};
+use crate::groups::messages::calls::{Call, CallContext, messages};
 use crate::groups::messages::hub::Hub;
 use crate::shard::placement::departed::has_no_trace_of;
 
@@ -25,7 +25,7 @@ impl Call for HasRemoved {
     const NEEDS_LEAD: bool = false;
     const WITHIN: Duration = REMOVED_WITHIN.saturating_add(Duration::from_secs(2));
 
-    fn answer(&self, at: &At<'_>) -> Result<bool> {
+    fn answer(&self, at: &CallContext<'_>) -> Result<bool> {
         let (hub, own) = (at.hub, at.hub.replica(self.group));
         // The replica does not run, but it may have files.
         if own.is_none() && hub.nodes_of(self.group).contains(&hub.node) {

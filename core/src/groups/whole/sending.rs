@@ -10,7 +10,7 @@ use crate::database::backup::direct::part::{self, Delivery, Examined, Gap, Growt
 use crate::database::backup::direct::run::Leaders;
 use crate::database::backup::original::Originals;
 use crate::error::{Code, Error, Result};
-use crate::groups::messages::calls::{At, Call, messages};
+use crate::groups::messages::calls::{Call, CallContext, messages};
 use crate::groups::messages::hub::{Hub, LEADER_WITHIN, is_unknown};
 
 messages! {
@@ -26,7 +26,7 @@ messages! {
 impl Call for CompareLogs {
     type Reply = Vec<Examined>;
 
-    fn answer(&self, at: &At<'_>) -> Result<Self::Reply> {
+    fn answer(&self, at: &CallContext<'_>) -> Result<Self::Reply> {
         self.growths.iter().map(|growth| part::examine(at.shard(), growth)).collect()
     }
 }
@@ -36,7 +36,7 @@ impl Call for SendPieces {
     /// Each request to the bucket has its own limit, and is repeated.
     const WITHIN: Duration = Duration::from_secs(600);
 
-    fn answer(&self, at: &At<'_>) -> Result<Self::Reply> {
+    fn answer(&self, at: &CallContext<'_>) -> Result<Self::Reply> {
         self.send(at, false)
     }
 }
@@ -45,13 +45,13 @@ impl Call for SendCopies {
     type Reply = <SendPieces as Call>::Reply;
     const WITHIN: Duration = SendPieces::WITHIN;
 
-    fn answer(&self, at: &At<'_>) -> Result<Self::Reply> {
+    fn answer(&self, at: &CallContext<'_>) -> Result<Self::Reply> {
         self.pieces.send(at, true)
     }
 }
 
 impl SendPieces {
-    fn send(&self, at: &At<'_>, copies: bool) -> Result<<Self as Call>::Reply> {
+    fn send(&self, at: &CallContext<'_>, copies: bool) -> Result<<Self as Call>::Reply> {
         let on_node = |error: Error| error.note(format!("on node {}", at.hub.node));
         let stored = at.hub.links.open_bucket(&self.address).map_err(on_node).and_then(|bucket| {
             let (delivery, objects) =

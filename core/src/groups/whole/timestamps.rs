@@ -5,7 +5,7 @@ use bytes::Bytes;
 use crate::collection::CollectionId;
 use crate::database::proofs::timestamps::KeptStamp;
 use crate::error::Result;
-use crate::groups::messages::calls::{At, Call, messages};
+use crate::groups::messages::calls::{Call, CallContext, messages};
 
 messages! {
     /// Logs the time stamp of a checkpoint, unless it has one.
@@ -15,7 +15,7 @@ messages! {
 impl Call for RecordTimestamp {
     type Reply = ();
 
-    fn answer(&self, at: &At<'_>) -> Result<()> {
+    fn answer(&self, at: &CallContext<'_>) -> Result<()> {
         let RecordTimestamp { id, text, authority, token } = self.clone();
         at.database().record_timestamp(id, &KeptStamp { text, authority, token: token.to_vec() })
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::access::{Registry, Usage, usage_in_group};
 use crate::error::Result;
-use crate::groups::messages::calls::{At, Call, messages};
+use crate::groups::messages::calls::{Call, CallContext, messages};
 use crate::groups::messages::hub::Hub;
 use crate::host::sync::Mutex;
 
@@ -19,7 +19,7 @@ messages! {
 impl Call for Usages {
     type Reply = Vec<Usage>;
 
-    fn answer(&self, at: &At<'_>) -> Result<Vec<Usage>> {
+    fn answer(&self, at: &CallContext<'_>) -> Result<Vec<Usage>> {
         Ok(self
             .tenants
             .iter()
@@ -30,9 +30,9 @@ impl Call for Usages {
 
 /// The last answer of each group, by tenant.
 #[derive(Default)]
-pub struct Counted(Mutex<BTreeMap<u32, BTreeMap<String, Usage>>>);
+pub struct UsageCache(Mutex<BTreeMap<u32, BTreeMap<String, Usage>>>);
 
-impl Counted {
+impl UsageCache {
     /// The data of a tenant in all groups except the given one.
     pub fn of(&self, tenant: &str, except: Option<u32>) -> Usage {
         let groups = self.0.lock();

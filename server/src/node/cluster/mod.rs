@@ -273,9 +273,14 @@ impl Cluster {
     }
 
     /// This replica for the recovery of its group. `root` is the replica of group 0 on the same node.
-    pub(crate) fn started(&self, root: &Cluster) -> blockdb::groups::Started {
+    pub(crate) fn started(&self, root: &Cluster) -> blockdb::groups::StartedReplica {
         let (database, log) = (self.database.clone(), self.log.clone());
-        blockdb::groups::Started { id: self.identity.node, database, log, lead: self.lead(root) }
+        blockdb::groups::StartedReplica {
+            id: self.identity.node,
+            database,
+            log,
+            lead: self.lead(root),
+        }
     }
 
     /// Notes that the thread of Raft runs several groups.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use blockdb::groups::{Hub, NewGroups, Survey};
+use blockdb::groups::{Hub, NewGroups, ReplicaAllocator, Survey};
 use blockdb::shard::placement::directory::{Phase, Wishes, node_of};
 use blockdb::{Code, Error, Result};
 use blockdb_proto::cluster::{
@@ -74,7 +74,7 @@ impl Groups {
     /// Fails with `conflict` while the node `node` has replicas. They begin to move to other nodes.
     pub async fn vacate(&self, node: u64) -> Result<()> {
         let left = if self.exist() {
-            self.blocking(move |hub| hub.vacate(node)).await?
+            self.blocking(move |hub| ReplicaAllocator::new(hub)?.vacate(node)).await?
         } else {
             Vec::new()
         };

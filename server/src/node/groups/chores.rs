@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use blockdb::Result;
-use blockdb::groups::{Healer, Mover};
+use blockdb::groups::{Healer, Mover, ReplicaAllocator, Settler};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Groups, locked, replica};
@@ -139,16 +139,16 @@ async fn expire(groups: &Groups) {
 
 /// Ends the transactions that coordinators have left in a group.
 pub async fn settle(groups: &Groups, group: u32) {
-    let mut seen = BTreeMap::new();
+    let mut settler = Settler::default();
     loop {
         beat::next(REGULARLY).await;
-        if groups.hub.has_unsettled(group) {
+        if Settler::has_work(&groups.hub, group) {
             let hub = groups.hub.clone();
             let round = spawn_blocking(move || {
-                passing("settle", hub.settle(group, &mut seen));
-                seen
+                passing("settle", settler.round(&hub, group));
+                settler
             });
-            seen = round.await.unwrap_or_default();
+            settler = round.await.unwrap_or_default();
         }
     }
 }
@@ -175,12 +175,13 @@ async fn arrange(groups: &Groups) {
             let shares_out = groups.patience().is_some();
             let round = groups.blocking(move |hub| {
                 passing("recover", hub.finish_recoveries());
-                let survey = hub.survey()?;
-                passing("restore", hub.assign_restores(&survey));
+                let allocator = ReplicaAllocator::new(hub)?;
+                passing("restore", allocator.assign_restores());
                 if shares_out {
-                    passing("share", hub.share_with_empty_nodes(&survey));
+                    passing("share", allocator.share_with_empty_nodes());
                 }
-                Ok((passing("arrange", hub.arrange(&survey)).unwrap_or(true), survey.problems()))
+                let is_busy = passing("arrange", allocator.arrange()).unwrap_or(true);
+                Ok((is_busy, allocator.survey.problems()))
             });
             (is_busy, problems) = passing("survey", round.await).unwrap_or_default();
         }

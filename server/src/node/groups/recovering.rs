@@ -1,7 +1,7 @@
 //! The call of operators that recovers a group. The leader of group 0 answers it.
 
 use blockdb::Result;
-use blockdb::groups::{Loss, Remains};
+use blockdb::groups::{RecoveryErasures, RecoveryPlan, Remains};
 use blockdb_proto::cluster::{
     KeptCollection, RecoverGroupRequest, RecoverGroupResponse, ReplicaEnd,
 };
@@ -12,13 +12,14 @@ impl Groups {
     /// Returns what a group would lose. If the request is confirmed, records its recovery.
     pub async fn recover(&self, request: RecoverGroupRequest) -> Result<RecoverGroupResponse> {
         let RecoverGroupRequest { group, confirmed, gives_up, erasures } = request;
+        let root = self.app.engine.clone();
         let examined = self.blocking(move |hub| {
-            erasures.iter().try_for_each(|text| hub.check_erasures(text))?;
-            let loss = hub.examine_group(group)?;
+            erasures.iter().try_for_each(|text| RecoveryErasures(&root).check(text))?;
+            let plan = RecoveryPlan::examine(hub, group)?;
             if confirmed {
-                hub.recover_group(&loss, gives_up, erasures.as_deref())?;
+                plan.execute(hub, gives_up, erasures.as_deref())?;
             }
-            Ok(response_of(&loss))
+            Ok(response_of(&plan))
         });
         let response = examined.await?;
         if confirmed {
@@ -33,7 +34,7 @@ impl Groups {
     }
 }
 
-fn response_of(loss: &Loss) -> RecoverGroupResponse {
+fn response_of(plan: &RecoveryPlan) -> RecoverGroupResponse {
     let end = |(node, remains): (&u64, &Option<Remains>)| ReplicaEnd {
         node: *node,
         term: remains.as_ref().map(|it| it.term),
@@ -44,13 +45,13 @@ fn response_of(loss: &Loss) -> RecoverGroupResponse {
         records: *records,
     };
     RecoverGroupResponse {
-        replicas: loss.nodes.iter().map(end).collect(),
-        node: loss.best().map(|(node, _)| node),
-        time_us: loss.best().map_or(0, |(_, best)| best.time_us),
-        collections: loss.collections.iter().map(kept).collect(),
-        transactions: loss.transactions.iter().map(ToString::to_string).collect(),
-        moves: loss.moves.clone(),
-        findings: loss.findings.clone(),
-        deletes_records: loss.deletes_records(),
+        replicas: plan.nodes.iter().map(end).collect(),
+        node: plan.best().map(|(node, _)| node),
+        time_us: plan.best().map_or(0, |(_, best)| best.time_us),
+        collections: plan.collections.iter().map(kept).collect(),
+        transactions: plan.transactions.iter().map(ToString::to_string).collect(),
+        moves: plan.moves.clone(),
+        findings: plan.findings.clone(),
+        deletes_records: plan.deletes_records(),
     }
 }

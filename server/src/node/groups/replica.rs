@@ -12,7 +12,7 @@ use blockdb::cluster::membership::members;
 use blockdb::cluster::peer::Wanted;
 use blockdb::database::Database;
 use blockdb::database::erasure::file::AppliedErasures;
-use blockdb::groups::placement::replicas::{Folder, Needed};
+use blockdb::groups::placement::replicas::{Needed, ReplicaFolder};
 use blockdb::shard::placement::directory::ReplicaId;
 use blockdb::{Code, Db, Error, RestoreReport, RestoredCollection, Result};
 use blockdb_proto::cluster::Target;
@@ -82,14 +82,14 @@ impl Life {
         let (groups, group, id) = (&self.groups, self.group, self.id);
         let prepare = groups.blocking(move |hub| {
             let folder = hub.folder(group)?;
-            hub.restore_replica(&folder, id, &|report| log_restore(group, report))?;
-            Ok((hub.prepare_replica(&folder, id, &|applied| log_erasures(group, applied))?, folder))
+            folder.restore(hub, id, &|report| log_restore(group, report))?;
+            Ok((folder.prepare(hub, id, &|applied| log_erasures(group, applied))?, folder))
         });
         let (needed, folder) = prepare.await?;
         if let Needed::Copy(receiving, target) = needed {
             return self.copy(&receiving, &target).await;
         }
-        let Folder { dir, options, .. } = folder.clone();
+        let ReplicaFolder { dir, options, .. } = folder.clone();
         let db = groups.blocking(move |_| options.create(false).as_member().open(dir)).await?;
         let served = self.serve(&db).await;
         let sources = |missing: MissingEntries| {
@@ -155,12 +155,12 @@ impl Life {
             hub.directory().groups.get(&self.group).and_then(|group| group.election_ms);
         let cluster =
             Arc::new(root.begin_replica(db.database().clone(), &config.load(), election_ms).await?);
-        hub.note_started(self.group, Some(cluster.started(root)));
+        hub.survivors.note_started(self.group, Some(cluster.started(root)));
         let ended = match self.unless_ended(cluster.catch_up()).await {
             Some(Ok(None)) => self.answer(db, &cluster).await,
             other => other.unwrap_or(Ok(None)),
         };
-        hub.note_started(self.group, None);
+        hub.survivors.note_started(self.group, None);
         cluster.stop().await;
         ended
     }

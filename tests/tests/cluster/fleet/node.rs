@@ -12,10 +12,11 @@ use blockdb::cluster::membership::founding;
 use blockdb::cluster::membership::returning::Returning;
 use blockdb::cluster::{Announced, RaftLog};
 use blockdb::groups::placement::replicas::Needed;
-use blockdb::groups::{Change, Healer, Hub, Lead, Members, Mover, RaftLead, Started};
+use blockdb::groups::{
+    Change, Healer, Hub, Lead, Members, Mover, RaftLead, ReplicaAllocator, Settler, StartedReplica,
+};
 use blockdb::shard::placement::directory::ReplicaId;
 use blockdb::shard::replica::epoch::Permit;
-use blockdb::shard::two_phase::TxnId;
 use blockdb::{Code, Db, Error, Result};
 
 use super::links::{Port, Switch};
@@ -60,8 +61,7 @@ pub struct Replica {
     log: RaftLog,
     network: Network,
     pub is_ready: bool,
-    /// The notes of `Hub::settle`.
-    prepared: BTreeMap<TxnId, u64>,
+    settler: Settler,
 }
 
 impl Replica {
@@ -109,7 +109,16 @@ impl Replica {
         });
         let root = root.unwrap_or(&raft).clone();
         let lead = Arc::new(Timed(RaftLead { node: raft.clone(), rounds, root, waiting }));
-        Ok(Replica { id, db, raft, lead, log, network, is_ready: false, prepared: BTreeMap::new() })
+        Ok(Replica {
+            id,
+            db,
+            raft,
+            lead,
+            log,
+            network,
+            is_ready: false,
+            settler: Settler::default(),
+        })
     }
 
     /// Completes the opening when the replica has applied the entries of its last run. Returns whether this has happened now.
@@ -167,7 +176,7 @@ impl Node {
         hub.expire_branches();
         for (group, replica) in self.replicas.iter_mut().filter(|(_, it)| it.is_ready) {
             let shard = &replica.db.database().shard;
-            results.push(hub.settle(*group, &mut replica.prepared));
+            results.push(replica.settler.round(&hub, *group));
             results.push(hub.keep_members(*group).map(drop));
             results.push(shard.run_background());
         }
@@ -176,7 +185,7 @@ impl Node {
         self.mover.advance(&hub);
         if hub.led().contains(&0) {
             results.push(hub.finish_recoveries());
-            results.push(hub.survey().and_then(|survey| hub.arrange(&survey)).map(drop));
+            results.push(ReplicaAllocator::new(&hub).and_then(|it| it.arrange()).map(drop));
         }
         results
     }
@@ -213,7 +222,7 @@ impl Node {
             }
             let running = self.replicas.remove(&group).expect("it runs");
             hub.remove_replica(group);
-            hub.note_started(group, None);
+            hub.survivors.note_started(group, None);
             running.end_raft(&self.switch);
             running.db.close()?;
             let Some(missing) = missing else { return Ok(()) };
@@ -223,13 +232,16 @@ impl Node {
         }
         let Some(id) = wanted else { return hub.delete_replica(group).map(drop) };
         let folder = hub.folder(group)?;
-        if let Needed::Copy(receiving, _) = hub.prepare_replica(&folder, id, &|_| {})? {
+        if let Needed::Copy(receiving, _) = folder.prepare(hub, id, &|_| {})? {
             return copy_to(id, &receiving);
         }
         let db = folder.options.create(false).as_member().open(folder.dir)?;
         let replica = Replica::start(&self.switch, db, id, Some(&self.replicas[&0].raft))?;
         let (database, log) = (replica.db.database().clone(), replica.log.clone());
-        hub.note_started(group, Some(Started { id, database, log, lead: replica.lead.clone() }));
+        hub.survivors.note_started(
+            group,
+            Some(StartedReplica { id, database, log, lead: replica.lead.clone() }),
+        );
         self.replicas.insert(group, replica);
         Ok(())
     }

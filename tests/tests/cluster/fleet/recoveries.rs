@@ -7,7 +7,7 @@ use blockdb::cluster::data::receiving::ReceivingFolder;
 use blockdb::cluster::membership::joining::{NewNode, assign_number};
 use blockdb::cluster::membership::recovering::{continue_alone, prepare_to_rejoin};
 use blockdb::database::erasure::records::EraseOptions;
-use blockdb::groups::Loss;
+use blockdb::groups::RecoveryPlan;
 use blockdb::{Code, Db, doc};
 
 use super::node::copy;
@@ -34,14 +34,14 @@ impl Fleet {
         self.whole().collections("").unwrap().into_iter().map(|info| info.name).collect()
     }
 
-    fn examine(&mut self, group: u32) -> Loss {
-        self.order(|root| root.examine_group(group))
+    fn examine(&mut self, group: u32) -> RecoveryPlan {
+        self.order(|root| RecoveryPlan::examine(root, group))
     }
 
     /// Recovers a group, and returns what the operator was shown.
     fn recover(&mut self, group: u32, gives_up: bool, erasures: Option<&str>) -> String {
         let loss = self.examine(group);
-        self.root().unwrap().recover_group(&loss, gives_up, erasures).unwrap();
+        loss.execute(&self.root().unwrap(), gives_up, erasures).unwrap();
         // The next recovery may have to ask this group.
         self.leader(group);
         loss.findings.join("\n")
@@ -172,7 +172,7 @@ fn records_that_a_stale_copy_got_after_the_recovery_are_only_deleted_if_they_are
     // The record arrives between the comparison of the copies and the deletion.
     fleet.leader(0).collection("a").insert(("late", doc! {})).unwrap();
     for loss in [before, fleet.examine(1)] {
-        let refused = root.recover_group(&loss, false, None).unwrap_err();
+        let refused = loss.execute(&root, false, None).unwrap_err();
         assert_eq!(refused.code(), Code::PreconditionFailed, "{refused}");
         assert!(fleet.whole().collection("a").get("late").unwrap().is_some());
     }
@@ -206,7 +206,7 @@ fn a_stale_replica_repeats_the_erasures_of_a_file() {
     assert_eq!(fleet.continue_with_stale_node(Some(&file)), 1);
     let (root, loss) = (fleet.root().unwrap(), fleet.examine(1));
     assert_eq!(
-        root.recover_group(&loss, false, Some("other")).unwrap_err().code(),
+        loss.execute(&root, false, Some("other")).unwrap_err().code(),
         Code::InvalidArgument
     );
     for group in [1, 2] {

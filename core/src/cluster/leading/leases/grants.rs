@@ -32,7 +32,7 @@ pub struct Electorate {
 
 /// What the leader knows about another node.
 #[derive(Debug, Default)]
-struct Other {
+struct Grantee {
     /// The last entry that it has stored.
     stored: u64,
     /// When it has last asked for a lease, and for which length.
@@ -47,7 +47,7 @@ struct Other {
     barred_until: Duration,
 }
 
-impl Other {
+impl Grantee {
     /// Bars the node if an answer has waited for it for longer than `patience`.
     fn judge(&mut self, patience: Duration, now: Duration) {
         if self.awaited_since.is_some_and(|since| now.saturating_sub(since) > patience) {
@@ -66,7 +66,7 @@ pub(super) struct Grants {
     inherited_until: Duration,
     /// The newest entry that Raft knows to be stored on another node. No later one is committed.
     released: u64,
-    others: BTreeMap<NodeId, Other>,
+    others: BTreeMap<NodeId, Grantee>,
 }
 
 impl Grants {

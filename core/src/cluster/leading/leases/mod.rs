@@ -54,7 +54,7 @@ pub struct Lease {
 
 /// The lease of this node.
 #[derive(Clone, Copy, Debug)]
-struct Held {
+struct HeldLease {
     lease: Lease,
     until: Duration,
 }
@@ -65,7 +65,7 @@ pub struct Leases<C: GroupTypes> {
     length: Duration,
     /// All times count from this moment.
     origin: InstantOf<C>,
-    held: Mutex<Option<Held>>,
+    held: Mutex<Option<HeldLease>>,
     grants: Mutex<Grants>,
     /// Wakes the answers that wait for a holder.
     stored: Notify,
@@ -93,13 +93,13 @@ impl<C: GroupTypes> Leases<C> {
     pub(super) async fn renew(&self, asked: impl Future<Output = Option<Lease>>) {
         let begun = self.now();
         if let Some(lease) = asked.await {
-            *self.held.lock() = Some(Held { lease, until: begun + lease.length });
+            *self.held.lock() = Some(HeldLease { lease, until: begun + lease.length });
         }
     }
 
     /// Returns the lease of this node and the last entry of its log, if the lease is valid.
     pub(super) fn held(&self) -> Option<(Lease, u64)> {
-        let Held { lease, until } = (*self.held.lock())?;
+        let HeldLease { lease, until } = (*self.held.lock())?;
         let (last, last_members) = self.log.ends();
         let last = last.filter(|it| it.leader_id.term == lease.term && it.index >= lease.from)?;
         let has_same_members = last_members <= lease.from || bug!("lease_outlives_members");

@@ -5,9 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::plan::Step;
-use super::survey::{HandOver, Survey};
+use super::survey::{HandOver, ReplicaReport, Survey};
 use crate::error::{Code, Error, Result};
-use crate::groups::messages::hub::Hub;
+use crate::groups::messages::hub::{Hub, if_lost};
+use crate::groups::messages::links::Members;
 use crate::shard::commit::acts::Act;
 use crate::shard::placement::directory::{Group, Listing, Wishes, node_of};
 
@@ -16,9 +17,23 @@ const LARGE_BYTES: u64 = 16 << 20;
 /// Number of steps that one round looks at.
 const STEPS_MAX: usize = 256;
 
-impl Hub {
-    /// Takes the steps that are possible now. Returns whether further ones are waiting. This node must lead group 0.
-    pub fn arrange(self: &Arc<Self>, survey: &Survey) -> Result<bool> {
+/// Decides which nodes get and lose replicas, from one survey. Its node must lead group 0.
+#[derive(Debug)]
+pub struct ReplicaAllocator<'a> {
+    hub: &'a Arc<Hub>,
+    /// The state on which it decides.
+    pub survey: Survey,
+}
+
+impl<'a> ReplicaAllocator<'a> {
+    /// Asks all nodes for their state.
+    pub fn new(hub: &'a Arc<Hub>) -> Result<Self> {
+        Ok(Self { hub, survey: hub.survey()? })
+    }
+
+    /// Takes the steps that are possible now. Returns whether further ones are waiting.
+    pub fn arrange(&self) -> Result<bool> {
+        let Self { hub, survey } = self;
         let mut groups: BTreeMap<u32, Group> = BTreeMap::new();
         let mut changing = BTreeSet::new();
         for (number, group) in &survey.directory.groups {
@@ -51,10 +66,10 @@ impl Hub {
             match step {
                 Step::Lead(to) if is_free => {
                     let to = group.replica_on(to).unwrap_or_default();
-                    handed_over = handed_over.and(self.try_call(number, &HandOver { to }));
+                    handed_over = handed_over.and(hub.try_call(number, &HandOver { to }));
                 }
                 Step::Lead(_) => continue,
-                // `whole/restoring.rs` chooses its only replica.
+                // `assign_restores` chooses its only replica.
                 _ if group.awaited().is_some() => continue,
                 _ if group.is_founded && (is_urgent || (is_free && may_copy)) => {
                     take(group, step);
@@ -65,16 +80,13 @@ impl Hub {
             touched.insert(number);
         }
         for (number, next) in groups {
-            self.replace_group(
-                number,
-                survey.directory.groups.get(&number).map(|group| &**group),
-                next,
-            )?;
+            let before = survey.directory.groups.get(&number).map(|group| &**group);
+            hub.replace_group(number, before, next)?;
         }
         let is_busy = has_steps || !changing.is_empty();
         let is_known =
             survey.reports.iter().all(|(node, report)| report.is_ok() || survey.is_given_up(*node));
-        self.change_wishes(|wishes| {
+        hub.change_wishes(|wishes| {
             wishes.leaving.retain(|node| survey.members.contains_key(node));
             // An operator may have asked for it after the survey.
             wishes.is_balancing &= is_busy || !is_known || !survey.directory.wishes.is_balancing;
@@ -82,6 +94,96 @@ impl Hub {
         handed_over.map(|()| is_busy)
     }
 
+    /// Begins to balance the replicas if a node has none, and would get some. It is new, or has returned.
+    pub fn share_with_empty_nodes(&self) -> Result<()> {
+        let Self { hub, survey } = self;
+        let layout = survey.layout();
+        let is_empty = |node: &u64| layout.groups.values().all(|group| !group.nodes.contains(node));
+        let mut targets = survey.plan(true).filter_map(|(_, step)| step.target());
+        match layout.nodes.keys().any(is_empty) && targets.any(|node| is_empty(&node)) {
+            true => hub.change_wishes(|wishes| wishes.is_balancing = true),
+            false => Ok(()),
+        }
+    }
+
+    /// Chooses a node for each awaited group that has none, or whose node is gone.
+    pub fn assign_restores(&self) -> Result<()> {
+        let Self { hub, survey } = self;
+        let usable =
+            survey.layout().nodes.into_iter().filter(|(_, it)| it.keeps_replicas && it.answers);
+        let usable: Vec<u64> = usable.map(|(node, _)| node).collect();
+        for (number, group) in &survey.directory.groups {
+            let Some(awaited) = group.awaited() else { continue };
+            let is_due = match group.replicas.first() {
+                Some(id) => survey.is_given_up(node_of(*id)),
+                None => usable.len() >= awaited.nodes as usize,
+            };
+            // The newest directory has the groups that this round has assigned. The leader has group 0 for certain.
+            let directory = hub.directory();
+            let load = |node: &u64| {
+                let groups = directory.groups.values().filter(|it| it.replica_on(*node).is_some());
+                (groups.count(), *node == hub.node)
+            };
+            if let Some(node) = usable.iter().copied().min_by_key(load).filter(|_| is_due) {
+                let mut next = Group { replicas: Vec::new(), ..Group::clone(group) };
+                next.add_replica(node);
+                hub.replace_group(*number, Some(group), next)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Prepares the removal of a node. Returns the groups whose replicas have to move away from it first. A node that does not answer has
+    /// none, unless a group needs it for its majority.
+    pub fn vacate(&self, node: u64) -> Result<Vec<u32>> {
+        let Self { hub, survey } = self;
+        let own =
+            || survey.directory.groups.iter().filter(|(_, group)| group.replica_on(node).is_some());
+        if survey.reports.get(&node).is_none_or(Result::is_err) {
+            let has_majority = |leader: &ReplicaReport| {
+                let Members { voters, caught_up, .. } = &leader.members;
+                let others = voters.intersection(caught_up).filter(|id| node_of(**id) != node);
+                2 * others.count() > voters.len()
+            };
+            let is_needed = |(number, group): &(&u32, &Arc<Group>)| {
+                let has_data = group.is_founded && group.awaited().is_none();
+                has_data && !survey.leader(**number).is_some_and(has_majority)
+            };
+            return match own().find(is_needed) {
+                None => Ok(Vec::new()),
+                Some((number, _)) => Err(Error::new(
+                    Code::PreconditionFailed,
+                    format!(
+                        "node {node} has a replica of group {number}, which has no majority without it: start its nodes first. {}",
+                        if_lost(*number)
+                    ),
+                )),
+            };
+        }
+        let layout = survey.layout();
+        let others = layout
+            .nodes
+            .iter()
+            .filter(|(number, other)| **number != node && other.keeps_replicas)
+            .count();
+        let stays = |group: &Group| group.replicas.iter().any(|id| node_of(*id) == node);
+        if let Some((number, group)) =
+            own().find(|(_, group)| stays(group) && group.replicas.len() > others)
+        {
+            return Err(Error::new(
+                Code::PreconditionFailed,
+                format!(
+                    "group {number} has {} replicas, and only {others} nodes would be left for them: add a node first",
+                    group.replicas.len()
+                ),
+            ));
+        }
+        hub.change_wishes(|wishes| wishes.leaving.extend([node]))?;
+        Ok(own().map(|(number, _)| *number).collect())
+    }
+}
+
+impl Hub {
     /// Records the next state of a group, if it differs. Fails with `conflict` if the group is not `before` any more.
     pub(in crate::groups) fn replace_group(
         &self,
