@@ -26,6 +26,7 @@
 //! | `foreign` | Third-party crates accept the database's checkpoints, proofs, tile folders and COSE receipts, and reject each after a bit flip in any field. `cargo xtask foreign` also runs packages of Python, Node and Go. |
 //! | `golden` | Databases written by released formats stay readable. They can be encrypted, and records can be erased from them. In `cli/tests`, it also continues the folders of a witness, a monitor and a cluster. |
 //! | `words` | A word index is small, reads only the results of a search, keeps no erased word, and survives a kill, a repair and a restore. |
+//! | `columns` | A count from columns leaves out replaced and erased records, and no column file keeps an erased value. |
 //! | `queries` | Generated queries give the same results as SQLite. |
 //! | `indexes` | Indexes and schemas are created and removed atomically, even if a crash interrupts the operation. |
 //! | `places` | A position in one log is rejected by every other log, also after a restore. Reading continues after the record it names. |

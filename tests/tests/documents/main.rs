@@ -1,5 +1,6 @@
 //! The suites about finding documents and removing them. `tests/lib.rs` lists their claims.
 
+mod columns;
 mod erasure;
 mod fuzz;
 mod packages;

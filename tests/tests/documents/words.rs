@@ -168,3 +168,21 @@ fn a_document_with_more_words_than_the_index_takes_is_stored_and_found() {
     assert_eq!(found(&events, "again"), ["note"]);
     assert_eq!(events.find(search("again")).unwrap().count().unwrap(), 1);
 }
+
+#[test]
+fn a_record_with_the_words_in_another_order_or_field_is_not_found() {
+    let db = options(&SimDisk::new(), 1).open("/db").unwrap();
+    let events = events(&db, CollectionOptions::new());
+    let wide = db.create_collection("wide", CollectionOptions::new()).unwrap();
+    let fields = ["$words(log.message)", "$words(host)"];
+    wide.create_index("words", &fields, IndexOptions::default()).unwrap();
+    for collection in [&events, &wide] {
+        let others = (0..100).map(|at| (format!("o{at}"), event("nothing special")));
+        collection.insert_many(others.collect::<Vec<_>>()).unwrap();
+        collection.insert(("a", event("payment failed"))).unwrap();
+        collection.insert(("b", event("failed payment"))).unwrap();
+        collection.insert(("c", doc! { "host": "payment" })).unwrap();
+        assert_eq!(found(collection, "\"payment failed\""), ["a"]);
+        assert_eq!(found(collection, "payment"), ["a", "b"]);
+    }
+}

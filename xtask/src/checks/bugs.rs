@@ -279,7 +279,7 @@ mod tests {
     #[test]
     fn every_defect_has_a_name_a_suite_and_a_sentence() {
         let bugs = parse(BUGS).unwrap();
-        assert_eq!(bugs.len(), 75);
+        assert_eq!(bugs.len(), 81);
         for bug in bugs {
             assert!(bug.name.chars().all(|c| c.is_ascii_lowercase() || c == '_'), "{}", bug.name);
             assert!(!bug.suite.is_empty() && bug.what.split(' ').count() > 3, "{}", bug.name);

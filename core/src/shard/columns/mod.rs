@@ -39,6 +39,7 @@ use crate::collection::query::Target;
 use crate::collection::query::column::Column;
 use crate::disk::found::{found, list_found, remove_found};
 use crate::error::{Code, Result, Storage};
+use crate::host::bugs::bug;
 use crate::host::sync::Mutex;
 use crate::host::sync::atomic::{AtomicBool, Ordering};
 use crate::proof::Erasures;
@@ -217,7 +218,8 @@ impl OpenCollection {
     fn keep_columns(&self, is_wanted: impl Fn(&ColumnFile) -> bool) -> Result<()> {
         let (columns, erasures) = (&self.columns, self.erasures_for_table());
         for file in self.column_files()?.values() {
-            if !is_wanted(file) || file.erased != erased_in(&erasures, &file.seqs) {
+            let is_outdated = file.erased != erased_in(&erasures, &file.seqs);
+            if !is_wanted(file) || (is_outdated && !bug!("column_keeps_erased")) {
                 columns.forget(file);
             }
         }

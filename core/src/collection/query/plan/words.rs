@@ -10,6 +10,7 @@ use super::conjunction::Conjunction;
 use super::order::{self, Directed};
 use super::own::LedgerPart;
 use super::{Access, Draft, IndexStat, Statistics};
+use crate::host::bugs::bug;
 use crate::sorting::ColdSort;
 
 /// The entries of a prefix are read at once, while a single key skips to the next candidate. So a prefix is left to the
@@ -42,7 +43,7 @@ pub(super) fn draft(
     let exact = used.iter().zip(&parts).filter(|(_, part)| part.is_exact && !index.has_overflow);
     let exact: Vec<usize> = exact.map(|(place, _)| *place).collect();
     let mut candidates = Candidates::all(parts)?;
-    if index.has_overflow {
+    if index.has_overflow && !bug!("long_text_not_searched") {
         let overflow = planner.estimated(Lookup::Key(OVERFLOW_KEY.to_vec()));
         candidates = Candidates::any(vec![candidates, overflow]);
     }
@@ -92,7 +93,8 @@ impl Planner<'_> {
             Node::Words(path, phrase) if self.fields.includes(path.as_ref()) => {
                 let (lookup, is_exact) = phrase.lookup()?;
                 let mut candidates = self.estimated(lookup);
-                candidates.is_exact &= is_exact && self.fields.equals(path.as_ref());
+                let is_only_field = self.fields.equals(path.as_ref()) || bug!("words_of_any_field");
+                candidates.is_exact &= (is_exact || bug!("phrase_not_checked")) && is_only_field;
                 Some(candidates)
             }
             Node::And(nodes) => {

@@ -9,6 +9,7 @@ use super::replaced::Replaced;
 use crate::collection::query::column::{Row, Selection, Stripe};
 use crate::collection::query::{Access, Filter, Plan, Target};
 use crate::error::Result;
+use crate::host::bugs::bug;
 use crate::host::supervision;
 use crate::ledger::{LedgerReader, StoredLeaf};
 use crate::limits::NAMED_COLUMNS_MAX;
@@ -288,7 +289,7 @@ impl Sweep {
         };
         stripe.require(values, &mut selection);
         let erased = self.view.collection.erasures.load().positions.within(seqs.start, seqs.end);
-        if !erased.is_empty() {
+        if !erased.is_empty() && !bug!("column_counts_erased") {
             selection.sure.retain(|row| !erased.contains(stripe.seq(*row)));
         }
         if self.view.hides_old_revisions() && self.replaced.is_none() && !selection.sure.is_empty()
@@ -297,7 +298,8 @@ impl Sweep {
             self.missed += replaced.scanned;
             self.replaced = Some(replaced);
         }
-        if let Some(replaced) = self.replaced.as_ref().filter(|replaced| !replaced.is_empty()) {
+        let replaced = self.replaced.as_ref().filter(|_| !bug!("column_counts_replaced"));
+        if let Some(replaced) = replaced.filter(|replaced| !replaced.is_empty()) {
             selection.sure.retain(|row| !replaced.contains(stripe.seq(*row)));
         }
         Ok(Some(selection))
