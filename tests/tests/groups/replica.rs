@@ -39,7 +39,7 @@ pub struct Member {
 pub struct Replica {
     pub db: Db,
     pub member: Arc<Member>,
-    /// The notes of `Hub::settle`. `None` while a round runs.
+    /// `None` while a round runs.
     pub settler: Arc<Mutex<Option<Settler>>>,
 }
 
