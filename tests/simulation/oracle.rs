@@ -57,9 +57,10 @@ fn known_blocks_are_there(db: &Db, found: &Model) -> Result<(), String> {
 
 /// Checks that all files are still encrypted, if that was acknowledged.
 fn encryption_is_kept(db: &Db, history: &History) -> Result<(), String> {
-    let status = db.database().encryption().map_err(|error| format!("encryption: {error}"))?;
+    let status =
+        db.database().encryptor().status().map_err(|error| format!("encryption: {error}"))?;
     // Files of an earlier master key wait for the next encryption. Plain files must never be accepted again.
-    let may_be_plain = db.database().accepts_plain_files();
+    let may_be_plain = db.database().encryptor().accepts_plain_files();
     let has_lost_files = may_be_plain.map_err(|error| format!("encryption: {error}"))?
         || (status.files_left > 0 && !history.has_earlier_keys);
     match history.is_encrypted && (!status.is_encrypted || has_lost_files) {
@@ -99,7 +100,7 @@ fn same_files(before: &[(String, Vec<u8>)], after: &[(String, Vec<u8>)]) -> Resu
 /// encryption can continue.
 fn live_on(machine: &Machine, db: Db, found: &Model) -> Result<(), String> {
     if !machine.masters.is_empty() {
-        let status = db.database().encrypt(&mut |_| {});
+        let status = db.database().encryptor().encrypt(&mut |_| {});
         let status = status.map_err(|error| format!("encrypting: {error}"))?;
         if !status.is_encrypted || status.files_left > 0 {
             return Err(format!("the encryption ended with {status:?}"));
@@ -175,7 +176,7 @@ pub fn compare(db: &Db, model: &Model) -> Result<(), String> {
     let system = db.collection(SYSTEM_NAME).describe();
     let acts = system.map_err(|error| format!("_system: {error}"))?.records;
     // Each pair of signing keys has a record too. The first is written when the database is first opened for writing.
-    let pairs = db.database().key_pairs().map_err(|error| format!("keys: {error}"))?;
+    let pairs = db.database().keys().pairs().map_err(|error| format!("keys: {error}"))?;
     let expected = model.acts + pairs.len() as u64;
     if acts != expected {
         return Err(format!("_system holds {acts} records, expected {expected}"));

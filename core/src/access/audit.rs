@@ -203,7 +203,7 @@ impl AuditLog {
 
     fn pass_on(&self, event: Document, user: Option<&str>) -> Result<()> {
         quick::check()?;
-        let stored = match self.database.other_leader() {
+        let stored = match self.database.leader.other(&self.database.shard) {
             None => crate::host::supervision::detached(|| self.store(event, user)),
             Some(leader) => leader.note(event, user),
         };

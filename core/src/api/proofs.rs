@@ -214,7 +214,7 @@ impl Db {
 
     /// Returns the public keys recorded in the system collection, the oldest first.
     pub fn key_pairs(&self) -> Result<Vec<KeyPair>> {
-        self.embedded()?.key_pairs()
+        self.embedded()?.keys().pairs()
     }
 
     /// Creates new signing keys. The old keys also sign for thirty more days. Distribute the new
@@ -227,7 +227,7 @@ impl Db {
     /// also sign.
     pub fn rotate_key_with(&self, source: &KeySource, overlap: std::time::Duration) -> Result<()> {
         let database = self.embedded()?;
-        recorded(database, "rotate_key", None, || database.rotate_key(source, overlap).map(drop))
+        recorded(database, "rotate_key", None, || database.keys().rotate(source, overlap).map(drop))
     }
 
     /// Revokes an old key by its id (eight hexadecimal digits). For each log, the key's signatures remain
@@ -237,6 +237,6 @@ impl Db {
             || Error::invalid(format!("invalid key id {id:?}; use eight hexadecimal digits"));
         let id = u32::from_str_radix(id, 16).map_err(|_| wrong())?;
         let database = self.embedded()?;
-        recorded(database, "revoke_key", Some(&format!("{id:08x}")), || database.revoke_key(id))
+        recorded(database, "revoke_key", Some(&format!("{id:08x}")), || database.keys().revoke(id))
     }
 }

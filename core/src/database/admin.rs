@@ -9,7 +9,7 @@ use crate::collection::settings::is_confirmed;
 use crate::collection::{CollectionId, CollectionOptions, Descriptor, Settings, Status};
 use crate::database::Database;
 use crate::database::confirmation::{check_harmless, check_minimum};
-use crate::document::{Document, Object, Value};
+use crate::document::{Document, Value};
 use crate::error::{Code, Error, Result};
 use crate::proof::{self, LeafKind};
 use crate::shard::commit::acts::Act;
@@ -48,7 +48,10 @@ impl Database {
         }
         self.check_writable()?;
         let settings = options.settings()?;
-        let schema = options.schema.as_ref().map(|source| self.first_schema(source)).transpose()?;
+        options.schema.as_ref().map(Schema::compile).transpose()?;
+        let first =
+            |source| SchemaVersion { version: 1, set_us: self.shard.env.times.now_us(), source };
+        let schema = options.schema.clone().map(first);
         let act = Act::requested(&self.shard, actor)?;
         if let Ok(view) = self.shard.snapshot().by_name(name) {
             return existing(view, options, &settings);
@@ -84,12 +87,6 @@ impl Database {
         let genesis = descriptor.genesis_body(self.shard.env.root_id)?;
         act.record(&descriptor, Some((LeafKind::Genesis, &genesis)))?;
         self.shard.snapshot().by_name(name).cloned()
-    }
-
-    fn first_schema(&self, source: &Object) -> Result<SchemaVersion> {
-        Schema::compile(source)?;
-        let set_us = self.shard.env.times.now_us();
-        Ok(SchemaVersion { version: 1, set_us, source: source.clone() })
     }
 
     /// Changes settings of a collection at run time. Returns the new descriptor.
@@ -168,7 +165,7 @@ impl Database {
         // Records may have been written before the gate was closed.
         Retention::now(self.shard.snapshot().by_name(name)?, &self.shard)?.check_all()?;
         self.shard.seal(view.collection.id)?;
-        self.wait_for_ledger(view.collection.id)?;
+        self.shard.sealer.wait_for_ledger(&self.shard, view.collection.id)?;
         self.shard.signing.sign_if_possible(&self.shard, &[view.collection.id])?;
         let position = view.collection.ledger.position();
         let tombstone = Tombstone {
@@ -230,14 +227,6 @@ impl Database {
             purged = purged.and(self.shard.finish_archived_purge(descriptor.id));
         }
         purged.map(|()| Some(Tombstone { erased, ..tombstone }))
-    }
-
-    /// Blocks until every sealed block of a collection is in the ledger.
-    pub fn wait_for_ledger(&self, id: CollectionId) -> Result<()> {
-        let collection = self.shard.collection(id)?;
-        let look = || Ok(collection.sealing.lock().is_empty().then_some(()));
-        let write = || self.shard.write_blocks().map(drop);
-        self.shard.env.wait_for_workers("a block to be written", look, write)
     }
 }
 

@@ -10,11 +10,13 @@ use std::time::Duration;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::database::scope::Scope;
 use crate::database::{Database, Options};
 use crate::disk::archive::{Archive, ArchiveSettings, Identity, SETTINGS_FILE, Stores};
 use crate::document::Timestamp;
 use crate::error::{Code, Error, Result};
 use crate::host::Background;
+use crate::shard::Shard;
 use crate::shard::archive::Round;
 use crate::shard::state::View;
 
@@ -110,11 +112,25 @@ pub(super) fn unreachable(archive: &Archive) -> Option<String> {
     })
 }
 
+/// Moves due segments to the archive of a database, takes its ownership, and deletes its unused objects.
+#[derive(Debug)]
+pub struct ArchiveManager<'a> {
+    scope: Scope<'a>,
+    shard: &'a Arc<Shard>,
+}
+
 impl Database {
+    /// The archive.
+    pub fn archive(&self) -> ArchiveManager<'_> {
+        ArchiveManager { scope: self.scope(), shard: &self.shard }
+    }
+}
+
+impl ArchiveManager<'_> {
     /// Tells the archive which copy of the database this is. Only group 0 knows it.
     pub(super) fn note_identity(&self) {
         let (state, env) = (self.shard.snapshot(), &self.shard.env);
-        if self.parent.is_some() {
+        if self.scope.parent.is_some() {
             return;
         }
         let system = &state.collections[&state.system];
@@ -122,7 +138,7 @@ impl Database {
         let created_us = match lineage {
             // If the leaf is damaged, the age of the folder proves nothing.
             1 => self
-                .uses_archive()
+                .is_used()
                 .then(|| system.collection.read(0).ok())
                 .flatten()
                 .map(|leaf| leaf.time_us),
@@ -141,7 +157,7 @@ impl Database {
     }
 
     /// Whether a thread has to work on the archive.
-    pub(super) fn uses_archive(&self) -> bool {
+    pub(super) fn is_used(&self) -> bool {
         let archive = &self.shard.env.archive;
         archive.has_stores()
             && (*archive.settings() != ArchiveSettings::default()
@@ -151,13 +167,13 @@ impl Database {
 
     /// Moves all segments that are due to the archive, or back from it, and completes purges and encryptions there. An open database does the same
     /// in the background. `progress` is called after each segment.
-    pub fn archive_due(&self, progress: &mut dyn FnMut()) -> Result<()> {
-        self.check_writable()?;
-        let (shard, mut waits) = (&self.shard, 0);
+    pub fn move_due(&self, progress: &mut dyn FnMut()) -> Result<()> {
+        self.scope.check_writable()?;
+        let (shard, mut waits) = (self.shard, 0);
         shard.write_blocks()?;
         loop {
             let seen = shard.env.progress.seen();
-            match shard.archive_round(&|| self.check_open())? {
+            match shard.archive_round(&|| self.scope.check_open())? {
                 Round::Idle => return Ok(()),
                 Round::Moved => {
                     waits = 0;

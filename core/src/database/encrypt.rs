@@ -4,11 +4,13 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::database::Database;
+use crate::database::scope::Scope;
+use crate::database::{Database, Workers};
 use crate::disk::encryption::{EncryptedVfs, MasterKey, Progress};
 use crate::document::Timestamp;
 use crate::error::{Code, Error, Result};
 use crate::host::Background;
+use crate::host::sync::Mutex;
 use crate::shard::Shard;
 use crate::shard::archive::Round;
 
@@ -114,10 +116,25 @@ pub(super) fn is_unfinished(shard: &Shard) -> Result<bool> {
     Ok(keys.is_some_and(|keys| keys.has_plain_files))
 }
 
+/// Encrypts the files of an open database, and changes its master key.
+#[derive(Debug)]
+pub struct Encryptor<'a> {
+    scope: Scope<'a>,
+    shard: &'a Shard,
+    workers: &'a Mutex<Workers>,
+}
+
 impl Database {
+    /// Encryption at rest.
+    pub fn encryptor(&self) -> Encryptor<'_> {
+        Encryptor { scope: self.scope(), shard: &self.shard, workers: &self.workers }
+    }
+}
+
+impl Encryptor<'_> {
     /// Whether the database is encrypted, and how much is left to encrypt.
-    pub fn encryption(&self) -> Result<EncryptionStatus> {
-        self.check_open()?;
+    pub fn status(&self) -> Result<EncryptionStatus> {
+        self.scope.check_open()?;
         let env = &self.shard.env;
         let Some(encryption) = env.host.vfs.encryption() else {
             return Ok(EncryptionStatus::default());
@@ -128,7 +145,7 @@ impl Database {
             return Ok(EncryptionStatus::default());
         };
         let Progress { mut files_left, mut bytes_left } = progress;
-        for shard in self.scope().all_shards() {
+        for shard in self.scope.all_shards() {
             let (segments, bytes) = shard.unencrypted_segments()?;
             (files_left, bytes_left) = (files_left + segments, bytes_left + bytes);
         }
@@ -142,7 +159,7 @@ impl Database {
 
     /// Whether the database is encrypted, and still reads files that are not.
     pub fn accepts_plain_files(&self) -> Result<bool> {
-        is_unfinished(&self.shard)
+        is_unfinished(self.shard)
     }
 
     /// Returns `precondition_failed` if the database is encrypted, but not with the last master key in the source.
@@ -153,8 +170,8 @@ impl Database {
         keys.check_has_newest(&**encryption.files(), &env.dir, &encryption.master())
     }
 
-    pub(super) fn encryption_layer(&self) -> Result<&EncryptedVfs> {
-        self.check_writable()?;
+    pub(super) fn layer(&self) -> Result<&EncryptedVfs> {
+        self.scope.check_writable()?;
         self.shard.env.host.vfs.encryption().ok_or_else(|| {
             Error::invalid(
                 "the database was opened without a master key; open it with BLOCKDB_MASTER_KEY, the option `master_key`, \
@@ -170,61 +187,59 @@ impl Database {
     /// After a change of the master key, this replaces the files that the earlier one can open, and drops their folder keys.
     /// The objects of an archive come last.
     pub fn encrypt(&self, progress: &mut dyn FnMut(Progress)) -> Result<EncryptionStatus> {
-        self.encryption_layer()?;
-        self.check_master_key()?;
-        self.prepare_groups()?;
-        let encrypted = encrypt(&self.shard, progress);
-        encrypted.inspect_err(|error| note_failure(&self.shard, error))?;
-        for shard in self.scope().all_shards() {
+        self.prepare()?;
+        let encrypted = encrypt(self.shard, progress);
+        encrypted.inspect_err(|error| note_failure(self.shard, error))?;
+        for shard in self.scope.all_shards() {
             // A follower returns at once, and takes the objects of its leader later.
             while shard.unencrypted_segments()?.0 > 0
-                && shard.archive_round(&|| self.check_open())? == Round::Moved
+                && shard.archive_round(&|| self.scope.check_open())? == Round::Moved
             {}
         }
-        self.encryption()
+        self.status()
     }
 
     /// Begins to encrypt the database, and returns. New files are encrypted from now on. The others follow in the background.
     /// If the database is closed before that, the next opening continues.
-    pub fn begin_encryption(&self) -> Result<EncryptionStatus> {
-        self.encryption_layer()?;
-        self.check_master_key()?;
+    pub fn begin(&self) -> Result<EncryptionStatus> {
+        self.prepare()?;
         let env = &self.shard.env;
-        self.prepare_groups()?;
-        let begun = self.encryption_layer()?.begin(&env.dir, true);
+        let begun = self.layer()?.begin(&env.dir, true);
         // If it is unknown whether the keys are durable, no file may be encrypted with them.
-        begun.inspect_err(|error| note_failure(&self.shard, error))?;
+        begun.inspect_err(|error| note_failure(self.shard, error))?;
         self.shard.request_archive_encryption()?;
-        if awaited_key(&self.shard)?.is_some() {
+        if awaited_key(self.shard)?.is_some() {
             match env.host.background {
                 Background::Threads => self.workers.lock().encrypt()?,
                 Background::Manual => drop(self.encrypt(&mut |_| {})?),
             }
         }
-        self.encryption()
+        self.status()
     }
 
-    /// A database with several groups can get a new key, but it must be encrypted from its start.
-    fn prepare_groups(&self) -> Result<()> {
-        let keys = self.encryption_layer()?.keys(&self.shard.env.dir)?;
+    /// Checks that the encryption can begin. A database with several groups can get a new key, but it must be encrypted from its start.
+    fn prepare(&self) -> Result<()> {
+        self.layer()?;
+        self.check_master_key()?;
+        let keys = self.layer()?.keys(&self.shard.env.dir)?;
         match keys.is_some_and(|keys| keys.has_earlier_keys() && !keys.has_plain_files) {
-            true => self.scope().check_has_keys().map(|()| self.groups.renew_logs()),
-            false => self.scope().check_one_group("encrypted later"),
+            true => self.scope.check_has_keys().map(|()| self.scope.groups.renew_logs()),
+            false => self.scope.check_one_group("encrypted later"),
         }
     }
 
     /// Replaces the master key by the newest one in its source, which is read again. See [`MasterKey::new`].
     pub fn renew_master_key(&self) -> Result<EncryptionStatus> {
-        self.rotate_master_key(self.encryption_layer()?.master())
+        self.rotate_master_key(self.layer()?.master())
     }
 
     /// Replaces the master key in one step. Use the new key from the next opening on. Data that is written from now on does not
-    /// open with any earlier key. [`Database::encrypt`] does the same for the existing files. Copies of the folder from before, such as backups, keep the earlier master key.
+    /// open with any earlier key. [`Encryptor::encrypt`] does the same for the existing files. Copies of the folder from before, such as backups, keep the earlier master key.
     pub fn rotate_master_key(&self, master: MasterKey) -> Result<EncryptionStatus> {
-        let encryption = self.encryption_layer()?;
+        let encryption = self.layer()?;
         let now = Timestamp::from_micros(self.shard.env.host.clock.wall_us());
         encryption.rotate(&self.shard.env.dir, master, now)?;
-        self.encryption()
+        self.status()
     }
 }
 

@@ -11,10 +11,11 @@ use std::sync::{Arc, Weak};
 use crate::collection::{Descriptor, SYSTEM_NAME};
 use crate::database::background::Crew;
 use crate::database::others::OtherGroups;
+use crate::database::proofs::keyring::SharedKeyring;
 use crate::database::recovery::SHARD;
-use crate::database::verify::verdict::Source;
+use crate::database::verify::verdict::ReportSource;
 use crate::database::verify::{Verification, VerifyOptions, VerifyReport};
-use crate::database::{Database, Keyring, Options};
+use crate::database::{Database, Options};
 use crate::disk::archive::Archive;
 use crate::document::Document;
 use crate::error::{Code, Error, Result};
@@ -55,7 +56,7 @@ pub(super) struct Groups {
 pub(crate) struct Parent {
     pub(super) shard: Arc<Shard>,
     /// The signing keys.
-    keyring: Arc<Mutex<Option<Arc<Keyring>>>>,
+    pub(super) keyring: SharedKeyring,
     pub(super) groups: Weak<Groups>,
 }
 
@@ -102,11 +103,6 @@ impl Parent {
     /// What the nodes of the cluster can read.
     pub fn levels(&self) -> &Arc<Levels> {
         &self.shard.env.levels
-    }
-
-    /// The signing keys of the database.
-    pub fn keyring(&self) -> &Arc<Mutex<Option<Arc<Keyring>>>> {
-        &self.keyring
     }
 }
 
@@ -264,7 +260,7 @@ impl Database {
         progress: &(dyn Fn(u64, u64) + Sync),
     ) -> Result<VerifyReport> {
         let mut report = self.verify_groups(options, progress)?;
-        report.assess(options, Source::Folder)?;
+        report.assess(options, ReportSource::Folder)?;
         Ok(report)
     }
 

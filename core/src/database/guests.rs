@@ -101,7 +101,7 @@ impl Database {
                     |error| Error::storage("create", &dir.join(connections::NAME), error),
                 )?;
             *self.guest_secret.lock() = secret;
-            let server = server.start(self.lend(), socket, owner)?;
+            let server = server.start(self.another(true), socket, owner)?;
             *serving = Some(Serving { dir: dir.to_owned(), _server: server });
         }
         Ok(())

@@ -7,6 +7,8 @@ use std::sync::Arc;
 use crate::database::Database;
 use crate::document::Document;
 use crate::error::Result;
+use crate::host::sync::Mutex;
+use crate::shard::Shard;
 use crate::shard::incarnation::Cut;
 
 pub use crate::shard::incarnation::CommonEnd;
@@ -20,17 +22,23 @@ pub trait Leader: Debug + Send + Sync {
     fn end_blocks(&self) -> Result<CommonEnd>;
 }
 
+/// The connection to the leader, which all handles of a database share.
+#[derive(Clone, Debug, Default)]
+pub struct LeaderLink(Arc<Mutex<Option<Arc<dyn Leader>>>>);
+
+impl LeaderLink {
+    /// Sets the connection.
+    pub fn set(&self, leader: Arc<dyn Leader>) {
+        *self.0.lock() = Some(leader);
+    }
+
+    /// The connection; `None` if `shard` leads.
+    pub(crate) fn other(&self, shard: &Shard) -> Option<Arc<dyn Leader>> {
+        if shard.leads() { None } else { self.0.lock().clone() }
+    }
+}
+
 impl Database {
-    /// Sets the connection to the leader.
-    pub fn set_leader(&self, leader: Arc<dyn Leader>) {
-        *self.leader.lock() = Some(leader);
-    }
-
-    /// The connection to the leader; `None` if this node leads.
-    pub(crate) fn other_leader(&self) -> Option<Arc<dyn Leader>> {
-        if self.shard.leads() { None } else { self.leader.lock().clone() }
-    }
-
     /// Seals the current blocks of all collections at one log entry. Only the leader can do this.
     pub fn end_blocks(&self) -> Result<CommonEnd> {
         let cut = Cut::everywhere(&self.shard)?;

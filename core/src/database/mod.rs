@@ -9,6 +9,9 @@
 //! Opening for writing first restores the last consistent state: ledgers are truncated at their
 //! durable end, the torn tail of the log is removed and reported, and files that no manifest names
 //! are deleted. Opening read-only changes no files.
+//!
+//! Each job on an open database is a type that borrows from the handle: see [`Database::prover`], [`Database::keys`],
+//! [`Database::timestamps`], [`Database::backups`], [`Database::encryptor`], [`Database::archive`] and [`Database::eraser`].
 
 pub mod admin;
 mod app;
@@ -36,9 +39,8 @@ mod spent;
 pub mod stats;
 pub mod verify;
 
-use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
-use std::sync::{Arc, Weak};
+use std::path::Path;
+use std::sync::Arc;
 
 use crate::disk::VfsLock;
 use crate::disk::encryption::key::Secret;
@@ -76,8 +78,7 @@ pub struct Database {
     /// The result of opening.
     pub recovery: RecoveryReport,
     pub(crate) workers: Arc<Mutex<Workers>>,
-    /// The database's keys; `None` if it was opened read-only.
-    pub(crate) keyring: Arc<Mutex<Option<Arc<Keyring>>>>,
+    keyring: proofs::keyring::SharedKeyring,
     lock: Arc<Mutex<Option<Box<dyn VfsLock>>>>,
     /// Number of handles of this database that are not closed. The last one closes the folder.
     handles: Arc<Mutex<usize>>,
@@ -101,11 +102,8 @@ pub struct Database {
     /// The options, until the log of the Raft group has been applied.
     unfinished: Arc<Mutex<Option<Options>>>,
     /// The connection to the leader of the cluster.
-    leader: Arc<Mutex<Option<Arc<dyn leader::Leader>>>>,
-    /// The scheduled backups of a server.
-    backup_schedule: Arc<Mutex<Option<Weak<dyn backup::schedule::BackupSchedule>>>>,
-    /// A mutex for each folder that a backup is written to.
-    backup_folders: Arc<Mutex<BTreeMap<PathBuf, Arc<Mutex<()>>>>>,
+    pub leader: leader::LeaderLink,
+    backup_activity: Arc<backup::BackupActivity>,
     /// The size of the audit events of each tenant.
     pub(crate) audit_bytes: Arc<Spent>,
     /// The other groups, if this is group 0.
@@ -118,6 +116,7 @@ impl Database {
     /// Opens the database in `dir`.
     pub fn open(dir: &Path, options: &Options) -> Result<Arc<Database>> {
         let opened = verify::recheck::open(dir, options)?;
+        assert_eq!(opened.lock.is_none(), options.read_only, "exactly the writer locks the folder");
         let sharing = opened.crew.map(|crew| Options { crew: Some(crew), ..options.clone() });
         let options = sharing.as_ref().unwrap_or(options);
         let (clock, background) = (options.host.clock.clone(), options.host.background);
@@ -132,10 +131,7 @@ impl Database {
             locks,
             recovery: opened.report,
             workers: Arc::default(),
-            keyring: match &options.parent {
-                Some(parent) => parent.keyring().clone(),
-                None => Arc::default(),
-            },
+            keyring: options.parent.as_ref().map(|it| it.keyring.clone()).unwrap_or_default(),
             lock: Arc::new(Mutex::new(opened.lock)),
             handles: Arc::new(Mutex::new(1)),
             closing: Arc::default(),
@@ -147,9 +143,8 @@ impl Database {
             closed: AtomicBool::new(false),
             reopening: options.read_only.then(|| options.clone()),
             unfinished: Arc::new(Mutex::new(options.member.then(|| options.clone()))),
-            leader: Arc::default(),
-            backup_schedule: Arc::default(),
-            backup_folders: Arc::default(),
+            leader: Default::default(),
+            backup_activity: Arc::default(),
             audit_bytes: Arc::default(),
             groups: Groups::new(options),
             parent: options.parent.clone(),
@@ -157,7 +152,7 @@ impl Database {
         if let Some(parent) = &options.parent {
             parent.note_shard(&database.shard);
         }
-        database.note_identity();
+        database.archive().note_identity();
         if !options.read_only && !options.member {
             database.begin_work(options)?;
         }
@@ -178,11 +173,7 @@ impl Database {
         Some(self.another(false))
     }
 
-    /// Returns a handle for the server that is stopped before the folder is closed.
-    fn lend(&self) -> Arc<Database> {
-        self.another(true)
-    }
-
+    /// With `is_lent`, the handle is for the server that is stopped before the folder is closed.
     fn another(&self, is_lent: bool) -> Arc<Database> {
         Arc::new(Database {
             shard: self.shard.clone(),
@@ -202,8 +193,7 @@ impl Database {
             reopening: self.reopening.clone(),
             unfinished: self.unfinished.clone(),
             leader: self.leader.clone(),
-            backup_schedule: self.backup_schedule.clone(),
-            backup_folders: self.backup_folders.clone(),
+            backup_activity: self.backup_activity.clone(),
             audit_bytes: self.audit_bytes.clone(),
             groups: self.groups.clone(),
             parent: self.parent.clone(),
@@ -246,33 +236,23 @@ impl Database {
         self.unfinished.lock().is_none()
     }
 
-    /// Starts normal operation after the log has been replayed.
+    /// Starts normal operation.
     fn begin_work(&self, options: &Options) -> Result<()> {
+        assert!(!self.shard.opening.is_running(), "work begins after the replay of the log");
         begin_incarnation(&self.shard)?;
-        self.note_identity();
+        self.archive().note_identity();
         self.shard.rendering.render_at_opening(self.shard.context())?;
         // This looks for lost notes. A purge makes a restart point, after which all notes count as durable.
         self.shard.signing.note_all_unsigned(&self.shard);
         self.shard.purges.finish(&self.shard)?;
         self.shard.complete_removals()?;
-        let name = options.log_name.as_deref();
-        // A database that never signs gets no keys, because keys would promise signatures that
-        // never come.
-        let signs = options.durability != Durability::None;
-        if self.parent.is_some() {
-            let keyring = self.keyring.lock().clone();
-            if let Some(keyring) = keyring.filter(|keyring| keyring.can_sign()) {
-                self.shard.signing.set(keyring);
-            }
-        } else if signs || !Keyring::recorded(&self.shard)?.is_empty() {
-            self.adopt(Keyring::open(&self.shard, name, &options.keys)?);
-        }
-        if self.uses_archive() {
+        self.keys().open(options)?;
+        if self.archive().is_used() {
             self.shard.jobs.use_archive(&self.shard);
         }
         if options.host.background == Background::Threads {
             if options.encrypts {
-                self.encryption_layer()?;
+                self.encryptor().layer()?;
             }
             if options.is_in_memory && options.crew.is_none() {
                 Workers::start_later(&self.workers, &self.shard, options.durability);
@@ -290,19 +270,6 @@ impl Database {
             }
         }
         Ok(())
-    }
-
-    /// Uses these keys for signing from now on.
-    fn adopt(&self, keyring: Keyring) -> Arc<Keyring> {
-        let keyring = Arc::new(keyring);
-        if keyring.can_sign() {
-            self.shard.signing.set(keyring.clone());
-            for group in self.groups.open() {
-                group.shard.signing.set(keyring.clone());
-            }
-        }
-        *self.keyring.lock() = Some(keyring.clone());
-        keyring
     }
 
     /// Returns `closed` after the database was closed.
@@ -380,8 +347,11 @@ impl Database {
         drop(serving);
         self.end_waits();
         let groups = self.groups.close(completely);
-        // A short run would otherwise end before the background thread has looked for expired records.
-        let expired = if self.expires_at_close() { self.shard.run_expiry() } else { Ok(()) };
+        // A short run would otherwise end before the background thread has looked for expired records. In a cluster, the
+        // next leader continues the expiry.
+        let env = &self.shard.env;
+        let expires = !env.read_only && !env.is_in_memory && !self.shard.is_replica();
+        let expired = if expires { self.shard.run_expiry() } else { Ok(()) };
         let result = if self.shard.env.read_only { Ok(()) } else { self.close_writer(completely) };
         self.workers.lock().stop();
         self.shard.env.published.notify();
@@ -393,12 +363,6 @@ impl Database {
         self.shard.env.pool.close_unused();
         *self.lock.lock() = None;
         result.and(groups).and(expired)
-    }
-
-    /// In a cluster, the next leader continues the expiry.
-    fn expires_at_close(&self) -> bool {
-        let env = &self.shard.env;
-        !env.read_only && !env.is_in_memory && !self.shard.is_replica()
     }
 
     /// Whether the files are as a complete close has left them. Otherwise a crash may have left older

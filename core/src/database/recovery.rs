@@ -180,6 +180,7 @@ pub(super) fn open(dir: &Path, options: &Options) -> Result<Opened> {
 pub(super) fn finish(shard: &Shard, report: &mut RecoveryReport) -> Result<()> {
     let (env, last_commit_us) = (&shard.env, shard.snapshot().last_time_us);
     env.keys.continue_after(last_commit_us);
+    assert!(shard.opening.is_running(), "an opening is completed once");
     shard.opening.end();
     let applied = shard.current().applied;
     shard.departed.postpone(applied);
@@ -435,6 +436,7 @@ fn replay(
         0,
         &mut each,
     )?;
+    assert_eq!(shard.snapshot().applied, next_index - 1, "only the replay applies entries");
     report.records_replayed = records(shard).saturating_sub(records_before);
     let cut_at =
         recovered.cut_at.map(|at| (env.dir.join("log").join(log::segment_name(at.generation)), at));
@@ -471,6 +473,7 @@ fn records(shard: &Shard) -> u64 {
 
 fn open_log(shard: &Shard, recovered: Option<Recovered>) -> Result<()> {
     let env = &shard.env;
+    assert!(!env.read_only && !env.beside_writer, "only the holder of the lock writes the log");
     let options = LogOptions {
         segment_bytes: env.tuning.log_segment_bytes,
         database_id: env.database_id.0,

@@ -17,7 +17,8 @@ pub(super) struct Scope<'a> {
     is_full: bool,
     /// The other groups, if this is group 0.
     pub groups: &'a Arc<Groups>,
-    parent: Option<&'a Parent>,
+    /// Group 0, if this is another group.
+    pub parent: Option<&'a Parent>,
 }
 
 impl Database {

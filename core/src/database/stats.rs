@@ -195,7 +195,7 @@ impl Database {
             expired_records: self.shard.trace.total().records,
             purged_collections: self.shard.trace.total().collections,
             recovery: self.recovery.clone(),
-            backup: self.scheduled_backups(),
+            backup: self.backups().scheduled(),
         })
     }
 }

@@ -24,7 +24,7 @@ pub use build::{Builder, stated};
 pub use entries::{Batch, Facts};
 pub use evaluate::{Comparison, Expected};
 pub use folder::{FOLDER, Folder};
-pub use prove::{Prover, show, types_line};
+pub use prove::{MapProver, show, types_line};
 pub use reader::Scan;
 pub use run::{Footer, Run};
 pub use writer::Writer;

@@ -25,7 +25,7 @@ const ENTRY_BYTES: usize = 80;
 const LEAF_BYTES: usize = 800;
 
 /// Answers one question from one statement.
-pub struct Prover<'a> {
+pub struct MapProver<'a> {
     /// The log.
     pub ledger: &'a Ledger,
     /// The size of the answer's checkpoint.
@@ -103,7 +103,7 @@ pub fn types_line(
     })
 }
 
-impl Prover<'_> {
+impl MapProver<'_> {
     /// The first page of the window `rest`. Fails with `erased` if one of its records was erased after the checkpoint.
     pub fn page(&self, rest: &Range<Bound>) -> Result<Page> {
         let readers: Vec<Reader<'_>> = self.runs.iter().map(|run| Reader::new(run)).collect();

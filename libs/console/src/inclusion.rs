@@ -47,7 +47,7 @@ pub struct Step {
 /// root.
 pub fn of(database: &Database, name: &str, seq: u64) -> Result<Inclusion> {
     // The note comes first, so that the tiles contain its tree.
-    let signed = database.last_checkpoint(name)?.map(|note| note.signed);
+    let signed = database.prover().last_checkpoint(name)?.map(|note| note.signed);
     let signed = signed.filter(|signed| signed.size > seq);
     let view = database.shard.snapshot().by_name(name)?.clone();
     let tiles = view.collection.ledger.tiles();
@@ -73,7 +73,7 @@ pub fn of(database: &Database, name: &str, seq: u64) -> Result<Inclusion> {
         );
         return Err(Error::new(Code::IntegrityViolation, detail));
     }
-    let (origin, signed) = (database.origin(&view)?, signed.is_some());
+    let (origin, signed) = (database.keys().origin(&view)?, signed.is_some());
     Ok(Inclusion { seq, origin, size, signed, leaf_hash: hex(&leaf_hash), root: hex(&node), path })
 }
 

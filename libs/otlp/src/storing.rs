@@ -131,7 +131,8 @@ fn keys_of(engine: &Database, name: &str, batch: &Batch) -> Result<Keys> {
         engine.shard.env.host.random.fill_unique(&mut secret);
         secret
     };
-    Ok(batch.keys(&engine.secret()?.unwrap_or_else(|| OF_PROCESS.get_or_init(draw).to_vec())))
+    Ok(batch
+        .keys(&engine.keys().secret()?.unwrap_or_else(|| OF_PROCESS.get_or_init(draw).to_vec())))
 }
 
 /// The indexes of the documents of `batch` whose keys the collection does not have. The errors of an insert do not show this:

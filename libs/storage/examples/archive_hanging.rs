@@ -53,7 +53,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     let db = options.clone().archive(settings).open(folder.path())?;
     let events = db.create_collection("events", Default::default())?;
     events.insert_many((0..OLD_RECORDS).map(|n| (format!("old-{n}"), document())))?;
-    db.database().archive_due(&mut || {})?;
+    db.database().archive().move_due(&mut || {})?;
     db.close()?;
 
     let (mut ratios, mut sums) = (Vec::new(), [0.0; 2]);

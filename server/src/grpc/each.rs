@@ -186,7 +186,8 @@ fn prove_at_once(app: &App, request: &v1::ProveRequest) -> Result<Option<v1::Rec
         return Ok(None);
     }
     let engine = app.reach("prove", name)?;
-    let receipt = engine.prove_if_signed(name, &request.key, &proofs::options_of(request))?;
+    let receipt =
+        engine.prover().prove_if_signed(name, &request.key, &proofs::options_of(request))?;
     Ok(receipt.map(|receipt| v1::Receipt { receipt: receipt.encode().into() }))
 }
 

@@ -73,7 +73,7 @@ pub async fn prove_range(
         let (name, first_seq) = (&request.collection, request.first_seq);
         let engine = app.reach("scan_verified", name)?;
         app.caller.iter().try_for_each(|it| it.guard.check_listing("scan_verified", name))?;
-        let proven = engine.prove_range(name, first_seq, end_seq)?;
+        let proven = engine.prover().prove_range(name, first_seq, end_seq)?;
         let Some((checkpoint, runs)) = proven else { return Ok(()) };
         let mut checkpoint = Some(checkpoint);
         for run in runs {

@@ -203,7 +203,7 @@ impl Server {
         let start_groups = |cluster| Groups::start(cluster, &running);
         let groups = running.cluster.clone().map(start_groups).transpose()?;
         let schedule: Arc<dyn BackupSchedule> = running.app.backups.clone();
-        running.database().set_backup_schedule(&schedule);
+        running.database().backups().set_schedule(&schedule);
         if running.app.access.is_required() {
             warn_of_open_folder(running.database());
             let creating = running.app.access.clone().ensure_administrator();

@@ -315,7 +315,7 @@ mod tests {
         for _ in 0..2 {
             app.backup(place.clone()).await.unwrap();
         }
-        assert_eq!(app.engine.backup_times(&folder).unwrap().len(), 1);
+        assert_eq!(app.engine.backups().times(&folder).unwrap().len(), 1);
     }
 
     #[tokio::test(flavor = "multi_thread")]

@@ -15,7 +15,7 @@ impl Session {
 
     /// Encrypts all files.
     pub(super) fn encrypt(&mut self, db: &Db) -> Result<Outcome, String> {
-        let status = match db.database().encrypt(&mut |_| {}) {
+        let status = match db.database().encryptor().encrypt(&mut |_| {}) {
             Ok(status) => status,
             Err(error) => return Ok(Outcome::Failed(error)),
         };
@@ -29,15 +29,15 @@ impl Session {
     /// Changes the master key. Until the answer arrives, the earlier or the new one opens the database.
     pub(super) fn change_key(&mut self, db: &Db, master: u8) -> Outcome {
         // A fault may have ended the encryption before it had any effect. An operator would then repeat it.
-        if db.database().encryption().is_ok_and(|status| !status.is_encrypted)
-            && let Err(error) = db.database().encrypt(&mut |_| {})
+        if db.database().encryptor().status().is_ok_and(|status| !status.is_encrypted)
+            && let Err(error) = db.database().encryptor().encrypt(&mut |_| {})
         {
             return Outcome::Failed(error);
         }
         self.history.masters.push(master);
         self.history.has_earlier_keys = true;
         self.publish();
-        let changed = db.database().rotate_master_key(master_key(master)).map(drop);
+        let changed = db.database().encryptor().rotate_master_key(master_key(master)).map(drop);
         if changed.is_ok() {
             self.history.masters = vec![master];
         }

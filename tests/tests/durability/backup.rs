@@ -659,7 +659,7 @@ fn earlier_states_are_removed_by_the_rule_and_all_others_can_be_restored() {
     let keep = blockdb::Keep { last: 2, daily: 0, weekly: 0, monthly: 0 };
     for round in 1..5 {
         add(&db, round * 10..round * 10 + 10);
-        db.database().backup_and_keep(Path::new(BACKUP), &keep).expect("a backup");
+        db.database().backups().write(Path::new(BACKUP), &keep, &[]).expect("a backup");
     }
     let times = machine.options().backup_times(BACKUP).expect("times");
     assert_eq!(times.len(), 2);

@@ -143,7 +143,7 @@ fn check_golden(name: &str) {
     let options = writer.clone().master_key(MasterKey::new(&MasterKey::generate()));
     for key in ["e-20", "long"] {
         let db = options.open(&path).expect("it opens with a master key");
-        let status = db.database().encrypt(&mut |_| {}).expect("it is encrypted");
+        let status = db.database().encryptor().encrypt(&mut |_| {}).expect("it is encrypted");
         assert_eq!((status.is_encrypted, status.files_left), (true, 0), "{name}");
         check_contents(&db, &expected, &format!("{name}, encrypted"));
         // Older formats have no long document.

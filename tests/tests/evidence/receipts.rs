@@ -187,7 +187,7 @@ fn a_minute_of_blocks_is_signed_by_itself_and_closing_signs_the_rest() {
     let machine = Machine::new();
     let db = filled(&machine, 4);
     let last = |db: &Db| {
-        let note = db.database().last_checkpoint("c").expect("reads");
+        let note = db.database().prover().last_checkpoint("c").expect("reads");
         note.map_or(0, |note| note.signed.size)
     };
     db.run_background().expect("works");
@@ -323,14 +323,15 @@ fn a_rotated_key_signs_during_its_overlap_and_a_revoked_one_is_trusted_up_to_a_s
     assert_eq!(check(&after, &old).unwrap_err().code(), Code::IntegrityViolation);
     assert!([&first, &during, &after].iter().all(|receipt| check(receipt, &new).is_ok()));
 
-    let size = db.database().last_checkpoint("c").expect("reads").expect("signed").signed.size;
+    let size =
+        db.database().prover().last_checkpoint("c").expect("reads").expect("signed").signed.size;
     db.revoke_key(&old_id).expect("an older key");
     let revoked = keys(&db);
     let checked = check(&first, &revoked).expect("signed within the size");
     assert_eq!(checked.cose, "signed", "the key for COSE receipts, too");
     assert!(checked.size <= size);
     let origin =
-        db.database().origin(&db.database().shard.snapshot().by_name("c").unwrap().clone());
+        db.database().keys().origin(&db.database().shard.snapshot().by_name("c").unwrap().clone());
     let origin = origin.expect("it has keys");
     let until = revoked.logs(&origin).into_iter().find_map(|key| key.until());
     assert_eq!(until, Some(size));

@@ -50,7 +50,7 @@ impl SimBucket {
         self.content().attempts += 1;
         let Content { objects, head, begun, attempts, .. } = self.content().clone();
         let base = begun.filter(|(_, lacks)| lacks == without).map(|(head, _)| head).or(head);
-        let sent = database.send_backup(&Attempt {
+        let sent = database.backups().send_direct(&Attempt {
             bucket: self,
             prefix: &format!("parts/{attempts:06}"),
             held: &objects.into_iter().map(|(name, bytes)| (name, bytes.len() as u64)).collect(),

@@ -173,9 +173,9 @@ fn a_partial_backup_in_a_folder_needs_consent_and_keeps_the_complete_one() {
     let run = World::run(founded(), 1, |world| {
         let (root, dir) = (world.replica(1, 0).unwrap().db, Path::new("/backup"));
         let back_up = |without: &[u32]| -> Result<i64> {
-            root.database().backup_without(dir, &ONLY_LAST, without)?;
-            assert_eq!(root.database().backup_lacks(dir)?, without);
-            Ok(root.database().backup_times(dir)?.pop().unwrap().micros())
+            root.database().backups().write(dir, &ONLY_LAST, without)?;
+            assert_eq!(root.database().backups().missing_groups(dir)?, without);
+            Ok(root.database().backups().times(dir)?.pop().unwrap().micros())
         };
         check_partial(world, back_up, |accepts, time_us| {
             let disk = locked(&world.disks)[0].process_crash_image();

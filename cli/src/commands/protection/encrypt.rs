@@ -42,7 +42,7 @@ impl Encrypt {
             (true, Some(_)) => cli.open_files()?.encryption()?,
             (true, None) => {
                 let db = cli.open_files()?;
-                if let Err(error) = db.database().check_master_key() {
+                if let Err(error) = db.database().encryptor().check_master_key() {
                     note(cli.output, error.detail());
                 }
                 db.encryption()?
@@ -57,7 +57,7 @@ impl Encrypt {
             // This process ends, so it must not leave the work to a background thread.
             (false, None) => cli.write_alone(|db| {
                 let mut told = crate::stopwatch::Stopwatch::start();
-                Ok(db.database().encrypt(&mut |left| {
+                Ok(db.database().encryptor().encrypt(&mut |left| {
                     if told.elapsed() >= TELL {
                         told = crate::stopwatch::Stopwatch::start();
                         let (files, bytes) = (left.files_left, left.bytes_left);

@@ -158,7 +158,7 @@ impl Key {
                          out --new-master-key",
                     )
                     .into()),
-                    Some(path) => Ok(db.database().rotate_master_key(MasterKey::file(path))?),
+                    Some(path) => Ok(db.database().encryptor().rotate_master_key(MasterKey::file(path))?),
                 })?;
                 let what = "the new master key opens the database from now on";
                 note(cli.output, &format!("{what}; earlier backups still need the previous one"));

@@ -252,7 +252,7 @@ fn move_due(cli: &Cli, db: &Db) -> Outcome {
         );
     }
     let (mut told, mut segments) = (Stopwatch::start(), 0);
-    Ok(database.archive_due(&mut || {
+    Ok(database.archive().move_due(&mut || {
         segments += 1;
         if told.elapsed() >= TELL {
             told = Stopwatch::start();

@@ -46,7 +46,7 @@ fn no_record_is_written_under_an_earlier_key_and_encrypt_drops_this_key() {
     let (db, shell) = (bench.open(), &bench.shell);
     let users = db.collection("users");
     let second = new_key();
-    assert!(db.database().rotate_master_key(second.clone()).unwrap().files_left > 0);
+    assert!(db.database().encryptor().rotate_master_key(second.clone()).unwrap().files_left > 0);
     let before = encrypted_files(shell, "data");
     users.insert(doc! { "text": "new ".repeat(100) }).unwrap();
     users.checkpoint().unwrap();
@@ -67,7 +67,7 @@ fn no_record_is_written_under_an_earlier_key_and_encrypt_drops_this_key() {
         .unwrap();
     bytes[6 * PAGE_BYTES + 100] ^= 1;
     std::fs::write(table, bytes).unwrap();
-    assert_eq!(db.database().encrypt(&mut |_| {}).unwrap().files_left, 0);
+    assert_eq!(db.database().encryptor().encrypt(&mut |_| {}).unwrap().files_left, 0);
     assert_only_new_key(shell, "data");
     db.close().unwrap();
     assert_whole(
@@ -86,8 +86,8 @@ fn a_backup_from_before_a_rotation_is_continued_with_its_master_key_and_then_nee
     let db = with(&first).open(shell.path("data")).unwrap();
     db.collection("default").insert(doc! {}).unwrap();
     db.backup(shell.path("backup")).unwrap();
-    db.database().rotate_master_key(MasterKey::new(&second)).unwrap();
-    db.database().encrypt(&mut |_| {}).unwrap();
+    db.database().encryptor().rotate_master_key(MasterKey::new(&second)).unwrap();
+    db.database().encryptor().encrypt(&mut |_| {}).unwrap();
     db.collection("default").insert(doc! {}).unwrap();
     let before = shell.files("backup");
     let refused = db.backup(shell.path("backup")).unwrap_err();
@@ -113,7 +113,7 @@ fn a_power_loss_while_earlier_keys_are_dropped_loses_nothing() {
     let db = open(&disk, &new_key(), 1);
     db.collection("default").insert_many((0..20).map(|n| doc! { "n": n })).unwrap();
     db.collection("default").checkpoint().unwrap();
-    db.database().rotate_master_key(second.clone()).unwrap();
+    db.database().encryptor().rotate_master_key(second.clone()).unwrap();
     db.collection("default").insert(doc! {}).unwrap();
     disk.observe(Some(Arc::new(move |disk, op| {
         if op.index % 3 != 0 {
@@ -126,7 +126,7 @@ fn a_power_loss_while_earlier_keys_are_dropped_loses_nothing() {
             21,
         );
     })));
-    assert_eq!(db.database().encrypt(&mut |_| {}).unwrap().files_left, 0);
+    assert_eq!(db.database().encryptor().encrypt(&mut |_| {}).unwrap().files_left, 0);
     disk.observe(None);
 }
 

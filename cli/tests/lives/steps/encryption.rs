@@ -34,7 +34,7 @@ fn encrypt(life: &mut Life) -> Outcome {
 fn rotate(life: &mut Life) -> Outcome {
     let earlier = life.machine().masters;
     let masters = [&earlier[..], &[earlier[earlier.len() - 1] + 1]].concat();
-    life.site.engine().database().rotate_master_key(master_key(&masters))?;
+    life.site.engine().database().encryptor().rotate_master_key(master_key(&masters))?;
     let ending = life.pick(&[Ending::Close, Ending::Kill]);
     life.restart(0, ending, |machine| {
         let disk = machine.disk.process_crash_image();

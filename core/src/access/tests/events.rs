@@ -290,9 +290,9 @@ fn a_verifier_key_names_only_the_collections_that_the_caller_sees() {
         collection.insert(doc! {}).unwrap();
         collection.checkpoint().unwrap();
     }
-    let first = served.db.database().key_pairs().unwrap()[0].log.id();
+    let first = served.db.database().keys().pairs().unwrap()[0].log.id();
     served.db.rotate_key().unwrap();
-    served.db.database().revoke_key(first).unwrap();
+    served.db.database().keys().revoke(first).unwrap();
     assert!(served.db.verifier_key().unwrap().contains("/secret+"));
     let db = served.login(&served.token("app", &["reader"], &["acme.*"]));
     let keys = db.verifier_key().unwrap();

@@ -87,7 +87,7 @@ impl Options {
         let has_keys = self.durability != Durability::None;
         if is_in_memory(path) && trust.keys().is_empty() && has_keys {
             // The key of a new database cannot be known before. So verified calls trust it, unless other keys are given.
-            let own = database.verifier_key()?.join("\n");
+            let own = database.keys().verifier_key()?.join("\n");
             trust = self.clone().verifier_key(&own).trust()?;
         }
         Ok(Db { engine: Arc::new(Embedded::new(database)), trust })
@@ -212,7 +212,7 @@ impl Db {
     /// backup. For a server, `dir` is a folder on the server's machine.
     ///
     /// The backup does not contain the signing keys. Store `global_metadata/keys` separately. The errors are
-    /// those of [`Database::backup`].
+    /// those of [`BackupManager::write`](crate::database::backup::BackupManager::write).
     pub fn backup(&self, dir: impl AsRef<Path>) -> Result<BackupReport> {
         let dir = dir.as_ref();
         if is_url(dir) {
@@ -272,7 +272,7 @@ impl Db {
     /// Returns the secret signing keys, for [`Options::store_signing_keys`].
     #[doc(hidden)]
     pub fn signing_keys(&self) -> Result<String> {
-        self.embedded()?.signing_keys()
+        self.embedded()?.keys().export()
     }
 
     /// Creates, lists and revokes tokens, roles and tenants of a server with authentication.

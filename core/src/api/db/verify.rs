@@ -5,7 +5,7 @@ use super::Db;
 use crate::api::operation::database::Verify;
 use crate::api::operation::{self, Control};
 use crate::api::witnessed::WitnessWait;
-use crate::database::verify::verdict::Source;
+use crate::database::verify::verdict::ReportSource;
 use crate::database::verify::{VerifyOptions, VerifyReport};
 use crate::error::{Code, Error, Result};
 use crate::host::suspension;
@@ -65,7 +65,7 @@ impl Db {
             };
             suspension::blocking(|| {
                 let signed = logs.iter().map(|(name, leaves)| (&**name, signed(name, *leaves)));
-                self.assess_witnesses(keys, signed, Source::Folder, &mut report)?;
+                self.assess_witnesses(keys, signed, ReportSource::Folder, &mut report)?;
                 let is_clean = report.is_clean();
                 for (name, _) in logs.iter().filter(|_| is_clean) {
                     // A collection can have been dropped meanwhile, or be in another group of this node.
@@ -107,7 +107,7 @@ impl Db {
         &self,
         keys: &VerifierKeys,
         logs: impl Iterator<Item = (&'a str, Result<Checkpoint>)>,
-        source: Source,
+        source: ReportSource,
         report: &mut VerifyReport,
     ) -> Result<()> {
         if keys.witness_count() == 0 || !report.is_clean() {
@@ -121,7 +121,7 @@ impl Db {
             return Ok(());
         }
         let is_named = report.collections.iter().all(|it| it.name == report.collections[0].name);
-        let wait = WitnessWait::begin(source == Source::Logs);
+        let wait = WitnessWait::begin(source == ReportSource::Logs);
         let (mut signed, mut is_complete) = (0, true);
         for (name, checkpoint) in logs {
             let error =
@@ -133,7 +133,7 @@ impl Db {
                     Err(error) => error,
                 };
             // A server sends all logs to its witnesses. Without one, they get only the collections that the operator names.
-            let is_optional = name.starts_with('_') && source == Source::Folder && !is_named;
+            let is_optional = name.starts_with('_') && source == ReportSource::Folder && !is_named;
             match error.code() {
                 Code::Unverified if is_optional => {
                     let text = format!(
@@ -156,7 +156,7 @@ impl Db {
             }
             is_complete = false;
         }
-        if source == Source::Folder && verdict.warnings().any(|it| it.topic == "signature") {
+        if source == ReportSource::Folder && verdict.warnings().any(|it| it.topic == "signature") {
             verdict.require(
                 "witnesses",
                 Standing::Open,

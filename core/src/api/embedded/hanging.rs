@@ -48,7 +48,7 @@ impl Site {
             events.prove("k1").unwrap();
             add(&db, name, 7..200);
         }
-        db.database().archive_due(&mut || {}).unwrap();
+        db.database().archive().move_due(&mut || {}).unwrap();
         db.database()
             .shard
             .env

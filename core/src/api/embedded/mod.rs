@@ -137,7 +137,7 @@ impl Engine for Embedded {
     }
 
     fn backup(&self, dir: &Path) -> Result<BackupReport> {
-        self.database.backup(dir)
+        self.database.backups().write(dir, &Default::default(), &[])
     }
 
     fn close(&self) -> Result<()> {

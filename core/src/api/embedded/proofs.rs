@@ -14,8 +14,8 @@ pub fn export_tlog(
     dir: &Path,
     progress: Progress<'_>,
 ) -> Result<TlogExport> {
-    database.check_outside(dir)?;
-    let note = database.checkpoint(name)?;
+    database.backups().check_outside(dir)?;
+    let note = database.prover().checkpoint(name)?;
     let (shard, signed) = (&database.shard, &note.signed);
     let view = shard.snapshot().by_name(name)?.clone();
     let (ledger, vfs) = (&view.collection.ledger, &*shard.env.host.vfs);

@@ -355,7 +355,7 @@ impl Target<'_> {
         self.database.check_writable()?;
         let view = self.view()?;
         self.database.shard.seal(view.collection.id)?;
-        self.database.wait_for_ledger(view.collection.id)?;
+        self.database.shard.sealer.wait_for_ledger(&self.database.shard, view.collection.id)?;
         match view.collection.ledger.position().blocks.checked_sub(1) {
             Some(newest) => self.block(newest).map(Some),
             None => Ok(None),

@@ -28,7 +28,7 @@ const CHUNK_LEAVES: u64 = 1024;
 /// Returns the newest revision of a key, verified.
 pub fn get(target: Target<'_>, key: &str, trust: &Trust) -> Result<Record> {
     trust.require_key()?;
-    let proven = target.database.locate_record(target.name, key, None)?;
+    let proven = target.database.prover().locate_record(target.name, key, None)?;
     let checkpoint = observe(target.database, trust, &proven.view, &proven.note)?;
     checked(target.name, proven, key, checkpoint.checkpoint())
 }
@@ -40,7 +40,7 @@ fn observe(
     view: &View,
     note: &SignedNote,
 ) -> Result<Arc<proof::VerifiedCheckpoint>> {
-    let origin = database.origin(view)?;
+    let origin = database.keys().origin(view)?;
     trust.require_log(&origin, &view.descriptor.name)?;
     let path = |held, shown: u64| consistency_of(view, shown.min(held), shown.max(held));
     Ok(trust.observe(&origin, &note.text, path)?.checkpoint)
@@ -74,7 +74,7 @@ pub fn scan(
     let scan = match end.checked_sub(1).filter(|last| first <= *last) {
         None => None,
         Some(last) => {
-            let (view, note) = target.database.signed_beyond(&view, last)?;
+            let (view, note) = target.database.prover().signed_beyond(&view, last)?;
             let checkpoint = observe(target.database, trust, &view, &note)?.checkpoint().clone();
             let leaves = view.collection.ledger.iter(first, true);
             Some(VerifiedScan {
@@ -181,7 +181,7 @@ impl VerifiedScan {
 
     /// Verifies that the leaf `seq` is in a signed checkpoint, and adds its erasure.
     fn prove_erasure(&mut self, seq: u64) -> Result<()> {
-        let (view, note) = self.database.signed_beyond(&self.view, seq)?;
+        let (view, note) = self.database.prover().signed_beyond(&self.view, seq)?;
         let verified = observe(&self.database, &self.trust, &view, &note)?;
         let Checkpoint { size, root, .. } = verified.checkpoint();
         let leaf = view.collection.read(seq)?;

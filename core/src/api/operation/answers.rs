@@ -134,8 +134,8 @@ impl Operation for ProveFind {
             cursor: self.cursor.as_deref(),
         };
         let (bytes, next_cursor) = match self.period {
-            true => (on.database.prove_period(&self.collection, &request)?, None),
-            false => on.database.prove_find(&self.collection, &request)?,
+            true => (on.database.prover().prove_period(&self.collection, &request)?, None),
+            false => on.database.prover().prove_find(&self.collection, &request)?,
         };
         Ok(AnswerPiece { answer: Base64(bytes), next_cursor })
     }

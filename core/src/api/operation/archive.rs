@@ -50,6 +50,6 @@ impl Operation for Archive {
     }
 
     fn run(&self, on: &Context<'_>) -> Result<ArchiveReport> {
-        on.database.tend_archive(&self.0)
+        on.database.archive().tend(&self.0)
     }
 }

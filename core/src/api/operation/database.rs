@@ -167,10 +167,10 @@ impl Operation for VerifierKey {
 
     fn run(&self, on: &Context<'_>) -> Result<KeyLines> {
         let lines = match on.guard {
-            None => on.database.verifier_key()?,
+            None => on.database.keys().verifier_key()?,
             Some(guard) => {
                 let principal = guard.now()?;
-                on.database.verifier_key_of(&|collection| principal.sees(collection))?
+                on.database.keys().verifier_key_of(&|collection| principal.sees(collection))?
             }
         };
         Ok(KeyLines { lines: lines.join("\n") + "\n" })

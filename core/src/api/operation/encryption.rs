@@ -38,7 +38,7 @@ impl Operation for Encryption {
     }
 
     fn run(&self, on: &Context<'_>) -> Result<EncryptionStatus> {
-        on.database.encryption()
+        on.database.encryptor().status()
     }
 }
 
@@ -63,7 +63,7 @@ impl Operation for Encrypt {
     }
 
     fn run(&self, on: &Context<'_>) -> Result<EncryptionStatus> {
-        on.database.begin_encryption()
+        on.database.encryptor().begin()
     }
 }
 
@@ -91,6 +91,6 @@ impl Operation for RotateMasterKey {
     }
 
     fn run(&self, on: &Context<'_>) -> Result<EncryptionStatus> {
-        on.database.renew_master_key()
+        on.database.encryptor().renew_master_key()
     }
 }

@@ -135,8 +135,8 @@ impl Operation for Checkpoint {
 
     fn run(&self, on: &Context<'_>) -> Result<Signed> {
         let note = match self.last {
-            true => on.database.last_checkpoint(&self.collection)?,
-            false => Some(on.database.checkpoint(&self.collection)?),
+            true => on.database.prover().last_checkpoint(&self.collection)?,
+            false => Some(on.database.prover().checkpoint(&self.collection)?),
         };
         Ok(Signed { note: note.map(|note| note.text.clone()) })
     }
@@ -196,7 +196,7 @@ impl Operation for Prove {
     fn run(&self, on: &Context<'_>) -> Result<Proven> {
         let Prove { collection, key, revision, since, block, cose } = self.clone();
         let options = ProveOptions { revision, since, block, cose };
-        let receipt = on.database.prove(&collection, &key, &options)?.encode();
+        let receipt = on.database.prover().prove(&collection, &key, &options)?.encode();
         Ok(Proven { receipt: Base64(receipt) })
     }
 }
@@ -258,7 +258,7 @@ impl Operation for Consistency {
 
     fn run(&self, on: &Context<'_>) -> Result<ConsistencyPath> {
         let (from_size, to_size) = (self.from_size, self.to_size);
-        let path = on.database.consistency(&self.collection, from_size, to_size)?;
+        let path = on.database.prover().consistency(&self.collection, from_size, to_size)?;
         Ok(ConsistencyPath {
             from_size,
             to_size,
@@ -310,6 +310,6 @@ impl Operation for Origin {
     }
 
     fn run(&self, on: &Context<'_>) -> Result<OriginName> {
-        Ok(OriginName { origin: on.database.origin(&on.on(&self.collection).view()?)? })
+        Ok(OriginName { origin: on.database.keys().origin(&on.on(&self.collection).view()?)? })
     }
 }

@@ -74,7 +74,7 @@ impl Operation for AddCosignatures {
         };
         let keys: Vec<VerifierKey> = keys.witnesses().cloned().collect();
         let (name, note) = (&self.collection, &self.note);
-        let stored = on.database.add_cosignatures(name, note, &keys, self.witnesses_min);
+        let stored = on.database.prover().add_cosignatures(name, note, &keys, self.witnesses_min);
         // A wrong note is a mistake in the request. It says nothing about the log.
         let witnesses = stored.map_err(|error| match error.code() {
             Code::IntegrityViolation => Error::invalid(error.detail()),
@@ -108,7 +108,7 @@ impl Operation for LastCosigned {
     }
 
     fn run(&self, on: &Context<'_>) -> Result<Signed> {
-        let note = on.database.last_witnessed(&self.collection)?;
+        let note = on.database.prover().last_witnessed(&self.collection)?;
         Ok(Signed { note: note.map(|note| note.text.clone()) })
     }
 }

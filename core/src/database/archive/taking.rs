@@ -4,16 +4,16 @@ use std::sync::Arc;
 
 use super::unused::{ArchiveReport, Uses, check_any};
 use crate::collection::Status;
-use crate::database::Database;
+use crate::database::archive::ArchiveManager;
 use crate::disk::archive::{CLAIMS_FILE, OWNER_FOLDER, Place};
 use crate::document::Timestamp;
 use crate::error::{Code, Error, Result};
 
-impl Database {
+impl ArchiveManager<'_> {
     /// The addresses of the places from which archived segments are read. The place of the settings can have a copy of a shelf.
     fn places_read(&self) -> Result<Vec<String>> {
         let (archive, mut all) = (&self.shard.env.archive, Vec::new());
-        for state in self.scope().all_shards().iter().map(|shard| shard.snapshot()) {
+        for state in self.scope.all_shards().iter().map(|shard| shard.snapshot()) {
             for view in
                 state.collections.values().filter(|it| it.descriptor.status != Status::Moved)
             {
@@ -35,8 +35,8 @@ impl Database {
     /// Takes the places that this database needs, and the former places of the folders that have claimed these.
     pub(super) fn take_over(&self, report: &mut ArchiveReport) -> Result<()> {
         let (archive, mut uses) = (&self.shard.env.archive, Uses::default());
-        self.scope().all_shards().iter().try_for_each(|shard| uses.add_shelves(shard, false))?;
-        let (mut folders, inherited) = (self.archive_folders()?, archive.inherited()?);
+        self.scope.all_shards().iter().try_for_each(|shard| uses.add_shelves(shard, false))?;
+        let (mut folders, inherited) = (self.folders()?, archive.inherited()?);
         // A copy with its own copy of the objects leaves the place in its stubs to its original.
         let (claimed, read) = (archive.claimed()?, self.places_read()?);
         folders.retain(|(place, _)| {
@@ -69,7 +69,7 @@ impl Database {
                 Err(error) => format!("the former destination {} was not taken over: {}", place.address(), error.detail()),
             });
         }
-        self.scope().all_shards().iter().for_each(|shard| shard.hurry_removals());
+        self.scope.all_shards().iter().for_each(|shard| shard.hurry_removals());
         Ok(())
     }
 

@@ -15,7 +15,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::taking::has;
 use crate::collection::Status;
-use crate::database::Database;
+use crate::database::archive::ArchiveManager;
 use crate::disk::archive::{Archive, Place};
 use crate::disk::fields::fields;
 use crate::document::Timestamp;
@@ -231,14 +231,14 @@ impl Listed {
     }
 }
 
-impl Database {
+impl ArchiveManager<'_> {
     /// Takes the ownership of the archive, or deletes its unused objects, as `options` say.
     ///
     /// - `precondition_failed`: the database has no archive, or does not own it;
     /// - `corrupt`: a used object is missing or damaged, so nothing is deleted;
     /// - `unavailable`: the archive or a node does not answer.
-    pub fn tend_archive(&self, options: &ArchiveOptions) -> Result<ArchiveReport> {
-        self.check_writable()?;
+    pub fn tend(&self, options: &ArchiveOptions) -> Result<ArchiveReport> {
+        self.scope.check_writable()?;
         let ArchiveOptions { take_over, folder, clean, confirm } = options;
         if !clean && (!take_over || *confirm || folder.is_some()) || folder.is_some() && !take_over
         {
@@ -252,16 +252,16 @@ impl Database {
             self.take_over(&mut report)?;
         }
         if *clean {
-            self.clean_archive(folder.as_deref(), *confirm, &mut report)?;
+            self.clean(folder.as_deref(), *confirm, &mut report)?;
         }
         self.note_inherited(*confirm, &mut report).map(|()| report)
     }
 
     /// The folders in which this database has or can have objects.
-    pub(super) fn archive_folders(&self) -> Result<Vec<(Arc<Place>, String)>> {
+    pub(super) fn folders(&self) -> Result<Vec<(Arc<Place>, String)>> {
         let (archive, mut uses) = (&self.shard.env.archive, Uses::default());
         let (mut all, own) = (archive.claimed()?, archive.own_folder());
-        self.scope().all_shards().iter().try_for_each(|shard| uses.add_shelves(shard, false))?;
+        self.scope.all_shards().iter().try_for_each(|shard| uses.add_shelves(shard, false))?;
         for address in uses.places.iter().filter(|address| !address.is_empty()) {
             if !all.iter().any(|(place, folder)| place.address() == address && *folder == own) {
                 all.push((archive.place(address), own.clone()));
@@ -270,14 +270,14 @@ impl Database {
         Ok(all)
     }
 
-    fn clean_archive(
+    fn clean(
         &self,
         given_up: Option<&str>,
         deletes: bool,
         report: &mut ArchiveReport,
     ) -> Result<()> {
-        let (archive, shards) = (&self.shard.env.archive, self.scope().all_shards());
-        let mut folders = self.archive_folders()?;
+        let (archive, shards) = (&self.shard.env.archive, self.scope.all_shards());
+        let mut folders = self.folders()?;
         let given_up = Vec::from_iter(given_up.map(|name| self.given_up(name)).transpose()?);
         folders.retain(|(place, folder)| !has(&given_up, place, folder));
         folders.extend(given_up.clone());
@@ -291,7 +291,7 @@ impl Database {
             Listed::read(place, folder)
         };
         let listed: Vec<_> = folders.iter().map(list).collect();
-        let uses = |checks: bool| match self.other_groups() {
+        let uses = |checks: bool| match self.scope.other_groups() {
             Some(others) => others.archive_uses(checks.then_some(deletes)).map(Uses::sorted),
             None if self.shard.is_replica() => Err(Error::new(
                 Code::Unavailable,

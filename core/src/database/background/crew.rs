@@ -28,13 +28,13 @@ pub(crate) struct Crew {
 #[derive(Debug)]
 struct Shared {
     resources: Arc<Resources>,
-    state: Mutex<State>,
+    state: Mutex<CrewRoster>,
     /// Notified when a thread has ended a round.
     ended: Condvar,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct CrewRoster {
     /// The databases, in the order of their numbers.
     members: Vec<Arc<Member>>,
     last_number: u64,

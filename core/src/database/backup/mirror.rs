@@ -75,7 +75,7 @@ struct Growing {
 
 impl Mirror {
     /// Opens the folder `dir`, which is created if it is missing. `database_id` is the id of the server's system collection.
-    /// `options` have the master key. Errors are those of [`Database::backup`](crate::database::Database::backup).
+    /// `options` have the master key. Errors are those of [`super::BackupManager::write`].
     pub fn open(options: &Options, dir: &Path, database_id: CollectionId) -> Result<Self> {
         let mirror = Mirror::take(
             options.host.clone(),

@@ -31,7 +31,9 @@ pub(crate) mod spread;
 pub mod states;
 pub mod succession;
 
-use std::path::Path;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Weak};
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -41,7 +43,12 @@ use crate::database::Database;
 use crate::database::backup::folder::FolderBackup;
 use crate::database::backup::keep::Keep;
 use crate::database::backup::references::in_passes;
+use crate::database::leader::LeaderLink;
+use crate::database::recovery::SHARD;
+use crate::database::scope::Scope;
 use crate::error::{Code, Error, Reason, Result};
+use crate::host::sync::Mutex;
+use crate::shard::Shard;
 use crate::shard::background::restart::{Copied, RestartPoint};
 
 /// How many cuts one backup takes at most.
@@ -98,10 +105,37 @@ impl BackupReport {
     }
 }
 
+/// The scheduled and the running backups of a database.
+#[derive(Debug, Default)]
+pub(super) struct BackupActivity {
+    /// The scheduled backups of a server.
+    schedule: Mutex<Option<Weak<dyn schedule::BackupSchedule>>>,
+    /// A mutex for each folder that a backup is written to.
+    folders: Mutex<BTreeMap<PathBuf, Arc<Mutex<()>>>>,
+}
+
+/// Writes the backups of a database, and reads what they contain.
+#[derive(Debug)]
+pub struct BackupManager<'a> {
+    scope: Scope<'a>,
+    shard: &'a Arc<Shard>,
+    leader: &'a LeaderLink,
+    activity: &'a BackupActivity,
+}
+
 impl Database {
+    /// Backups into folders and buckets.
+    pub fn backups(&self) -> BackupManager<'_> {
+        let Database { shard, leader, backup_activity, .. } = self;
+        BackupManager { scope: self.scope(), shard, leader, activity: backup_activity }
+    }
+}
+
+impl BackupManager<'_> {
     /// Writes a backup of the current state into `dir`, or updates the backup in that folder. The
     /// copied blocks are read back and their roots are compared with those of the ledgers before
-    /// the restart point names them.
+    /// the restart point names them. The earlier states that `keep` includes stay. `without` are
+    /// further groups of a cluster to leave out. If there are any, the new state is partial.
     ///
     /// - `invalid_argument`: the folder holds other files, or the backup of another database, or it
     ///   is within the folder of this database;
@@ -111,20 +145,10 @@ impl Database {
     /// - `corrupt`: a block of the database or of the backup is damaged; the error names it;
     /// - `locked`: another process writes a backup into the folder;
     /// - `unavailable`: new records are erased all the time while they are copied.
-    pub fn backup(&self, dir: &Path) -> Result<BackupReport> {
-        self.backup_and_keep(dir, &Keep::default())
-    }
-
-    /// [`Database::backup`] that keeps the earlier states of the backup that `keep` includes.
-    pub fn backup_and_keep(&self, dir: &Path, keep: &Keep) -> Result<BackupReport> {
-        self.backup_without(dir, keep, &[])
-    }
-
-    /// [`Database::backup_and_keep`] that leaves out these further groups of a cluster. If there are any, the new state is partial.
-    pub fn backup_without(&self, dir: &Path, keep: &Keep, groups: &[u32]) -> Result<BackupReport> {
+    pub fn write(&self, dir: &Path, keep: &Keep, without: &[u32]) -> Result<BackupReport> {
         let is_in_backup =
             |error: &Error| error.place().is_some_and(|(path, _)| path.starts_with(dir));
-        self.update_backup(dir, keep, groups).map_err(|error| match error.code() {
+        self.update(dir, keep, without).map_err(|error| match error.code() {
             Code::Corrupt if is_in_backup(&error) => error.note(
                 "this backup cannot be restored completely, and may keep erased documents; back up to a new destination, and then delete this one",
             ),
@@ -132,25 +156,31 @@ impl Database {
         })
     }
 
-    fn update_backup(&self, dir: &Path, keep: &Keep, without: &[u32]) -> Result<BackupReport> {
-        self.check_writable()?;
+    fn update(&self, dir: &Path, keep: &Keep, without: &[u32]) -> Result<BackupReport> {
+        self.scope.check_writable()?;
         self.check_outside(dir)?;
         if self.shard.current().groups().is_some()
-            && let Some(others) = self.other_groups()
+            && let Some(others) = self.scope.other_groups()
         {
             return others.backup(dir, keep, without);
         }
         without.first().map_or(Ok(()), |group| Err(partial::not_further(*group)))?;
-        self.scope().check_one_group("backed up")?;
+        self.scope.check_one_group("backed up")?;
         // A backup continues when its caller is cancelled, and the caller may try again at once.
         let folder = {
-            let mut folders = self.backup_folders.lock();
-            folders.retain(|_, folder| std::sync::Arc::strong_count(folder) > 1);
+            let mut folders = self.activity.folders.lock();
+            folders.retain(|_, folder| Arc::strong_count(folder) > 1);
             folders.entry(dir.to_owned()).or_default().clone()
         };
         let _turn = folder.lock();
-        let leader = self.other_leader();
-        in_passes(|| FolderBackup::begin(&self.shard, leader.as_deref(), dir)?.run(keep))
+        let leader = self.leader.other(self.shard);
+        in_passes(|| FolderBackup::begin(self.shard, leader.as_deref(), dir)?.run(keep))
+    }
+
+    /// The newest state of the backup in `dir`, or an empty one for a new folder.
+    fn newest(&self, dir: &Path) -> Result<RestartPoint> {
+        let env = &self.shard.env;
+        check_own(RestartPoint::load(&*env.host.vfs, dir, SHARD)?, env.database_id, dir)
     }
 }
 

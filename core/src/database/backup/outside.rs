@@ -4,11 +4,11 @@
 use std::io::ErrorKind;
 use std::path::Path;
 
-use crate::database::Database;
+use crate::database::backup::BackupManager;
 use crate::database::memory::IN_MEMORY;
 use crate::error::{Error, Result, Storage};
 
-impl Database {
+impl BackupManager<'_> {
     /// Fails with `invalid_argument` if `dir` is within the folder of this database, or in memory like its files. `dir` may be
     /// missing.
     pub(crate) fn check_outside(&self, dir: &Path) -> Result<()> {

@@ -5,9 +5,8 @@
 
 use std::path::Path;
 
-use crate::database::backup::check_own;
-use crate::database::recovery::SHARD;
-use crate::database::{Database, Options};
+use crate::database::Options;
+use crate::database::backup::BackupManager;
 use crate::document::Timestamp;
 use crate::error::{Code, Error, Result};
 use crate::shard::background::restart::{Partial, RestartPoint};
@@ -72,13 +71,10 @@ impl Options {
     }
 }
 
-impl Database {
+impl BackupManager<'_> {
     /// The groups that the newest state of the backup in `dir` lacks.
-    pub fn backup_lacks(&self, dir: &Path) -> Result<Vec<u32>> {
-        let env = &self.shard.env;
-        let newest =
-            check_own(RestartPoint::load(&*env.host.vfs, dir, SHARD)?, env.database_id, dir)?;
-        Ok(newest.partial.map(|partial| partial.groups).unwrap_or_default())
+    pub fn missing_groups(&self, dir: &Path) -> Result<Vec<u32>> {
+        Ok(self.newest(dir)?.partial.map(|partial| partial.groups).unwrap_or_default())
     }
 }
 

@@ -54,7 +54,7 @@ pub struct RestoreReport {
 }
 
 /// A state in a backup folder.
-pub(super) struct Source<'a> {
+pub(super) struct StoredState<'a> {
     pub dir: &'a Path,
     pub database_id: CollectionId,
     /// The restart point of the folder.
@@ -253,7 +253,8 @@ impl Options {
             )?;
         }
         let (elsewhere, shortened) = (Vec::new(), BTreeMap::new());
-        let source = Source { dir: backup, database_id, whole, promised, elsewhere, shortened };
+        let source =
+            StoredState { dir: backup, database_id, whole, promised, elsewhere, shortened };
         self.restore_source(source, dir, blocks, &Scope::Whole)
     }
 }

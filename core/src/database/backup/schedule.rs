@@ -6,7 +6,7 @@ use std::sync::{Arc, Weak};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::database::Database;
+use crate::database::backup::BackupManager;
 
 /// The scheduled backups of a server.
 #[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq, JsonSchema)]
@@ -33,15 +33,15 @@ pub trait BackupSchedule: Debug + Send + Sync {
     fn scheduled(&self) -> Option<ScheduledBackups>;
 }
 
-impl Database {
+impl BackupManager<'_> {
     /// Reports the backups of `schedule` in the statistics until it is dropped.
-    pub fn set_backup_schedule(&self, schedule: &Arc<dyn BackupSchedule>) {
-        *self.backup_schedule.lock() = Some(Arc::downgrade(schedule));
+    pub fn set_schedule(&self, schedule: &Arc<dyn BackupSchedule>) {
+        *self.activity.schedule.lock() = Some(Arc::downgrade(schedule));
     }
 
     /// The state of the scheduled backups; `None` without a server that makes them.
-    pub(in crate::database) fn scheduled_backups(&self) -> Option<ScheduledBackups> {
-        let schedule = self.backup_schedule.lock().as_ref().and_then(Weak::upgrade);
+    pub(in crate::database) fn scheduled(&self) -> Option<ScheduledBackups> {
+        let schedule = self.activity.schedule.lock().as_ref().and_then(Weak::upgrade);
         schedule?.scheduled()
     }
 }

@@ -7,11 +7,11 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use crate::collection::CollectionId;
-use crate::database::backup::check_own;
+use crate::database::Options;
+use crate::database::backup::BackupManager;
 use crate::database::backup::keep::Keep;
 use crate::database::backup::restore::load_backup;
 use crate::database::recovery::SHARD;
-use crate::database::{Database, Options};
 use crate::disk::Vfs;
 use crate::disk::found::{list_found, remove_found};
 use crate::disk::replace::replace_file;
@@ -24,16 +24,14 @@ const COMPLETE: &str = "restart-";
 /// The same for the states that lack some groups.
 const PARTIAL: &str = "partial-";
 
-impl Database {
+impl BackupManager<'_> {
     /// Returns the times of the states in the backup `dir`, oldest first. Empty if there is no backup. `invalid_argument` if
     /// the folder holds a database, or the backup of another one.
-    pub fn backup_times(&self, dir: &Path) -> Result<Vec<Timestamp>> {
-        let env = &self.shard.env;
-        let vfs = &*env.host.vfs;
-        let newest = check_own(RestartPoint::load(vfs, dir, SHARD)?, env.database_id, dir)?;
+    pub fn times(&self, dir: &Path) -> Result<Vec<Timestamp>> {
+        let newest = self.newest(dir)?;
         match newest.collections.is_empty() {
             true => Ok(Vec::new()),
-            false => times(vfs, dir, &newest),
+            false => times(&*self.shard.env.host.vfs, dir, &newest),
         }
     }
 }

@@ -4,26 +4,24 @@
 use std::path::Path;
 
 use crate::database::Database;
-use crate::database::backup::check_own;
+use crate::database::backup::BackupManager;
 use crate::database::backup::copy::Copy;
 use crate::database::backup::restore;
-use crate::database::recovery::SHARD;
 use crate::error::{Code, Error, Result};
 use crate::proof;
-use crate::shard::background::restart::RestartPoint;
+use crate::shard::Shard;
 
 impl Database {
     /// The number of this copy of the database: 1 for the original, and a larger one after each restore.
     pub fn incarnation(&self) -> u64 {
-        let state = self.shard.snapshot();
-        state.collections[&state.system].descriptor.incarnation()
+        own_incarnation(&self.shard)
     }
+}
 
+impl BackupManager<'_> {
     /// The [incarnation](Database::incarnation) that has made the backup in `dir`. `None` if there is no backup.
-    pub fn backup_incarnation(&self, dir: &Path) -> Result<Option<u64>> {
-        let env = &self.shard.env;
-        let found =
-            check_own(RestartPoint::load(&*env.host.vfs, dir, SHARD)?, env.database_id, dir)?;
+    pub fn incarnation_in(&self, dir: &Path) -> Result<Option<u64>> {
+        let (env, found) = (&self.shard.env, self.newest(dir)?);
         let Some(end) = found.collections.get(&env.database_id) else { return Ok(None) };
         let copy = Copy::new(&env.host, dir, env.tuning.ledger_segment_bytes);
         let copied = copy.ledger(env.database_id, *end);
@@ -38,22 +36,22 @@ impl Database {
             && end.end_seq <= tiles.size()
             && proof::root_at(&tiles, end.end_seq)? == copied.root()?
         {
-            return Ok(Some(self.incarnation()));
+            return Ok(Some(own_incarnation(self.shard)));
         }
         let descriptors = restore::descriptors(&copied, u64::MAX)?;
         Ok(Some(descriptors.get(&env.database_id).map_or(1, |system| system.incarnation())))
     }
 
     /// Names the cause if a backup into `dir` has failed because another copy of the database has continued it.
-    pub(in crate::database) fn explain_mismatch(&self, dir: &Path, error: Error) -> Error {
+    pub(super) fn explain_mismatch(&self, dir: &Path, error: Error) -> Error {
         if error.code() != Code::IntegrityViolation {
             return error;
         }
-        match self.backup_incarnation(dir) {
-            Ok(Some(found)) if found > self.incarnation() => {
+        match self.incarnation_in(dir) {
+            Ok(Some(found)) if found > own_incarnation(self.shard) => {
                 taken_over(&dir.display().to_string(), found)
             }
-            Ok(Some(found)) if found < self.incarnation() => Error::new(
+            Ok(Some(found)) if found < own_incarnation(self.shard) => Error::new(
                 Code::PreconditionFailed,
                 format!(
                     "this database was restored, and the backup in {} has later records of its original; use a new destination",
@@ -66,6 +64,11 @@ impl Database {
             }
         }
     }
+}
+
+fn own_incarnation(shard: &Shard) -> u64 {
+    let state = shard.snapshot();
+    state.collections[&state.system].descriptor.incarnation()
 }
 
 /// The error of a database whose backups in `place` were continued by its restored copy with this incarnation.

@@ -120,7 +120,7 @@ fn a_database_is_encrypted_while_it_is_in_use_and_a_crash_at_any_step_loses_noth
     let db = options(&disk, Some(&key), 2).open("db").unwrap();
     write(&db, 20..30);
     assert!(!marked(&disk).is_empty());
-    assert!(!db.database().encryption().unwrap().is_encrypted);
+    assert!(!db.database().encryptor().status().unwrap().is_encrypted);
 
     let again = key.clone();
     disk.observe(Some(Arc::new(move |disk, op| {
@@ -130,7 +130,7 @@ fn a_database_is_encrypted_while_it_is_in_use_and_a_crash_at_any_step_loses_noth
         let image = disk.crash_image(CrashMode::HONEST[op.index as usize % 4], op.index);
         let db = options(&image, Some(&again), 100 + op.index).open("db").unwrap();
         check(&db, 30);
-        let status = db.database().encrypt(&mut |_| {}).unwrap();
+        let status = db.database().encryptor().encrypt(&mut |_| {}).unwrap();
         assert_eq!((status.is_encrypted, status.files_left), (true, 0), "{op:?}");
         check(&db, 30);
         let left: Vec<PathBuf> =
@@ -138,7 +138,7 @@ fn a_database_is_encrypted_while_it_is_in_use_and_a_crash_at_any_step_loses_noth
         assert_eq!(left, Vec::<PathBuf>::new(), "{op:?}");
     })));
     let mut calls = 0;
-    db.database().encrypt(&mut |_| calls += 1).unwrap();
+    db.database().encryptor().encrypt(&mut |_| calls += 1).unwrap();
     disk.observe(None);
     assert!(calls > 5);
     write(&db, 30..40);
@@ -178,7 +178,7 @@ fn another_master_key_opens_the_database_and_its_next_backup() {
         });
         assert_eq!(opened.filter(Result::is_ok).count(), 1, "{op:?}");
     })));
-    db.database().rotate_master_key(second.clone()).unwrap();
+    db.database().encryptor().rotate_master_key(second.clone()).unwrap();
     disk.observe(None);
     write(&db, 10..20);
     db.backup("backup").unwrap();
@@ -196,7 +196,7 @@ fn a_crash_at_any_step_of_the_first_backup_with_another_master_key_leaves_a_whol
     let db = options(&disk, Some(&MasterKey::new(&texts[0])), 1).open("db").unwrap();
     write(&db, 0..10);
     db.backup("backup").unwrap();
-    db.database().rotate_master_key(both.clone()).unwrap();
+    db.database().encryptor().rotate_master_key(both.clone()).unwrap();
     write(&db, 10..20);
     disk.observe(Some(Arc::new(move |disk, op| {
         if !crate::cases::is_sampled(5, op.index) {
@@ -219,7 +219,7 @@ fn an_unreadable_master_key_interrupts_the_encryption_and_disables_no_writes() {
     db.close().unwrap();
     disk.write_file(path, text.as_bytes());
     let db = options(&disk, Some(&MasterKey::file(path)), 2).open("db").unwrap();
-    let interrupted = db.database().encrypt(&mut |_| {
+    let interrupted = db.database().encryptor().encrypt(&mut |_| {
         // A folder cannot be read as a file.
         if disk.unlink(path).is_ok() {
             disk.create_dir(path).unwrap();
@@ -229,6 +229,6 @@ fn an_unreadable_master_key_interrupts_the_encryption_and_disables_no_writes() {
     write(&db, 5..10);
     disk.remove_dir(path).unwrap();
     disk.write_file(path, text.as_bytes());
-    db.database().encrypt(&mut |_| {}).unwrap();
+    db.database().encryptor().encrypt(&mut |_| {}).unwrap();
     check(&db, 10);
 }

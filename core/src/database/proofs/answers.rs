@@ -6,13 +6,12 @@ use std::sync::Arc;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
-use super::{Proven, held_size, unsigned_mode};
+use super::{Proven, Prover, held_size, unsigned_mode};
 use crate::collection::Descriptor;
-use crate::database::Database;
 use crate::disk::fields::Field;
 use crate::error::{Code, Error, Result};
 use crate::limits::{FRESH_US, PAGE_RECORDS_MAX};
-use crate::maps::{Prover, show, types_line};
+use crate::maps::{MapProver, show, types_line};
 use crate::proof::answer::{
     Bound, Checker, Definition, Form, Head, Kinds, LogFacts, Question, period,
 };
@@ -45,10 +44,10 @@ pub struct AnswerRequest<'a> {
 /// The bytes of a piece, and the cursor of the next one.
 type Piece = (Vec<u8>, Option<String>);
 
-impl Database {
+impl Prover<'_> {
     /// Returns the head and the first page of an answer, or the page at a cursor.
     pub fn prove_find(&self, name: &str, request: &AnswerRequest<'_>) -> Result<Piece> {
-        self.check_open()?;
+        self.scope.check_open()?;
         let mut attempts = 0;
         loop {
             let view = self.shard.readers().settled_view(name, Reach::Collection)?;
@@ -195,7 +194,7 @@ impl Database {
         };
         let mut checker = Checker::new(head, &checkpoint).map_err(own)?;
         from.map_or(Ok(()), |from| checker.skip_to(from))?;
-        let prover = Prover {
+        let prover = MapProver {
             ledger,
             size,
             erasures: &collection.erasures_for_table(),

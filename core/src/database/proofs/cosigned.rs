@@ -5,8 +5,7 @@
 
 use std::sync::Arc;
 
-use crate::database::Database;
-use crate::database::proofs::Proven;
+use crate::database::proofs::{Proven, Prover, has_had};
 use crate::error::{Code, Error, Result};
 use crate::proof::timestamp::is_timestamp;
 use crate::proof::{self, Checkpoint, Note, NoteSignature, VerifierKey};
@@ -14,7 +13,7 @@ use crate::shard::signing::SignedNote;
 use crate::shard::signing::signed::Signed;
 use crate::shard::state::View;
 
-impl Database {
+impl Prover<'_> {
     /// Stores the cosignatures in `note`, a signed checkpoint of the collection `name`. `witnesses` are the keys of the
     /// witnesses. If another checkpoint has the cosignatures of `witnesses_min` witnesses, only one with as many
     /// replaces it. Returns the number of witnesses that have signed this one.
@@ -28,17 +27,17 @@ impl Database {
         witnesses: &[VerifierKey],
         witnesses_min: usize,
     ) -> Result<usize> {
-        self.check_writable()?;
+        self.scope.check_writable()?;
         let view = self.shard.snapshot().by_name(name)?.clone();
         let parsed = Note::parse(note)?;
         let checkpoint = Checkpoint::parse_text(parsed.text())?;
-        let origin = self.origin(&view)?;
+        let origin = self.keys.origin(&view)?;
         if checkpoint.origin != origin {
             let detail = format!("the checkpoint is of {:?}, not of {origin:?}", checkpoint.origin);
             return Err(Error::invalid(detail));
         }
         // Keep the signatures of the database and of the witnesses, and leave out all others.
-        let keyring = self.own_keyring()?;
+        let keyring = self.keys.own_keyring()?;
         let own = keyring.pairs().iter().map(|pair| pair.log.for_origin(&origin));
         let mut keys = own.collect::<Result<Vec<VerifierKey>>>()?;
         let own_count = keys.len();
@@ -53,9 +52,8 @@ impl Database {
             return Err(Error::invalid(detail));
         }
         stamps.into_iter().try_for_each(|stamp| parsed.push(stamp))?;
-        let tiles = view.collection.ledger.tiles();
         let signed = Signed { size: checkpoint.size, root: checkpoint.root };
-        if signed.size > tiles.size() || proof::root_at(&tiles, signed.size)? != signed.root {
+        if !has_had(&view, &checkpoint)? {
             let detail =
                 format!("{origin} never had this checkpoint of {} leaves", checkpoint.size);
             return Err(Error::new(Code::IntegrityViolation, detail));
@@ -78,40 +76,38 @@ impl Database {
 
     /// Returns the last checkpoint of the collection `name` that witnesses have cosigned.
     pub fn last_witnessed(&self, name: &str) -> Result<Option<Arc<SignedNote>>> {
-        self.check_open()?;
+        self.scope.check_open()?;
         let view = self.shard.snapshot().by_name(name)?.clone();
-        match self.shard.signing.note_of(&self.shard, &view)? {
+        match self.shard.signing.note_of(self.shard, &view)? {
             Some(newest) => self.cosigned_like(&view, &newest),
             None => Ok(None),
         }
     }
 
-    /// Returns the newest checkpoint `note` with the cosignatures of witnesses, if there are any.
-    pub(in crate::database) fn with_cosignatures(
-        &self,
-        view: &View,
-        note: Arc<SignedNote>,
-    ) -> Result<Arc<SignedNote>> {
-        let cosigned = self.cosigned_like(view, &note)?;
-        Ok(cosigned.filter(|cosigned| cosigned.signed == note.signed).unwrap_or(note))
+    /// The last checkpoint of a collection that a witness or an authority has signed on this node.
+    pub fn last_cosigned(&self, name: &str) -> Result<Option<Arc<SignedNote>>> {
+        let view = self.shard.snapshot().by_name(name)?.clone();
+        view.collection.cosigned.note(&self.shard.env, &view.collection.dir)
     }
 
     /// Returns the same proof up to the last cosigned checkpoint, if the record is in that.
-    pub(in crate::database) fn below_cosigned(&self, proven: Proven) -> Result<Proven> {
+    pub(super) fn below_cosigned(&self, proven: Proven) -> Result<Proven> {
         let Some(note) = self.cosigned_like(&proven.view, &proven.note)? else { return Ok(proven) };
         let tiles = proven.view.collection.ledger.tiles();
         if note.signed.size <= proven.leaf.seq || note.signed.size > tiles.size() {
             return Ok(proven);
         }
         let path = proof::inclusion_path(&tiles.path(), proven.leaf.seq, note.signed.size)?;
-        let proven = Proven { path, note, ..proven };
-        proven.check().inspect_err(|error| self.shard.env.pool.damages().note(error))?;
-        Ok(proven)
+        self.checked(Proven { path, note, ..proven })
     }
 
     /// Returns the last cosigned checkpoint, if the keys that have signed `newest` have signed it too. After a rotation of
     /// the keys, some clients know only the new one.
-    fn cosigned_like(&self, view: &View, newest: &SignedNote) -> Result<Option<Arc<SignedNote>>> {
+    pub(super) fn cosigned_like(
+        &self,
+        view: &View,
+        newest: &SignedNote,
+    ) -> Result<Option<Arc<SignedNote>>> {
         let Some(cosigned) =
             view.collection.cosigned.note(&self.shard.env, &view.collection.dir)?
         else {

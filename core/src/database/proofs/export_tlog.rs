@@ -69,7 +69,7 @@ pub fn export_tlog(
     dir: &Path,
     progress: &dyn Fn(u64, u64),
 ) -> Result<TlogExport> {
-    let source = Source { ledger, tiles: ledger.tiles(), checkpoint: read_checkpoint(note)? };
+    let source = ExportedLog { ledger, tiles: ledger.tiles(), checkpoint: read_checkpoint(note)? };
     source.check_arguments(size, root)?;
     source.check_held(vfs, dir)?;
     source.check_root(size, root, || {
@@ -106,13 +106,13 @@ fn read_checkpoint(note: &str) -> Result<Checkpoint> {
 }
 
 /// The log to export.
-struct Source<'a> {
+struct ExportedLog<'a> {
     ledger: &'a Ledger,
     tiles: LedgerTiles,
     checkpoint: Checkpoint,
 }
 
-impl Source<'_> {
+impl ExportedLog<'_> {
     fn check_arguments(&self, size: u64, root: &Hash) -> Result<()> {
         if (self.checkpoint.size, &self.checkpoint.root) != (size, root) {
             let detail = format!("the checkpoint is not of these {size} leaves and this root");

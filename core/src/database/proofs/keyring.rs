@@ -11,6 +11,7 @@
 //! newest key. It lists, for each log, the last size for which the revoked key is still trusted.
 
 mod files;
+mod manager;
 mod pair;
 mod revocation;
 mod source;
@@ -20,7 +21,6 @@ use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use crate::database::Database;
 use crate::disk::Vfs;
 use crate::document::Document;
 use crate::error::{Code, Error, Result, check_limit};
@@ -40,6 +40,8 @@ use revocation::revocations;
 use source::{Secrets, behind_command, given, made, read_pair};
 
 pub(in crate::database) use files::{key_folder, key_paths, read_key};
+pub use manager::KeyManager;
+pub(in crate::database) use manager::SharedKeyring;
 pub use pair::KeyPair;
 pub(in crate::database) use pair::record_key;
 pub(in crate::database) use revocation::REVOCATION;
@@ -154,6 +156,11 @@ impl Keyring {
         self.pairs.last().expect("`open` records a pair if there is none")
     }
 
+    /// The secrets of the newest pair, if they are available.
+    fn newest_secrets(&self) -> Option<&Secrets> {
+        self.secrets.iter().find(|(number, _)| *number == self.newest().number).map(|it| &it.1)
+    }
+
     /// All pairs, oldest first.
     pub fn pairs(&self) -> &[KeyPair] {
         &self.pairs
@@ -166,16 +173,15 @@ impl Keyring {
 
     /// Whether checkpoints can be signed.
     pub fn can_sign(&self) -> bool {
-        self.secrets.iter().any(|(number, _)| *number == self.newest().number)
+        self.newest_secrets().is_some()
     }
 
-    /// See [`Database::secret`]. It is a signature that is never published. Ed25519 is deterministic (RFC 8032 section 8.2).
+    /// See [`KeyManager::secret`]. It is a signature that is never published. Ed25519 is deterministic (RFC 8032 section 8.2).
     fn secret(&self) -> Result<Option<Vec<u8>>> {
         if let Some(known) = self.secret.get() {
             return Ok(Some(known.0.clone()));
         }
-        let newest = self.secrets.iter().find(|(number, _)| *number == self.newest().number);
-        let Some((_, secrets)) = newest else { return Ok(None) };
+        let Some(secrets) = self.newest_secrets() else { return Ok(None) };
         let note = sign_statement("blockdb/secret/v1\n", &[&*secrets.log])?;
         let bytes = note.signatures().iter().flat_map(|it| it.signature.clone()).collect();
         Ok(Some(self.secret.get_or_init(|| DerivedSecret(bytes)).0.clone()))
@@ -183,9 +189,7 @@ impl Keyring {
 
     /// The signer of COSE receipts.
     pub fn cose_signer(&self) -> Option<Arc<dyn Signer>> {
-        let newest = self.newest().number;
-        let (_, secrets) = self.secrets.iter().find(|(number, _)| *number == newest)?;
-        secrets.cose.clone()
+        self.newest_secrets()?.cose.clone()
     }
 
     /// Creates a new pair. The previous pair continues to sign for `overlap`. Returns the new
@@ -200,10 +204,9 @@ impl Keyring {
         let host = &shard.env.host;
         let old = self.newest();
         let number = old.number + 1;
-        let (_, old_secrets) =
-            self.secrets.iter().find(|(number, _)| *number == old.number).ok_or_else(|| {
-                Error::invalid("rotation needs the current signing key, which is not available")
-            })?;
+        let old_secrets = self.newest_secrets().ok_or_else(|| {
+            Error::invalid("rotation needs the current signing key, which is not available")
+        })?;
         let secrets = made(host, &shard.env.dir, &self.name, number, source)?;
         if secrets.log.verifier() == old.log {
             return Err(Error::invalid("the new signing key is the old one"));
@@ -232,11 +235,9 @@ impl Keyring {
         if at + 1 == self.pairs.len() {
             return Err(Error::invalid("the newest key is rotated first, then revoked"));
         }
-        let newest = self.newest().number;
-        let (_, secrets) =
-            self.secrets.iter().find(|(number, _)| *number == newest).ok_or_else(|| {
-                Error::invalid("revocation needs the newest signing key, which is not available")
-            })?;
+        let secrets = self.newest_secrets().ok_or_else(|| {
+            Error::invalid("revocation needs the newest signing key, which is not available")
+        })?;
         let mut pairs = self.pairs.clone();
         // A second revocation would contradict the first one.
         if pairs[at].revocation.is_none() {
@@ -256,15 +257,6 @@ impl Keyring {
         let secrets = self.secrets.iter().filter(|(number, _)| *number != pairs[at].number);
         let secrets = secrets.cloned().collect();
         Ok(Keyring::of(self.name.clone(), pairs, secrets, &self.clock))
-    }
-}
-
-impl Database {
-    /// A secret for keyed hashes, which follows from the newest signing key. So all nodes have the same one, also after a restart, and
-    /// no backup contains it. `None` without this key. Fails with `unavailable` if the key cannot be used at the moment.
-    pub fn secret(&self) -> Result<Option<Vec<u8>>> {
-        let keyring = self.keyring.lock().clone();
-        keyring.map_or(Ok(None), |keyring| keyring.secret())
     }
 }
 

@@ -21,6 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::database::Database;
+use crate::database::scope::Scope;
 use crate::error::{Code, Error, Result};
 use crate::host::{Background, supervision};
 use crate::ledger::{Slot, StoredLeaf};
@@ -28,16 +29,17 @@ use crate::proof::header::HEADER_SALT;
 use crate::proof::history::second_history;
 use crate::proof::{
     self, BlockProof, Checkpoint, CoseClaims, CoseProof, CoseReceipt, Hash, LeafKind, LogName,
-    Note, Opening, Receipt, TlogProof, VerifierKey,
+    Note, Opening, Receipt, TlogProof,
 };
-use crate::shard::commit::acts::Act;
+use crate::shard::Shard;
 use crate::shard::environment::Durability;
-use crate::shard::signing::{CheckpointSigner, SignedNote};
+use crate::shard::signing::SignedNote;
+use crate::shard::signing::signed::Signed;
 use crate::shard::state::View;
 use crate::shard::two_phase::Reach;
-use crate::sorting::ColdSort;
 
-use keyring::{KeyPair, KeySource, Keyring, verifier_lines};
+use keyring::KeyManager;
+use timestamps::Timestamps;
 
 /// Minimum time between two blocks of a collection that are sealed early for proofs.
 const PROOF_SEAL_US: u64 = 10_000;
@@ -78,102 +80,35 @@ impl Proven {
         let path = proof::inclusion_path(&tiles.path(), leaf.seq, note.signed.size)?;
         Ok(Proven { leaf, leaf_bytes, path, note, view })
     }
+}
 
-    /// Verifies the path, because tiles have no checksums.
-    pub(super) fn check(&self) -> Result<()> {
-        let Proven { leaf, leaf_bytes, path, note, view } = self;
-        let hash = proof::hash_leaf(leaf_bytes);
-        let root = proof::inclusion_root(&hash, leaf.seq, note.signed.size, path);
-        if root.ok() == Some(note.signed.root) { Ok(()) } else { Err(damaged(view, leaf.seq)) }
-    }
+/// Makes the checkpoints, receipts and other proofs of one group, and stores the cosignatures of its checkpoints.
+#[derive(Debug)]
+pub struct Prover<'a> {
+    scope: Scope<'a>,
+    shard: &'a Arc<Shard>,
+    keys: KeyManager<'a>,
 }
 
 impl Database {
-    /// The origin of a collection's log.
-    pub fn origin(&self, view: &View) -> Result<String> {
-        let log_name = view.descriptor.log_name();
-        if let Some(keyring) = &*self.keyring.lock() {
-            return Ok(keyring.origin(&log_name));
-        }
-        match self.key_pairs()?.first() {
-            Some(pair) => Ok(format!("{}/{log_name}", pair.log.name())),
-            None => Err(no_keys()),
-        }
+    /// Checkpoints and proofs.
+    pub fn prover(&self) -> Prover<'_> {
+        Prover { scope: self.scope(), shard: &self.shard, keys: self.keys() }
     }
+}
 
-    /// The keys recorded in the system collection, oldest first.
-    pub fn key_pairs(&self) -> Result<Vec<KeyPair>> {
-        self.check_open()?;
-        Keyring::recorded(self.scope().key_shard())
-    }
-
-    /// The lines to give to auditors, newest key first.
-    pub fn verifier_key(&self) -> Result<Vec<String>> {
-        self.verifier_key_of(&|_| true)
-    }
-
-    /// [`Database::verifier_key`] for a user who sees only some collections. The lines of a revoked
-    /// key name the collections for which it is still trusted in part.
-    pub fn verifier_key_of(&self, sees: &dyn Fn(&str) -> bool) -> Result<Vec<String>> {
-        let pairs = self.key_pairs()?;
-        if pairs.is_empty() {
-            return Err(no_keys());
-        }
-        verifier_lines(&pairs, sees)
-    }
-
-    /// Creates a new pair of keys. The old pair continues to sign for `overlap`.
-    pub fn rotate_key(&self, source: &KeySource, overlap: Duration) -> Result<VerifierKey> {
-        self.check_writable()?;
-        if self.shard.is_replica() {
-            // The new secret would exist only on this node, so the next leader could not sign.
-            let detail = "the signing keys of a cluster cannot be rotated yet";
-            return Err(Error::new(Code::Unsupported, detail));
-        }
-        self.scope().check_has_keys()?;
-        let act = Act::begin(&self.shard)?;
-        let keyring = self.own_keyring()?;
-        let next = self.adopt(keyring.rotate(&self.shard, &act, source, overlap)?);
-        let newest = next.pairs().last().expect("a pair was added");
-        Ok(newest.log.clone())
-    }
-
-    /// Revokes the older key with this id. Its signatures stay valid up to the current signed size
-    /// of each log, but not beyond.
-    pub fn revoke_key(&self, id: u32) -> Result<()> {
-        self.check_writable()?;
-        self.scope().check_has_keys()?;
-        let act = Act::begin(&self.shard)?;
-        let keyring = self.own_keyring()?;
-        let mut sizes: Vec<(String, u64)> = Vec::new();
-        for shard in self.scope().shards() {
-            for view in shard.snapshot().collections.values() {
-                let earlier = self.earlier_logs(view)?.into_iter();
-                sizes.extend(earlier.map(|(log, size)| (keyring.origin(&log), size)));
-                let Some(signed) = view.signed else { continue };
-                sizes.push((keyring.origin(&view.descriptor.log_name()), signed.size));
-            }
-        }
-        sizes.cold_sort();
-        self.adopt(keyring.revoke(&act, id, &sizes)?);
-        Ok(())
-    }
-
-    pub(super) fn own_keyring(&self) -> Result<Arc<Keyring>> {
-        self.keyring.lock().clone().ok_or_else(no_keys)
-    }
-
+impl Prover<'_> {
     /// Seals the current block of a collection, signs its log, and returns the note.
     pub fn checkpoint(&self, name: &str) -> Result<Arc<SignedNote>> {
-        self.check_open()?;
+        self.scope.check_open()?;
         let view = self.shard.snapshot().by_name(name)?.clone();
         if !self.shard.env.read_only {
             if self.shard.env.durability == Durability::None {
                 return Err(unsigned_mode());
             }
             self.shard.seal(view.collection.id)?;
-            self.wait_for_ledger(view.collection.id)?;
-            self.shard.signing.sign(&self.shard, &[view.collection.id])?;
+            self.shard.sealer.wait_for_ledger(self.shard, view.collection.id)?;
+            self.shard.signing.sign(self.shard, &[view.collection.id])?;
         }
         self.last_checkpoint(name)?.ok_or_else(|| unsigned(name))
     }
@@ -181,32 +116,37 @@ impl Database {
     /// The newest signed checkpoint of a collection. Does not create one. If witnesses have cosigned it, the note
     /// contains their signatures.
     pub fn last_checkpoint(&self, name: &str) -> Result<Option<Arc<SignedNote>>> {
-        self.check_open()?;
+        self.scope.check_open()?;
         let view = self.shard.snapshot().by_name(name)?.clone();
-        let note = self.shard.signing.note_of(&self.shard, &view)?;
-        note.map(|note| self.with_cosignatures(&view, note)).transpose()
+        let Some(note) = self.shard.signing.note_of(self.shard, &view)? else { return Ok(None) };
+        let cosigned = self.cosigned_like(&view, &note)?;
+        Ok(cosigned.filter(|cosigned| cosigned.signed == note.signed).or(Some(note)))
     }
 
     /// The consistency proof between two sizes of a collection's log.
     pub fn consistency(&self, name: &str, from_size: u64, to_size: u64) -> Result<Vec<Hash>> {
-        self.check_open()?;
+        self.scope.check_open()?;
         let view = self.shard.snapshot().by_name(name)?.clone();
         consistency_of(&view, from_size, to_size)
     }
 
-    /// A record with its inclusion proof. Blocks until the record is in a signed block. Returns
+    /// A record with its inclusion proof, which the caller must check. Blocks until the record is in a signed block. Returns
     /// `not_found` if the key or revision does not exist.
-    pub fn prove_record(&self, name: &str, key: &str, revision: Option<u64>) -> Result<Proven> {
-        let proven = self.locate_record(name, key, revision)?;
-        proven.check().inspect_err(|error| self.shard.env.pool.damages().note(error))?;
-        Ok(proven)
-    }
-
-    /// Like [`Database::prove_record`], for callers that check the proof themselves.
     pub fn locate_record(&self, name: &str, key: &str, revision: Option<u64>) -> Result<Proven> {
         let (view, leaf) = self.leaf_to_prove(name, key, revision)?;
         let (view, note) = self.signed_beyond(&view, leaf.seq)?;
         Proven::new(view, leaf, note)
+    }
+
+    /// Verifies the path, because tiles have no checksums.
+    fn checked(&self, proven: Proven) -> Result<Proven> {
+        let Proven { leaf, leaf_bytes, path, note, view } = &proven;
+        let hash = proof::hash_leaf(leaf_bytes);
+        let root = proof::inclusion_root(&hash, leaf.seq, note.signed.size, path);
+        if root.ok() == Some(note.signed.root) {
+            return Ok(proven);
+        }
+        Err(damaged(view, leaf.seq)).inspect_err(|error| self.shard.env.pool.damages().note(error))
     }
 
     fn leaf_to_prove(
@@ -215,7 +155,7 @@ impl Database {
         key: &str,
         revision: Option<u64>,
     ) -> Result<(View, StoredLeaf)> {
-        self.check_open()?;
+        self.scope.check_open()?;
         let view = self.shard.readers().settled_view(name, Reach::Key(key.as_bytes()))?;
         view.check_live()?;
         let found = view.get(key.as_bytes(), revision)?;
@@ -229,7 +169,7 @@ impl Database {
     /// The newest checkpoint that contains leaf `seq`. Creates one if there is none.
     pub fn signed_beyond(&self, view: &View, seq: u64) -> Result<(View, Arc<SignedNote>)> {
         let newest = |view: &View| -> Result<Option<Arc<SignedNote>>> {
-            let note = self.shard.signing.note_of(&self.shard, view)?;
+            let note = self.shard.signing.note_of(self.shard, view)?;
             Ok(note.filter(|note| note.signed.size > seq))
         };
         if let Some(note) = newest(view)? {
@@ -267,20 +207,19 @@ impl Database {
                 }
                 self.shard.seal(collection.id)?;
                 *last_us = clock.monotonic_us().max(1);
-                self.wait_for_ledger(collection.id)?;
+                self.shard.sealer.wait_for_ledger(self.shard, collection.id)?;
             }
-            self.shard.signing.sign(&self.shard, &[collection.id])?;
+            self.shard.signing.sign(self.shard, &[collection.id])?;
         }
     }
 
     /// The receipt of a record. It contains the last checkpoint that witnesses have cosigned, if the record is in it.
     pub fn prove(&self, name: &str, key: &str, options: &ProveOptions) -> Result<Receipt> {
         let held = options.since.as_deref().map(held_size).transpose()?;
-        let proven = self.prove_record(name, key, options.revision)?;
-        self.receipt(proven, held, options)
+        self.receipt(self.locate_record(name, key, options.revision)?, held, options)
     }
 
-    /// Like [`Database::prove`], but never waits for a signature. Returns `None` unless the record is in the checkpoint
+    /// Like [`Prover::prove`], but never waits for a signature. Returns `None` unless the record is in the checkpoint
     /// that is in memory.
     pub fn prove_if_signed(
         &self,
@@ -292,9 +231,7 @@ impl Database {
         let (view, leaf) = self.leaf_to_prove(name, key, options.revision)?;
         let note = view.collection.note.load_full().filter(|note| note.signed.size > leaf.seq);
         let Some(note) = note else { return Ok(None) };
-        let proven = Proven::new(view, leaf, note)?;
-        proven.check().inspect_err(|error| self.shard.env.pool.damages().note(error))?;
-        self.receipt(proven, held, options).map(Some)
+        self.receipt(Proven::new(view, leaf, note)?, held, options).map(Some)
     }
 
     fn receipt(
@@ -303,8 +240,8 @@ impl Database {
         held: Option<Checkpoint>,
         options: &ProveOptions,
     ) -> Result<Receipt> {
-        let proven = self.with_replacement(self.below_cosigned(proven)?)?;
-        let proven = &self.with_timestamp(proven)?;
+        let proven = self.with_replacement(self.below_cosigned(self.checked(proven)?)?)?;
+        let proven = &Timestamps { scope: self.scope, shard: self.shard }.add_to(proven)?;
         let Proven { leaf, leaf_bytes, path, note, view } = proven;
         let text = TlogProof::new(leaf.seq, path.clone(), note.text.clone())?;
         let mut receipt = Receipt::new(leaf_bytes.clone(), &text);
@@ -328,10 +265,10 @@ impl Database {
     fn since(
         &self,
         view: &View,
-        signed: &crate::shard::signing::signed::Signed,
+        signed: &Signed,
         held: &Checkpoint,
     ) -> Result<proof::ConsistencyProof> {
-        let origin = self.origin(view)?;
+        let origin = self.keys.origin(view)?;
         let (held_log, own_log) = (LogName::of(&held.origin), LogName::of(&origin));
         if held_log.name != own_log.name {
             let detail =
@@ -350,11 +287,8 @@ impl Database {
             return Err(Error::new(Code::IntegrityViolation, detail));
         }
         let end = view.collection.ledger.tiles().size();
-        if held_log != own_log {
-            let tiles = view.collection.ledger.tiles();
-            if held.size > end || proof::root_at(&tiles, held.size)? != held.root {
-                return Err(second_history(held, &origin));
-            }
+        if held_log != own_log && (held.size > end || !has_had(view, held)?) {
+            return Err(second_history(held, &origin));
         }
         if held.size > end {
             let detail = format!(
@@ -406,13 +340,13 @@ impl Database {
     }
 
     fn cose_receipt(&self, proven: &Proven) -> Result<Vec<u8>> {
-        let signer = self.keyring.lock().as_ref().and_then(|keyring| keyring.cose_signer());
+        let signer = self.keys.keyring.get().and_then(|keyring| keyring.cose_signer());
         let signer = signer.ok_or_else(|| {
             let detail = "cannot sign a COSE receipt; open the database for writing, with the key \
                           for COSE receipts";
             Error::invalid(detail)
         })?;
-        let issuer = self.origin(&proven.view)?;
+        let issuer = self.keys.origin(&proven.view)?;
         // The leaf of a personal key does not contain it. Others can read the claims, so they do not contain it either.
         let key = proven.leaf.key.as_deref().filter(|_| !proven.leaf.is_key_in_body);
         let subject = key.map_or_else(|| issuer.clone(), |key| String::from_utf8_lossy(key).into());
@@ -441,6 +375,13 @@ pub fn consistency_of(view: &View, from_size: u64, to_size: u64) -> Result<Vec<H
     proof::consistency_path(&tiles, from_size, to_size)
 }
 
+/// Whether the log has had this checkpoint. After the restore of earlier blocks, it lacks some that were stamped.
+fn has_had(view: &View, checkpoint: &Checkpoint) -> Result<bool> {
+    let tiles = view.collection.ledger.tiles();
+    Ok(checkpoint.size <= tiles.size()
+        && proof::root_at(&tiles, checkpoint.size)? == checkpoint.root)
+}
+
 /// The checkpoint in a note. The signature is not verified.
 fn held_size(note: &str) -> Result<Checkpoint> {
     let read = Note::parse(note).and_then(|note| Checkpoint::parse_text(note.text()));
@@ -464,9 +405,4 @@ fn unsigned_mode() -> Error {
     let detail =
         "nothing is signed with the durability none, because signed records must be durable";
     Error::new(Code::Unsupported, detail)
-}
-
-fn no_keys() -> Error {
-    let detail = "the database has no signing keys yet; it gets them when it is opened for writing";
-    Error::new(Code::NotFound, detail)
 }

@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use super::answers::{AnswerRequest, cannot_refresh};
-use super::{Proven, damaged, encoded};
-use crate::database::Database;
+use super::{Proven, Prover, damaged, encoded};
 use crate::document::Document;
 use crate::error::{Code, Error, Result};
 use crate::host::supervision;
@@ -19,11 +18,11 @@ use crate::shard::environment::Durability;
 use crate::shard::state::View;
 use crate::shard::two_phase::Reach;
 
-impl Database {
+impl Prover<'_> {
     /// Returns the proof of all records whose commit times match the filter. With `last`, the log ends at the last checkpoint
     /// that witnesses have cosigned, and nothing is written.
     pub fn prove_period(&self, name: &str, request: &AnswerRequest<'_>) -> Result<Vec<u8>> {
-        self.check_open()?;
+        self.scope.check_open()?;
         let (question, env) = (&request.question, &self.shard.env);
         let is_plain = question.form != Form::Totals && request.since.or(request.cursor).is_none();
         let times = period::times_of(&question.filter).filter(|_| is_plain).ok_or_else(|| {

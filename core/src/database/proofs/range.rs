@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::database::Database;
+use crate::database::proofs::Prover;
 use crate::error::{Code, Error, Result};
 use crate::host::supervision;
 use crate::ledger::{LedgerIter, Slot, StoredLeaf, encode_leaves};
@@ -58,7 +58,7 @@ pub struct ProvenRange {
     size: u64,
 }
 
-impl Database {
+impl Prover<'_> {
     /// The leaves from `first_seq` up to `end_seq` (exclusive, by default the current end), with a
     /// signed checkpoint that covers them. Returns `None` if the range is empty. Blocks until the
     /// last leaf is in a signed block. Fails with `precondition_failed` if the leaf before
@@ -69,7 +69,7 @@ impl Database {
         first_seq: u64,
         end_seq: Option<u64>,
     ) -> Result<Option<(String, ProvenRange)>> {
-        self.check_open()?;
+        self.scope.check_open()?;
         let view = self.shard.current().by_name(name)?.clone();
         if first_seq > view.end_seq && !self.shard.env.read_only {
             let detail = format!(

@@ -4,25 +4,26 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::collection::Descriptor;
-use crate::database::Database;
 use crate::database::backup::spread::restored_at;
-use crate::database::proofs::Proven;
+use crate::database::proofs::{Proven, Prover, encoded};
+use crate::database::scope::Scope;
 use crate::document::{Document, Value};
 use crate::error::{Code, Result};
 use crate::ledger::Slot;
 use crate::proof::replacement::{created_line, restored_line};
 use crate::proof::{self, LeafKind, Note, NoteSignature, Opening};
+use crate::shard::Shard;
 use crate::shard::incarnation::Beginning;
 use crate::shard::signing::SignedNote;
 use crate::shard::state::View;
 
-impl Database {
+impl Prover<'_> {
     /// Adds the statement about the earlier log to the checkpoint of `proven`, if there was such a log.
-    pub(in crate::database) fn with_replacement(&self, proven: Proven) -> Result<Proven> {
+    pub(super) fn with_replacement(&self, proven: Proven) -> Result<Proven> {
         if proven.view.descriptor.incarnation() == 1 {
             return Ok(proven);
         }
-        let line = match self.replacement_line(&proven.view, proven.note.signed.size) {
+        let line = match LogHistory::new(self.scope, &proven.view).line(proven.note.signed.size) {
             Ok(Some(line)) => line,
             Ok(None) => return Ok(proven),
             // Damage in other leaves must not prevent the receipt. Its check then reports that the statement is missing.
@@ -37,14 +38,27 @@ impl Database {
         let note = SignedNote { signed: proven.note.signed, text: note.to_string() };
         Ok(Proven { note: note.into(), ..proven })
     }
+}
+
+/// Reads how the log of a collection began, and which logs it continues.
+pub(super) struct LogHistory<'a> {
+    /// The shard of group 0.
+    root: &'a Shard,
+    view: &'a View,
+}
+
+impl<'a> LogHistory<'a> {
+    pub fn new(scope: Scope<'a>, view: &'a View) -> Self {
+        LogHistory { root: scope.key_shard(), view }
+    }
 
     /// The line for a checkpoint of `size` leaves.
-    fn replacement_line(&self, view: &View, size: u64) -> Result<Option<NoteSignature>> {
-        let incarnation = view.descriptor.incarnation();
+    fn line(&self, size: u64) -> Result<Option<NoteSignature>> {
+        let (view, incarnation) = (self.view, self.view.descriptor.incarnation());
         let known = *view.collection.beginning.lock();
         let beginning = match known.filter(|(of, _)| *of == incarnation) {
             Some((_, beginning)) => Some(beginning),
-            None => self.find_beginning(view)?,
+            None => self.find_beginning()?,
         };
         let Some(beginning) = beginning else { return Ok(None) };
         *view.collection.beginning.lock() = Some((incarnation, beginning));
@@ -54,20 +68,19 @@ impl Database {
         };
         let leaf = view.collection.read(seq)?;
         let Slot::Live { salt, body } = &leaf.slot else { return Ok(None) };
-        let mut encoded = Vec::new();
-        leaf.encode(view.collection.id.0, &mut encoded)?;
+        let encoded = encoded(view, &leaf)?;
         let path = proof::inclusion_path(&view.collection.ledger.tiles(), seq, size)?;
         Ok(Some(restored_line(&encoded, &Opening { salt: *salt, body: body.to_vec() }, &path)))
     }
 
     /// The names of the logs that this collection had before restores and recoveries, each with the number of its leaves that were kept.
-    pub(in crate::database) fn earlier_logs(&self, view: &View) -> Result<Vec<(String, u64)>> {
-        let (own, mut logs) = (&view.descriptor, BTreeMap::new());
+    pub fn earlier_logs(&self) -> Result<Vec<(String, u64)>> {
+        let (view, own, mut logs) = (self.view, &self.view.descriptor, BTreeMap::new());
         if own.incarnation() == 1 {
             return Ok(Vec::new());
         }
         let mut beginnings = BTreeSet::from_iter(own.recovered_seq);
-        let state = self.scope().key_shard().snapshot();
+        let state = self.root.snapshot();
         // The first descriptor of the system collection is not stored.
         let mut last = (own.id == state.system).then(|| own.name.clone());
         for revision in state.collections[&state.system].history(own.key().as_bytes())? {
@@ -76,7 +89,7 @@ impl Database {
             let log = descriptor.log_name();
             let Some(earlier) = last.replace(log.clone()).filter(|it| *it != log) else { continue };
             // The log of a dropped collection gets no leaf for a restore.
-            let size = match self.restore_of(view, &descriptor, revision.time_us)? {
+            let size = match self.restore_of(&descriptor, revision.time_us)? {
                 Some(Beginning::Restored { seq }) => seq,
                 _ => view.end_seq,
             };
@@ -102,12 +115,12 @@ impl Database {
 
     /// Reads the revisions of the descriptor. Collections are created and restored in group 0, so its system collection
     /// has them, also after a move. `None` if it does not.
-    fn find_beginning(&self, view: &View) -> Result<Option<Beginning>> {
-        let own = &view.descriptor;
+    fn find_beginning(&self) -> Result<Option<Beginning>> {
+        let own = &self.view.descriptor;
         if let Some(seq) = own.recovered_seq {
             return Ok(Some(Beginning::Restored { seq }));
         }
-        let state = self.scope().key_shard().snapshot();
+        let state = self.root.snapshot();
         let revisions = state.collections[&state.system].history(own.key().as_bytes())?;
         for (place, revision) in revisions.into_iter().enumerate() {
             let Slot::Live { body, .. } = revision.slot else { continue };
@@ -117,7 +130,7 @@ impl Database {
             }
             // The first descriptor of the system collection is not stored.
             if place > 0 || own.id == state.system {
-                return self.restore_of(view, &descriptor, revision.time_us);
+                return self.restore_of(&descriptor, revision.time_us);
             }
             let all = state.collections.values().map(|other| &other.descriptor);
             let earlier = all.filter(|other| other.name == own.name && other.id != own.id);
@@ -129,15 +142,10 @@ impl Database {
     }
 
     /// Finds the leaf of the restore whose `descriptor` was committed at `time_us`.
-    fn restore_of(
-        &self,
-        view: &View,
-        descriptor: &Descriptor,
-        time_us: i64,
-    ) -> Result<Option<Beginning>> {
-        match restored_at(self.scope().key_shard(), view, descriptor.incarnation())? {
+    fn restore_of(&self, descriptor: &Descriptor, time_us: i64) -> Result<Option<Beginning>> {
+        match restored_at(self.root, self.view, descriptor.incarnation())? {
             Some(seq) => Ok(Some(Beginning::Restored { seq })),
-            None => restore_leaf(view, time_us),
+            None => restore_leaf(self.view, time_us),
         }
     }
 }
@@ -189,6 +197,9 @@ mod tests {
                 view().descriptor.recovered_seq.unwrap()
             });
         let expected = [("a".to_owned(), first), ("a~5".to_owned(), second)];
-        assert_eq!(db.database().earlier_logs(&view()).unwrap(), expected);
+        assert_eq!(
+            super::LogHistory::new(db.database().scope(), &view()).earlier_logs().unwrap(),
+            expected
+        );
     }
 }

@@ -7,12 +7,14 @@ use std::sync::Arc;
 
 use crate::collection::CollectionId;
 use crate::database::Database;
-use crate::database::proofs::{Proven, consistency_of};
+use crate::database::proofs::{Proven, consistency_of, has_had};
+use crate::database::scope::Scope;
 use crate::document::{Document, Object, Value};
 use crate::error::{Code, Error, Result};
 use crate::ledger::StoredLeaf;
 use crate::proof::timestamp::{EarlierStamp, timestamp_line};
-use crate::proof::{self, Checkpoint, LeafKind, Note, NoteSignature};
+use crate::proof::{Checkpoint, LeafKind, Note, NoteSignature};
+use crate::shard::Shard;
 use crate::shard::commit::acts::Act;
 use crate::shard::read::KeyRange;
 use crate::shard::signing::SignedNote;
@@ -65,18 +67,25 @@ fn key_of(id: CollectionId, size: u64) -> String {
     format!("{PREFIX}{id}/{size:020}")
 }
 
-/// Whether the log has had this checkpoint. After the restore of earlier blocks, it lacks some that were stamped.
-fn has_had(view: &View, checkpoint: &Checkpoint) -> Result<bool> {
-    let tiles = view.collection.ledger.tiles();
-    Ok(checkpoint.size <= tiles.size()
-        && proof::root_at(&tiles, checkpoint.size)? == checkpoint.root)
+/// Keeps and finds the time stamps of the checkpoints of one group.
+#[derive(Debug)]
+pub struct Timestamps<'a> {
+    pub(super) scope: Scope<'a>,
+    pub(super) shard: &'a Arc<Shard>,
 }
 
 impl Database {
+    /// The time stamps of checkpoints.
+    pub fn timestamps(&self) -> Timestamps<'_> {
+        Timestamps { scope: self.scope(), shard: &self.shard }
+    }
+}
+
+impl Timestamps<'_> {
     /// Keeps the time stamp `line` of the checkpoint `text` of the collection `name`, unless this checkpoint has one. The caller
     /// must have verified the token, because it can never be replaced. So clients cannot call this.
-    pub fn keep_timestamp(&self, name: &str, text: &str, line: &NoteSignature) -> Result<()> {
-        self.check_writable()?;
+    pub fn keep(&self, name: &str, text: &str, line: &NoteSignature) -> Result<()> {
+        self.scope.check_writable()?;
         let view = self.shard.snapshot().by_name(name)?.clone();
         let (id, checkpoint) = (view.collection.id, Checkpoint::parse_text(text)?);
         if !has_had(&view, &checkpoint)? {
@@ -89,17 +98,17 @@ impl Database {
         }
         let (authority, token) = (line.name.clone(), line.signature.clone());
         let stamp = KeptStamp { text: text.to_owned(), authority, token };
-        if Arc::ptr_eq(self.scope().key_shard(), &self.shard) {
-            return self.record_timestamp(id, &stamp);
+        if Arc::ptr_eq(self.scope.key_shard(), self.shard) {
+            return self.record(id, &stamp);
         }
         let missing = || Error::new(Code::Unavailable, "there is no connection to group 0");
-        self.other_groups().ok_or_else(missing)?.record_timestamp(id, stamp)
+        self.scope.other_groups().ok_or_else(missing)?.record_timestamp(id, stamp)
     }
 
     /// Logs the time stamp of a collection of any group, unless its checkpoint has one. This must be the leader of group 0.
-    pub(crate) fn record_timestamp(&self, id: CollectionId, stamp: &KeptStamp) -> Result<()> {
+    pub(crate) fn record(&self, id: CollectionId, stamp: &KeptStamp) -> Result<()> {
         let checkpoint = Checkpoint::parse_text(&stamp.text)?;
-        let act = Act::begin(&self.shard)?;
+        let act = Act::begin(self.shard)?;
         match self.is_kept(id, &checkpoint)? {
             true => Ok(()),
             false => act.record_system(&key_of(id, checkpoint.size), &stamp.to_document()?),
@@ -108,12 +117,12 @@ impl Database {
 
     /// Whether the last signed checkpoint of a collection has leaves without a time stamp. The records of time stamps do not
     /// count, because each would cause the next one.
-    pub fn lacks_timestamp(&self, name: &str) -> Result<bool> {
+    pub fn is_due(&self, name: &str) -> Result<bool> {
         let view = self.shard.snapshot().by_name(name)?.clone();
         let Some(signed) = view.signed else { return Ok(false) };
         let stamped = self.stamp_from(&view, 0, true)?.map_or(0, |(size, _)| size);
         let count = signed.size.saturating_sub(stamped);
-        if view.collection.id != self.scope().key_shard().env.database_id
+        if view.collection.id != self.scope.key_shard().env.database_id
             || count > UNSTAMPED_LEAVES_MAX
         {
             return Ok(count > 0);
@@ -128,14 +137,8 @@ impl Database {
         Ok(false)
     }
 
-    /// The last checkpoint of a collection that a witness or an authority has signed on this node.
-    pub fn last_cosigned(&self, name: &str) -> Result<Option<Arc<SignedNote>>> {
-        let view = self.shard.snapshot().by_name(name)?.clone();
-        view.collection.cosigned.note(&self.shard.env, &view.collection.dir)
-    }
-
     /// Adds the earliest time stamp that covers the record to the checkpoint of a proof.
-    pub(in crate::database) fn with_timestamp(&self, proven: Proven) -> Result<Proven> {
+    pub(super) fn add_to(&self, proven: Proven) -> Result<Proven> {
         let Some((size, stamp)) = self.stamp_from(&proven.view, proven.leaf.seq + 1, false)? else {
             return Ok(proven);
         };
@@ -163,7 +166,7 @@ impl Database {
         let (id, end) = (view.collection.id, view.collection.ledger.tiles().size() + 1);
         let range =
             KeyRange::between(PREFIX, Some(key_of(id, size_min)), Some(key_of(id, end)), reverse);
-        let state = self.scope().key_shard().snapshot();
+        let state = self.scope.key_shard().snapshot();
         for leaf in state.collections[&state.system].scan(&range) {
             let stamp = KeptStamp::of_leaf(&leaf?)?;
             let checkpoint = Checkpoint::parse_text(&stamp.text)?;
@@ -175,7 +178,7 @@ impl Database {
     }
 
     fn is_kept(&self, id: CollectionId, checkpoint: &Checkpoint) -> Result<bool> {
-        let state = self.scope().key_shard().snapshot();
+        let state = self.scope.key_shard().snapshot();
         let key = key_of(id, checkpoint.size);
         let Some(leaf) = state.collections[&state.system].get(key.as_bytes(), None)? else {
             return Ok(false);

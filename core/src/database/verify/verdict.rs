@@ -12,7 +12,7 @@ const NAMED_MAX: usize = 5;
 
 /// The source of a report.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Source {
+pub(crate) enum ReportSource {
     /// This process has read the files.
     Folder,
     /// This process has read the logs that a server has sent.
@@ -23,9 +23,9 @@ pub(crate) enum Source {
 
 impl VerifyReport {
     /// Sets `assessment` from the other fields. It keeps the warnings that the run has added.
-    pub(crate) fn assess(&mut self, options: &VerifyOptions, source: Source) -> Result<()> {
+    pub(crate) fn assess(&mut self, options: &VerifyOptions, source: ReportSource) -> Result<()> {
         let mut verdict = Assessment::default();
-        let own = if source == Source::Server { Claimed } else { Proven };
+        let own = if source == ReportSource::Server { Claimed } else { Proven };
         let mut failed: Vec<&str> = Vec::new();
         for fault in &self.faults {
             let topic = topic_of(fault, options);
@@ -68,7 +68,9 @@ impl VerifyReport {
         }
         // A server must not add sentences to the verdict of its client.
         let earlier = std::mem::take(&mut self.assessment.requirements);
-        for warning in earlier.into_iter().filter(|it| it.is_warning && source != Source::Server) {
+        for warning in
+            earlier.into_iter().filter(|it| it.is_warning && source != ReportSource::Server)
+        {
             if !verdict.requirements.contains(&warning) {
                 verdict.requirements.push(warning);
             }
@@ -82,16 +84,18 @@ impl VerifyReport {
         &self,
         verdict: &mut Assessment,
         options: &VerifyOptions,
-        source: Source,
+        source: ReportSource,
     ) -> Result<()> {
         match source {
-            Source::Folder => verdict.require("files", Proven, "the files have the stored hashes"),
-            Source::Logs => verdict.require(
+            ReportSource::Folder => {
+                verdict.require("files", Proven, "the files have the stored hashes")
+            }
+            ReportSource::Logs => verdict.require(
                 "records",
                 Proven,
                 "the records that the server has sent are those of its signed logs",
             ),
-            Source::Server => {
+            ReportSource::Server => {
                 let text = "the server says that its files have no fault; give a verifier key to check its logs in this process";
                 verdict.mention("files", Claimed, text);
                 verdict.requirements.iter_mut().for_each(|it| it.is_required = true);

@@ -195,7 +195,7 @@ impl OtherGroups for Weak<Hub> {
 
     fn send_backup(&self, attempt: &Attempt<'_>) -> Result<Sent> {
         let hub = running(self)?;
-        send_with(&hub.root, &hub, attempt)
+        send_with(&hub.root.shard, &hub, attempt)
     }
 
     fn purge_dropped(&self, name: &str, actor: &Actor) -> Result<Vec<Tombstone>> {

@@ -190,7 +190,7 @@ impl Engine for ClusterEngine {
     }
 
     fn backup(&self, dir: &Path) -> Result<BackupReport> {
-        self.hub.root.backup(dir)
+        self.hub.root.backups().write(dir, &Default::default(), &[])
     }
 
     fn close(&self) -> Result<()> {

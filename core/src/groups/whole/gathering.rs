@@ -20,7 +20,7 @@ use crate::api::record::Record;
 use crate::database::erasure::file::ErasureFile;
 use crate::database::erasure::subjects::{SubjectExport, SubjectReport};
 use crate::database::stats::DatabaseStats;
-use crate::database::verify::verdict::Source;
+use crate::database::verify::verdict::ReportSource;
 use crate::database::verify::{Interrupted, VerifyReport};
 use crate::document::Document;
 use crate::error::Result;
@@ -236,7 +236,7 @@ impl ScatterGather<'_> {
                 .push("collections that have moved between groups during the run".to_owned());
         }
         whole.collections.cold_sort_by(|a, b| a.name.cmp(&b.name));
-        whole.assess(&options, Source::Folder)?;
+        whole.assess(&options, ReportSource::Folder)?;
         to_json(&whole)
     }
 

@@ -17,6 +17,6 @@ impl Call for RecordTimestamp {
 
     fn answer(&self, at: &CallContext<'_>) -> Result<()> {
         let RecordTimestamp { id, text, authority, token } = self.clone();
-        at.database().record_timestamp(id, &KeptStamp { text, authority, token: token.to_vec() })
+        at.database().timestamps().record(id, &KeptStamp { text, authority, token: token.to_vec() })
     }
 }

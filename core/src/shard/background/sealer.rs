@@ -123,6 +123,14 @@ impl Sealer {
         }
     }
 
+    /// Blocks until every sealed block of a collection is in the ledger.
+    pub fn wait_for_ledger(&self, shard: &Shard, id: CollectionId) -> Result<()> {
+        let collection = shard.collection(id)?;
+        let look = || Ok(collection.sealing.lock().is_empty().then_some(()));
+        let write = || self.write_blocks(shard.context()).map(drop);
+        shard.env.wait_for_workers("a block to be written", look, write)
+    }
+
     /// Notes ledgers that the next restart point has to sync.
     pub fn note_dirty(&self, ids: impl IntoIterator<Item = CollectionId>) {
         self.dirty.lock().extend(ids);

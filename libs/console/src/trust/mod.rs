@@ -130,7 +130,8 @@ struct Known {
 
 /// Returns the facts about the collection `name`. Closes no block.
 pub fn of(database: &Database, name: &str, jobs: Jobs, verified: &Verifications) -> Result<Trust> {
-    let (signed, cosigned) = (database.last_checkpoint(name)?, database.last_cosigned(name)?);
+    let (signed, cosigned) =
+        (database.prover().last_checkpoint(name)?, database.prover().last_cosigned(name)?);
     let view = database.shard.snapshot().by_name(name)?.clone();
     let env = &database.shard.env;
     let mut damages = env.pool.damages().list().into_iter();

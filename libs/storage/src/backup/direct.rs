@@ -57,7 +57,7 @@ impl BlockingBucket {
     }
 
     /// Stores the next direct backup of `database`, without the groups in `without`. Returns its time too, in microseconds since
-    /// 1970. The errors are those of [`Database::send_backup`].
+    /// 1970. The errors are those of `BackupManager::send_direct`.
     pub fn store(
         &self,
         database: &Database,
@@ -85,7 +85,7 @@ impl BlockingBucket {
             self.runtime.wait(|| place.put(BEGUN, text))
         };
         let prefix = format!("parts/{number:012}-{}", random_id()?);
-        let sent = database.send_backup(&Attempt {
+        let sent = database.backups().send_direct(&Attempt {
             bucket: self,
             prefix: &prefix,
             held: &self.runtime.wait(|| held_parts(place))?,

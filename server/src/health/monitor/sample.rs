@@ -506,7 +506,7 @@ mod tests {
         let options = options.archive_stores(Arc::new(stores.clone())).archive(settings);
         let db = options.open(folder.path()).unwrap();
         let events = create(&db, "events", 50);
-        db.database().archive_due(&mut || {}).unwrap();
+        db.database().archive().move_due(&mut || {}).unwrap();
         assert!(events.describe().unwrap().archive.is_some());
         stores.held().away_from = Some(0);
         let detail = detail_after_sample(&db, 1000);

@@ -49,7 +49,7 @@ async fn checkpoint(call: Call) -> Answer {
     let note = call.run(move |app| {
         let engine = app.reach("checkpoint", &name)?;
         let end = engine.shard.snapshot().by_name(&name)?.end_seq;
-        match engine.last_checkpoint(&name)? {
+        match engine.prover().last_checkpoint(&name)? {
             // The checkpoint covers all records, so there is nothing to sign.
             Some(note) if is_head || note.signed.size >= end => Ok(note.text.clone()),
             None if is_head => Err(Error::new(Code::NotFound, "there is no signed checkpoint yet")),

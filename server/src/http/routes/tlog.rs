@@ -110,7 +110,7 @@ fn named_log<'a>(app: &App, path: &'a str) -> Result<(&'a str, bool)> {
 /// The bytes of a file, if the last signed checkpoint covers all of it.
 fn read(app: &App, name: &str, file: TilePath) -> Result<Vec<u8>> {
     let database = app.reach("export_tlog", name)?;
-    let size = database.last_checkpoint(name)?.map_or(0, |note| note.signed.size);
+    let size = database.prover().last_checkpoint(name)?.map_or(0, |note| note.signed.size);
     let covered = match file.content {
         TileContent::Hashes { level } => blockdb::proof::tile::tile_level_hashes(size, level),
         TileContent::Entries => size,

@@ -124,7 +124,9 @@ impl Plan {
             Target::Folder(dir) => {
                 self.check_folder(database, dir).await?;
                 let (database, dir) = (database.clone(), dir.clone());
-                let read = move || Ok((database.backup_times(&dir)?, database.backup_lacks(&dir)?));
+                let read = move || {
+                    Ok((database.backups().times(&dir)?, database.backups().missing_groups(&dir)?))
+                };
                 let (times, lacks) = blocking(read).await?;
                 Ok(times.last().map(|time| (time.micros(), lacks)))
             }
@@ -245,7 +247,7 @@ impl Plan {
 
     async fn check_folder(&self, database: &Arc<Database>, dir: &Path) -> Result<()> {
         let (reader, dir) = (database.clone(), dir.to_owned());
-        self.check_owner(database, blocking(move || reader.backup_incarnation(&dir)).await?)
+        self.check_owner(database, blocking(move || reader.backups().incarnation_in(&dir)).await?)
     }
 
     async fn back_up(&self, database: &Arc<Database>, dir: &Path) -> Result<(BackupReport, i64)> {
@@ -253,8 +255,8 @@ impl Plan {
         let (database, dir, keep) = (database.clone(), dir.to_owned(), self.keep);
         let without = self.without.clone();
         blocking(move || {
-            let report = database.backup_without(&dir, &keep, &without)?;
-            let times = database.backup_times(&dir)?;
+            let report = database.backups().write(&dir, &keep, &without)?;
+            let times = database.backups().times(&dir)?;
             let missing = || Error::corrupt(&dir, 0, "the backup is missing after it was made");
             Ok((report, times.last().ok_or_else(missing)?.micros()))
         })

@@ -281,7 +281,7 @@ async fn backups_of_another_database_do_not_count() {
 
     let folder = setup.path("folder");
     setup.db.backup(&folder).unwrap();
-    let error = other.db.database().backup_times(&folder).unwrap_err();
+    let error = other.db.database().backups().times(&folder).unwrap_err();
     assert!(error.detail().contains("another database"), "{error}");
 }
 

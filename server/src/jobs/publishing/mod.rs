@@ -184,7 +184,7 @@ async fn contradiction(db: Db, name: &str, published: &Checkpoint) -> Result<Opt
         let (database, shard) = (db.database(), &db.database().shard);
         let compare = || -> Result<Option<String>> {
             let view = shard.snapshot().by_name(&name)?.clone();
-            if database.origin(&view)? != published.origin {
+            if database.keys().origin(&view)? != published.origin {
                 return Err(Error::new(Code::Unavailable, "the collection was replaced meanwhile"));
             }
             let tiles = view.collection.ledger.tiles();

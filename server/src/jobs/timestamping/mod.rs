@@ -203,7 +203,7 @@ async fn stamp_newest(
         if let Some(authority) = authority {
             keep_stored(&db, &collection, &authority)?;
         }
-        match db.database().lacks_timestamp(&collection)? {
+        match db.database().timestamps().is_due(&collection)? {
             true => db.collection(&collection).last_checkpoint(),
             false => Ok(None),
         }
@@ -221,7 +221,7 @@ async fn stamp_newest(
     let (db, name) = (group.db.clone(), name.to_owned());
     let (_, witnesses_min) = cosigning::settings::read(&group.config.load().witness)?;
     blocking("keeping a time stamp", move || {
-        db.database().keep_timestamp(&name, note.text(), &line)?;
+        db.database().timestamps().keep(&name, note.text(), &line)?;
         // So the checkpoint itself contains it too.
         note.put(line)?;
         store(&db.collection(&name), &note.to_string(), &[], witnesses_min).map(|_| Some(size))
@@ -232,11 +232,11 @@ async fn stamp_newest(
 /// Keeps the time stamp that an earlier build has stored next to the cosignatures. Clients can write there too, so a token that
 /// the authority has not signed is left out.
 fn keep_stored(db: &Db, name: &str, authority: &Authority) -> Result<()> {
-    let Some(stored) = db.database().last_cosigned(name)? else { return Ok(()) };
+    let Some(stored) = db.database().prover().last_cosigned(name)? else { return Ok(()) };
     let note = Note::parse(&stored.text)?;
     let mut lines = note.signatures().iter().filter(|line| is_timestamp(line));
     match lines.find(|line| authority.verify(&line.signature, note.text()).is_ok()) {
-        Some(line) => db.database().keep_timestamp(name, note.text(), line),
+        Some(line) => db.database().timestamps().keep(name, note.text(), line),
         None => Ok(()),
     }
 }

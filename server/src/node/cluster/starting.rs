@@ -222,7 +222,7 @@ impl Cluster {
             peers.clone(),
             (log.clone(), returning.probation().clone()),
         );
-        database.set_leader(Arc::new(way.clone()));
+        database.leader.set(Arc::new(way.clone()));
 
         // Start the background tasks, which run until the node stops.
         let (differing, conditions, contact) =

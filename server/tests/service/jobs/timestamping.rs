@@ -98,7 +98,7 @@ fn a_receipt_proves_the_first_time_after_later_stamps_a_rotation_and_restores() 
     events.insert(("e-3", doc! {})).unwrap();
     let held = events.checkpoint().unwrap();
     let options = ProveOptions { since: Some(held.clone()), block: true, ..Default::default() };
-    let receipt = db.database().prove("events", "e-1", &options).unwrap().encode();
+    let receipt = db.database().prover().prove("events", "e-1", &options).unwrap().encode();
     let keys = VerifierKeys::parse(&db.verifier_key().unwrap()).unwrap();
     check_with(&receipt, &keys, CheckOptions { since: Some(&held), ..Default::default() }).unwrap();
     assert_eq!(authority.existed_before(&proof_of(&receipt)).unwrap().unwrap().0, first);
@@ -113,7 +113,7 @@ fn a_receipt_proves_the_first_time_after_later_stamps_a_rotation_and_restores() 
     forged.checkpoint = note.to_string();
     assert_eq!(authority.existed_before(&forged).unwrap_err().code(), Code::IntegrityViolation);
 
-    db.database().rotate_key(&Default::default(), Duration::ZERO).unwrap();
+    db.database().keys().rotate(&Default::default(), Duration::ZERO).unwrap();
     stamp("e-4");
     assert_eq!(proven_time(&db, "e-1", &authority), Some(first));
     db.backup(&backup).unwrap();
@@ -190,13 +190,13 @@ fn the_records_of_time_stamps_need_none_themselves() {
     let (system, database) = (db.collection("_system"), db.database());
     let line = timestamp_line("tsa.example", vec![1]).unwrap();
     let note = Note::parse(&system.checkpoint().unwrap()).unwrap();
-    assert!(database.lacks_timestamp("_system").unwrap());
-    database.keep_timestamp("_system", note.text(), &line).unwrap();
+    assert!(database.timestamps().is_due("_system").unwrap());
+    database.timestamps().keep("_system", note.text(), &line).unwrap();
     assert_ne!(Note::parse(&system.checkpoint().unwrap()).unwrap().text(), note.text());
-    assert!(!database.lacks_timestamp("_system").unwrap());
+    assert!(!database.timestamps().is_due("_system").unwrap());
     db.create_collection("events", Default::default()).unwrap();
     system.checkpoint().unwrap();
-    assert!(database.lacks_timestamp("_system").unwrap());
+    assert!(database.timestamps().is_due("_system").unwrap());
 }
 
 #[test]

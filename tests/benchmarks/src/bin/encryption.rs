@@ -67,7 +67,7 @@ fn main() -> Result<()> {
     ];
     for (number, (options, path)) in databases.iter().enumerate() {
         let db = load(options, path, records)?;
-        let is_encrypted = db.database().encryption()?.is_encrypted;
+        let is_encrypted = db.database().encryptor().status()?.is_encrypted;
         ensure!(is_encrypted == (number == 1), "unset BLOCKDB_MASTER_KEY");
         db.close()?;
     }

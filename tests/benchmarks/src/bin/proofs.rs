@@ -99,7 +99,8 @@ fn tell_rate(what: &str, turns: Vec<f64>) {
 /// needed.
 fn make(db: &Db) -> Result<()> {
     let database = db.database();
-    let size = database.last_checkpoint("records")?.expect("signed after loading").signed.size;
+    let size =
+        database.prover().last_checkpoint("records")?.expect("signed after loading").signed.size;
     let view = database.shard.snapshot().by_name("records")?.clone();
     let tiles = view.collection.ledger.tiles();
     let mut leaves = scattered(size);

@@ -29,7 +29,7 @@ fn no_object_needs_the_earlier_master_key_after_a_rotation() {
     first.archived(100).close().unwrap();
     let (names, last) = (first.names(), with_masters(&first, &[2]));
     let db = first.open();
-    db.database().rotate_master_key(master_key(2)).unwrap();
+    db.database().encryptor().rotate_master_key(master_key(2)).unwrap();
     last.stores.held().away_from = Some(0);
     db.encrypt().unwrap_err();
     assert_eq!(db.encryption().unwrap().files_left, names.len() as u64);

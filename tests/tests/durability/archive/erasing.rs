@@ -164,7 +164,7 @@ fn a_late_replica_takes_an_object_only_when_it_has_the_erasure_that_explains_it(
 
     let (db, objects) = (local.open(), first.names());
     take_over(&db);
-    let error = db.database().archive_due(&mut || {}).unwrap_err();
+    let error = db.database().archive().move_due(&mut || {}).unwrap_err();
     assert!(error.detail().contains("has no erasure of it"), "{error}");
     erase(&db, "k17");
     archive(&db);

@@ -30,7 +30,7 @@ fn writes_and_new_records_work_while_the_archive_is_away() {
     things.create_index("by_n", &["n"], options).unwrap();
     db.database().shard.run_background().unwrap();
 
-    let moved = db.database().archive_due(&mut || {});
+    let moved = db.database().archive().move_due(&mut || {});
     for error in [things.get("k17").err(), records(&db).err(), verify(&db).err(), moved.err()] {
         let error = error.unwrap();
         assert_eq!(error.code(), Code::Unavailable, "{error}");
@@ -64,7 +64,8 @@ fn an_outage_from_any_request_on_loses_nothing_and_leaves_nothing() {
                 .erase(&["k3"], &EraseOptions { reason: "asked".into(), ..Default::default() })
         };
         let db = site.open();
-        let is_done = db.database().archive_due(&mut || {}).and_then(|()| erase(&db)).is_ok();
+        let is_done =
+            db.database().archive().move_due(&mut || {}).and_then(|()| erase(&db)).is_ok();
         db.close().unwrap();
 
         site.reconnect();
@@ -111,7 +112,7 @@ fn a_full_disk_is_freed_when_the_archive_is_back() {
     let db = site.open();
     create(&db);
     add(&db, 0..200);
-    db.database().archive_due(&mut || {}).unwrap_err();
+    db.database().archive().move_due(&mut || {}).unwrap_err();
     site.reconnect();
     site.machine.disk.set_free_bytes(Some(0));
     archive(&db);

@@ -17,7 +17,7 @@ pub(super) fn try_erase(db: &Db, key: &str) -> Result<()> {
 }
 
 fn moving_error(db: &Db) -> Error {
-    db.database().archive_due(&mut || {}).unwrap_err()
+    db.database().archive().move_due(&mut || {}).unwrap_err()
 }
 
 pub(super) fn clean(db: &Db, confirm: bool) -> Result<ArchiveReport> {

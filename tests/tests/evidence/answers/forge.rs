@@ -10,7 +10,7 @@ use blockdb::disk::pool::FilePool;
 use blockdb::disk::simulated::SimDisk;
 use blockdb::ledger::{Ledger, LedgerOptions, LedgerPosition, PendingLeaf};
 use blockdb::maps::{
-    Batch, Builder, Facts, Folder, Footer, Prover, Run, Scan, Writer, show, stated,
+    Batch, Builder, Facts, Folder, Footer, MapProver, Run, Scan, Writer, show, stated,
 };
 use blockdb::proof::answer::{
     Answer, Bound, Checker, Definition, Head, Page, Question, ShownLeaf, Statement,
@@ -259,7 +259,7 @@ impl Forge {
         window: Range<Bound>,
         records_max: usize,
     ) -> Page {
-        let prover = Prover {
+        let prover = MapProver {
             ledger: &self.ledger,
             size: self.size(),
             erasures: &self.erasures,

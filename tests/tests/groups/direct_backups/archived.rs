@@ -78,7 +78,7 @@ fn add(db: &Db, numbers: Range<i64>) {
 }
 
 fn archive(db: &Db) {
-    db.database().archive_due(&mut || {}).unwrap();
+    db.database().archive().move_due(&mut || {}).unwrap();
 }
 
 fn erase(db: &Db, key: &str) {

@@ -118,7 +118,7 @@ pub fn replace_master_key(life: &mut Life) -> Outcome {
     let newest = earlier[earlier.len() - 1] + 1;
     let both = [&earlier[..], &[newest]].concat();
     for db in life.site.engines() {
-        db.database().rotate_master_key(master_key(&both))?;
+        db.database().encryptor().rotate_master_key(master_key(&both))?;
     }
     restart_all(life, |_, machine| {
         machine.masters.clone_from(&both);

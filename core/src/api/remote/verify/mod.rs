@@ -25,7 +25,7 @@ use crate::collection::{Descriptor, SYSTEM_NAME, Status};
 use crate::database::proofs::keyring::{KeyPair, RECORD_PREFIX};
 use crate::database::verify::claims::{Held, KEYS, retain_own};
 use crate::database::verify::signatures::KnownKeys;
-use crate::database::verify::verdict::Source;
+use crate::database::verify::verdict::ReportSource;
 use crate::database::verify::{Fault, Interrupted, VerifyOptions, VerifyReport};
 use crate::document::Timestamp;
 use crate::error::{Code, Error, Reason, Result};
@@ -72,8 +72,11 @@ pub fn run(
     if !options.has_evidence() {
         let mut report = db.perform_verify(options, progress)?;
         // The owner of a shared folder is a process of the same user, which has read the caller's own files.
-        let source =
-            if db.engine.shared_folder().is_some() { Source::Folder } else { Source::Server };
+        let source = if db.engine.shared_folder().is_some() {
+            ReportSource::Folder
+        } else {
+            ReportSource::Server
+        };
         report.assess(options, source)?;
         return Ok(report);
     }
@@ -102,9 +105,9 @@ pub fn run(
         let run = LogCheck { remote, db, options, host, threads, keys, trust, held };
         let found = run.read_all(&mut report, progress)?;
         report.set_seconds((run.host.clock.monotonic_us() - begun_us) as f64 / 1e6);
-        report.assess(options, Source::Logs)?;
+        report.assess(options, ReportSource::Logs)?;
         let logs = found.signed.iter().map(|(name, signed)| (&**name, Ok(signed.clone())));
-        db.assess_witnesses(run.trust.keys(), logs, Source::Logs, &mut report)?;
+        db.assess_witnesses(run.trust.keys(), logs, ReportSource::Logs, &mut report)?;
         Ok(report)
     })
 }

@@ -18,7 +18,7 @@ use crate::collection::CollectionId;
 use crate::database::Options;
 use crate::database::backup::mirror::Mirror;
 use crate::database::backup::original::{Original, Originals};
-use crate::database::backup::restore::{RestoreReport, Scope, Source, load_backup};
+use crate::database::backup::restore::{RestoreReport, Scope, StoredState, load_backup};
 use crate::database::backup::states::none_until;
 use crate::document::Timestamp;
 use crate::error::{Code, Error, Result};
@@ -143,7 +143,7 @@ impl Options {
 
 impl<'a> Fetch<'a> {
     /// Fills the folder. Returns what to restore from it, and the whole state.
-    fn complete(&self) -> Result<(Source<'a>, Originals)> {
+    fn complete(&self) -> Result<(StoredState<'a>, Originals)> {
         let (mut received, clock) = (Received::default(), &self.options.host.clock);
         let catalog = loop {
             let error = match self.update(&mut received) {
@@ -188,7 +188,7 @@ impl<'a> Fetch<'a> {
         let elsewhere = all.filter(|it| !promised.collections.contains_key(&it.descriptor.id));
         let elsewhere = elsewhere.cloned().collect();
         Ok((
-            Source { dir: self.folder, database_id, whole, promised, elsewhere, shortened },
+            StoredState { dir: self.folder, database_id, whole, promised, elsewhere, shortened },
             originals,
         ))
     }

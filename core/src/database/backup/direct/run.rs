@@ -9,16 +9,18 @@ use super::outdated::Outdated;
 use super::part::{self, Delivery, Examined, Gap, Growth, LogEnd};
 use super::{Attempt, Bucket, Head, Sent};
 use crate::collection::CollectionId;
-use crate::database::Database;
 use crate::database::backup::original::{Original, Originals};
 use crate::database::backup::partial::not_further;
-use crate::database::backup::{BackupReport, CUTS_MAX, is_damage_of, is_lost, newer};
+use crate::database::backup::{
+    BackupManager, BackupReport, CUTS_MAX, is_damage_of, is_lost, newer,
+};
 use crate::disk::encryption::WrappedKey;
 use crate::disk::fields::Field;
 use crate::error::{Code, Error, Reason, Result};
 use crate::host::supervision;
 use crate::ledger::{Depth, Reference};
 use crate::proof::Positions;
+use crate::shard::Shard;
 use crate::shard::environment::Environment;
 use crate::shard::incarnation::Cut;
 use crate::shard::replica::level::Level;
@@ -48,21 +50,21 @@ pub trait Leaders {
 }
 
 /// A database outside of a cluster is its only group.
-impl Leaders for Database {
+impl Leaders for BackupManager<'_> {
     fn cut(&self, without: &[u32]) -> Result<Originals> {
         without.first().map_or(Ok(()), |group| Err(not_further(*group)))?;
-        self.scope().check_one_group("backed up")?;
-        let cut = Cut::everywhere(&self.shard)?;
+        self.scope.check_one_group("backed up")?;
+        let cut = Cut::everywhere(self.shard)?;
         if cut.state.groups().is_some() {
             let detail = "the database has shards, which only its cluster can back up";
             return Err(Error::new(Code::PreconditionFailed, detail));
         }
-        let collections = Original::all_of(&self.shard, &cut)?.into_iter().map(|it| (0, it));
+        let collections = Original::all_of(self.shard, &cut)?.into_iter().map(|it| (0, it));
         Ok(Originals { time_us: cut.time_us, collections: collections.collect(), partial: None })
     }
 
     fn examine(&self, _: u32, growths: Vec<Growth>) -> Result<Vec<Examined>> {
-        growths.iter().map(|growth| part::examine(&self.shard, growth)).collect()
+        growths.iter().map(|growth| part::examine(self.shard, growth)).collect()
     }
 
     fn send(
@@ -74,34 +76,34 @@ impl Leaders for Database {
     ) -> Vec<Result<Delivery>> {
         let send = |(_, gaps): (u32, Vec<Gap>)| {
             let (delivery, objects) =
-                part::pack(&self.shard, packer, &gaps, (!refers).then_some(bucket))?;
+                part::pack(self.shard, packer, &gaps, (!refers).then_some(bucket))?;
             bucket.put(objects).map(|()| delivery)
         };
         gaps.into_iter().map(send).collect()
     }
 }
 
-impl Database {
+impl BackupManager<'_> {
     /// Stores the objects of the next direct backup. In a cluster, the leader of each group sends its own blocks.
     ///
     /// - `integrity_violation`: the backup has records that this database does not have;
     /// - `corrupt`: a block of the database, or the catalog of the backup is damaged;
     /// - `unavailable`: the bucket or a group does not answer.
-    pub fn send_backup(&self, attempt: &Attempt<'_>) -> Result<Sent> {
-        self.check_writable()?;
-        match self.other_groups() {
+    pub fn send_direct(&self, attempt: &Attempt<'_>) -> Result<Sent> {
+        self.scope.check_writable()?;
+        match self.scope.other_groups() {
             Some(others) => others.send_backup(attempt),
-            None => send_with(self, self, attempt),
+            None => send_with(self.shard, self, attempt),
         }
     }
 }
 
-/// [`Database::send_backup`] with these leaders. `root` is group 0 on this machine.
-pub fn send_with(root: &Database, leaders: &dyn Leaders, attempt: &Attempt<'_>) -> Result<Sent> {
-    let mut run = Run::begin(&root.shard.env, leaders, attempt)?;
+/// [`BackupManager::send_direct`] with these leaders. `root` is group 0 on this machine.
+pub fn send_with(root: &Shard, leaders: &dyn Leaders, attempt: &Attempt<'_>) -> Result<Sent> {
+    let mut run = Run::begin(&root.env, leaders, attempt)?;
     // The size of a bucket is unknown.
     run.refers = run.env.archive.settings().refers(run.has_references);
-    run.can_copy = root.shard.all_read(Level::OwnedArchives);
+    run.can_copy = root.all_read(Level::OwnedArchives);
     let error = match run.complete() {
         Err(error) if error.code() == Code::Unavailable && run.has_progress => error,
         done => return done,

@@ -6,7 +6,7 @@ use std::path::Path;
 use super::losses::Losses;
 use super::one::{OneLedger, Restored, count_records, explain_outage};
 use super::{
-    RestoreReport, RestoredCollection, Scope, Source, descriptors, erasures_from, unfinished,
+    RestoreReport, RestoredCollection, Scope, StoredState, descriptors, erasures_from, unfinished,
 };
 use crate::collection::{CollectionId, Descriptor, SYSTEM_NAME, Status};
 use crate::database::backup::copy::{Copy, take_folder};
@@ -32,12 +32,13 @@ impl Options {
     /// Restores the part `scope` of a state.
     pub(in crate::database::backup) fn restore_source(
         &self,
-        source: Source<'_>,
+        source: StoredState<'_>,
         dir: &Path,
         blocks: &[(&str, u64)],
         scope: &Scope,
     ) -> Result<RestoreReport> {
-        let Source { dir: backup, database_id, whole, mut promised, elsewhere, shortened } = source;
+        let StoredState { dir: backup, database_id, whole, mut promised, elsewhere, shortened } =
+            source;
         let file = self.erasures.as_deref().map(|text| ErasureFile::for_restore(text, database_id));
         let file = file.transpose()?;
         let segment_bytes = self.tuning.ledger_segment_bytes;

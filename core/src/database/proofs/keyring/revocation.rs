@@ -84,8 +84,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let db = Db::open(dir.path().join("data")).unwrap();
         let (database, shard) = (db.database(), &db.database().shard);
-        database.rotate_key(&KeySource::Folder, Duration::ZERO).unwrap();
-        let keyring = database.keyring.lock().clone().unwrap();
+        database.keys().rotate(&KeySource::Folder, Duration::ZERO).unwrap();
+        let keyring = database.keyring.get().unwrap();
         let id = keyring.pairs()[0].log.id();
         let size = |n: u64| (format!("{}/{n:0>100}", keyring.name()), n);
         let sizes: Vec<(String, u64)> = (0..8000).map(size).collect();

@@ -5,17 +5,17 @@ use std::path::Path;
 use zeroize::Zeroizing;
 
 use super::files::{key_paths, make_folder, read_key, write_key};
-use super::{Keyring, verifier_lines};
-use crate::database::{Database, Options};
+use super::{KeyManager, Keyring, verifier_lines};
+use crate::database::Options;
 use crate::error::{Code, Error, Result};
 use crate::proof::{KeyKind, SigningKey};
 
-impl Database {
+impl KeyManager<'_> {
     /// The secret keys in the key folder, one per line. Errors: `not_found` if the folder has none.
-    pub fn signing_keys(&self) -> Result<String> {
-        self.check_open()?;
+    pub fn export(&self) -> Result<String> {
+        self.scope.check_open()?;
         let (env, mut lines) = (&self.shard.env, String::new());
-        for pair in Keyring::recorded(&self.shard)?.iter().filter(|it| it.revocation.is_none()) {
+        for pair in Keyring::recorded(self.shard)?.iter().filter(|it| it.revocation.is_none()) {
             let paths = key_paths(&env.dir, pair.number);
             for (path, kind) in paths.iter().zip([KeyKind::Log, KeyKind::Cose]) {
                 if let Some(key) = read_key(&*env.host.vfs, path, pair.log.name(), kind)? {
@@ -33,7 +33,7 @@ impl Database {
 }
 
 impl Options {
-    /// Stores the keys of [`Database::signing_keys`] in the closed database in `dir`. Errors: `invalid_argument` if its newest
+    /// Stores the keys of [`KeyManager::export`] in the closed database in `dir`. Errors: `invalid_argument` if its newest
     /// key is not among them. Nothing is stored then.
     #[doc(hidden)]
     pub fn store_signing_keys(&self, dir: &Path, lines: &str) -> Result<()> {
