@@ -2,47 +2,50 @@
 //!
 //! webpki refuses version 1 and ignores common names. The commands in PostgreSQL's manual create
 //! such certificates, and `psql` accepts them.
+//! `x509_cert::Certificate` also refuses some that `psql` accepts: a long serial number, a UUID as an
+//! identifier, a `UniversalString`, or `TRUE` as 1. So such parts are decoded only as far as needed.
 
 use std::net::IpAddr;
 
 use blockdb::{Code, Error, Result};
-use der::asn1::{AnyRef, BitStringRef, GeneralizedTime, UtcTime};
-use der::{Decode, Reader, SliceReader};
+use der::asn1::{AnyRef, BitStringRef};
+use der::oid::db::{rfc4519, rfc5280, rfc5912 as oid};
+use der::{Decode, Encode, Sequence, Tag, Tagged};
 use ring::digest;
+use x509_cert::name::RelativeDistinguishedName;
+use x509_cert::spki::AlgorithmIdentifierRef;
+use x509_cert::time::Validity;
 
-// Tags of DER.
-const BOOLEAN: u8 = 0x01;
-const UTC_TIME: u8 = 0x17;
+// The tags of alternative names.
 const DNS_NAME: u8 = 0x82;
 const IP_ADDRESS: u8 = 0x87;
-const VERSION: u8 = 0xa0;
-const EXTENSIONS: u8 = 0xa3;
 
-// Object identifiers.
-const COMMON_NAME: &[u8] = &[0x55, 4, 3];
-const KEY_USAGE: &[u8] = &[0x55, 29, 15];
-const ALTERNATIVE_NAMES: &[u8] = &[0x55, 29, 17];
-const BASIC_CONSTRAINTS: &[u8] = &[0x55, 29, 19];
-const NAME_CONSTRAINTS: &[u8] = &[0x55, 29, 30];
-const POLICIES: &[u8] = &[0x55, 29, 32];
-const EXTENDED_KEY_USAGE: &[u8] = &[0x55, 29, 37];
-const SERVER_AUTHENTICATION: &[u8] = &[0x2b, 6, 1, 5, 5, 7, 3, 1];
-// These are followed by one number, which selects the hash function.
-const RSA_WITH: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 1];
-const ECDSA_WITH: &[u8] = &[0x2a, 0x86, 0x48, 0xce, 0x3d, 4, 3];
+#[derive(Sequence)]
+struct TbsCertificate<'a> {
+    #[asn1(context_specific = "0", optional = "true")]
+    version: Option<u8>,
+    serial: AnyRef<'a>,
+    algorithm: AnyRef<'a>,
+    issuer: AnyRef<'a>,
+    validity: Validity,
+    subject: AnyRef<'a>,
+    key: AnyRef<'a>,
+    #[asn1(context_specific = "3", optional = "true")]
+    extensions: Option<Vec<Vec<AnyRef<'a>>>>,
+}
 
 #[derive(Default)]
 pub(super) struct Certificate<'a> {
     pub encoded: &'a [u8],
     /// The part that the issuer has signed.
-    pub signed: &'a [u8],
+    pub signed: Vec<u8>,
     /// The content of the signature's `AlgorithmIdentifier`.
     pub algorithm: &'a [u8],
     pub signature: &'a [u8],
     pub issuer: &'a [u8],
     pub subject: &'a [u8],
     /// The `SubjectPublicKeyInfo`.
-    pub key: &'a [u8],
+    pub key: Vec<u8>,
     /// The first and the last second of validity, since 1970.
     pub validity: [u64; 2],
     pub is_version_1: bool,
@@ -54,106 +57,61 @@ pub(super) struct Certificate<'a> {
     pub excludes_servers: bool,
     pub constrains_names: bool,
     pub has_unknown_critical_extension: bool,
-    alternative_names: Vec<Item<'a>>,
-    common_name: Option<&'a [u8]>,
+    alternative_names: Vec<AnyRef<'a>>,
+    common_name: Option<String>,
 }
 
-/// An encoded value of DER.
-#[derive(Clone, Copy)]
-struct Item<'a> {
-    tag: u8,
-    encoded: &'a [u8],
-    content: &'a [u8],
-}
-
-fn items(bytes: &[u8]) -> Option<Vec<Item<'_>>> {
-    let mut reader = SliceReader::new(bytes).ok()?;
-    let mut items = Vec::new();
-    while !reader.is_finished() {
-        let encoded = reader.tlv_bytes().ok()?;
-        let content = AnyRef::from_der(encoded).ok()?.value();
-        items.push(Item { tag: *encoded.first()?, encoded, content });
-    }
-    Some(items)
-}
-
-/// The items of the sequence that `bytes` encodes.
-fn sequence(bytes: &[u8]) -> Option<Vec<Item<'_>>> {
-    items(AnyRef::from_der(bytes).ok()?.value())
-}
-
-fn seconds(time: Item) -> Option<u64> {
-    let since_1970 = match time.tag {
-        UTC_TIME => UtcTime::from_der(time.encoded).ok()?.to_unix_duration(),
-        _ => GeneralizedTime::from_der(time.encoded).ok()?.to_unix_duration(),
-    };
-    Some(since_1970.as_secs())
+fn sequence(encoded: &[u8]) -> Option<Vec<AnyRef<'_>>> {
+    Vec::from_der(encoded).ok()
 }
 
 impl<'a> Certificate<'a> {
     /// `None` if the certificate is malformed.
     pub fn read(encoded: &'a [u8]) -> Option<Certificate<'a>> {
         let [signed, algorithm, signature] = sequence(encoded)?[..] else { return None };
-        let fields = items(signed.content)?;
-        let is_version_1 = fields.first()?.tag != VERSION;
-        let fields = &fields[usize::from(!is_version_1)..];
-        let [_serial, signed_algorithm, issuer, validity, subject, key, rest @ ..] = fields else {
-            return None;
-        };
-        let [from, until] = items(validity.content)?[..] else { return None };
+        let fields: TbsCertificate<'a> = signed.decode_as().ok()?;
+        let Validity { not_before, not_after } = fields.validity;
+        // A value in a rare encoding, which `der` cannot read, matches no host.
+        let parts = fields.subject.decode_as::<Vec<AnyRef<'a>>>().ok()?.into_iter();
+        let parts = parts.filter_map(|it| it.decode_as::<RelativeDistinguishedName>().ok());
+        let name = parts.flat_map(|it| it.0.into_vec()).find(|it| it.oid == rfc4519::CN);
         let mut certificate = Certificate {
             encoded,
-            signed: signed.encoded,
-            algorithm: algorithm.content,
-            signature: BitStringRef::from_der(signature.encoded).ok()?.as_bytes()?,
-            issuer: issuer.content,
-            subject: subject.content,
-            key: key.encoded,
-            validity: [seconds(from)?, seconds(until)?],
-            is_version_1,
+            signed: signed.to_der().ok()?,
+            algorithm: algorithm.value(),
+            signature: signature.decode_as::<BitStringRef<'a>>().ok()?.as_bytes()?,
+            issuer: fields.issuer.value(),
+            subject: fields.subject.value(),
+            key: fields.key.to_der().ok()?,
+            validity: [not_before, not_after].map(|it| it.to_unix_duration().as_secs()),
+            is_version_1: fields.version.is_none(),
+            common_name: name.map(|it| String::from_utf8_lossy(it.value.value()).into_owned()),
             ..Certificate::default()
         };
-        for set in items(subject.content)? {
-            for attribute in items(set.content)? {
-                // A value in a rare encoding, which `der` cannot read, matches no host.
-                if let Some([kind, value]) = items(attribute.content).as_deref()
-                    && kind.content == COMMON_NAME
-                {
-                    certificate.common_name.get_or_insert(value.content);
-                }
-            }
-        }
-        for extensions in rest.iter().filter(|it| it.tag == EXTENSIONS) {
-            for extension in sequence(extensions.content)? {
-                certificate.extend(&items(extension.content)?)?;
-            }
-        }
-        (signed_algorithm.content == algorithm.content).then_some(certificate)
+        fields.extensions.iter().flatten().try_for_each(|it| certificate.extend(it))?;
+        (fields.algorithm == algorithm).then_some(certificate)
     }
 
-    fn extend(&mut self, extension: &[Item<'a>]) -> Option<()> {
-        let is_true = |item: &Item| item.tag == BOOLEAN && item.content != [0];
-        let value = extension.last()?.content;
-        match extension.first()?.content {
-            BASIC_CONSTRAINTS => {
+    fn extend(&mut self, extension: &[AnyRef<'a>]) -> Option<()> {
+        let is_true = |it: &AnyRef| it.tag() == Tag::Boolean && it.value() != [0];
+        let value = extension.last()?.value();
+        match extension.first()?.decode_as() {
+            Ok(rfc5280::ID_CE_BASIC_CONSTRAINTS) => {
                 let fields = sequence(value)?;
                 self.is_authority = fields.first().is_some_and(is_true);
-                if let Some(limit) = fields.get(1) {
-                    self.authorities_max = Some(u8::from_der(limit.encoded).ok()?);
-                }
+                self.authorities_max = fields.get(1).map(|it| it.decode_as()).transpose().ok()?;
             }
-            KEY_USAGE => {
+            Ok(rfc5280::ID_CE_KEY_USAGE) => {
                 self.usage = Some(*BitStringRef::from_der(value).ok()?.raw_bytes().first()?);
             }
-            EXTENDED_KEY_USAGE => {
-                let purposes = sequence(value)?;
-                self.excludes_servers =
-                    purposes.iter().all(|it| it.content != SERVER_AUTHENTICATION);
+            Ok(rfc5280::ID_CE_EXT_KEY_USAGE) => {
+                let serves = |it: &AnyRef| it.decode_as() == Ok(rfc5280::ID_KP_SERVER_AUTH);
+                self.excludes_servers = !sequence(value)?.iter().any(serves);
             }
-            ALTERNATIVE_NAMES => self.alternative_names = sequence(value)?,
-            NAME_CONSTRAINTS => self.constrains_names = true,
+            Ok(rfc5280::ID_CE_SUBJECT_ALT_NAME) => self.alternative_names = sequence(value)?,
+            Ok(rfc5280::ID_CE_NAME_CONSTRAINTS) => self.constrains_names = true,
             // libpq accepts every policy.
-            POLICIES => {}
+            Ok(rfc5280::ID_CE_CERTIFICATE_POLICIES) => {}
             _ => self.has_unknown_critical_extension |= extension.iter().any(is_true),
         }
         Some(())
@@ -162,17 +120,16 @@ impl<'a> Certificate<'a> {
     /// The names that count for `host`, by the rules of libpq: the alternative names, and the common
     /// name if none of them is of the host's kind.
     pub fn names(&self, host: &str) -> Vec<String> {
-        let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
-        let name = |item: &Item<'a>| match (item.tag, item.content.len()) {
-            (DNS_NAME, _) => Some(text(item.content)),
-            (IP_ADDRESS, 4) => Some(IpAddr::from(*item.content.first_chunk::<4>()?).to_string()),
-            (IP_ADDRESS, 16) => Some(IpAddr::from(*item.content.first_chunk::<16>()?).to_string()),
+        let name = |it: &AnyRef| match (it.tag().octet(), it.value().len()) {
+            (DNS_NAME, _) => Some(String::from_utf8_lossy(it.value()).into_owned()),
+            (IP_ADDRESS, 4) => Some(IpAddr::from(*it.value().first_chunk::<4>()?).to_string()),
+            (IP_ADDRESS, 16) => Some(IpAddr::from(*it.value().first_chunk::<16>()?).to_string()),
             _ => None,
         };
         let mut names: Vec<String> = self.alternative_names.iter().filter_map(name).collect();
         let kind = if host.parse::<IpAddr>().is_ok() { IP_ADDRESS } else { DNS_NAME };
-        if self.alternative_names.iter().all(|it| it.tag != kind) {
-            names.extend(self.common_name.map(text));
+        if self.alternative_names.iter().all(|it| it.tag().octet() != kind) {
+            names.extend(self.common_name.clone());
         }
         names
     }
@@ -180,15 +137,14 @@ impl<'a> Certificate<'a> {
 
 /// The hash that binds a login to the server's certificate (RFC 5929, section 4.1).
 pub(super) fn binding_hash(encoded: &[u8]) -> Result<Vec<u8>> {
-    let function = || {
-        let algorithm = items(Certificate::read(encoded)?.algorithm)?;
-        match algorithm.first()?.content.split_last()? {
-            // SHA-256 also replaces MD5 and SHA-1.
-            (4 | 5 | 11, RSA_WITH) | (2, ECDSA_WITH) => Some(&digest::SHA256),
-            (12, RSA_WITH) | (3, ECDSA_WITH) => Some(&digest::SHA384),
-            (13, RSA_WITH) | (4, ECDSA_WITH) => Some(&digest::SHA512),
-            _ => None,
-        }
+    let algorithm = || sequence(encoded)?.get(1)?.decode_as::<AlgorithmIdentifierRef>().ok();
+    let function = || match algorithm()?.oid {
+        // SHA-256 also replaces MD5 and SHA-1.
+        oid::MD_5_WITH_RSA_ENCRYPTION | oid::SHA_1_WITH_RSA_ENCRYPTION => Some(&digest::SHA256),
+        oid::SHA_256_WITH_RSA_ENCRYPTION | oid::ECDSA_WITH_SHA_256 => Some(&digest::SHA256),
+        oid::SHA_384_WITH_RSA_ENCRYPTION | oid::ECDSA_WITH_SHA_384 => Some(&digest::SHA384),
+        oid::SHA_512_WITH_RSA_ENCRYPTION | oid::ECDSA_WITH_SHA_512 => Some(&digest::SHA512),
+        _ => None,
     };
     let detail = "channel binding does not support the signature of PostgreSQL's certificate; use \
                   sslmode=verify-full with channel_binding=disable";

@@ -80,7 +80,7 @@ impl<'a> Trust<'a> {
         let named =
             self.algorithms.iter().filter(|it| *it.signature_alg_id() == *subject.algorithm);
         issuer.subject == subject.issuer
-            && is_signed(issuer, named, subject.signed, subject.signature)
+            && is_signed(issuer, named, &subject.signed, subject.signature)
     }
 }
 
@@ -91,7 +91,7 @@ pub(super) fn is_signed<'a>(
     message: &[u8],
     signature: &[u8],
 ) -> bool {
-    let key = SubjectPublicKeyInfoDer::from(signer.key);
+    let key = SubjectPublicKeyInfoDer::from(&signer.key[..]);
     webpki::RawPublicKeyEntity::try_from(&key)
         .is_ok_and(|key| algorithms.any(|it| key.verify_signature(*it, message, signature).is_ok()))
 }

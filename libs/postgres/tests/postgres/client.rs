@@ -138,7 +138,7 @@ own() { [ -f $1.key ] || key $1; openssl req -new -x509 -key $1.key -subj /CN=$2
 issue() {
   key $1; printf "$4" > $1.ext
   openssl req -new -key $1.key -subj /CN=$2 | openssl x509 -req -CA $3.crt -CAkey $3.key \
-    -CAcreateserial -days ${5:-9} ${4:+-extfile $1.ext} -out $1.crt
+    ${6:--CAcreateserial} -days ${5:-9} ${4:+-extfile $1.ext} -out $1.crt
   [ $3 = root ] || cat $3.crt >> $1.crt
 }
 CA='basicConstraints=critical,CA:true\n'
@@ -152,6 +152,10 @@ issue strange db.test root '1.2.3.4=critical,ASN1:NULL'
 issue last last root 'basicConstraints=CA:true,pathlen:0'; issue extra extra last "$CA"
 issue long db.test extra; issue narrow narrow root "${CA}nameConstraints=permitted;DNS:db.test"
 issue inside a narrow 'subjectAltName=DNS:db.test'; issue outside a narrow 'subjectAltName=DNS:x.test'
+issue loose loose root 'basicConstraints=DER:30:03:01:01:01\nkeyUsage=DER:03:04:00:04:00:00' 36500
+UUID=2.25.329800735698586629295641978511506172918
+issue odd db.test loose "$UUID=ASN1:NULL\nextendedKeyUsage=$UUID,serverAuth\nsubjectAltName=email:é@db.test" 9 \
+  "-set_serial 0x$(printf '7f%.0s' $(seq 30))"
 "#;
 
 fn serve(server: &mut Server, name: &str) {
@@ -230,6 +234,9 @@ fn tls_accepts_and_refuses_the_same_certificates_as_psql() {
         serve(&mut server, name);
         refused(&server, &full("sslmode=verify-ca"), cause);
     }
+    // OpenSSL accepts more than RFC 5280 and `x509_cert::Certificate` do.
+    serve(&mut server, "odd");
+    assert!(log_in(&server, &full("")).unwrap());
     serve(&mut server, "inside");
     fs::create_dir(server.folder().join(".postgresql")).unwrap();
     fs::copy(server.folder().join("root.crt"), server.folder().join(".postgresql/root.crt"))
