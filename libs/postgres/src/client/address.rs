@@ -207,7 +207,7 @@ impl Address {
     }
 
     /// One address for each server of the list.
-    pub(super) fn servers(&self) -> impl Iterator<Item = Address> {
+    pub(crate) fn servers(&self) -> impl Iterator<Item = Address> {
         let first = (self.host.clone(), self.host_ip, self.port);
         std::iter::once(first).chain(self.others.clone()).map(|(host, host_ip, port)| Address {
             host,

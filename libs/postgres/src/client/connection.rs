@@ -91,7 +91,7 @@ impl Connection {
         {
             let detail = format!(
                 "{address} has an earlier timeline than the history, like a former primary; if it is the right server, run \
-                 follow once with --resync"
+                 follow once with --resync and only this server in the address"
             );
             return Err(Error::new(Code::Unavailable, detail));
         }

@@ -91,14 +91,13 @@ pub fn compare(
     mut report: impl FnMut(Difference) -> Result<()>,
 ) -> Result<Comparison> {
     settings.validate_names()?;
-    let settings = &Journal::narrow(db, settings)?;
+    let settings = &Journal::narrow(db, settings, false)?;
     let mut sql = connect(&settings.address, Mode::Sql)?;
     let deadline_us = progress.now_us() + PATIENCE_US;
     let (server, stop) = (&Server::read(&mut sql)?, &AtomicBool::new(false));
     let supervisor = Supervisor { address: &settings.address, server, progress, stop };
     refuse(&server.problems(1))?;
-    let mut reading = supervisor.connect(Mode::Sql)?;
-    supervisor.giving_way(&mut reading, |reading| {
+    supervisor.giving_way(supervisor.connect(Mode::Sql)?, u32::MAX, |reading| {
         loop {
             if let Some(moment) = Moment::find(db, settings, supervisor, &mut sql, reading)? {
                 return compare_at(moment, reading, progress, &mut report);

@@ -18,7 +18,7 @@ use crate::lsn::Lsn;
 use crate::pgoutput::Cell;
 use crate::source::supervisor::{Supervisor, open_transaction};
 use crate::source::table::{Column, Drift, Table};
-use crate::source::{catalog, evaluate, is_locked_out, refuse, select, server};
+use crate::source::{NOW_US, catalog, evaluate, is_locked_out, refuse, select, server};
 use crate::threads::pause_ms;
 use crate::values::Types;
 
@@ -121,7 +121,7 @@ impl Copier<'_> {
         while self.wait_for_turn() {
             let session = supervisor.connect(Mode::Sql).and_then(|mut sql| {
                 let types = Types::load(&mut sql)?;
-                supervisor.giving_way(&mut sql, |sql| {
+                supervisor.giving_way(sql, 1, |sql| {
                     while self.wait_for_turn() {
                         self.take_turn(sql, &types)?;
                     }
@@ -215,7 +215,7 @@ impl Copier<'_> {
         }
         // The cursor may have exceeded `temp_file_limit`.
         read.inspect_err(|_| task.limit = task.limit.div_ceil(8))?;
-        let time_us = evaluate(sql, "(extract(epoch FROM now()) * 1000000)::int8")?;
+        let time_us = evaluate(sql, NOW_US)?;
         let mark = server::mark(sql)?;
         let is_last = rows.len() < task.limit && bytes < RANGE_BYTES;
         let fitting = (rows.len() * (RANGE_BYTES * 3 / 4) / bytes.max(1)).clamp(1, ROWS_MAX);

@@ -16,6 +16,7 @@ mod selection;
 mod standby;
 mod stream;
 mod transaction;
+mod twins;
 mod writer;
 
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -32,6 +33,7 @@ use crate::source::supervisor::Supervisor;
 use crate::source::{connect, passing, slot};
 use crate::threads::pause_ms;
 use copies::Copies;
+use prepare::prepare;
 use standby::Resync;
 
 const PAUSE_MS_MIN: u64 = 100;
@@ -89,28 +91,15 @@ impl<'a> Follower<'a> {
 
     /// Returns `Ok` only after a request to stop.
     fn session(self, resync: &mut Resync, copies: &mut Copies) -> Result<()> {
-        let settings = &Journal::narrow(self.db, self.settings)?;
-        match connect(&settings.address, Mode::Sql) {
-            // On request, the history continues with a server of an earlier timeline.
-            Err(_) if *resync != Resync::No => {
-                self.connected(connect(&self.settings.address, Mode::Sql)?, resync, copies)
-            }
-            sql => Follower { settings, ..self }.connected(sql?, resync, copies),
-        }
-    }
-
-    fn connected(
-        self,
-        mut sql: Connection,
-        resync: &mut Resync,
-        copies: &mut Copies,
-    ) -> Result<()> {
+        let settings = &Journal::narrow(self.db, self.settings, *resync != Resync::No)?;
+        let follower = Follower { settings, ..self };
+        let mut sql = connect(&settings.address, Mode::Sql)?;
         self.check_obstacle(&mut sql)?;
-        standby::wait(self, &mut sql, resync)?;
+        standby::wait(follower, &mut sql, resync)?;
         let (mut notes, mut is_first) = (Vec::new(), true);
         while !self.is_stopped() {
             self.check_obstacle(&mut sql)?;
-            let mut prepared = prepare::prepare(self, &mut sql, *resync != Resync::No, is_first)?;
+            let mut prepared = prepare(follower, &mut sql, *resync != Resync::No, is_first)?;
             (*resync, is_first) = (Resync::No, false);
             prepared
                 .notes
@@ -118,8 +107,8 @@ impl<'a> Follower<'a> {
                 .filter(|note| !notes.contains(*note))
                 .for_each(|note| self.progress.note(note));
             notes = std::mem::take(&mut prepared.notes);
-            if !refresh::refresh(self, &mut sql, &mut prepared, copies)? {
-                stream::stream(self, &mut sql, &mut prepared, copies, None)?;
+            if !refresh::refresh(follower, &mut sql, &mut prepared, copies)? {
+                stream::stream(follower, &mut sql, &mut prepared, copies, None)?;
             }
         }
         Ok(())
@@ -193,10 +182,11 @@ pub struct Removed {
 /// in `db` records the end. A later [`follow`] records a gap. Errors: `unavailable` while a follower runs.
 pub fn remove(db: Option<&Db>, settings: &Settings) -> Result<Removed> {
     settings.validate_names()?;
-    let current =
-        db.and_then(|db| connect(&Journal::narrow(db, settings).ok()?.address, Mode::Sql).ok());
-    let mut sql = current.map_or_else(|| connect(&settings.address, Mode::Sql), Ok)?;
     let name = settings.slot();
+    let narrowed = db.map_or(Ok(settings.clone()), |db| Journal::narrow(db, settings, false));
+    let sql = narrowed.and_then(|settings| connect(&settings.address, Mode::Sql));
+    let advice = format!("in psql, `SELECT pg_drop_replication_slot('{name}');` drops the slot");
+    let mut sql = sql.map_err(|error| error.note(advice))?;
     let mut waited_ms = 0;
     while !server::try_lock(&mut sql, &name)? {
         if waited_ms >= RELEASE_MS_MAX {

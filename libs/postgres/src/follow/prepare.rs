@@ -4,7 +4,7 @@
 use blockdb::{Code, Error, Result};
 
 use super::selection::{Selection, Wanted, search};
-use super::{Follower, rollback};
+use super::{Follower, rollback, twins};
 use crate::client::Connection;
 use crate::history::followed::{Followed, Rows};
 use crate::history::gaps::Replication;
@@ -69,7 +69,7 @@ pub(super) fn prepare<'a>(
 ) -> Result<Prepared<'a>> {
     let Follower { db, settings, .. } = follower;
     let mut journal = Journal::load(db, settings.journal())?;
-    let known = (!journal.is_new()).then_some(&journal.source);
+    let known = Some(&mut journal).filter(|it| !it.is_new());
     let Survey { mut catalog, replication, mut selection } = survey(settings, sql, known)?;
     let dropped = check_collections(&journal, settings, &mut selection)?;
 
@@ -122,6 +122,7 @@ pub(super) fn prepare<'a>(
     for Wanted { described, followed, .. } in &selection.wanted {
         let (mut followed, table) = (followed.clone(), &described.table);
         target::prepare(db, &mut followed)?;
+        followed.date_exclusions(table, end);
         let earlier = journal.source.tables.iter().rfind(|it| it.collection == followed.collection);
         let own_gap = |earlier: &Followed| match earlier.membership {
             _ if journal.source.publication.is_none() => {
@@ -168,7 +169,11 @@ pub(super) fn prepare<'a>(
 }
 
 /// Reads PostgreSQL's side, and fails with all problems that prevent the start.
-fn survey(settings: &Settings, sql: &mut Connection, known: Option<&Source>) -> Result<Survey> {
+fn survey(
+    settings: &Settings,
+    sql: &mut Connection,
+    mut known: Option<&mut Journal<'_>>,
+) -> Result<Survey> {
     let (server, name, listing) = (Server::read(sql)?, settings.slot(), settings.listing()?);
     if server.timeline == 0 {
         refuse(&server.problems(0))?;
@@ -188,10 +193,17 @@ fn survey(settings: &Settings, sql: &mut Connection, known: Option<&Source>) -> 
         ));
     }
 
+    if let Some(journal) = &mut known
+        && let Some(fork) = replication.fork(&server, journal)
+    {
+        journal.source.tables.iter_mut().for_each(|it| it.forget_columns_after(fork));
+    }
     let empty = Source::default();
-    let search = search(&listing, known.unwrap_or(&empty), &server);
+    let source = known.as_ref().map_or(&empty, |journal| &journal.source);
+    let search = search(&listing, source, &server);
     let found = search.run(sql, &server)?;
-    let mut selection = Selection::of(settings, &listing, known.unwrap_or(&empty), &server, &found);
+    let mut selection = Selection::of(settings, &listing, source, &server, &found);
+    known.iter().try_for_each(|it| twins::leave_out(it, &server, &found, &mut selection))?;
 
     // Only tables without problems are in this advice, because it would make writes to the others fail.
     let (publication, role) = (publication.as_ref(), &server.role);
@@ -266,15 +278,6 @@ fn check_collections(
                 "the collection {name} has records that this follower did not write; if the database was renamed, add \
                  --name blockdb_OLD with its old name, and otherwise a --prefix, such as pg."
             ));
-        }
-        let table = &wanted.described.table;
-        for original in journal.source.tables.iter().filter(|_| wanted.is_stranger) {
-            if marks::escapes(journal.db, original, table)? {
-                let original =
-                    format!("{}, which has personal data or erased rows", original.table.name);
-                problems.push(selection.note_twin(table, original));
-                break;
-            }
         }
         // The changes of a followed table wait in the slot until the operator has corrected its collection.
         if let Some(earlier) = journal.source.active().find(|it| it.collection == *name) {
@@ -411,6 +414,9 @@ impl Log {
             .timelines
             .last()
             .filter(|last| known.timelines.last().is_some_and(|it| it != *last));
+        if last.is_some_and(|last| known.timelines.iter().any(|it| it.id > last.id)) {
+            self.notes.push("the history continues with an earlier timeline; drop the slot on the other primary".into());
+        }
         self.events.extend(last.map(|timeline| {
             let event = Event::new("failover").with("timeline", i64::from(timeline.id));
             event.with("begin", timeline.begin.to_string())

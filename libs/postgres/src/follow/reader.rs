@@ -55,6 +55,8 @@ pub(super) struct Reader<'a> {
     targets: HashMap<u32, Option<(usize, Result<Target>)>>,
     /// A partitioned table that was just described. The description of the partition with the next change follows.
     root: Option<usize>,
+    /// The OIDs of the tables whose changes can be those of an excluded partition.
+    mixed: Vec<u32>,
     transaction: Option<Transaction>,
     /// The last boundary that was passed on.
     received: Lsn,
@@ -84,6 +86,7 @@ impl<'a> Reader<'a> {
             definitions: HashMap::new(),
             targets: HashMap::new(),
             root: None,
+            mixed: Vec::new(),
             transaction: None,
             received: start.lsn.unwrap_or_default(),
             reported_us: 0,
@@ -181,12 +184,13 @@ impl<'a> Reader<'a> {
                 if let Some(table) = self.root.filter(|_| receiver.is_none())
                     && !self.source.tables[table].table.has_partition(relation.oid)
                 {
-                    self.chunk.0.push(Item::Partition { table, oid: relation.oid });
+                    self.new_partition(table, relation.oid);
                 }
                 self.root = receiver.filter(|at| self.source.tables[*at].table.is_partitioned);
-                let target =
-                    receiver.map(|index| self.target(index, &relation).map(|it| (index, it)));
-                self.targets.insert(relation.oid, target.transpose()?);
+                if !self.mixed.contains(&relation.oid) {
+                    let target = receiver.map(|at| self.target(at, &relation).map(|it| (at, it)));
+                    self.targets.insert(relation.oid, target.transpose()?);
+                }
             }
             Message::Insert { table, new } => self.change(table, "insert", None, Some(&new))?,
             Message::Update { table, old, new } => {
@@ -216,6 +220,18 @@ impl<'a> Reader<'a> {
             Message::Other => {}
         }
         Ok(())
+    }
+
+    /// Only the first change of a partition names it. So after that of an excluded one, all changes of the table are lost.
+    fn new_partition(&mut self, table: usize, oid: u32) {
+        self.chunk.0.push(Item::Partition { table, oid });
+        let root = self.source.tables[table].table.oid;
+        let has = |part| self.definitions[&root].1.iter().any(|now| now.has_partition(part));
+        if let Some((name, _)) = self.source.skipped.iter().find(|it| it.1 == oid || has(it.1)) {
+            let error = Error::invalid(format!("the excluded table {name} was attached to it"));
+            self.targets.insert(root, Some((table, Err(error))));
+            self.mixed.push(root);
+        }
     }
 
     fn boundary(&mut self, end: Lsn, times: Option<((Lsn, i64), i64)>, is_urgent: bool) {

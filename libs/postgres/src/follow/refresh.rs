@@ -14,9 +14,6 @@ use crate::history::target;
 use crate::source::table::{Drift, Table};
 use crate::source::{server, slot};
 
-/// How far the stream can have passed a migration before the catalog is read.
-const UNNOTICED_US_MAX: i64 = 30_000_000;
-
 /// Returns false if the stream can run with the journal as it is.
 pub(super) fn refresh(
     follower: Follower<'_>,
@@ -25,7 +22,8 @@ pub(super) fn refresh(
     copies: &mut Copies,
 ) -> Result<bool> {
     let Prepared { catalog, journal, .. } = &*prepared;
-    let since = journal.position.time_us.map(|us| Timestamp::from_micros(us - UNNOTICED_US_MAX));
+    let Position { checked_us, time_us, .. } = journal.position;
+    let since = checked_us.or(time_us).map(Timestamp::from_micros);
     let is_due = |it: &Followed| it.awaits_copy() || it.drift(&catalog.of(it).table) != Drift::None;
     let (lsn, is_due) = match journal.position.lsn {
         Some(lsn) if !journal.source.active().any(is_due) => (lsn, false),

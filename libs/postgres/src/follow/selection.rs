@@ -20,13 +20,13 @@ pub(super) struct Wanted {
     pub followed: Followed,
     /// Whether the settings name it for the first time.
     pub is_newly_named: bool,
-    /// Whether it has appeared in a followed schema, and the journal knows nothing about its rows.
-    pub is_stranger: bool,
 }
 
 #[derive(Default)]
 pub(super) struct Selection {
     pub wanted: Vec<Wanted>,
+    /// The tables that have appeared in a followed schema, and about whose rows the journal knows nothing.
+    pub strangers: Vec<Followed>,
     /// See [`Source::unfollowed`], [`Source::twins`] and [`Source::skipped`].
     pub unfollowed: BTreeMap<String, String>,
     pub twins: BTreeSet<(u32, String)>,
@@ -73,27 +73,21 @@ impl Selection {
                 problems.extend(described.denials.iter().cloned());
                 problems.extend(read_problem(&followed, described, server));
             }
-            if head.is_none() && !is_newly_named {
-                problems
-                    .extend(known.tables.iter().find_map(|it| twin_problem(it, &followed, table)));
+            if head.is_none() && !is_newly_named && followed.predecessors.is_empty() {
+                selection.strangers.push(followed.clone());
             }
-            let is_stranger = head.is_none() && !is_newly_named && followed.predecessors.is_empty();
-            if is_stranger && !known.tables.is_empty() {
-                let mut skipped =
-                    found.iter().map(|it| &it.table).filter(|it| selection.is_skipped(it));
-                let excluded = skipped.find(|it| it.resembles(table));
-                let earlier = known.twins.iter().find(|it| has_same_oids && it.0 == table.oid);
-                let original = earlier.map(|it| it.1.clone());
-                let original =
-                    original.or(excluded.map(|it| format!("{}, which is excluded", it.name)));
-                problems.extend(original.map(|it| selection.note_twin(table, it)));
+            // The stream does not name the partition of each change, so it cannot leave one out.
+            if let Some((part, _)) = selection.skipped.iter().find(|it| table.has_partition(it.1)) {
+                problems.push(format!(
+                    "its partition {part} is excluded; detach it. To store its rows, name it in the list of tables before \
+                     you attach it again"
+                ));
             }
             if is_newly_named {
                 let stored = table.sent().filter(|column| !followed.is_excluded(column));
                 problems.extend(stored.filter_map(|column| name_problem(name, &column.name)));
             }
-            let wanted =
-                Wanted { described: (*described).clone(), followed, is_newly_named, is_stranger };
+            let wanted = Wanted { described: (*described).clone(), followed, is_newly_named };
             selection.admit(wanted, problems);
         }
         for (table, column) in &listing.columns {
@@ -120,16 +114,6 @@ impl Selection {
         } else {
             self.leave_out(&wanted.described.table.name, &problems.join("; "));
         }
-    }
-
-    /// Remembers a new table that may have the protected rows of `original`, and returns its problem.
-    pub fn note_twin(&mut self, table: &Table, original: String) -> String {
-        let name = &table.name;
-        let advice =
-            format!("exclude {name}.*, or name {name} in the list of tables to store all its rows");
-        let problem = format!("it looks like a copy of {original}; {advice}");
-        self.twins.insert((table.oid, original));
-        problem
     }
 
     pub fn leave_out(&mut self, name: &TableName, reason: &str) {
@@ -164,7 +148,7 @@ impl Selection {
         }
     }
 
-    fn is_skipped(&self, table: &Table) -> bool {
+    pub fn is_skipped(&self, table: &Table) -> bool {
         self.skipped.iter().any(|(name, oid)| *name == table.name || *oid == table.oid)
     }
 
@@ -264,18 +248,6 @@ impl Selection {
         }
         problems
     }
-}
-
-/// An online migration fills a new table from `original`, so it gets the values of excluded columns too.
-fn twin_problem(original: &Followed, followed: &Followed, table: &Table) -> Option<String> {
-    let column = followed.stored(table).find(|it| original.excluded_names.contains(&it.name))?;
-    let (name, other, column) = (&table.name, &original.table.name, shown(&column.name));
-    (!original.table.shared_columns(table).is_empty()).then(|| {
-        format!(
-            "it looks like a copy of {other}, whose column {column} is excluded; exclude {name}.{column} too, or name \
-             {name} in the list of tables to store this column"
-        )
-    })
 }
 
 /// For each table, the entry whose collection it continues. A collection stays with its name if a table has that name, as

@@ -1,7 +1,7 @@
 //! Runs the stream with four threads: the reader, the copier, the writer, and a watcher of the slot and the catalog.
 
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering};
 use std::sync::mpsc::{channel, sync_channel};
 
 use blockdb::Result;
@@ -17,9 +17,9 @@ use crate::history::journal::Source;
 use crate::history::marks;
 use crate::lsn::Lsn;
 use crate::progress::{Phase, Progress};
-use crate::source::passing;
 use crate::source::server::{self, Server};
 use crate::source::slot::{self, Slot};
+use crate::source::{NOW_US, evaluate, passing};
 use crate::threads::{self, pause_ms};
 
 const TICK_MS: u64 = 20;
@@ -41,6 +41,8 @@ pub(super) struct Link {
     pub stored: AtomicU64,
     /// No later position is confirmed, because PostgreSQL may have begun to count the follower as a synchronous standby.
     pub confirmable: AtomicU64,
+    /// PostgreSQL's time of the last look that found the catalog unchanged.
+    pub checked_us: AtomicI64,
     /// The size of the items between reader and writer.
     pub queued_bytes: AtomicUsize,
 }
@@ -100,7 +102,8 @@ pub(super) fn stream(
     follower.progress.enter(if source.needs_copy() { Phase::Copying } else { Phase::Following });
     follower.progress.reach(start, None);
 
-    let link = &Link { stored: AtomicU64::new(start.0), ..Link::default() };
+    let checked_us = catalog.server.now_us.into();
+    let link = &Link { stored: start.0.into(), checked_us, ..Link::default() };
     let (items, received) = channel();
     let reader = Reader::new(follower, link, &source, position, until, connection, items);
     let (ranges, copied) = sync_channel(1);
@@ -190,11 +193,13 @@ fn watch(
             measure_us = now_us + MEASURE_INTERVAL_US;
         }
         if let Some(known) = known.filter(|_| now_us >= catalog_us) {
+            let checked_us = evaluate(sql, NOW_US)?;
             if catalog.has_changed(sql, &name)?
                 || republish_us.is_some_and(|due_us| now_us >= due_us)
             {
                 break;
             }
+            link.checked_us.store(checked_us, Ordering::Relaxed);
             known.active().try_for_each(|followed| marks::carry(follower.db, followed))?;
             catalog_us =
                 now_us + CATALOG_INTERVAL_US.max((progress.now_us() - now_us) * CATALOG_SHARE);

@@ -433,11 +433,16 @@ impl<'a, 'j> Writer<'a, 'j> {
     }
 
     fn commit(&mut self, count: usize, partial: Option<Partial>) -> Result<()> {
-        let (commit, time_us) = self.last;
-        let position = Position { lsn: Some(self.reached), partial, time_us, commit };
+        let ((commit, time_us), checked_us) = (self.last, self.journal.position.checked_us);
+        let mut position =
+            Position { lsn: Some(self.reached), partial, time_us, commit, checked_us };
         self.erasures.values_mut().for_each(|erasures| erasures.is_fresh = false);
         if count == 0 && position == self.journal.position {
             return Ok(());
+        }
+        // Both the catalog and the stream can show a migration.
+        if !self.is_bounded && !self.must_restart {
+            position.checked_us = time_us.min(Some(self.link.checked_us.load(Ordering::Relaxed)));
         }
         (self.newest, self.indexed) = (HashMap::new(), 0);
         self.journal.store(self.pending.drain(..count).collect(), position, None)?;

@@ -25,6 +25,9 @@ pub(crate) struct Followed {
     /// An excluded column stays excluded under a new name, and so does a new column with its name.
     pub excluded_names: BTreeSet<String>,
     pub excluded_numbers: BTreeSet<i16>,
+    /// The numbers of columns that were new and excluded at once, each with a position after its creation.
+    #[serde(default)]
+    pub excluded_since: Vec<(i16, Lsn)>,
     /// Names of earlier columns, which stored rows may still have.
     pub former_names: BTreeSet<String>,
     /// The old and the new name of each renamed column.
@@ -105,6 +108,7 @@ impl Followed {
             rows: Rows::Absent,
             excluded_names: BTreeSet::new(),
             excluded_numbers: BTreeSet::new(),
+            excluded_since: Vec::new(),
             former_names: BTreeSet::new(),
             renames: BTreeSet::new(),
             aliases: Vec::new(),
@@ -161,6 +165,22 @@ impl Followed {
                 self.excluded_names.insert(column.name.clone());
                 self.excluded_numbers.insert(column.number);
             }
+        }
+    }
+
+    /// Notes the excluded columns that the later definition `new`, which was read before `end`, has added.
+    pub fn date_exclusions(&mut self, new: &Table, end: Lsn) {
+        let mut added = self.excluded_numbers.clone();
+        added.retain(|it| self.table.column(*it).is_none() && new.column(*it).is_some());
+        added.retain(|number| self.excluded_since.iter().all(|it| it.0 != *number));
+        self.excluded_since.extend(added.into_iter().map(|number| (number, end)));
+    }
+
+    /// A promoted server can give the numbers of columns from after its `fork` to other columns. The names stay excluded.
+    pub fn forget_columns_after(&mut self, fork: Lsn) {
+        for (number, _) in self.excluded_since.extract_if(.., |it| it.1 > fork) {
+            self.excluded_numbers.remove(&number);
+            self.table.columns.retain(|column| column.number != number);
         }
     }
 

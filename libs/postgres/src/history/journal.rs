@@ -37,6 +37,9 @@ pub(crate) struct Position {
     /// The position of that commit.
     #[serde(default)]
     pub commit: Option<Lsn>,
+    /// PostgreSQL's time up to which no migration has escaped the follower.
+    #[serde(default)]
+    pub checked_us: Option<i64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
@@ -171,12 +174,14 @@ impl<'a> Journal<'a> {
     }
 
     /// The settings with an address that passes over a former primary, which can return with its outdated rows.
-    pub fn narrow(db: &Db, settings: &Settings) -> Result<Settings> {
+    /// With `resync`, an address of a single server accepts it. In a list, the right primary may only be down.
+    pub fn narrow(db: &Db, settings: &Settings, resync: bool) -> Result<Settings> {
         let (source, mut settings) =
             (Journal::load(db, settings.journal())?.source, settings.clone());
         let system = source.identity.split('/').next().and_then(|text| text.parse().ok());
         let timeline = source.timelines.last().map(|it| it.id).filter(|id| *id > 1);
-        settings.address.timeline_min = system.zip(timeline);
+        let is_chosen = resync && settings.address.servers().count() == 1;
+        settings.address.timeline_min = system.zip(timeline).filter(|_| !is_chosen);
         Ok(settings)
     }
 

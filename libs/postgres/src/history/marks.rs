@@ -1,11 +1,10 @@
 //! Keeps the marks of personal data with a column or a table that has got another name, and with rows that move to another table.
 
-use blockdb::{Db, Document, LogBound, Result};
+use blockdb::{Db, Document, Result};
 use serde_json::{Map, Value};
 
 use super::followed::Followed;
 use super::target::describe;
-use crate::source::table::{Column, Table};
 
 /// Adds to the schema of the collection the marks of its predecessors, and those of the other names of each column. Marks
 /// apply to all revisions, so a mark of the new name must also reach the old one.
@@ -41,17 +40,6 @@ pub(crate) fn carry(db: &Db, followed: &Followed) -> Result<()> {
     Ok(())
 }
 
-/// Whether `table` looks like a copy of `original`, and so may have rows that are erased there, or that an erasure would not find.
-pub(crate) fn escapes(db: &Db, original: &Followed, table: &Table) -> Result<bool> {
-    let (name, known) = (&original.collection, &original.table);
-    let info = if known.shared_columns(table).is_empty() { None } else { describe(db, name)? };
-    let Some(info) = info else { return Ok(false) };
-    let has_mark =
-        |it: &Column| info.schema.iter().any(|own| is_marked(&own.source["properties"][&it.name]));
-    let erasures = || db.collection(name).erasures(LogBound::Open, LogBound::Open);
-    Ok(table.columns.iter().any(has_mark) || known.resembles(table) && !erasures()?.is_empty())
-}
-
 /// Gives a field without marks the `rule`, if that has any. Returns whether it has.
 fn add(fields: &mut Map<String, Value>, name: &str, rule: Value) -> bool {
     let is_added = is_marked(&rule) && !fields.get(name).is_some_and(is_marked);
@@ -61,7 +49,7 @@ fn add(fields: &mut Map<String, Value>, name: &str, rule: Value) -> bool {
     is_added
 }
 
-fn is_marked(rule: &Value) -> bool {
+pub(crate) fn is_marked(rule: &Value) -> bool {
     let inner = rule["properties"].as_object();
     rule["x-subject"] == true || inner.is_some_and(|fields| fields.values().any(is_marked))
 }

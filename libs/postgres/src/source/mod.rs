@@ -24,6 +24,9 @@ const SESSION: &str = "SET default_transaction_read_only = off; SET default_tran
     SET tcp_keepalives_idle = 15; SET tcp_keepalives_interval = 5; SET tcp_keepalives_count = 3; \
     SELECT set_config('client_encoding', 'SQL_ASCII', false) WHERE current_setting('server_encoding') = 'SQL_ASCII'";
 
+/// The time in SQL, in microseconds since 1970.
+pub(crate) const NOW_US: &str = "(extract(epoch FROM now()) * 1000000)::int8";
+
 pub(crate) fn connect(address: &Address, mode: Mode) -> Result<Connection> {
     let mut connection = Connection::connect(address, mode)?;
     if connection.server_version() < VERSION_MIN {

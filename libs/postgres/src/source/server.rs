@@ -3,7 +3,7 @@
 use blockdb::Result;
 use serde::Deserialize;
 
-use super::{evaluate, passing, select, unexpected};
+use super::{NOW_US, evaluate, passing, select, unexpected};
 use crate::client::{Connection, TIMELINE, literal};
 use crate::lsn::Lsn;
 
@@ -19,6 +19,7 @@ pub(crate) struct Server {
     pub role: String,
     pub database: String,
     pub may_create: bool,
+    pub now_us: i64,
     wal_level: String,
     is_standby: bool,
     /// 0 on a standby.
@@ -37,7 +38,7 @@ impl Server {
             quote_ident(current_user) AS role, quote_ident(d.datname) AS database, \
             has_database_privilege(d.oid, 'CREATE') AS may_create, \
             current_setting('wal_level') AS wal_level, pg_is_in_recovery() AS is_standby, \
-            {TIMELINE} AS timeline, \
+            {TIMELINE} AS timeline, {NOW_US} AS now_us, \
             EXISTS (SELECT FROM pg_roles WHERE rolname = current_user AND (rolsuper OR rolreplication) \
                 OR rolname = 'rds_replication' AND pg_has_role(oid, 'USAGE')) AS may_replicate, \
             current_setting('max_replication_slots')::int AS slots_max, \

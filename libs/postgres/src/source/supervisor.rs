@@ -1,6 +1,7 @@
 //! A second session that watches a long statement. It reports what the statement waits for, and ends it if the application
 //! would have to wait.
 
+use std::borrow::BorrowMut;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::Duration;
@@ -14,7 +15,7 @@ use crate::progress::{Phase, Progress};
 use crate::threads;
 
 /// About the longest time for which a migration waits for a reader.
-const GIVE_WAY_INTERVAL: Duration = Duration::from_millis(50);
+const GIVE_WAY_SECONDS: f64 = 0.05;
 const REPORT_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Clone, Copy)]
@@ -54,16 +55,27 @@ impl Supervisor<'_> {
 
     /// Runs `work`, which reads tables. Its session is ended when another one waits for such a table. A cancellation would
     /// not release the locks of a session that is sending rows.
+    ///
+    /// While `work` is in a transaction, one statement looks up to `looks_max` times, also if this process is suspended. It
+    /// keeps a snapshot, and a request to stop waits for it.
     pub fn giving_way<T>(
         self,
-        connection: &mut Connection,
+        connection: Connection,
+        looks_max: u32,
         work: impl FnOnce(&mut Connection) -> Result<T>,
     ) -> Result<T> {
-        self.run(connection, GIVE_WAY_INTERVAL, work, |sql, pid| {
+        self.run(connection, Duration::ZERO, work, |sql, pid| {
+            // Null outside of a transaction. The use of `look` makes PostgreSQL read the locks each time.
+            let is_awaited = format!(
+                "SELECT bool_or(has_waiter) FROM (
+                    SELECT bool_or(((l).locktype, (l).mode, (l).granted) = ('relation', 'AccessExclusiveLock', false)) AS has_waiter
+                    FROM (SELECT pg_lock_status() AS l FROM pg_sleep({GIVE_WAY_SECONDS} * sign(look))) locks
+                    GROUP BY (l).database, (l).relation HAVING bool_or((l).pid = {pid} AND (l).granted)) held"
+            );
             let end = format!(
-                "SELECT pg_terminate_backend({pid}) WHERE EXISTS (SELECT FROM pg_locks WHERE locktype = 'relation' \
-                 GROUP BY database, relation \
-                 HAVING bool_or(pid = {pid} AND granted) AND bool_or(mode = 'AccessExclusiveLock' AND NOT granted))"
+                "SELECT pg_terminate_backend({pid}) FROM (
+                    SELECT * FROM (SELECT ({is_awaited}) AS is_awaited FROM (SELECT generate_series(1, {looks_max}) AS look) n) looks
+                    WHERE is_awaited IS NOT FALSE LIMIT 1) last WHERE is_awaited"
             );
             match sql.query(&end)?.is_empty() {
                 true => Ok(()),
@@ -77,12 +89,12 @@ impl Supervisor<'_> {
     /// Calls `examine` with the process of `connection` until it fails. Its error then explains a failure of `work`.
     fn run<T>(
         self,
-        connection: &mut Connection,
+        mut connection: impl BorrowMut<Connection>,
         interval: Duration,
         work: impl FnOnce(&mut Connection) -> Result<T>,
         examine: impl Fn(&mut Connection, u32) -> Result<()> + Send,
     ) -> Result<T> {
-        let pid: u32 = evaluate(connection, "pg_backend_pid()")?;
+        let pid: u32 = evaluate(connection.borrow_mut(), "pg_backend_pid()")?;
         let mut sql = self.connect(Mode::Sql)?;
         std::thread::scope(|scope| {
             // Nothing is sent. The channel closes when the work has ended.
@@ -96,8 +108,9 @@ impl Supervisor<'_> {
                 }
                 Ok(())
             })?;
-            let result = work(connection);
-            drop(running);
+            let result = work(connection.borrow_mut());
+            // The end of an owned session also ends a statement that watches it.
+            drop((running, connection));
             let watched = threads::join(watcher);
             result.map_err(|error| watched.err().unwrap_or(error))
         })

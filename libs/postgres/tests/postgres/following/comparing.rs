@@ -1,12 +1,17 @@
 //! `compare` while the application writes.
 
+use std::io::{Read, Write};
+use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, RwLock};
 use std::thread;
 use std::time::Duration;
 
+use blockdb_postgres::client::Address;
+use blockdb_postgres::{Progress, Settings, compare};
 use serde_json::json;
 
-use super::Pair;
+use super::{Pair, assert_has};
 
 #[test]
 #[ignore = "needs PostgreSQL"]
@@ -38,4 +43,47 @@ fn changes_behind_the_stream_are_found_and_those_of_the_application_are_not() {
     for found in results {
         assert_eq!(found, ["Deleted t 0", "Changed t 2400 b", "Inserted t 999"]);
     }
+}
+
+/// An address that leads to `port`. No byte passes while `gate` is locked for writing, as if the client were suspended.
+fn relay(port: u16, gate: Arc<RwLock<()>>) -> Address {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("postgres://postgres@{}/postgres", listener.local_addr().unwrap());
+    let pass = move |mut from: TcpStream, mut to: TcpStream| {
+        let (gate, mut bytes) = (gate.clone(), [0; 4096]);
+        to.set_nodelay(true).unwrap();
+        thread::spawn(move || {
+            while let Ok(count @ 1..) = from.read(&mut bytes)
+                && gate.read().is_ok()
+                && to.write_all(&bytes[..count]).is_ok()
+            {}
+            to.shutdown(Shutdown::Both)
+        });
+    };
+    thread::spawn(move || {
+        for client in listener.incoming().map(Result::unwrap) {
+            let server = TcpStream::connect(("127.0.0.1", port)).unwrap();
+            pass(client.try_clone().unwrap(), server.try_clone().unwrap());
+            pass(server, client);
+        }
+    });
+    Address::parse(&url).unwrap()
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_suspended_comparison_gives_way_to_a_migration() {
+    let pair =
+        Pair::with("CREATE TABLE a (id int PRIMARY KEY); CREATE TABLE z (id int PRIMARY KEY)");
+    let _running = pair.follow("a,z");
+    pair.falsify("a", "9", json!({"id": 9}));
+    let gate = Arc::new(RwLock::new(()));
+    let settings =
+        Settings { address: relay(pair.postgres.port(), gate.clone()), ..pair.settings("") };
+    let compared = compare(&pair.db, &settings, &Progress::new(|_, _| {}), |_| {
+        let _suspended = gate.write().unwrap();
+        pair.sql("SELECT pg_sleep(0.5); SET lock_timeout = '20s'; ALTER TABLE z ADD v int");
+        Ok(())
+    });
+    assert_has(compared.unwrap_err().detail(), &["given way"]);
 }

@@ -3,7 +3,8 @@
 use std::process::Command;
 
 use blockdb_postgres::client::Address;
-use blockdb_postgres::{Phase, Settings};
+use blockdb_postgres::{Phase, Settings, remove};
+use serde_json::json;
 
 use super::{Pair, Running, SLOT, assert_has, wait};
 use crate::server::Server;
@@ -111,4 +112,49 @@ fn a_switchover_loses_nothing_and_a_fork_is_a_recorded_gap() {
     running.reach(Phase::Following);
     assert_eq!(pair.gaps(), ["t", "t"]);
     pair.assert_equal();
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_former_primary_leaves_no_column_and_is_used_only_on_its_own_request() {
+    let mut pair = Pair::with(
+        "CREATE TABLE t (id int PRIMARY KEY, pw text); INSERT INTO t VALUES (1, 'SECRET')",
+    );
+    let mut running =
+        pair.follow_with(Settings { exclude: vec!["t.pw".into()], ..pair.settings("t") });
+    let migrate = |running: &mut Running, name: &str| {
+        let events = pair.events("table_altered").len();
+        pair.sql(&format!("BEGIN; ALTER TABLE t RENAME pw TO {name}; ALTER TABLE t ADD pw text DEFAULT 'SECRET'; COMMIT"));
+        running.until(|_| pair.events("table_altered").len() > events);
+        pair.catch_up(running);
+    };
+    migrate(&mut running, "first");
+    let mut other = Server::start();
+    other.replicate(&pair.postgres);
+    other.stop();
+    migrate(&mut running, "second");
+    drop(running);
+    pair.postgres.kill();
+    other.restart();
+    pair.promote(&mut other);
+
+    // The new column has the number of the lost one.
+    pair.sql("ALTER TABLE t ADD price int DEFAULT 42; ALTER TABLE t RENAME pw TO hash");
+    drop(pair.follow("t"));
+    assert_eq!(pair.row("t", "1"), json!({"id": 1, "price": 42}));
+
+    // The right primary is down, and the former one is up.
+    pair.postgres.stop();
+    other.restart();
+    let both = Settings { resync: true, ..pair.listing(&other, "t") };
+    let causes = ["earlier timeline", "cannot connect"];
+    assert_has(remove(Some(&pair.db), &both).unwrap_err().detail(), &causes);
+    running = pair.start(both);
+    running.until(|status| status.error.is_some());
+    assert_has(&running.status().error.unwrap(), &causes);
+    drop(running);
+    assert_eq!((pair.gaps().len(), pair.events("removed").len()), (1, 0));
+    pair.postgres = other;
+    assert_has(&pair.resync("t").notes(), &["continues with an earlier timeline"]);
+    assert!(!json!(pair.revisions("t")).to_string().contains("SECRET"));
 }

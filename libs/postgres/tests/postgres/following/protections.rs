@@ -50,6 +50,35 @@ fn excluded_values_stay_out_when_partitions_are_attached_or_detached() {
 
 #[test]
 #[ignore = "needs PostgreSQL"]
+fn an_excluded_table_is_not_stored_as_a_partition() {
+    let pair = Pair::with(
+        "CREATE TABLE p (id int PRIMARY KEY, v text) PARTITION BY LIST (id); CREATE TABLE rest PARTITION OF p DEFAULT;
+        CREATE TABLE old (LIKE p INCLUDING ALL); INSERT INTO old VALUES (1, 'SECRET'); CREATE TABLE other (n int PRIMARY KEY)",
+    );
+    let settings = Settings { exclude: vec!["old.*".into()], ..pair.settings("public.*") };
+    let attach = "ALTER TABLE p ATTACH PARTITION old FOR VALUES IN (1); UPDATE old SET v = v;
+        INSERT INTO p SELECT count(*) + 10 FROM p; UPDATE old SET v = v;";
+    let detach = "ALTER TABLE p DETACH PARTITION old";
+    let mut running = pair.follow_with(settings.clone());
+    pair.sql(attach);
+    wait(|| running.notes().contains("p is not followed: its partition old is excluded"));
+    pair.change(&mut running, "INSERT INTO other VALUES (1)");
+    assert_eq!(pair.ops("other", "1"), "insert");
+    pair.sql(detach);
+    running.until(|_| !pair.document("p", "11").is_null());
+    pair.assert_equal();
+
+    // Only the stream shows that it was attached.
+    drop(running);
+    let gaps = pair.gaps().len();
+    pair.sql(&format!("{attach} {detach}"));
+    let _running = pair.follow_with(settings);
+    pair.assert_equal();
+    assert!(pair.gaps().len() > gaps && !pair.stores("SECRET"));
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
 fn an_erased_person_does_not_return_through_another_table() {
     let pair = Pair::with(
         "CREATE TABLE p (id int PRIMARY KEY, email text) PARTITION BY LIST (id); CREATE TABLE p1 PARTITION OF p DEFAULT;

@@ -106,6 +106,24 @@ fn earlier_states_and_proofs_have_the_times_and_gaps_of_postgres() {
 
 #[test]
 #[ignore = "needs PostgreSQL"]
+fn a_migration_has_its_warning_however_far_the_stream_has_passed_it() {
+    let pair = Pair::with(&format!("{SCHEMA}; {}", SCHEMA.replace(" t ", " other ")));
+    let mut running = pair.follow("t,other");
+    let before = commit(&pair, "SELECT pg_replication_origin_create('later')");
+    // A replication origin lets a commit have any time.
+    let after = commit(
+        &pair,
+        "ALTER TABLE t ALTER n TYPE int USING n + 1; SELECT pg_replication_origin_session_setup('later');
+        BEGIN; SELECT pg_replication_origin_xact_setup('0/1', now() + interval '1 hour'); UPDATE other SET n = 1; COMMIT",
+    );
+    running.until(|_| pair.events("snapshot").len() == 3);
+    let origin = Origin::of(&pair.db, "t").unwrap().unwrap();
+    let warnings = origin.warnings(Some(before), Some(after)).unwrap().join("\n");
+    assert_has(&warnings, &["a migration may have changed rows of t"]);
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
 fn a_change_from_before_an_erasure_does_not_bring_the_row_back() {
     let pair = Pair::with(&format!("{SCHEMA}; {}", SCHEMA.replace(" t ", " p ")));
     pair.db
@@ -143,8 +161,11 @@ fn a_twin_of_a_table_waits_for_its_exclusions_and_compare_names_a_missing_right(
     pair.sql(
         "SET ROLE app; CREATE TABLE twin (LIKE t INCLUDING ALL); INSERT INTO twin VALUES (3, 7)",
     );
-    running
-        .until(|status| status.error.as_ref().is_some_and(|it| it.contains("exclude twin.n too")));
+    running.until(|status| status.error.as_ref().is_some_and(|it| it.contains("whose column n")));
+    // It stays a twin when the tables no longer look alike.
+    pair.sql("ALTER TABLE t ADD a int, ADD b int");
+    running.until(|_| !pair.events("table_altered").is_empty());
+    pair.catch_up(&mut running);
     pair.sql("BEGIN; DROP TABLE t; ALTER TABLE twin RENAME TO t; COMMIT");
     running.until(|_| !pair.document("t", "3").is_null());
     assert_eq!((pair.row("t", "3"), pair.document("twin", "3")), (json!({"id": 3}), json!(null)));
