@@ -207,10 +207,16 @@ fn a_restored_database_can_lose_its_old_master_key_and_survives_its_snapshot() {
 }
 
 /// In the first two, a backup meets stubs that name replaced objects. In the third, a power loss follows a kill while a map is built.
+/// In the fourth, the settings return to a destination that has objects of an earlier move.
 #[test]
 fn lives_with_rare_events_keep_their_promises() {
-    for (way, number) in [(Way::Cluster, 163), (Way::Cluster, 391), (Way::Server, 55)] {
-        let seed = mixed(mixed(11, way as u64), number);
+    for (base, way, number) in [
+        (11, Way::Cluster, 163),
+        (11, Way::Cluster, 391),
+        (11, Way::Server, 55),
+        (21, Way::Embedded, 1631),
+    ] {
+        let seed = mixed(mixed(base, way as u64), number);
         life::play(way, seed, Plan::Random(STEPS)).unwrap_or_else(|what| panic!("{what}"));
     }
 }

@@ -45,6 +45,23 @@ impl Shelf {
         })
     }
 
+    /// Whether it has the objects of `stub` or later generations, as far as their lengths and one chunk show.
+    pub(super) fn has_copies(&self, stub: &Stub) -> Result<bool> {
+        let lengths: BTreeMap<String, u64> = self.place.list(&self.folder)?.into_iter().collect();
+        let (listing, name) =
+            (self.list()?, |it: &Object| self.object_name(&it.seqs(), it.generation));
+        let is_current = |it: &&Object| newest(&listing, &it.seqs()) <= Some(it.generation);
+        let mut current = stub.objects.iter().filter(is_current);
+        if current.clone().any(|it| lengths.get(&name(it)) != Some(&it.bytes())) {
+            return Ok(false);
+        }
+        // Objects with another key have the same lengths.
+        let first = current.find_map(|it| Some((it, it.chunks.first()?)));
+        let Some((object, chunk)) = first else { return Ok(true) };
+        let read = self.place.read(&name(object), Some(0..chunk.stored_bytes.into()))?;
+        Ok(read.is_none_or(|(bytes, _)| object.blocks_of(chunk, &bytes).is_some()))
+    }
+
     fn check_content(&self, object: &Object) -> Result<()> {
         let (bytes, length) = self.read_range(object, 0..object.bytes(), &|| Ok(()))?;
         match length == object.bytes() && object.has_bytes(&bytes) {
@@ -105,14 +122,29 @@ impl Ledger {
 }
 
 impl ArchivedSegments<'_> {
+    /// Whether `shelf` has sound objects for all leaves of `stub`, without its erased documents.
+    pub(super) fn has_whole_segment(&self, shelf: &Shelf, stub: &Stub) -> Result<bool> {
+        let (mut listing, due, trailer) = (shelf.list()?, &stub.missing(), &stub.outline.trailer);
+        let mut seq = trailer.first_seq;
+        while let Some(&(_, end_seq)) = listing.keys().find(|it| it.0 == seq && it.1 > seq) {
+            let demand = Demand { due, ..Demand::any(seq..end_seq) };
+            if self.settle_object(shelf, &mut listing, &demand)?.is_none() {
+                return Ok(false);
+            }
+            seq = end_seq;
+        }
+        Ok(seq == trailer.end_seq)
+    }
+
     /// Makes the objects of segment `number` again that an operator has replaced by a copy from before an erasure.
     fn mend_objects(&self, number: u32) -> Result<()> {
         let _turn = self.stubs.turn.lock();
         if !self.contains(&self.store.current(), number)? {
             return Ok(());
         }
-        let Stub { outline, mut objects } = self.stub(number)?;
-        let shelf = Shelf::of_stub(self.archive()?, &outline)?;
+        let stub = self.stub(number)?;
+        let shelf = Shelf::of_stub(self.archive()?, &stub)?;
+        let Stub { outline, mut objects } = stub;
         let (mut listing, mut mended) = (shelf.list()?, Vec::new());
         for object in &mut objects {
             if newest(&listing, &object.seqs()).is_none_or(|newest| newest >= object.generation) {

@@ -170,23 +170,17 @@ impl ArchivedFile {
         let (at, object, chunk) = layout.find(offset);
         let blocks = match archive.cache().get(&chunk.hash) {
             Some(blocks) => blocks,
-            None => archive.noting(self.fetch(archive, &layout.stub.outline, object, at))?,
+            None => archive.noting(self.fetch(archive, &layout.stub, object, at))?,
         };
         Ok(copy_from(&blocks, offset - at.offset, buf))
     }
 
     /// Fetches the chunk `at` with one request, and returns its blocks. A scan gets the rest of the object too.
-    fn fetch(
-        &self,
-        archive: &Archive,
-        outline: &Outline,
-        object: &Object,
-        at: Located,
-    ) -> Result<Bytes> {
+    fn fetch(&self, archive: &Archive, stub: &Stub, object: &Object, at: Located) -> Result<Bytes> {
         let shelf = match self.shelf.get() {
             Some(shelf) => shelf,
             None => {
-                let shelf = Shelf::of_stub(archive, outline)?;
+                let shelf = Shelf::of_stub(archive, stub)?;
                 self.shelf.get_or_init(|| shelf)
             }
         };

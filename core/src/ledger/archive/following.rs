@@ -145,7 +145,7 @@ impl ArchivedSegments<'_> {
         let file_id =
             || self.store.segment(&self.store.current(), number as usize - 1).map(|it| it.file_id);
         let (before, stub) = (file_id()?, self.read_stub(number)?);
-        let shelf = Shelf::of_stub(self.archive()?, &stub.outline)?;
+        let shelf = Shelf::of_stub(self.archive()?, &stub)?;
         let (mut listing, mut objects) = (shelf.list()?, stub.objects.clone());
         let (mut lost, mut is_changed) = (Positions::default(), false);
         for object in &mut objects {

@@ -127,12 +127,22 @@ impl Ledger {
             if place.list(&outline.shelf)?.is_empty() {
                 break;
             }
-            let (shelf, _, stub) = archived.follow_segment(number)?;
+            let (_, _, stub) = archived.follow_segment(number)?;
             archived.check_not_lost(outline.trailer.first_seq, outline.trailer.end_seq)?;
-            shelf.check(&stub, Depth::Content).map_err(|error| match error.code() {
-                Code::Corrupt => error.note(format!("copy it again from {}", outline.place)),
-                _ => error,
-            })?;
+            let shelf = Shelf { place: place.clone(), folder: outline.shelf };
+            match shelf.check(&stub, Depth::Content) {
+                Err(error) if error.code() == Code::Corrupt => {
+                    match archived.has_whole_segment(&shelf, &stub) {
+                        // These are not copies. An earlier move has left them.
+                        Ok(true) => break,
+                        Err(other) if other.code() != Code::Corrupt => return Err(other),
+                        _ => {
+                            return Err(error.note(format!("copy it again from {}", outline.place)));
+                        }
+                    }
+                }
+                checked => checked?,
+            }
             let Stub { mut outline, objects } = Stub::clone(&stub);
             place.address().clone_into(&mut outline.place);
             let _rewriting = store.rewriting.lock();

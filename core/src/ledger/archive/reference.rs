@@ -48,14 +48,14 @@ impl ArchivedSource<'_> {
 impl Reference {
     /// Returns `corrupt` unless its objects exist.
     pub fn check(&self, archive: &Archive, depth: Depth) -> Result<()> {
-        Shelf::of_stub(archive, &self.stub.outline)?.check(&self.stub, depth)
+        Shelf::of_stub(archive, &self.stub)?.check(&self.stub, depth)
     }
 
     /// Whether it names objects of this database, in the place where they are now.
     pub fn is_current(&self, archive: &Archive) -> Result<bool> {
         let outline = &self.stub.outline;
         Ok(outline.shelf.split('/').next() == Some(&archive.own_folder())
-            && Shelf::of_stub(archive, outline)?.place.address() == outline.place)
+            && Shelf::of_stub(archive, &self.stub)?.place.address() == outline.place)
     }
 
     /// The position of its first leaf.
@@ -192,7 +192,7 @@ impl Ledger {
             // The copy may be the last one.
             let depth = if is_copy { Depth::Content } else { Depth::Length };
             if !bug!("copy_dropped_unchecked") {
-                Shelf::of_stub(archive, &stub.outline)?.check(&stub, depth)?;
+                Shelf::of_stub(archive, &stub)?.check(&stub, depth)?;
             }
             let is_outdated =
                 !is_copy && encoded(&archived.stub(segment.number)?) != encoded(&stub);

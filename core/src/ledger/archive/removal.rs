@@ -91,16 +91,18 @@ impl Ledger {
             && let Some(segment) = archived.segment_at(&view, seq)?
         {
             next = erased.first_from(segment.trailer.end_seq);
-            let (archive, Stub { outline, objects }) =
-                (archived.archive()?, archived.stub(segment.number)?);
-            let shelf = archive.noting(Shelf::of_stub(archive, &outline))?;
+            let (archive, stub) = (archived.archive()?, archived.stub(segment.number)?);
+            let shelf = archive.noting(Shelf::of_stub(archive, &stub))?;
             let listing = archive.noting(shelf.list())?;
             let is_settled = |it: &&Object| {
                 erased.meets(it.first_seq, it.end_seq)
                     && !store.hidden.meets(it.first_seq, it.end_seq)
             };
-            let mut paths =
-                objects.iter().filter(is_settled).flat_map(|it| shelf.older_paths(&listing, it));
+            let mut paths = stub
+                .objects
+                .iter()
+                .filter(is_settled)
+                .flat_map(|it| shelf.older_paths(&listing, it));
             paths.next().map_or(Ok(()), |path| Err(Error::corrupt(&path, 0, RETURNED)))?;
         }
         Ok(())
@@ -110,8 +112,8 @@ impl Ledger {
     pub fn reach_archive(&self, seq: u64) -> Result<()> {
         let (archived, view) = (self.store.archived(), self.store.current());
         let Some(segment) = archived.segment_at(&view, seq)? else { return Ok(()) };
-        let (archive, outline) = (archived.archive()?, archived.outline(segment.number)?);
-        archive.noting(Shelf::of_stub(archive, &outline).and_then(|shelf| shelf.list())).map(drop)
+        let (archive, stub) = (archived.archive()?, archived.stub(segment.number)?);
+        archive.noting(Shelf::of_stub(archive, &stub).and_then(|shelf| shelf.list())).map(drop)
     }
 }
 
@@ -133,7 +135,7 @@ impl ArchivedSegments<'_> {
         let (mut outcome, mut used) = (Ok(true), None);
         if segment()?.archived.is_some() {
             let stub = self.stub(place as u32 + 1)?;
-            let shelf = Shelf::of_stub(self.archive()?, &stub.outline)?;
+            let shelf = Shelf::of_stub(self.archive()?, &stub)?;
             outcome = self.change_stubbed(place as u32 + 1, stub, &shelf, change);
             used = Some(shelf);
         }

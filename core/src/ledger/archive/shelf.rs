@@ -12,7 +12,7 @@ use std::sync::{Arc, LazyLock};
 use bytes::Bytes;
 
 use super::object::{Block, Facts, HEADER_BYTES_MAX, Header, Object, PURGED};
-use super::stub::Outline;
+use super::stub::Stub;
 use super::{ArchivedSegments, Destination};
 use crate::disk::archive::{Archive, Place};
 use crate::disk::encryption::BackupKey;
@@ -137,10 +137,21 @@ impl Shelf {
         self.name().split('-').next().and_then(|it| it.parse().ok()).unwrap_or(0)
     }
 
-    /// The shelf that a stub names.
-    pub fn of_stub(archive: &Archive, outline: &Outline) -> Result<Shelf> {
-        let place = archive.place_of(&outline.place, &outline.shelf)?;
-        Ok(Shelf { place, folder: outline.shelf.clone() })
+    /// The shelf with the objects of `stub`. The place of the settings can have copies of them, or other objects with the same names
+    /// that an earlier move of the segment has left.
+    pub fn of_stub(archive: &Archive, stub: &Stub) -> Result<Shelf> {
+        let (address, folder) = (&stub.outline.place, &stub.outline.shelf);
+        let found = Shelf { place: archive.place_of(address, folder)?, folder: folder.clone() };
+        if found.place.address() == address || found.has_copies(stub)? {
+            return Ok(found);
+        }
+        let named = Shelf { place: archive.place(address), folder: folder.clone() };
+        match named.list() {
+            Ok(listing) if !listing.is_empty() => Ok(named),
+            Err(error) if archive.has_claim(&named.place)? => Err(error),
+            // Only the damaged copy is left, and reads report what it lacks.
+            _ => Ok(found),
+        }
     }
 
     /// The name of an object in the place.

@@ -44,7 +44,7 @@ impl Ledger {
         store.retrying_unloaded(|view| {
             let Some(segment) = archived.segment_at(view, seq)? else { return Ok(None) };
             let stub = archived.stub(segment.number)?;
-            let shelf = Shelf::of_stub(archived.archive()?, &stub.outline)?;
+            let shelf = Shelf::of_stub(archived.archive()?, &stub)?;
             Ok(stub.objects.into_iter().find(|it| it.seqs().contains(&seq)).map(|entry| {
                 WholeObject {
                     place: shelf.place.clone(),

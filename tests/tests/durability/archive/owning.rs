@@ -350,6 +350,29 @@ fn a_new_place_is_compared_before_the_old_one_counts_as_unused() {
 }
 
 #[test]
+fn objects_of_an_earlier_move_do_not_pass_for_copies() {
+    for site in [Site::new(42), Site::encrypted(43)] {
+        site.archived(100).close().unwrap();
+        let db = site.open_with(back());
+        archive(&db);
+        erase(&db, "k17");
+        db.close().unwrap();
+        let db = site.open_with(ArchiveSettings { place: "s3://new".into(), ..at_once() });
+        archive(&db);
+        let before = records(&db).unwrap();
+        db.close().unwrap();
+
+        let db = site.open();
+        assert_eq!(records(&db).unwrap(), before);
+        archive(&db);
+        erase(&db, "k33");
+        assert_eq!(site.traces_of(&text_of(33)), [""; 0]);
+        clean(&db, true).unwrap();
+        assert_clean(&db);
+    }
+}
+
+#[test]
 fn a_second_address_of_the_same_place_makes_no_object_unused() {
     let site = Site::new(11);
     site.archived(100).close().unwrap();
