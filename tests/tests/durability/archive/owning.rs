@@ -337,8 +337,9 @@ fn a_new_place_is_compared_before_the_old_one_counts_as_unused() {
     site.stores.held().objects.insert(name.clone(), whole.slice(..100));
     let db = site.open_with(ArchiveSettings { place: "s3://new".into(), ..at_once() });
     assert!(moving_error(&db).to_string().contains(&name));
-    clean(&db, true).unwrap_err();
+    assert!(unused(&clean(&db, false).unwrap()) < count);
     assert_eq!(part(&db).unwrap().place, PLACE);
+    assert_clean(&db);
 
     site.stores.held().objects.insert(name, whole);
     archive(&db);
