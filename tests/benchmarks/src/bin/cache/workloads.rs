@@ -1,5 +1,5 @@
 //! Seeded models of the engine's accesses. Sizes are those of the example in `docs/internals/costs.md`. The pieces of a
-//! read and their admission follow `ledger/store.rs`, `ledger/store/frames.rs`, `ledger/read/ahead.rs` and
+//! read and their admission follow `ledger/mod.rs`, `ledger/store/frames.rs`, `ledger/read/ahead.rs` and
 //! `table/reader.rs` of the engine.
 
 use blockdb::table::cache::Kind;
