@@ -35,6 +35,7 @@ pub mod column;
 pub mod cursor;
 pub mod fields;
 pub mod filter;
+mod hasher;
 pub mod index_key;
 mod interval;
 pub(crate) mod left_out;

@@ -11,10 +11,11 @@ use std::collections::{BTreeSet, HashMap};
 
 use super::extreme::Extreme;
 use super::period::Start;
-use super::share::{Distinct, Share, Shares};
+use super::share::{Distinct, Shares};
 use super::sort::Column;
 use super::total::{Overflow, Total};
 use super::{Aggregation, Function, Measure, placed_names};
+use crate::collection::query::hasher::ValueHasher;
 use crate::collection::query::left_out::{Subject, shown};
 use crate::collection::query::source::Source;
 use crate::collection::query::{Filter, Reached, Target, order};
@@ -54,7 +55,7 @@ struct Group {
 pub struct Groups<'a> {
     aggregation: &'a Aggregation,
     /// The position of each group, by its key.
-    positions: HashMap<Box<[u8]>, usize>,
+    positions: HashMap<Box<[u8]>, usize, ValueHasher>,
     groups: Vec<Group>,
     /// The memory for one pass.
     pub(super) bytes_max: u64,
@@ -69,7 +70,7 @@ pub struct Groups<'a> {
     rows_bytes: u64,
     /// The key of the record that is being added.
     key: Vec<u8>,
-    /// The encoding of a value that is being added.
+    /// The encoding of a value that is being added, or the position of a row that is being computed.
     encoded: Vec<u8>,
     /// The positions of the minima and maxima that have compared texts by their characters.
     doubtful: RefCell<BTreeSet<usize>>,
@@ -119,7 +120,7 @@ impl<'a> Groups<'a> {
     pub fn new(aggregation: &'a Aggregation) -> Self {
         let mut groups = Groups {
             aggregation,
-            positions: HashMap::new(),
+            positions: HashMap::default(),
             groups: Vec::new(),
             bytes_max: AGGREGATE_BYTES_MAX,
             group_bytes: 0,
@@ -186,7 +187,11 @@ impl<'a> Groups<'a> {
         for (measure, measured) in self.aggregation.measures.iter().zip(&mut group.measured) {
             if let Measured::Distinct(distinct) = measured {
                 for value in source.values(&measure.target)?.values() {
-                    self.distinct_bytes += add_distinct(distinct, value, share, &mut self.encoded);
+                    self.encoded.clear();
+                    order::encode(value, false, &mut self.encoded);
+                    if !value.is_null() {
+                        self.distinct_bytes += distinct.add(&self.encoded, share);
+                    }
                 }
             } else if !self.counts_only_values {
                 let grown = measured.add(measure, source, times)?;
@@ -294,8 +299,8 @@ impl<'a> Groups<'a> {
         })
     }
 
-    /// Computes the results of a group, and its position.
-    fn row(&self, key: Box<[u8]>, group: Group) -> Result<Row> {
+    /// Computes the results of a group, and its position. Returns `None` if the position is after `last`.
+    fn row(&mut self, key: Box<[u8]>, group: Group, last: Option<&[u8]>) -> Result<Option<Row>> {
         let values_bytes = group.bytes - empty_bytes(&key, &group.measured);
         for (at, measured) in group.measured.iter().enumerate() {
             if matches!(measured, Measured::Extreme(extreme) if extreme.is_doubtful()) {
@@ -305,21 +310,25 @@ impl<'a> Groups<'a> {
         let measures = self.aggregation.measures.iter().zip(group.measured);
         let values = measures.map(|(measure, measured)| measured.finish(measure));
         let values: Vec<Value> = values.collect::<Result<_>>()?;
-        let mut row = Row { position: Vec::new(), key, count: group.count, values, values_bytes };
-        let order = &self.aggregation.order.0;
-        if !order.is_empty() {
-            let (by, start) = self.decode(&row.key)?;
-            for (column, descending) in order {
-                let value = match column {
-                    Column::By(at) => by[*at].clone(),
-                    Column::Time => start.map(|start| start.seconds).into(),
-                    Column::Count => row.count.try_into()?,
-                    Column::Measure(at) => self.aggregation.measures[*at].rank(&row.values[*at]),
-                };
-                order::encode(&value, *descending, &mut row.position);
+        let (count, mut by, mut start) = (group.count, Vec::<Value>::new(), None::<Start>);
+        self.encoded.clear();
+        for (column, descending) in &self.aggregation.order.0 {
+            // Most groups are dropped before their key is needed.
+            if by.is_empty() && matches!(column, Column::By(_) | Column::Time) {
+                (by, start) = self.decode(&key)?;
+            }
+            let value = match column {
+                Column::By(at) => by[*at].clone(),
+                Column::Time => start.map(|start| start.seconds).into(),
+                Column::Count => count.try_into()?,
+                Column::Measure(at) => self.aggregation.measures[*at].rank(&values[*at]),
+            };
+            order::encode(&value, *descending, &mut self.encoded);
+            if last.is_some_and(|last| self.encoded.as_slice() > last) {
+                return Ok(None);
             }
         }
-        Ok(row)
+        Ok(Some(Row { position: self.encoded.clone(), key, count, values, values_bytes }))
     }
 
     /// Returns the values in the key of a group, and its period.
@@ -402,18 +411,6 @@ fn elements(reached: &Reached<'_>) -> Vec<Vec<u8>> {
     elements.sort_unstable();
     elements.dedup();
     if elements.is_empty() { vec![encode(&Value::Null)] } else { elements }
-}
-
-/// Adds a value other than null, if it belongs to `share`. Returns how much the memory has grown.
-fn add_distinct(
-    distinct: &mut Distinct,
-    value: &Value,
-    share: Share,
-    encoded: &mut Vec<u8>,
-) -> u64 {
-    encoded.clear();
-    order::encode(value, false, encoded);
-    if !value.is_null() && share.has(encoded) { distinct.add(encoded) } else { 0 }
 }
 
 /// Sets a field of the object `list`. The names are nested, as in documents.

@@ -8,6 +8,8 @@ use std::collections::HashSet;
 
 use xxhash_rust::xxh3::xxh3_64;
 
+use crate::collection::query::hasher::ValueHasher;
+
 /// Estimated memory of a different value in addition to its encoding.
 const DISTINCT_BYTES: u64 = 50;
 
@@ -59,15 +61,15 @@ impl Shares {
 #[derive(Debug, Default)]
 pub(super) struct Distinct {
     /// The encodings of the values in the current share.
-    known: HashSet<Box<[u8]>>,
+    known: HashSet<Box<[u8]>, ValueHasher>,
     /// The number of values in earlier shares.
     earlier: u64,
 }
 
 impl Distinct {
-    /// Adds a value of the current share. Returns how much the memory has grown.
-    pub fn add(&mut self, encoded: &[u8]) -> u64 {
-        if self.known.contains(encoded) {
+    /// Adds a value if it belongs to `share`. Returns how much the memory has grown.
+    pub fn add(&mut self, encoded: &[u8], share: Share) -> u64 {
+        if !share.has(encoded) || self.known.contains(encoded) {
             return 0;
         }
         self.known.insert(encoded.into());
@@ -83,7 +85,7 @@ impl Distinct {
 
     /// Keeps only the number of the values of the current share.
     pub fn end_share(&mut self) {
-        *self = Distinct { known: HashSet::new(), earlier: self.count() };
+        *self = Distinct { known: HashSet::default(), earlier: self.count() };
     }
 
     /// The number of different values.

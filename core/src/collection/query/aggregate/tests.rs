@@ -165,6 +165,23 @@ fn several_passes_give_the_same_groups_as_one() {
 }
 
 #[test]
+fn a_limit_returns_the_first_of_all_groups() {
+    let groups = Aggregate::new().by("few").by("many").sum("n");
+    for wanted in [
+        groups.clone(),
+        groups.clone().sort("-count"),
+        groups.clone().sort("-count").sort("-by.many"),
+        groups.sort("by.few").sort("-sum.n"),
+    ] {
+        let (all, _) = group_within(u64::MAX, &wanted).unwrap();
+        for limit in [0, 1, 7] {
+            let (first, _) = group_within(u64::MAX, &wanted.clone().limit(limit)).unwrap();
+            assert_eq!(first, all[..limit as usize], "{wanted:?}");
+        }
+    }
+}
+
+#[test]
 fn groups_that_need_too_many_passes_are_refused() {
     for wanted in [Aggregate::new().by("n"), Aggregate::new().distinct("n")] {
         let error = group_within(300, &wanted).unwrap_err();

@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use super::codes::Codes;
 use super::numbers::{Numbers, Scale};
 use super::{FIRST, FLOAT_MARK, NULL, OTHER, ROWS_MAX, Row, is_same, value_of};
+use crate::collection::query::hasher::ValueHasher;
 use crate::collection::query::{Reached, order};
 use crate::disk::fields::Field;
 use crate::document::Value;
@@ -21,7 +22,7 @@ const ROWS_PER_EXCEPTION: usize = 256;
 pub struct Builder {
     /// The value of each row: [`OTHER`], [`NULL`], or a number from [`FIRST`] on in the order of first occurrence.
     ids: Vec<u32>,
-    known: HashMap<Box<[u8]>, u32>,
+    known: HashMap<Box<[u8]>, u32, ValueHasher>,
     /// The bytes that further entries may have.
     bytes_left: usize,
     gaps: Vec<(Row, Row)>,

@@ -203,6 +203,8 @@ impl Column {
     pub(super) fn encode(&self, code: u64, out: &mut Vec<u8>) -> Result<()> {
         match self.entry(code) {
             entry @ [tag::STRING, ..] => out.extend_from_slice(entry),
+            // The encoding of a number has 9 or 11 bytes, so this entry has no `FLOAT_MARK`.
+            entry @ [tag::NUMBER, ..] if matches!(entry.len(), 9 | 11) => out.extend(entry),
             _ => order::encode(&self.value(code)?, false, out),
         }
         Ok(())

@@ -21,6 +21,12 @@ fn column(values: &[Value]) -> Column {
     assert!(column.is_sound());
     for (row, value) in (0..).zip(values) {
         assert!(column.has(row, &Reached::One(Cow::Borrowed(value))), "{value:?}");
+        if column.code(row) != OTHER {
+            let (mut found, mut expected) = (Vec::new(), Vec::new());
+            column.encode(column.code(row), &mut found).unwrap();
+            order::encode(value, false, &mut expected);
+            assert_eq!(found, expected, "{value:?}");
+        }
     }
     column
 }

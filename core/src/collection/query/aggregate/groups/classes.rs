@@ -4,6 +4,7 @@
 use std::collections::HashMap;
 
 use crate::collection::query::column::{Column, ROWS_MAX, Row};
+use crate::collection::query::hasher::ValueHasher;
 
 /// The numbers of classes stay below this, so that an array with one entry for each class is small.
 const CLASSES_MAX: u64 = 2 * ROWS_MAX;
@@ -40,13 +41,13 @@ impl Classes {
     /// Separates rows whose `codes` differ, which are below `end`.
     #[inline]
     pub fn divide(&mut self, codes: impl Iterator<Item = u64>, end: u64) {
-        let pairs = self.numbers.iter_mut().zip(codes);
+        let (rows, pairs) = (self.numbers.len(), self.numbers.iter_mut().zip(codes));
         if end.saturating_mul(self.end as u64) <= CLASSES_MAX {
             pairs.for_each(|(number, code)| *number = *number * end as u32 + code as u32);
             self.end *= end as usize;
             return;
         }
-        let mut known = HashMap::new();
+        let mut known = HashMap::with_capacity_and_hasher(rows, ValueHasher::default());
         for (number, code) in pairs {
             let next = known.len() as u32;
             *number = *known.entry((*number, code)).or_insert(next);

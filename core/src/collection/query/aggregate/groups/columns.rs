@@ -4,14 +4,13 @@
 use std::borrow::Cow;
 
 use super::classes::{Class, Classes};
-use super::{Groups, Measured, add_distinct, elements, put_period};
+use super::{Groups, Measured, elements, put_period};
 use crate::collection::query::Reached;
 use crate::collection::query::aggregate::period::Calendar;
 use crate::collection::query::aggregate::total::Total;
 use crate::collection::query::aggregate::{Function, Measure};
 use crate::collection::query::column::numbers::{MILLION, Scale};
 use crate::collection::query::column::{Column, FIRST, NULL, Numbers, Row, Stripe, first_code};
-use crate::document::Value;
 use crate::error::Result;
 
 /// What the rows of each class add to one function.
@@ -95,19 +94,21 @@ impl Groups<'_> {
         for ((measure, added), measured) in measures.zip(&mut group.measured) {
             let mut grown = 0;
             match (added, measured) {
-                (_, Measured::Distinct(distinct)) => {
-                    for value in added.values(class) {
-                        let encoded = &mut self.encoded;
-                        self.distinct_bytes += add_distinct(distinct, &value?.0, share, encoded);
+                (Added::Values(column, values), Measured::Distinct(distinct)) => {
+                    for (code, _) in codes_of(class, values) {
+                        self.encoded.clear();
+                        column.encode(code, &mut self.encoded)?;
+                        self.distinct_bytes += distinct.add(&self.encoded, share);
                     }
                 }
                 _ if self.counts_only_values => {}
                 (Added::Sums(numbers, sums), Measured::Total(total)) => {
                     grown = sums[class.number].add_to(total, numbers);
                 }
-                (_, measured) => {
-                    for value in added.values(class) {
-                        let (value, times) = value?;
+                (Added::Sums(..), _) => unreachable!("only totals have sums"),
+                (Added::Values(column, values), measured) => {
+                    for (code, times) in codes_of(class, values) {
+                        let value = column.value(code)?;
                         grown += measured.add_value(measure, &value, times).unwrap_or_default();
                     }
                 }
@@ -199,18 +200,13 @@ impl<'a> Added<'a> {
         }
         Ok(true)
     }
+}
 
-    /// The values of a class other than null, each with the number of its rows.
-    fn values(&self, class: &Class) -> impl Iterator<Item = Result<(Value, u64)>> {
-        let listed =
-            if let Added::Values(column, values) = self { Some((column, values)) } else { None };
-        let wanted = class.number;
-        listed.into_iter().flat_map(move |(column, values)| {
-            let first = values.partition_point(|(number, ..)| *number < wanted);
-            let own = values[first..].iter().take_while(move |(number, ..)| *number == wanted);
-            own.map(|(_, code, count)| Ok((column.value(*code)?, u64::from(*count))))
-        })
-    }
+/// The codes of a class other than that of null, each with the number of its rows.
+fn codes_of(class: &Class, values: &[(usize, u64, u32)]) -> impl Iterator<Item = (u64, u64)> {
+    let first = values.partition_point(|(number, ..)| *number < class.number);
+    let own = values[first..].iter().take_while(move |(number, ..)| *number == class.number);
+    own.map(|(_, code, count)| (*code, u64::from(*count)))
 }
 
 /// Adds up the codes of each of `end` classes.

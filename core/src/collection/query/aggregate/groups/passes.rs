@@ -43,11 +43,13 @@ impl Groups<'_> {
     pub(super) fn end_groups(&mut self) -> Result<()> {
         let limit = self.aggregation.limit.and_then(|limit| usize::try_from(limit).ok());
         let limit = limit.unwrap_or(usize::MAX);
+        let mut last: Option<Vec<u8>> = None;
         for (key, group) in self.take_groups() {
-            let row = self.row(key, group)?;
+            let Some(row) = self.row(key, group, last.as_deref())? else { continue };
             self.rows.push(row);
             if self.rows.len() / 2 > limit {
                 self.cut_rows(limit);
+                last = self.rows.iter().map(|row| &row.position).max().cloned();
             }
         }
         self.cut_rows(limit);
