@@ -35,6 +35,14 @@ fn main() -> ExitCode {
         Ok(cli) => cli,
         Err(error) => return exit::usage(&error),
     };
+    // A short query can spend half of its time while Linux fills pages of 2 MiB with zeros. A refusal only costs this time.
+    #[cfg(target_os = "linux")]
+    {
+        use args::Command::{Aggregate, Count, Find, Get, History, Search};
+        if let Aggregate(_) | Count(_) | Find(_) | Get(_) | History(_) | Search(_) = &cli.command {
+            let _ = rustix::thread::disable_transparent_huge_pages(true);
+        }
+    }
     let mut output = output::Output::new(cli.output);
     let outcome = commands::run(&cli, &mut output).and_then(|()| Ok(output.flush()?));
     exit::finish(outcome, &cli)
