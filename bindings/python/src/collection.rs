@@ -213,7 +213,7 @@ impl Collection {
             Some(limit) => scan.clone().limit(limit).iter(),
             None => scan.iter(),
         });
-        Ok(answer.of_collection(&handle.collection, Vec::new()))
+        Ok(answer.limited_to(limit.0).of_collection(&handle.collection, Vec::new()))
     }
 
     #[allow(clippy::too_many_arguments, reason = "one per Python argument")]
@@ -239,7 +239,7 @@ impl Collection {
             Some(limit) => find.clone().limit(limit).iter(),
             None => find.iter(),
         });
-        Ok(answer.of_collection(&handle.collection, fields.0).warning_of(tally))
+        Ok(answer.limited_to(limit.0).of_collection(&handle.collection, fields.0).warning_of(tally))
     }
 
     #[allow(clippy::too_many_arguments, reason = "one per Python argument")]

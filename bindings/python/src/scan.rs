@@ -15,6 +15,8 @@ use crate::warning::Warned;
 
 /// Size of the first page. It is small, because many callers read only the first records.
 const FIRST_PAGE_RECORDS: usize = 16;
+/// A query with at most this limit is read in one page.
+const SHORT_LIMIT_MAX: u64 = 100;
 /// Maximum size of later pages.
 const PAGE_RECORDS_MAX: usize = 1024;
 /// Size of the documents in bytes at which a page ends.
@@ -31,6 +33,7 @@ pub struct Answer {
     collection: Option<Owned<Collection>>,
     /// The fields that the documents have; all if there are none.
     fields: Vec<String>,
+    first_page_records: usize,
     style: Style,
     /// Receives what a query leaves out.
     tally: Tally,
@@ -42,11 +45,18 @@ impl Answer {
         Answer { tally, ..self }
     }
 
+    /// Names the limit of the query. If it is small, the first page has room for one more record, and so finds the end.
+    pub fn limited_to(self, limit: Option<u64>) -> Self {
+        let short = limit.filter(|limit| *limit <= SHORT_LIMIT_MAX).map(|it| it as usize + 1);
+        Answer { first_page_records: short.unwrap_or(FIRST_PAGE_RECORDS), ..self }
+    }
+
     fn new(style: Style, begin: Begin) -> Self {
         Answer {
             begin: Owned::new(begin),
             collection: None,
             fields: Vec::new(),
+            first_page_records: FIRST_PAGE_RECORDS,
             style,
             tally: Tally::default(),
         }
@@ -98,7 +108,8 @@ impl Answer {
             begin,
             limit: limit.0,
             records: None,
-            page_records: FIRST_PAGE_RECORDS,
+            page_records: self.first_page_records,
+            has_ended: false,
             failed: None,
         };
         Ok(Pages {
@@ -153,6 +164,7 @@ struct Source {
     /// `None` before the first page. Beginning may have to wait for a lock, and is then repeated.
     records: Option<Shown>,
     page_records: usize,
+    has_ended: bool,
     /// The error that ended the last page early. The next call returns it.
     failed: Option<Error>,
 }
@@ -181,7 +193,10 @@ impl Source {
                     self.failed = Some(error);
                     break;
                 }
-                None => break,
+                None => {
+                    self.has_ended = true;
+                    break;
+                }
             }
         }
         self.page_records = (self.page_records * 8).min(PAGE_RECORDS_MAX);
@@ -195,9 +210,11 @@ impl Pages {
     fn next(&self, py: Python<'_>) -> Given {
         let source = self.source.get().or_raise(py)?.clone();
         let tally = self.tally.clone();
+        let has_ended = source.try_lock().is_ok_and(|source| source.has_ended);
         let page = move || {
             Ok(Warned(source.lock().unwrap_or_else(PoisonError::into_inner).page()?, tally.clone()))
         };
-        self.style.call(py, None, page)
+        // The empty page after the end takes no work, so it needs no other thread.
+        if has_ended { self.style.brief(py, page) } else { self.style.call(py, None, page) }
     }
 }
