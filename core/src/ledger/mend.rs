@@ -54,7 +54,7 @@ impl Store {
         let window = Window::new(self.existing(path)?, path.to_owned(), STREAM_BYTES)?;
         let mut mending = Mending { store: self, number, window, corrected };
         mending.header()?;
-        if mending.is_stub()? {
+        if number != self.current().end.segment && mending.is_stub()? {
             // A correction has opened the stub itself.
             self.pool().forget(path);
             mending.corrected.extend(self.archived().mend_stub(number)?);
