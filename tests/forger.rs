@@ -12,17 +12,19 @@ use std::collections::HashMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use blockdb::collection::CollectionId;
-use blockdb::disk::Vfs;
-use blockdb::disk::pool::FilePool;
-use blockdb::disk::simulated::SimDisk;
 use blockdb::document::Value;
-use blockdb::ledger::{Ledger, LedgerOptions, LedgerPosition, PendingLeaf, Slot, StoredLeaf};
+use blockdb::internals::collection::CollectionId;
+use blockdb::internals::disk::Vfs;
+use blockdb::internals::disk::pool::FilePool;
+use blockdb::internals::disk::simulated::SimDisk;
+use blockdb::internals::ledger::{
+    Ledger, LedgerOptions, LedgerPosition, PendingLeaf, Slot, StoredLeaf,
+};
+use blockdb::internals::shard::background::restart::RestartPoint;
+use blockdb::internals::shard::signing::signed::Signed;
+use blockdb::internals::table::BlockCache;
 use blockdb::proof::keys::sign_statement;
 use blockdb::proof::{KeyKind, LeafKind, SigningKey, VerifierKey, commitment, root_at};
-use blockdb::shard::background::restart::RestartPoint;
-use blockdb::shard::signing::signed::Signed;
-use blockdb::table::BlockCache;
 use blockdb::{Document, Options, Result};
 
 const SHARD: u32 = 0;

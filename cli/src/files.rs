@@ -10,8 +10,7 @@ use std::fs::OpenOptions;
 use std::io::{Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
-use blockdb::disk::real::RealVfs;
-use blockdb::disk::replace::{Readers, Replacement};
+use blockdb::hosting::system::{Readers, RealVfs, Replacement};
 use blockdb::{Error, Result};
 use blockdb_transfer::files::{check_output, create, open};
 
@@ -70,7 +69,7 @@ pub fn read_text(path: &Path) -> Result<String> {
     file.take(TEXT_BYTES_MAX).read_to_end(&mut bytes).map_err(|error| {
         Error::invalid(format!("the file {} cannot be read: {error}", path.display()))
     })?;
-    blockdb::text::decode(&bytes).map(String::from).map_err(|error| {
+    blockdb::hosting::text::decode(&bytes).map(String::from).map_err(|error| {
         Error::invalid(format!("the file {} is {}", path.display(), error.detail()))
     })
 }

@@ -40,11 +40,11 @@ pub fn read_full(name: &Path, what: &str) -> Result<Vec<u8>> {
     }
 }
 
-/// Reads a text file and decodes it, see [`blockdb::text::decode`]. `what` describes the expected content in error
+/// Reads a text file and decodes it, see [`blockdb::hosting::text::decode`]. `what` describes the expected content in error
 /// messages.
 pub fn read_text(name: &Path, what: &str) -> Result<String> {
     let bytes = read_full(name, what)?;
-    let text = blockdb::text::decode(&bytes).map(Cow::into_owned);
+    let text = blockdb::hosting::text::decode(&bytes).map(Cow::into_owned);
     text.map_err(|error| {
         let name = source_name(name).display();
         Error::invalid(format!("{name} is not a {what}: it is {}", error.detail()))

@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::Duration;
 
-use blockdb::database::guests::Participant;
-use blockdb::database::memory::is_in_memory;
-use blockdb::host::command::SigningCommand;
+use blockdb::hosting::guests::Participant;
+use blockdb::hosting::is_in_memory;
+use blockdb::hosting::system::SigningCommand;
 use blockdb::{Code, Db, Error, KeySource, Options, Result};
 
 use crate::args::Cli;

@@ -22,53 +22,45 @@
 //! # Ok::<(), blockdb::Error>(())
 //! ```
 //!
-//! The exports of this page and of [`api`], [`document`], [`error`] and [`proof`] stay compatible in later releases. All
-//! other modules are internal, and can change at any time. The feature `internals` shows them in this documentation, and
-//! `docs/internals/architecture.md` describes them.
+//! The exports of this page and of [`api`], [`document`], [`error`] and [`proof`] stay compatible in later releases.
+//! [`hosting`] is for BlockDB's own server, command and bindings, and can change at any time.
 
 // The build that explores thread schedules leaves out the other unit tests, so their helpers are unused there.
 #![cfg_attr(explored, allow(dead_code, unused_imports))]
+// Some items are only for the tests of other crates. The build with the feature reports those that nothing uses.
+#![cfg_attr(
+    not(feature = "internals"),
+    allow(dead_code, unused_imports, rustdoc::private_intra_doc_links)
+)]
 
-#[cfg_attr(not(feature = "internals"), doc(hidden))]
-pub mod access;
+mod access;
 pub mod api;
 #[cfg(test)]
 mod cases;
 #[cfg(feature = "cluster")]
-#[cfg_attr(not(feature = "internals"), doc(hidden))]
-pub mod cluster;
-#[cfg_attr(not(feature = "internals"), doc(hidden))]
-pub mod collection;
-#[cfg_attr(not(feature = "internals"), doc(hidden))]
-pub mod database;
-#[cfg_attr(not(feature = "internals"), doc(hidden))]
-pub mod disk;
+mod cluster;
+mod collection;
+mod database;
+mod disk;
 #[cfg(all(feature = "cluster", feature = "client"))]
-#[cfg_attr(not(feature = "internals"), doc(hidden))]
-pub mod groups;
-#[cfg_attr(not(feature = "internals"), doc(hidden))]
-pub mod host;
-#[cfg_attr(not(feature = "internals"), doc(hidden))]
-pub mod ledger;
-#[cfg_attr(not(feature = "internals"), doc(hidden))]
-pub mod limits;
-#[cfg_attr(not(feature = "internals"), doc(hidden))]
-pub mod log;
-#[cfg_attr(not(feature = "internals"), doc(hidden))]
-pub mod maps;
-#[cfg_attr(not(feature = "internals"), doc(hidden))]
-pub mod shard;
-#[cfg_attr(not(feature = "internals"), doc(hidden))]
-pub mod table;
-#[cfg_attr(not(feature = "internals"), doc(hidden))]
-pub mod transaction;
+mod groups;
+mod host;
+pub mod hosting;
+#[cfg(feature = "internals")]
+pub mod internals;
+mod ledger;
+mod limits;
+mod log;
+mod maps;
+mod shard;
+mod table;
+mod transaction;
 
 #[cfg(all(test, explored))]
 mod schedules;
 mod sorting;
 
-#[cfg_attr(not(feature = "internals"), doc(hidden))]
-pub use blockdb_verifier::text;
+use blockdb_verifier::text;
 #[doc(inline)]
 pub use blockdb_verifier::{doc, document, error, proof};
 

@@ -6,7 +6,7 @@
 use std::path::{Path, PathBuf};
 
 /// The modules of `core/src` in order. All of them may use `limits.rs` and the verifier.
-const ENGINE: [&str; 15] = [
+const ENGINE: [&str; 16] = [
     "host",
     "disk",
     "log",
@@ -21,6 +21,7 @@ const ENGINE: [&str; 15] = [
     "cluster",
     "api",
     "groups",
+    "hosting",
     "schedules",
 ];
 

@@ -6,12 +6,12 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use arc_swap::ArcSwap;
 use axum::http::Extensions;
-use blockdb::access::{self, AccessRequest, Needs, Permission, Room};
 use blockdb::api::catalogue::{On, needs};
 use blockdb::api::operation::{Control, Offer};
 use blockdb::api::parts::{self, Revisions};
-use blockdb::database::Database;
-use blockdb::groups::{Hub, PrefixFeed};
+use blockdb::hosting::Database;
+use blockdb::hosting::access::{self, AccessRequest, Needs, Permission, Room};
+use blockdb::hosting::node::groups::{Hub, PrefixFeed};
 use blockdb::proof::{Receipt, decode_leaf};
 use blockdb::{
     Code, Db, Document, Error, OperationResult, ProveOptions, Record, Result, Timestamp,

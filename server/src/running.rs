@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use blockdb::Db;
-use blockdb::database::Database;
+use blockdb::hosting::Database;
 use blockdb_proto::v1::block_db_server::BlockDbServer;
 use tokio::sync::watch;
 use tonic::server::NamedService;

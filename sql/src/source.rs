@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use blockdb::access::AUDIT_NAME;
-use blockdb::database::guests::Participant;
+use blockdb::hosting::access::AUDIT_NAME;
+use blockdb::hosting::guests::Participant;
 use blockdb::{Code, ConnectOptions, Db, Error, Options};
 
 use crate::args::{Args, Format};
@@ -159,6 +159,6 @@ pub fn read(path: &Path) -> blockdb::Result<String> {
 /// Reads and decodes a text file. Errors do not contain its name.
 fn read_text(path: &Path) -> std::io::Result<String> {
     let bytes = std::fs::read(path)?;
-    let text = blockdb::text::decode(&bytes).map(String::from);
+    let text = blockdb::hosting::text::decode(&bytes).map(String::from);
     text.map_err(|error| std::io::Error::other(error.detail().to_owned()))
 }

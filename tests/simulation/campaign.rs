@@ -17,8 +17,8 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use blockdb::host::Clock;
-use blockdb::host::real::RealClock;
+use blockdb::internals::host::Clock;
+use blockdb::internals::host::real::RealClock;
 
 use super::script::Script;
 

@@ -5,7 +5,7 @@
 
 use std::path::Path;
 
-use blockdb::host::simulated::Dice;
+use blockdb::internals::host::simulated::Dice;
 use blockdb::{Code, Db, Fault, VerifyOptions};
 
 use super::model::Model;

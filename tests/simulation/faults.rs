@@ -5,8 +5,8 @@
 use std::io::ErrorKind;
 
 use blockdb::Code;
-use blockdb::disk::simulated::{Fault, OpKind};
-use blockdb::host::simulated::Dice;
+use blockdb::internals::disk::simulated::{Fault, OpKind};
+use blockdb::internals::host::simulated::Dice;
 
 use super::images::Crash;
 use super::oracle::{self, Depth};

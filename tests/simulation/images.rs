@@ -3,7 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use blockdb::disk::simulated::{CrashMode, SimDisk};
+use blockdb::internals::disk::simulated::{CrashMode, SimDisk};
 
 use super::mixed;
 

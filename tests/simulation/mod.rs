@@ -41,9 +41,9 @@ use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use blockdb::disk::simulated::SimDisk;
-use blockdb::host::simulated::{Dice, SimClock};
-use blockdb::host::{Clock, Host};
+use blockdb::internals::disk::simulated::SimDisk;
+use blockdb::internals::host::simulated::{Dice, SimClock};
+use blockdb::internals::host::{Clock, Host};
 use blockdb::{Code, Db, Durability, MasterKey, Options, Result, Tuning};
 
 use self::history::History;

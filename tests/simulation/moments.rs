@@ -4,7 +4,7 @@
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use blockdb::disk::simulated::{Op, SimDisk};
+use blockdb::internals::disk::simulated::{Op, SimDisk};
 
 use super::history::History;
 

@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use blockdb::collection::SYSTEM_NAME;
 use blockdb::document::{Timestamp, Value};
+use blockdb::internals::collection::SYSTEM_NAME;
 use blockdb::{
     BlockInfo, Code, Collection, CollectionInfo, CollectionOptions, Db, Record, VerifyOptions, doc,
 };

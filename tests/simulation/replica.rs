@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use blockdb::database::Database;
-use blockdb::ledger::Slot;
+use blockdb::internals::database::Database;
+use blockdb::internals::ledger::Slot;
 use blockdb::proof::{BlockHeader, Hash, hash_leaf, hash_node};
 
 /// The data that one collection commits to.

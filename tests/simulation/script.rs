@@ -3,7 +3,7 @@
 use blockdb::document::Value;
 use blockdb::{Document, Durability, ErasedRevisions, Tuning, doc};
 
-use blockdb::host::simulated::Dice;
+use blockdb::internals::host::simulated::Dice;
 
 /// One call, or one event in the environment.
 #[derive(Clone, Debug)]

@@ -3,10 +3,10 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use blockdb::disk::compression::Compression;
-use blockdb::disk::encryption::EncryptedVfs;
-use blockdb::disk::simulated::SimDisk;
-use blockdb::host::simulated::SimRandom;
+use blockdb::internals::disk::compression::Compression;
+use blockdb::internals::disk::encryption::EncryptedVfs;
+use blockdb::internals::disk::simulated::SimDisk;
+use blockdb::internals::host::simulated::SimRandom;
 
 use super::master_key;
 

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use std::ops::Bound;
 
 use blockdb::document::Value;
-use blockdb::host::simulated::Dice;
-use blockdb::shard::read::KeyRange;
+use blockdb::internals::host::simulated::Dice;
+use blockdb::internals::shard::read::KeyRange;
 use blockdb::{
     Code, Collection, Db, Document, Durability, ErasedRevisions, Place, Record, Tuning, doc,
 };
@@ -80,8 +80,8 @@ fn tuning(dice: &mut Dice) -> Tuning {
     tuning
 }
 
-fn power(dice: &mut Dice) -> Option<blockdb::disk::simulated::CrashMode> {
-    use blockdb::disk::simulated::CrashMode;
+fn power(dice: &mut Dice) -> Option<blockdb::internals::disk::simulated::CrashMode> {
+    use blockdb::internals::disk::simulated::CrashMode;
     match dice.below(5) {
         4 => None,
         mode => Some(CrashMode::HONEST[mode as usize]),

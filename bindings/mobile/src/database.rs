@@ -66,7 +66,7 @@ fn with_key(options: Options, master_key: Option<&str>) -> Options {
 /// Sets the folder for temporary files of this process. `TMPDIR` takes precedence.
 #[uniffi::export]
 pub fn set_temporary_folder(path: String) {
-    blockdb::host::real::set_temporary_folder(path.into());
+    blockdb::hosting::system::set_temporary_folder(path.into());
 }
 
 /// Packages for phones cannot open archives.

@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use blockdb::api::engine::Records;
 use blockdb::document::Object;
-use blockdb::shard::read::KeyRange;
-use blockdb::{Document, Error, Events, FindQuery, LogBound, Stopper, Watch};
+use blockdb::{Document, Error, Events, FindQuery, KeyRange, LogBound, Stopper, Watch};
 use parking_lot::Mutex;
 
 use crate::error::Result;

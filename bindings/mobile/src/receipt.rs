@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use blockdb::host::Host;
+use blockdb::hosting::system::Host;
 use blockdb::proof::assessment::require_collection;
 use blockdb::proof::{CheckOptions, VerifierKeys};
 use blockdb::{Trust, check_with};

@@ -4,9 +4,9 @@
 
 use blockdb::api::range::Keyed;
 use blockdb::proof::CheckOptions;
-use blockdb::shard::read::KeyRange;
 use blockdb::{
-    Aggregate, Document, Error, FindQuery, LogBound, Object, Result, TransactionOptions, Value,
+    Aggregate, Document, Error, FindQuery, KeyRange, LogBound, Object, Result, TransactionOptions,
+    Value,
 };
 use bytes::Bytes;
 use minicbor::Decoder;

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use blockdb::api::calls::stop_flag;
 use blockdb::api::incoming::{Incoming, WAIT_US_MAX};
-use blockdb::limits::BATCH_BYTES_MAX;
+use blockdb::hosting::limits::BATCH_BYTES_MAX;
 use blockdb::{
     BulkError, BulkResult, BulkStop, Code, Collection, Error, InsertMany, Keyed, OnError, Result,
 };

@@ -4,10 +4,9 @@ use std::ops::Deref;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use blockdb::shard::read::KeyRange;
 use blockdb::{
-    Aggregate, Document, EraseOptions, ErasedRevisions, FindQuery, FindVerifiedOptions, Keyed,
-    ProveFindOptions, ProveOptions, Tally,
+    Aggregate, Document, EraseOptions, ErasedRevisions, FindQuery, FindVerifiedOptions, KeyRange,
+    Keyed, ProveFindOptions, ProveOptions, Tally,
 };
 use blockdb_transfer::files::check_output;
 use pyo3::prelude::*;

@@ -10,7 +10,7 @@ use std::sync::{Arc, LazyLock, Mutex, OnceLock, PoisonError};
 
 use arc_swap::ArcSwap;
 use blockdb::api::calls::Calls;
-use blockdb::disk::real::close_inherited_locks;
+use blockdb::hosting::system::close_inherited_locks;
 use blockdb::{Code, Error};
 use pyo3::prelude::*;
 
@@ -52,7 +52,7 @@ pub fn forked(py: Python<'_>) -> PyResult<()> {
     close_inherited_locks();
     ending::forked();
     #[cfg(unix)]
-    let sockets = blockdb::disk::socket::inherited();
+    let sockets = blockdb::hosting::system::inherited();
     #[cfg(not(unix))]
     let sockets = BTreeMap::new();
     PROCESS.store(process, Ordering::Release);

@@ -4,8 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use blockdb::api::transaction::Running;
-use blockdb::shard::read::KeyRange;
-use blockdb::{Code, Keyed, TransactionState};
+use blockdb::{Code, KeyRange, Keyed, TransactionState};
 use pyo3::prelude::*;
 use pyo3::sync::PyOnceLock;
 

@@ -12,7 +12,7 @@
 //! Any other value is rejected with the path of its field and a suggested replacement, because an implicit conversion
 //! could change its meaning.
 
-use blockdb::limits::{DECIMAL_TEXT_BYTES_MAX, DOCUMENT_BYTES_MAX, DOCUMENT_DEPTH_MAX};
+use blockdb::hosting::limits::{DECIMAL_TEXT_BYTES_MAX, DOCUMENT_BYTES_MAX, DOCUMENT_DEPTH_MAX};
 use blockdb::{Code, Document, Error, Object, Timestamp, Value, Violation};
 use pyo3::PyTypeInfo;
 use pyo3::exceptions::PyOverflowError;

@@ -2,7 +2,7 @@
 //! returns results, or futures for `blockdb.aio` (`port.rs`).
 //!
 //! A call on one record runs on the caller's thread. When it has to wait for a lock or a server, it returns, and runs again
-//! after the wait (`blockdb::host::suspension`). Meanwhile the thread handles signals, or lets other greenlets of gevent run.
+//! after the wait (`core/src/host/suspension.rs`). Meanwhile the thread handles signals, or lets other greenlets of gevent run.
 //! Other calls can work for a long time. They run on another thread if the caller's has such duties, or for a timeout.
 //!
 //! So Ctrl-C raises `KeyboardInterrupt` immediately. A call that waits for a lock then ends. Otherwise it continues to its
@@ -13,7 +13,7 @@ use std::convert::Infallible;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel, sync_channel};
 use std::time::{Duration, Instant};
 
-use blockdb::host::suspension::Resumable;
+use blockdb::hosting::supervision::Resumable;
 use blockdb::{Code, Error, Result};
 use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;

@@ -6,10 +6,10 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
-use blockdb::cluster::data::receiving::ReceivingFolder;
-use blockdb::cluster::membership::founding;
-use blockdb::cluster::peer::{client, identity_target};
-use blockdb::cluster::{LogId, Member, Membership, MissingEntries, Vote};
+use blockdb::internals::cluster::data::receiving::ReceivingFolder;
+use blockdb::internals::cluster::membership::founding;
+use blockdb::internals::cluster::peer::{client, identity_target};
+use blockdb::internals::cluster::{LogId, Member, Membership, MissingEntries, Vote};
 use blockdb::{CollectionOptions, ConnectOptions, Db, Options, Reads, VerifyOptions, doc};
 use blockdb_proto::cluster as wire;
 use blockdb_server::node::cluster::{Question, ask};

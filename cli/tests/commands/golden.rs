@@ -13,7 +13,7 @@ use std::fs;
 use std::net::UdpSocket;
 use std::time::{Duration, Instant};
 
-use blockdb::host::Host;
+use blockdb::internals::host::Host;
 use blockdb_audit::witness::{Witness, WitnessOptions};
 use blockdb_storage::runtime::block_on;
 use blockdb_storage::{Place, backup};

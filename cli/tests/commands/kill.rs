@@ -14,7 +14,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
-use blockdb::host::simulated::Dice;
+use blockdb::internals::host::simulated::Dice;
 use blockdb::{Options, VerifyOptions};
 
 use crate::shell::server::Server;

@@ -6,8 +6,8 @@ use std::net::TcpStream;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use blockdb::host::simulated::SimClock;
-use blockdb::host::{Background, Host};
+use blockdb::internals::host::simulated::SimClock;
+use blockdb::internals::host::{Background, Host};
 use blockdb::{CollectionOptions, Options, doc};
 
 use crate::shell::Shell;

@@ -5,8 +5,8 @@
 use std::sync::Arc;
 
 use blockdb::api::witness::store;
-use blockdb::host::simulated::SimClock;
-use blockdb::host::{Background, Host};
+use blockdb::internals::host::simulated::SimClock;
+use blockdb::internals::host::{Background, Host};
 use blockdb::proof::Note;
 use blockdb::proof::timestamp::timestamp_line;
 use blockdb::{Db, Options, Result, doc};

@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use blockdb::host::simulated::SimClock;
-use blockdb::host::{Background, Host};
+use blockdb::internals::host::simulated::SimClock;
+use blockdb::internals::host::{Background, Host};
 use blockdb::proof::{Note, VerifierKeys, WitnessKey};
 use blockdb::{Code, CollectionOptions, Db, Options, doc};
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use blockdb::disk::simulated::SimDisk;
+use blockdb::internals::disk::simulated::SimDisk;
 use blockdb::{Db, Record, VerifyOptions};
 use blockdb_tests::simulation::search;
 

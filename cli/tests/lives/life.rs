@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use blockdb::disk::simulated::SimDisk;
-use blockdb::host::Clock;
-use blockdb::host::simulated::{Dice, SimClock};
+use blockdb::internals::disk::simulated::SimDisk;
+use blockdb::internals::host::Clock;
+use blockdb::internals::host::simulated::{Dice, SimClock};
 use blockdb::{ArchiveSettings, Db};
 
 use crate::checks;

@@ -3,10 +3,10 @@
 
 use std::path::PathBuf;
 
-use blockdb::maps::{Builder, stated};
+use blockdb::internals::maps::{Builder, stated};
+use blockdb::internals::shard::commit::acts::Act;
 use blockdb::proof::answer::Statement;
 use blockdb::proof::{LeafKind, Positions};
-use blockdb::shard::commit::acts::Act;
 use blockdb::{CollectionOptions, Db, doc};
 use serde_json::{Value, json};
 

@@ -15,7 +15,7 @@ mod files;
 mod lies;
 mod proxy;
 
-use blockdb::host::simulated::Dice;
+use blockdb::internals::host::simulated::Dice;
 use blockdb_tests::simulation::campaign::{Campaign, Name};
 
 use self::auditor::{Audit, Auditor};

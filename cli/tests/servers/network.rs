@@ -11,7 +11,7 @@ use std::net::TcpStream;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use blockdb::access::{AccessRequest, Answer, NewToken};
+use blockdb::internals::access::{AccessRequest, Answer, NewToken};
 use blockdb::{Code, ConnectOptions, Db, Result, Timestamp, doc};
 use blockdb_server::authority::{Authority, Holder};
 use blockdb_server::node::cluster::{Question, ask_as};

@@ -4,10 +4,10 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use blockdb::collection::Descriptor;
-use blockdb::host::{Clock, Host};
+use blockdb::internals::collection::Descriptor;
+use blockdb::internals::host::{Clock, Host};
+use blockdb::internals::shard::commit::acts::Act;
 use blockdb::proof::Positions;
-use blockdb::shard::commit::acts::Act;
 use blockdb::{Db, EraseOptions, Options};
 
 /// The clock of the machine, set ahead by some microseconds.

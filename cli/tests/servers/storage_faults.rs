@@ -13,7 +13,7 @@ use std::sync::mpsc::channel;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use blockdb::host::simulated::Dice;
+use blockdb::internals::host::simulated::Dice;
 use blockdb::proof::{Checkpoint, Note};
 use blockdb::{Code, CollectionOptions, Db, Options, Result, VerifyOptions, doc};
 use blockdb_storage::{Place, PlaceOptions, name_of};

@@ -15,7 +15,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use blockdb::Durability;
-use blockdb::disk::simulated::CrashMode;
+use blockdb::internals::disk::simulated::CrashMode;
 use blockdb::proof::WitnessKey;
 use blockdb::proof::{Checkpoint, Note, VerifierKey};
 use blockdb_tests::simulation::{Machine, tiny};

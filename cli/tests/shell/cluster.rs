@@ -12,8 +12,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-use blockdb::cluster::Member;
-use blockdb::cluster::membership::founding;
+use blockdb::internals::cluster::Member;
+use blockdb::internals::cluster::membership::founding;
 use blockdb::{ConnectOptions, Db, Options};
 use blockdb_server::node::cluster::{Question, ask_as};
 

@@ -4,7 +4,7 @@
 mod round_trips;
 mod selections;
 
-use blockdb::host::simulated::Dice;
+use blockdb::internals::host::simulated::Dice;
 use serde_json::{Map, Value, json};
 
 use crate::shell::{Shell, objects};

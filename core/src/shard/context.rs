@@ -8,7 +8,7 @@ use crate::shard::environment::Environment;
 use crate::shard::state::ShardState;
 
 /// The resources, the newest state and the log of a shard, for work that adds no entries. Such work cannot commit by
-/// mistake while it holds the lock on the restart point, which would break the lock order (see [`crate::shard`]).
+/// mistake while it holds the lock on the restart point, which would break the lock order (see `shard/mod.rs`).
 #[derive(Clone, Copy)]
 pub struct Context<'a> {
     /// The resources of the shard.

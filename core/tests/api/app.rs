@@ -7,9 +7,9 @@ use std::sync::mpsc::channel;
 use std::time::Duration;
 
 use blockdb::api::calls::Calls;
-use blockdb::disk::simulated::{Fault, SimDisk};
-use blockdb::host::Host;
-use blockdb::host::simulated::SimClock;
+use blockdb::internals::disk::simulated::{Fault, SimDisk};
+use blockdb::internals::host::Host;
+use blockdb::internals::host::simulated::SimClock;
 use blockdb::{Code, Collection, CollectionOptions, Db, MasterKey, Options, VerifyOptions, doc};
 
 const START_US: i64 = 1_790_000_000_000_000;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use blockdb::host::{Host, Threads};
+use blockdb::internals::host::{Host, Threads};
 use blockdb::proof::VerifierKeys;
 use blockdb::{Code, CollectionOptions, Db, EraseOptions, MasterKey, Options, VerifyOptions, doc};
 

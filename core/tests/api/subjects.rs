@@ -6,9 +6,9 @@ mod postponed;
 
 use std::sync::Arc;
 
-use blockdb::disk::simulated::SimDisk;
-use blockdb::host::Host;
-use blockdb::host::simulated::SimClock;
+use blockdb::internals::disk::simulated::SimDisk;
+use blockdb::internals::host::Host;
+use blockdb::internals::host::simulated::SimClock;
 use blockdb::{
     Code, Collection, CollectionOptions, Db, EraseOptions, Options, SubjectExport, SubjectOptions,
     SubjectOutcome, doc,

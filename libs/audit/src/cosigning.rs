@@ -6,7 +6,7 @@ mod address;
 use std::time::Duration;
 
 use blockdb::api::witness::{Exchange, store};
-use blockdb::limits::NOTE_BYTES_MAX;
+use blockdb::hosting::limits::NOTE_BYTES_MAX;
 use blockdb::proof::{Note, NoteSignature};
 use blockdb::{Code, Collection, Cosigned, Error, Result, WitnessReply};
 use blockdb_storage::https::{Sender, Uri};

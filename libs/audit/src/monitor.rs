@@ -37,7 +37,7 @@ use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::thread;
 use std::time::Duration;
 
-use blockdb::disk::found::read_found;
+use blockdb::hosting::system::read_found;
 use blockdb::proof::{Assessment, Standing};
 use blockdb::{Code, Error, Result, Trust};
 use serde_json::json;

@@ -1,10 +1,8 @@
 //! Who has erased how many records of a collection, and when. An erased record is missing in all results, so without this an
 //! empty result would look as if it had never existed.
 
-use blockdb::collection::Descriptor;
-use blockdb::database::Database;
-use blockdb::host::supervision;
-use blockdb::ledger::Slot;
+use blockdb::hosting::collections::Descriptor;
+use blockdb::hosting::{Database, Slot, supervision};
 use blockdb::proof::Removals;
 use blockdb::proof::assessment::removals::expiry_days;
 use blockdb::{Document, Result};
@@ -57,10 +55,10 @@ pub fn of(database: &Database, name: &str, key: Option<&str>) -> Result<Removals
 mod tests {
     use std::sync::Arc;
 
-    use blockdb::host::simulated::SimClock;
-    use blockdb::host::{Background, Host};
+    use blockdb::internals::host::simulated::SimClock;
+    use blockdb::internals::host::{Background, Host};
+    use blockdb::internals::transaction::{Caller, Chosen, erase};
     use blockdb::proof::RemovalKind;
-    use blockdb::transaction::{Caller, Chosen, erase};
     use blockdb::{CollectionOptions, ErasedRevisions, Options, doc};
 
     const DAY_US: i64 = 86_400_000_000;

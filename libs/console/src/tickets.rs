@@ -3,9 +3,9 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use blockdb::host::Random;
+use blockdb::hosting::system::Random;
+use blockdb::hosting::text::hex;
 use blockdb::proof::hash_leaf;
-use blockdb::text::hex;
 
 /// The token of one run of `blockdb ui`, and the one ticket that is valid.
 pub struct Tickets {
@@ -53,7 +53,7 @@ fn is_same(given: &str, secret: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use blockdb::host::Host;
+    use blockdb::internals::host::Host;
 
     use super::*;
 

@@ -1,6 +1,6 @@
 //! Checks an evidence file offline.
 
-use blockdb::host::Host;
+use blockdb::hosting::system::Host;
 use blockdb::proof::period::is_period;
 use blockdb::proof::{Assessment, CheckOptions, Reader, VerifierKeys};
 use blockdb::{AnswerOptions, Checked, Code, Error, Result};

@@ -46,7 +46,8 @@ mod reader;
 mod tests;
 
 // `reader` finds the verifier's modules under these names, here and in `bindings/web`.
-use blockdb::{error, proof, text};
+use blockdb::hosting::text;
+use blockdb::{error, proof};
 
 pub use answering::Unanswered;
 pub use checking::{CheckedEvidence, answer_of, assess, check};

@@ -4,9 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use blockdb::host::Host;
-use blockdb::host::keys::KeySource;
-use blockdb::host::threads::not_started;
+use blockdb::hosting::system::{Host, KeySource, not_started};
 use blockdb::{Code, Document, Result};
 use parking_lot::{Condvar, Mutex};
 

@@ -4,10 +4,10 @@
 //! keys grow with time, a repeated request has the same keys, and equal records in one request have different ones. A key stays after
 //! an erasure, so its hash has a secret: otherwise it would confirm a guess of the record.
 
-use blockdb::host::Host;
-use blockdb::host::supervision::LargeMemory;
-use blockdb::limits::DOCUMENT_BYTES_MAX;
-use blockdb::text::hex;
+use blockdb::hosting::limits::DOCUMENT_BYTES_MAX;
+use blockdb::hosting::supervision::LargeMemory;
+use blockdb::hosting::system::Host;
+use blockdb::hosting::text::hex;
 use blockdb::{Code, Document, Error, Result, Timestamp};
 use ring::digest::{Context, SHA256};
 use ring::hmac;

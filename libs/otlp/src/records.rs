@@ -3,7 +3,7 @@
 
 use std::borrow::Cow;
 
-use blockdb::text::hex;
+use blockdb::hosting::text::hex;
 use blockdb::{Document, Object, Result, Timestamp, Value};
 
 use crate::fields::{Fields, Origin};

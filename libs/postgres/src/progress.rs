@@ -3,8 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use blockdb::host::Clock;
-use blockdb::host::real::RealClock;
+use blockdb::hosting::system::{Clock, RealClock};
 use serde::Serialize;
 
 use crate::lsn::Lsn;

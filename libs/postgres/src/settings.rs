@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use blockdb::text::hex;
+use blockdb::hosting::text::hex;
 use blockdb::{Error, Result};
 use ring::digest::{SHA256, digest};
 
@@ -65,7 +65,7 @@ impl Settings {
                 "invalid name {slot:?}; use 1 to {NAME_BYTES_MAX} of the characters a-z 0-9 _"
             )));
         }
-        blockdb::collection::name::validate_name(&self.journal())
+        blockdb::hosting::collections::validate_name(&self.journal())
     }
 
     pub(crate) fn listing(&self) -> Result<Listing> {

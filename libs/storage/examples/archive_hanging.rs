@@ -10,7 +10,7 @@ use std::error::Error;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use blockdb::disk::archive::memory::MemoryStores;
+use blockdb::internals::disk::archive::memory::MemoryStores;
 use blockdb::{ArchiveSettings, Code, Db, Options, Value, doc};
 
 const ROUNDS: usize = 9;
@@ -20,7 +20,7 @@ const OLD_RECORDS: u64 = 40_000;
 
 fn document() -> blockdb::Document {
     let mut value = vec![0; DOCUMENT_BYTES];
-    blockdb::host::Host::real().random.fill(&mut value);
+    blockdb::internals::host::Host::real().random.fill(&mut value);
     doc! { "value": Value::Binary(value) }
 }
 

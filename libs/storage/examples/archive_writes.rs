@@ -26,7 +26,7 @@ fn round(
     let db = options.open(dir)?;
     let (events, begun) = (db.collection("events"), Instant::now());
     let before = events.count()?;
-    let random = blockdb::host::Host::real().random;
+    let random = blockdb::hosting::system::Host::real().random;
     let write = || {
         while begun.elapsed() < length {
             let mut value = vec![0; DOCUMENT_BYTES];

@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use blockdb::disk::archive::{ObjectStore, Stores, test_store};
+use blockdb::hosting::backups::{ObjectStore, Stores, test_store};
 use blockdb::{ArchiveSettings, Options, Result};
 use bytes::Bytes;
 

@@ -25,8 +25,8 @@ mod sums;
 use std::collections::{BTreeSet, HashMap};
 use std::path::Path;
 
-use blockdb::database::backup::direct::Head;
-use blockdb::text::hex;
+use blockdb::hosting::backups::Head;
+use blockdb::hosting::text::hex;
 use blockdb::{Code, Error, Result};
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};

@@ -10,8 +10,7 @@ use std::io::{self, ErrorKind, Read, Seek, SeekFrom};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-use blockdb::disk::Vfs;
-use blockdb::disk::real::RealVfs;
+use blockdb::hosting::system::{RealVfs, Vfs};
 use blockdb::{Code, Error, Result};
 use bytes::Bytes;
 use tempfile::NamedTempFile;

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use blockdb::api::operation::text::unhex;
 use blockdb::api::trust::keep_evidence;
-use blockdb::host::Host;
+use blockdb::hosting::system::Host;
 use blockdb::proof::history::{
     compare_in_history, given_up_log, needs_proof, replaced_log, second_history,
 };

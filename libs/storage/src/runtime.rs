@@ -3,7 +3,7 @@
 use std::panic::resume_unwind;
 use std::thread;
 
-use blockdb::disk::descriptors::check_intact;
+use blockdb::hosting::system::check_intact;
 use blockdb::{Code, Error, Result};
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::spawn_blocking;

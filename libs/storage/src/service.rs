@@ -6,7 +6,7 @@ use std::fmt;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use blockdb::text::unhex;
+use blockdb::hosting::text::unhex;
 use blockdb::{Code, Result};
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;

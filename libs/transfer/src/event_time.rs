@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use blockdb::collection::query::{EventTime, FieldPath};
+use blockdb::hosting::collections::{EventTime, FieldPath};
 use blockdb::{Collection, Object, Result, Timestamp, Value};
 
 /// The newest records that are examined.

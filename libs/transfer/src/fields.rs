@@ -2,8 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use blockdb::collection::query::words::{Phrase, WORDS};
-use blockdb::collection::query::{FieldPath, Reading};
+use blockdb::hosting::collections::{FieldPath, Phrase, Reading, WORDS};
 use blockdb::{Collection, Object, Result, Value};
 use serde::Serialize;
 

@@ -4,9 +4,9 @@
 
 use std::sync::{Arc, OnceLock};
 
-use blockdb::collection::query::{EventTime, Filter};
-use blockdb::host::Host;
-use blockdb::text::duration::{self, DAYS, HOURS, MINUTES, SECONDS, WEEKS};
+use blockdb::hosting::collections::{EventTime, Filter};
+use blockdb::hosting::system::Host;
+use blockdb::hosting::text::duration::{self, DAYS, HOURS, MINUTES, SECONDS, WEEKS};
 use blockdb::{Code, Collection, Error, LogBound, Object, Place, Result, Timestamp, Value};
 use jiff::civil::{Date, DateTime};
 use jiff::tz::{TimeZone, TimeZoneDatabase};

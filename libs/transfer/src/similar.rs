@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use blockdb::collection::query::{FieldPath, is_near};
+use blockdb::hosting::collections::{FieldPath, is_near};
 use blockdb::{Collection, Db, Find, Object, Result, Value};
 
 /// Maximum number of names in a message.

@@ -11,8 +11,7 @@ mod stored;
 mod tests;
 mod value;
 
-use blockdb::collection::query::words::{Phrase, QUOTES, WORDS};
-use blockdb::collection::query::{Filter, Target};
+use blockdb::hosting::collections::{Filter, Phrase, QUOTES, Target, WORDS};
 use blockdb::{Error, Object, Result, Value};
 
 pub use self::value::word_hint;

@@ -13,8 +13,7 @@ use std::error::Error;
 use std::path::Path;
 
 use blockdb::Timestamp;
-use blockdb::disk::found::read_found;
-use blockdb::host::Host;
+use blockdb::hosting::system::{Host, read_found};
 use blockdb_unusual::{Detector, Finding, Quantity};
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;

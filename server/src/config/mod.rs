@@ -11,7 +11,7 @@ mod sources;
 use std::io::Read;
 use std::net::{Ipv4Addr, SocketAddr, ToSocketAddrs};
 
-use blockdb::access::Pattern;
+use blockdb::hosting::access::Pattern;
 use blockdb::{ArchiveSettings, Durability, Error, Result};
 use serde::{Deserialize, Serialize};
 use toml::Value;
@@ -165,7 +165,7 @@ settings! {
         start log_mb: u32 = 1024;
         /// How long the leader keeps erased documents in its log while another node lacks these entries, in seconds. After that,
         /// the node has to copy all data again.
-        start erasure_wait_s: u32 = blockdb::limits::ERASURE_WAIT_S_DEFAULT;
+        start erasure_wait_s: u32 = blockdb::hosting::limits::ERASURE_WAIT_S_DEFAULT;
         /// After a node has been silent for this many seconds, other nodes take its replicas and its vote. With 0, only operators
         /// change the nodes and their shares. The value of the node that leads group 0 counts.
         live replace_after_s: u32 = 600;

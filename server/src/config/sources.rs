@@ -84,7 +84,7 @@ impl Sources {
                 let what = "the size of the configuration";
                 Err(Error::too_large(what, text.len() as u64, FILE_BYTES_MAX))
             }
-            false => blockdb::text::decode(&text).map(String::from).map_err(|error| {
+            false => blockdb::hosting::text::decode(&text).map(String::from).map_err(|error| {
                 Error::invalid(format!(
                     "the configuration {} is {}",
                     path.display(),

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use blockdb::access::AccessRequest;
 use blockdb::api::remote::status::status_of;
 use blockdb::api::remote::wire;
-use blockdb::limits::ANSWER_BYTES_MAX;
+use blockdb::hosting::access::AccessRequest;
+use blockdb::hosting::limits::ANSWER_BYTES_MAX;
 use blockdb::proof::VerifierKeys;
 use blockdb::{Error, VerifyOptions};
 use blockdb_proto::v1;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use blockdb::api::incoming::{Incoming, Pauses};
 use blockdb::api::remote::status::error_of;
 use blockdb::api::remote::wire;
-use blockdb::host::real::RealClock;
+use blockdb::hosting::system::RealClock;
 use blockdb::{BulkResult, BulkStop, Error, InsertMany, OnError, Result};
 use blockdb_proto::v1;
 use tokio::time::timeout;

@@ -15,7 +15,7 @@ mod records;
 mod service;
 mod transactions;
 
-use blockdb::limits::MESSAGE_BYTES_MAX;
+use blockdb::hosting::limits::MESSAGE_BYTES_MAX;
 use blockdb_proto::DESCRIPTORS;
 use blockdb_proto::cluster::cluster_server::{self, ClusterServer};
 use blockdb_proto::v1::block_db_server::{self, BlockDbServer};

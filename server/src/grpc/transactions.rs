@@ -1,7 +1,7 @@
 //! Transactions, as a list of operations or over several calls. Each function answers the call of the same name.
 
 use blockdb::api::remote::wire;
-use blockdb::limits::{ANSWER_BYTES_MAX, MESSAGE_BYTES_MAX};
+use blockdb::hosting::limits::{ANSWER_BYTES_MAX, MESSAGE_BYTES_MAX};
 use blockdb::{Code, CommitInfo, Error, OperationList, OperationResult, Result};
 use blockdb_proto::{Message, v1};
 

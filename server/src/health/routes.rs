@@ -10,7 +10,7 @@ use axum::http::{Extensions, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
-use blockdb::access::{Needs, Permission};
+use blockdb::hosting::access::{Needs, Permission};
 use serde_json::json;
 use tokio::sync::Mutex;
 

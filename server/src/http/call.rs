@@ -12,9 +12,8 @@ use axum::http::{HeaderMap, HeaderName, Method, StatusCode};
 use blockdb::api::each::Insert;
 use blockdb::api::remote::status::error_of;
 use blockdb::document::mistake::explain;
-use blockdb::host::quick::QUICK_BYTES_MAX;
-use blockdb::host::supervision;
-use blockdb::limits::PAGE_RECORDS_MAX;
+use blockdb::hosting::limits::PAGE_RECORDS_MAX;
+use blockdb::hosting::supervision::{self, QUICK_BYTES_MAX};
 use blockdb::{Code, Document, Error, LogBound, Object, Record, RequestId, Result};
 use bytes::Bytes;
 use percent_encoding::percent_decode_str;
@@ -273,7 +272,7 @@ impl Call {
             bytes.extend_from_slice(&chunk);
         }
         let length = bytes.len();
-        let decode = move || blockdb::text::decode(&bytes).map(Cow::into_owned);
+        let decode = move || blockdb::hosting::text::decode(&bytes).map(Cow::into_owned);
         let text = self.convert(length, decode).await;
         let text =
             text.map_err(|error| Error::invalid(format!("the body is {}", error.detail())))?;

@@ -7,8 +7,8 @@ use axum::http::header::{
     X_CONTENT_TYPE_OPTIONS, X_FRAME_OPTIONS,
 };
 use axum::routing::get;
+use blockdb::hosting::text::hex;
 use blockdb::proof::hash_leaf;
-use blockdb::text::hex;
 use blockdb_console::pages::{HTML, PAGES, POLICY, Page};
 
 /// The checker must work as a single file, so it contains its own policy. Only a header can forbid frames.

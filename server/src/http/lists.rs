@@ -2,7 +2,7 @@
 //! are read while the response is sent, so a long list is never in memory as a whole.
 
 use blockdb::Result;
-use blockdb::limits::ANSWER_BYTES_MAX;
+use blockdb::hosting::limits::ANSWER_BYTES_MAX;
 use serde_json::json;
 
 use super::call::Call;

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use blockdb::host::backoff::Backoff;
+use blockdb::hosting::system::Backoff;
 use tokio::time::Instant;
 
 /// The standing of a witness, a place for copies, or a time-stamping authority. Each job has its own findings `F`, and

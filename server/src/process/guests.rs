@@ -1,14 +1,13 @@
-//! Serves a database that this process has open to other processes that use its folder (`blockdb::database::guests`). They
+//! Serves a database that this process has open to other processes that use its folder (`core/src/database/guests.rs`). They
 //! use gRPC, and connect through a Unix socket, or on Windows through a port of this machine. This server has no settings, no
 //! health checks, and no access control of its own.
 
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
-use blockdb::database::Database;
-use blockdb::database::guests::connections::Listener as Socket;
-use blockdb::database::guests::{GuestServer, Participant};
-use blockdb::disk::descriptors::check_intact;
+use blockdb::hosting::Database;
+use blockdb::hosting::guests::{GuestServer, Listener as Socket, Participant};
+use blockdb::hosting::system::check_intact;
 use blockdb::{Code, Db, Error, Result};
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::timeout;

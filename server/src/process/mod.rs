@@ -12,10 +12,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use blockdb::api::remote::Credentials;
-use blockdb::cluster::data::receiving::{self, ReceivingFolder};
-use blockdb::cluster::membership::{founding, members};
-use blockdb::cluster::peer::Wanted;
-use blockdb::cluster::{Member, MissingEntries};
+use blockdb::hosting::node::founding;
+use blockdb::hosting::node::members::{self, Member};
+use blockdb::hosting::node::peers::Wanted;
+use blockdb::hosting::node::recovering::{self, MissingEntries, ReceivingFolder};
 use blockdb::{Code, Db, Error, Options, Result};
 use blockdb_proto::cluster::{JoinRequest, Target};
 use tokio::runtime;
@@ -86,7 +86,7 @@ pub fn run_node(folder: &NodeFolder, sources: &Sources, config: Config) -> Resul
                 return Ok(());
             }
         }
-        if let Some((target, mut addresses)) = receiving::interrupted(options, dir)? {
+        if let Some((target, mut addresses)) = recovering::interrupted(options, dir)? {
             tracing::warn!("the process ended while it copied the ledgers; copying them again");
             let folder = ReceivingFolder::without_data(dir, options)?;
             addresses.extend_from_slice(seeds);

@@ -3,8 +3,7 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use blockdb::shard::commit::logged;
-use blockdb::shard::replica::epoch::Permit;
+use blockdb::hosting::node::raft::{self, Permit};
 
 tokio::task_local! {
     /// The permit of the last write of the call.
@@ -40,7 +39,7 @@ pub async fn during<F: Future>(answering: F) -> (F::Output, Option<Permit>) {
 /// Runs a part of a call on the current thread. `written` is that of its task.
 pub fn noted<T>(written: Option<&Written>, act: impl FnOnce() -> T) -> T {
     let Some(written) = written else { return act() };
-    let (done, last) = logged::during(act);
+    let (done, last) = raft::during(act);
     written.note(last);
     done
 }

@@ -3,9 +3,9 @@
 
 use std::path::Path;
 
-use blockdb::access::Tenant;
 use blockdb::api::catalogue::{On, needs};
-use blockdb::host::{patience, quick, supervision};
+use blockdb::hosting::access::Tenant;
+use blockdb::hosting::supervision;
 use blockdb::{BackupReport, Code, Error, Result};
 use futures_util::future::Either;
 use tokio::runtime::Handle;
@@ -80,7 +80,7 @@ impl App {
             let _held = place;
             let act = || app.transactions.inside(app.inside.as_deref(), || act(&app));
             let running = Running::new(share, app.presence.clone(), ends_with_client);
-            let act = || noted(written.as_ref(), || patience::within(left_ms, act));
+            let act = || noted(written.as_ref(), || supervision::within(left_ms, act));
             running.supervise(permit, act).map_err(|error| match error.code() {
                 // The replica has moved to another node, where clients can continue.
                 Code::Closed if app.engine.shard.current().is_part => {
@@ -126,7 +126,7 @@ impl App {
             None => Either::Left(shares.try_run()?),
             tenant => Either::Right(shares.of(tenant).try_take(Use::Call, 1)?),
         };
-        quick::attempt(|| act(self))
+        supervision::attempt(|| act(self))
     }
 
     /// Runs `act`, which reads a feed. It waits for a permit however many calls are waiting, because the number of feeds

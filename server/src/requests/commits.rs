@@ -4,7 +4,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use blockdb::shard::environment::Environment;
+use blockdb::hosting::Environment;
 use blockdb::{Code, Error, Result};
 use tokio::sync::watch;
 

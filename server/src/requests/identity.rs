@@ -6,8 +6,8 @@ use axum::http::{HeaderName, HeaderValue, Request, Response};
 use blockdb::Error;
 use blockdb::api::remote::identity::{ANY, DATABASE, OTHER, STREAMS};
 use blockdb::api::remote::pool::REQUESTS_MAX;
-use blockdb::collection::SYSTEM_NAME;
-use blockdb::database::Database;
+use blockdb::hosting::Database;
+use blockdb::hosting::collections::SYSTEM_NAME;
 
 use crate::requests::front::{Protocol, refuse};
 

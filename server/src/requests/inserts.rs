@@ -5,12 +5,10 @@
 use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use blockdb::access::{Needs, Permission};
 use blockdb::api::each::{Each, Insert, insert_each};
-use blockdb::database::Database;
-use blockdb::host::{arrivals, quick, supervision};
-use blockdb::shard::commit::logged;
-use blockdb::shard::replica::epoch;
+use blockdb::hosting::access::{Needs, Permission};
+use blockdb::hosting::node::raft;
+use blockdb::hosting::{Database, supervision};
 use blockdb::{Record, Result};
 use tokio::sync::oneshot;
 
@@ -41,7 +39,7 @@ struct Waiting {
     /// Decodes the inserts.
     read: Box<dyn FnOnce() -> Vec<Result<Insert>> + Send>,
     /// Takes the results. If the call or another one of its batch has written something, also the permit of that write.
-    answer: oneshot::Sender<(Vec<Each>, Option<epoch::Permit>)>,
+    answer: oneshot::Sender<(Vec<Each>, Option<raft::Permit>)>,
     /// Queue permit. Held until the inserts complete, even if the client disconnects; this bounds the queue.
     place: Permit,
 }
@@ -103,7 +101,7 @@ impl Inserts {
         loop {
             // The clients of the last batch have just been answered.
             let now_us = || database.shard.env.host.clock.monotonic_us();
-            arrivals::gather(last_batch, last_batch, now_us, || self.queue().waiting.len());
+            supervision::gather(last_batch, last_batch, now_us, || self.queue().waiting.len());
             let together = self.next();
             if together.is_empty() {
                 return;
@@ -127,7 +125,7 @@ fn carry_out(database: &Arc<Database>, together: Vec<Waiting>) {
         inserts.extend(read.into_iter().map(|insert| (insert, actor.clone())));
     }
     let insert = || insert_each(database, &collection, inserts, &proceed);
-    let (results, written) = logged::during(insert);
+    let (results, written) = raft::during(insert);
     let (calls, mut results) = (answers.len(), results.into_iter());
     let send = move || {
         for (count, answer, _place) in answers {
@@ -158,7 +156,7 @@ impl App {
         // A refusal is recorded in the audit log, and the data of a tenant is counted every second. Both may need the disk.
         let check =
             move |app: &App, name: &str| app.reach_to_write(operation, needs, name).map(drop);
-        match quick::attempt(|| check(self, collection)) {
+        match supervision::attempt(|| check(self, collection)) {
             Some(checked) => checked?,
             None => {
                 let name = collection.to_owned();

@@ -3,9 +3,7 @@
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use blockdb::disk::Vfs;
-use blockdb::disk::found::{list_found, read_found};
-use blockdb::disk::replace::{Readers, Replacement};
+use blockdb::hosting::system::{Readers, Replacement, Vfs, list_found, read_found};
 use blockdb::{Code, Error, Result};
 
 /// The file that exists while a run fills the folder. Only one run can create it.

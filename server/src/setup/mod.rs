@@ -16,9 +16,8 @@ mod folder;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
-use blockdb::access::{AccessRequest, Answer, NewToken};
-use blockdb::disk::replace::Readers;
-use blockdb::host::Host;
+use blockdb::hosting::access::{AccessRequest, Answer, NewToken};
+use blockdb::hosting::system::{Host, Readers};
 use blockdb::{Code, Db, Error, MasterKey, Options, Result, Timestamp};
 use serde::Serialize;
 

@@ -35,7 +35,7 @@ impl Listener {
             Listener::Local(listener) => {
                 let (stream, _) = listener.accept().await?;
                 #[cfg(unix)]
-                blockdb::disk::socket::register(&stream)?;
+                blockdb::hosting::system::register(&stream)?;
                 #[cfg(not(unix))]
                 let _ = stream.set_nodelay(true);
                 Ok((Socket::Local(stream), (Ipv4Addr::LOCALHOST, 0).into()))

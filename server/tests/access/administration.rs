@@ -1,7 +1,7 @@
 //! Calls each administrative operation with each built-in role, over HTTP and over gRPC.
 
-use blockdb::access::{AccessRequest, BUILT_IN, NewTenant, NewToken};
 use blockdb::api::catalogue::ADMINISTRATION;
+use blockdb::internals::access::{AccessRequest, BUILT_IN, NewTenant, NewToken};
 use blockdb::{Code, ConnectOptions, Db, Result};
 use blockdb_server::node::cluster::{
     AddGroupsRequest, Order, Question, ask_as, order, recover_group,

@@ -1,6 +1,6 @@
 //! Tests of the audit log: administration needs it, and it counts repeated refusals.
 
-use blockdb::access::{AccessRequest, Answer, NewToken};
+use blockdb::internals::access::{AccessRequest, Answer, NewToken};
 use blockdb::{Db, doc};
 use blockdb_proto::v1;
 

@@ -3,7 +3,7 @@
 
 use std::io::Read;
 
-use blockdb::access::{AccessRequest, NewTenant, NewToken};
+use blockdb::internals::access::{AccessRequest, NewTenant, NewToken};
 use blockdb::{Code, doc};
 use serde_json::json;
 

@@ -2,7 +2,7 @@
 
 use std::io::Read;
 
-use blockdb::access::{AccessRequest, NewTenant, NewToken};
+use blockdb::internals::access::{AccessRequest, NewTenant, NewToken};
 use serde_json::{Value, json};
 
 use crate::serving::{Served, wait_until};

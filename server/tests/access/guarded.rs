@@ -4,7 +4,7 @@ use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
 use std::path::Path;
 
-use blockdb::access::{AccessRequest, Answer, NewToken, Pattern};
+use blockdb::internals::access::{AccessRequest, Answer, NewToken, Pattern};
 use blockdb::{CollectionOptions, ConnectOptions, Db, MasterKey, Options, Result, doc};
 use blockdb_server::Config;
 use serde_json::Value;

@@ -1,6 +1,6 @@
 //! Tests of legal holds on a server with users.
 
-use blockdb::access::{NewToken, Pattern};
+use blockdb::internals::access::{NewToken, Pattern};
 use blockdb::{Collection, HoldInfo, doc};
 
 use crate::retention::token_with;

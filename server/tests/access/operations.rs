@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::io::Read;
 
-use blockdb::access::BUILT_IN;
 use blockdb::api::catalogue::{OPERATIONS, Operation};
 use blockdb::api::witness::store;
+use blockdb::internals::access::BUILT_IN;
 use blockdb::proof::{Note, VerifierKey, WitnessKey};
 use blockdb::{
     Aggregate, ArchiveOptions, Code, Db, EraseOptions, IndexOptions, OperationList, Result, doc,

@@ -1,6 +1,6 @@
 //! Tests that everything which leads to the loss of records needs the permission `erase`.
 
-use blockdb::access::{NewToken, Pattern};
+use blockdb::internals::access::{NewToken, Pattern};
 use blockdb::{Code, CollectionOptions, Db, Value};
 
 use crate::serving::Served;

@@ -5,7 +5,7 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
-use blockdb::access::{AccessRequest, NewToken};
+use blockdb::internals::access::{AccessRequest, NewToken};
 use blockdb::{Code, Db, TransactionOptions, doc};
 use blockdb_proto::v1;
 use blockdb_proto::v1::block_db_client::BlockDbClient;

@@ -1,6 +1,6 @@
 //! Tests who may export and erase the records about a person, and in which collections.
 
-use blockdb::access::{AccessRequest, NewTenant, NewToken};
+use blockdb::internals::access::{AccessRequest, NewTenant, NewToken};
 use blockdb::{Code, CollectionOptions, Db, SubjectOptions, SubjectOutcome, doc};
 
 use crate::serving::Served;

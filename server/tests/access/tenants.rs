@@ -6,7 +6,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use blockdb::access::{AccessRequest, NewTenant, NewToken};
+use blockdb::internals::access::{AccessRequest, NewTenant, NewToken};
 use blockdb::{Db, doc};
 
 use crate::serving::Served;

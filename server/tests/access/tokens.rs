@@ -2,7 +2,7 @@
 
 use std::io::Read;
 
-use blockdb::access::{AccessRequest, Answer, NewToken};
+use blockdb::internals::access::{AccessRequest, Answer, NewToken};
 use blockdb::{Code, ConnectOptions, Db, Error, Result, doc};
 use ring::rand::SystemRandom;
 use ring::signature::{Ed25519KeyPair, KeyPair};

@@ -1,6 +1,6 @@
 //! The arguments of a command, taken by name. An argument that no operation takes is a mistake in the scenario.
 
-use blockdb::shard::read::KeyRange;
+use blockdb::internals::shard::read::KeyRange;
 use blockdb::{Aggregate, Document, Keyed, LogBound, Object, Place, TransactionOptions, Value};
 
 /// The arguments that are not taken yet.

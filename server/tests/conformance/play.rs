@@ -4,8 +4,8 @@ use std::collections::HashMap;
 use std::path::Path;
 use std::time::Duration;
 
+use blockdb::hosting::text::hex;
 use blockdb::proof::{CheckOptions, VerifierKeys};
-use blockdb::text::hex;
 use blockdb::{
     AnswerOptions, ArchiveOptions, Collection, CollectionOptions, Db, Document, EraseOptions,
     ErasedRevisions, Find, FindVerifiedOptions, IndexOptions, InsertMany, LogBound, Object,

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use blockdb::Code;
-use blockdb::access::is_token;
+use blockdb::hosting::access::is_token;
 use futures::{SinkExt, StreamExt};
 use pgwire::api::ClientInfo;
 use pgwire::messages::startup::{Authentication, NegotiateProtocolVersion, SecretKey, Startup};

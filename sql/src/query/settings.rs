@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use blockdb::text::duration::{HOURS, MILLISECONDS, MINUTES, SECONDS, from_parts};
+use blockdb::hosting::text::duration::{HOURS, MILLISECONDS, MINUTES, SECONDS, from_parts};
 use datafusion::arrow::array::timezone::Tz;
 
 use crate::failure::{Failure, Outcome, state};

@@ -3,8 +3,8 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use blockdb::collection::query::{Encoded, Source};
 use blockdb::document::write_value_json;
+use blockdb::hosting::collections::{Encoded, Source};
 use blockdb::{Record, Timestamp};
 use datafusion::arrow::array::{
     ArrayRef, BinaryBuilder, BooleanBuilder, Float64Builder, Int64Builder, StringBuilder,

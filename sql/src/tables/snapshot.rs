@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use blockdb::collection::name::{is_reserved, validate_name};
+use blockdb::hosting::collections::{is_reserved, validate_name};
 use blockdb::{Code, CollectionInfo, Db};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
@@ -68,7 +68,7 @@ impl Snapshot {
             if seen.names.is_none() {
                 let db = snapshot.db(seen)?;
                 // Of the reserved collections, only the audit log is of interest for reports.
-                let mut all = db.collections(blockdb::access::AUDIT_NAME)?;
+                let mut all = db.collections(blockdb::hosting::access::AUDIT_NAME)?;
                 all.extend(db.collections("")?);
                 seen.names = Some(all.into_iter().map(|info| info.name).collect());
             }

@@ -3,9 +3,9 @@
 use std::sync::PoisonError;
 use std::time::Duration;
 
-use blockdb::cluster::NodeId;
-use blockdb::cluster::consensus::Waiting;
-use blockdb::disk::simulated::CrashMode;
+use blockdb::internals::cluster::NodeId;
+use blockdb::internals::cluster::consensus::Waiting;
+use blockdb::internals::disk::simulated::CrashMode;
 use openraft::type_config::TypeConfigExt;
 
 use super::{NODES, World};

@@ -6,15 +6,15 @@ use std::future::Future;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
-use blockdb::cluster::consensus::Node;
-use blockdb::cluster::leading::confirming;
-use blockdb::cluster::leading::leases::Lease;
-use blockdb::cluster::leading::rounds::Rounds;
-use blockdb::cluster::membership::returning::{Known, Probation};
-use blockdb::cluster::{
+use blockdb::internals::cluster::consensus::Node;
+use blockdb::internals::cluster::leading::confirming;
+use blockdb::internals::cluster::leading::leases::Lease;
+use blockdb::internals::cluster::leading::rounds::Rounds;
+use blockdb::internals::cluster::membership::returning::{Known, Probation};
+use blockdb::internals::cluster::{
     Command, Entry, LeaderId, Member, MissingEntries, NodeId, Payload, RaftLog, Vote,
 };
-use blockdb::host::simulated::Dice;
+use blockdb::internals::host::simulated::Dice;
 use openraft::async_runtime::{OneshotSender, WatchReceiver};
 use openraft::errors::{RPCError, RaftError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::RPCOption;

@@ -1,7 +1,7 @@
 //! Nodes whose folder is replaced by an older copy, as after a disk was restored from a snapshot.
 
-use blockdb::cluster::NodeId;
 use blockdb::doc;
+use blockdb::internals::cluster::NodeId;
 
 use super::{HEALED_MS, NODES, World, is_of_group, text};
 

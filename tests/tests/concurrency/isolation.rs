@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use blockdb::transaction::LockManager;
+use blockdb::internals::transaction::LockManager;
 use blockdb::{
     Code, CollectionOptions, Db, Document, Result, Transaction, TransactionOptions, Value, doc,
 };

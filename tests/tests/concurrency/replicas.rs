@@ -7,15 +7,15 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use blockdb::host::Host;
-use blockdb::host::simulated::{Dice, SimClock};
+use blockdb::internals::host::Host;
+use blockdb::internals::host::simulated::{Dice, SimClock};
+use blockdb::internals::shard::Shard;
+use blockdb::internals::shard::commit::entry::{BatchBuilder, NewRecord, Proposal};
+use blockdb::internals::shard::replica::agreement::Agreement;
+use blockdb::internals::shard::replica::member::LogPosition;
+use blockdb::internals::shard::two_phase::{PrepareTerms, Share, TxnId, Verdict};
+use blockdb::internals::transaction::locks::{LockFigures, Mode, Owner, lock_of};
 use blockdb::proof::{Hash, LeafKind};
-use blockdb::shard::Shard;
-use blockdb::shard::commit::entry::{BatchBuilder, NewRecord, Proposal};
-use blockdb::shard::replica::agreement::Agreement;
-use blockdb::shard::replica::member::LogPosition;
-use blockdb::shard::two_phase::{PrepareTerms, Share, TxnId, Verdict};
-use blockdb::transaction::locks::{LockFigures, Mode, Owner, lock_of};
 use blockdb::{
     Code, CollectionOptions, Db, Error, IndexOptions, LogBound, Options, Result, Transaction,
     TransactionOptions, Value, doc,
@@ -139,8 +139,8 @@ fn name(error: impl std::fmt::Display) -> String {
 
 impl World {
     fn new(seed: u64) -> Result<World> {
-        let disk = blockdb::disk::simulated::SimDisk::new();
-        let host = |disk: &blockdb::disk::simulated::SimDisk, seed| {
+        let disk = blockdb::internals::disk::simulated::SimDisk::new();
+        let host = |disk: &blockdb::internals::disk::simulated::SimDisk, seed| {
             Host::simulated(Arc::new(disk.clone()), SimClock::new(1_700_000_000_000_000), seed)
         };
         let options = |host| Options::new().tuning(tiny()).host(host);

@@ -80,7 +80,7 @@ fn only_the_transaction_itself_sees_its_writes_before_the_commit() {
     let all =
         || notes.scan(..).expect("a scan").collect::<blockdb::Result<Vec<_>>>().expect("read");
     assert_eq!(keys(all()), ["b", "c", "d", "f", "g"]);
-    let mut range = blockdb::shard::read::KeyRange::prefix(b"");
+    let mut range = blockdb::internals::shard::read::KeyRange::prefix(b"");
     range.reverse = true;
     let reversed = notes.scan_range(range, Some(3)).expect("a scan");
     assert_eq!(keys(reversed.collect::<blockdb::Result<_>>().expect("read")), ["g", "f", "d"]);

@@ -4,7 +4,7 @@
 
 use std::path::{Path, PathBuf};
 
-use blockdb::host::simulated::Dice;
+use blockdb::internals::host::simulated::Dice;
 use blockdb::{
     Code, CollectionOptions, Db, Durability, IndexOptions, SubjectReport, VerifyOptions, doc,
 };

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use blockdb::disk::simulated::SimDisk;
-use blockdb::host::Host;
-use blockdb::host::simulated::{Dice, SimClock};
+use blockdb::internals::disk::simulated::SimDisk;
+use blockdb::internals::host::Host;
+use blockdb::internals::host::simulated::{Dice, SimClock};
 use blockdb::{
     Code, CollectionOptions, Db, EraseOptions, ErasedRevisions, IndexOptions, Options, Tuning, doc,
 };

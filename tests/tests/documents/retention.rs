@@ -3,10 +3,10 @@
 
 use std::sync::Arc;
 
-use blockdb::disk::simulated::SimDisk;
-use blockdb::host::simulated::SimClock;
-use blockdb::host::trusted::TrustedClock;
-use blockdb::host::{Clock, Host};
+use blockdb::internals::disk::simulated::SimDisk;
+use blockdb::internals::host::simulated::SimClock;
+use blockdb::internals::host::trusted::TrustedClock;
+use blockdb::internals::host::{Clock, Host};
 use blockdb::{Code, CollectionOptions, Db, EraseOptions, Options, Result, Value, doc};
 
 const START_US: i64 = 1_790_000_000_000_000;

@@ -4,9 +4,9 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use blockdb::disk::simulated::SimDisk;
-use blockdb::host::Host;
-use blockdb::host::simulated::{Dice, SimClock};
+use blockdb::internals::disk::simulated::SimDisk;
+use blockdb::internals::host::Host;
+use blockdb::internals::host::simulated::{Dice, SimClock};
 use blockdb::{
     Collection, CollectionOptions, Db, Document, EraseOptions, ErasedRevisions, IndexOptions,
     Options, doc,
@@ -161,7 +161,8 @@ fn an_encrypted_index_survives_a_kill_a_repair_and_a_restore() {
 fn a_document_with_more_words_than_the_index_takes_is_stored_and_found() {
     let db = options(&SimDisk::new(), 1).open("/db").unwrap();
     let events = events(&db, CollectionOptions::new());
-    let book: String = (0..=blockdb::limits::WORD_KEYS_MAX).map(|at| format!("p{at} ")).collect();
+    let book: String =
+        (0..=blockdb::internals::limits::WORD_KEYS_MAX).map(|at| format!("p{at} ")).collect();
     events.insert(("book", event(&book))).unwrap();
     events.insert(("note", event("see p17 again"))).unwrap();
     assert_eq!(found(&events, "p17"), ["book", "note"]);

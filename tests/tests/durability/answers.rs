@@ -2,8 +2,8 @@
 //! file has a trace of an erased value.
 #![allow(clippy::unwrap_used, reason = "the tests share their steps")]
 
-use blockdb::host::simulated::Dice;
-use blockdb::maps::Scan;
+use blockdb::internals::host::simulated::Dice;
+use blockdb::internals::maps::Scan;
 use blockdb::proof::VerifierKeys;
 use blockdb::{
     AnswerOptions, CheckedAnswer, Code, Collection, CollectionOptions, Db, Document, Durability,

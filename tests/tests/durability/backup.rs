@@ -9,8 +9,8 @@ use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
-use blockdb::disk::simulated::{CrashMode, SimDisk};
-use blockdb::host::supervision::{self, MemoryPermit, Supervisor};
+use blockdb::internals::disk::simulated::{CrashMode, SimDisk};
+use blockdb::internals::host::supervision::{self, MemoryPermit, Supervisor};
 use blockdb::proof::VerifierKeys;
 use blockdb::{
     BackupReport, Code, CollectionOptions, Db, Durability, EraseOptions, Error, IndexOptions,

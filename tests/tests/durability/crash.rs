@@ -1,7 +1,7 @@
 //! Crashes and disk errors at every step. One case is one checked opening of the database.
 
-use blockdb::disk::simulated::{CrashMode, OpKind};
-use blockdb::host::simulated::Dice;
+use blockdb::internals::disk::simulated::{CrashMode, OpKind};
+use blockdb::internals::host::simulated::Dice;
 use blockdb::{CollectionOptions, Durability, Tuning, doc};
 use blockdb_tests::simulation::campaign::{Campaign, Name};
 use blockdb_tests::simulation::history::History;
@@ -61,7 +61,7 @@ fn judge(
     machine: &Machine,
     history: &History,
     crash: Crash,
-    disk: &blockdb::disk::simulated::SimDisk,
+    disk: &blockdb::internals::disk::simulated::SimDisk,
 ) -> Result<u64, String> {
     let machine = machine.with_disk(crash.of(disk), crash.seed).with_own_clock(crash.seed);
     let stride = if blockdb_tests::is_debug_build() { LIFE_STRIDE_DEBUG } else { LIFE_STRIDE };

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
-use blockdb::database::Database;
-use blockdb::host::simulated::Dice;
-use blockdb::host::{Background, Host};
+use blockdb::internals::database::Database;
+use blockdb::internals::host::simulated::Dice;
+use blockdb::internals::host::{Background, Host};
 use blockdb::{Durability, Options, Tuning};
 use blockdb_tests::simulation::campaign::{Campaign, Name};
 use blockdb_tests::simulation::images::Crash;
@@ -118,7 +118,7 @@ fn again(machine: &Machine, expected: &Ledgers, seed: u64) -> Result<u64, String
         } else if number == interruptions || threads {
             open(&machine, background)?;
         }
-        let power = blockdb::disk::simulated::CrashMode::HONEST[dice.below(4) as usize];
+        let power = blockdb::internals::disk::simulated::CrashMode::HONEST[dice.below(4) as usize];
         disk = Crash { power: Some(power), seed: dice.bits() }.of(&machine.disk);
     }
     Ok(0)

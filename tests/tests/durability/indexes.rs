@@ -3,8 +3,8 @@
 //! is applied completely or not at all, and unfinished indexes are completed. Each index equals a rebuilt one: `verify`
 //! compares them, and queries return the same with and without indexes.
 
-use blockdb::disk::simulated::CrashMode;
-use blockdb::host::simulated::Dice;
+use blockdb::internals::disk::simulated::CrashMode;
+use blockdb::internals::host::simulated::Dice;
 use blockdb::{
     Code, Collection, CollectionOptions, Db, Document, Durability, Error, IndexOptions, Object,
     Options, Result, Value, VerifyOptions, doc,

@@ -11,9 +11,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use before::{
     Before, DIR, KEY, KEY_ALONE, STATE, VERIFY, VERIFY_PINNED, options, verified, with_keys,
 };
-use blockdb::ledger::{Slot, StoredLeaf};
+use blockdb::internals::ledger::{Slot, StoredLeaf};
+use blockdb::internals::shard::signing::signed::Signed;
 use blockdb::proof::{Checkpoint, Note};
-use blockdb::shard::signing::signed::Signed;
 use blockdb::{Code, Db, VerifyOptions, doc};
 use blockdb_tests::forger::{Block, Forger};
 
@@ -192,7 +192,7 @@ fn a_key_that_claims_to_follow_the_genuine_one_has_to_be_signed_by_it() {
 #[test]
 fn the_signer_refuses_what_does_not_continue_its_last_checkpoint() {
     let before = Before::new();
-    let open = |disk: &Arc<blockdb::disk::simulated::SimDisk>| -> Db {
+    let open = |disk: &Arc<blockdb::internals::disk::simulated::SimDisk>| -> Db {
         with_keys(disk, &before.clock).open(DIR).expect("it opens as if nothing had happened")
     };
     let write = |db: &Db| {

@@ -6,9 +6,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use blockdb::disk::simulated::{CrashMode, SimDisk};
-use blockdb::host::Host;
-use blockdb::host::simulated::SimClock;
+use blockdb::internals::disk::simulated::{CrashMode, SimDisk};
+use blockdb::internals::host::Host;
+use blockdb::internals::host::simulated::SimClock;
 use blockdb::proof::{
     Checkpoint, KeyKind, Note, Signer, SigningKey, VerifiedCheckpoint, VerifierKeys, compare,
 };
@@ -362,7 +362,7 @@ fn an_external_key_signs_and_its_absence_stops_only_signing() {
     // The key names contain the database id, which is known only after a first opening with a key file.
     let source =
         KeySource::Files { log: "/keys/log.key".into(), cose: Some("/keys/cose.key".into()) };
-    use blockdb::disk::Vfs;
+    use blockdb::internals::disk::Vfs;
     machine.disk.create_dir(Path::new("/keys")).expect("a folder");
     let options = machine.options().log_name("audit.example").keys(source);
     let db = options.open(DIR).expect("made");

@@ -11,9 +11,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use blockdb::disk::simulated::SimDisk;
-use blockdb::host::Host;
-use blockdb::host::simulated::SimClock;
+use blockdb::internals::disk::simulated::SimDisk;
+use blockdb::internals::host::Host;
+use blockdb::internals::host::simulated::SimClock;
 use blockdb::{
     Code, CollectionOptions, Db, IndexOptions, Options, Tuning, Value, VerifyOptions, doc,
 };
@@ -228,7 +228,7 @@ fn every_flipped_byte_of_every_file_is_named() {
 /// Truncated, empty, missing and swapped files must be detected too.
 #[test]
 fn cut_emptied_removed_and_swapped_files_are_reported() {
-    use blockdb::disk::Vfs;
+    use blockdb::internals::disk::Vfs;
     let (disk, expected) = fixture();
     let files: Vec<PathBuf> =
         disk.files().into_iter().filter(|path| !path.ends_with("LOCK")).collect();

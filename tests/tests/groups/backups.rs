@@ -4,8 +4,8 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use blockdb::host::simulated::SimClock;
-use blockdb::host::supervision::{self, MemoryPermit, Supervisor};
+use blockdb::internals::host::simulated::SimClock;
+use blockdb::internals::host::supervision::{self, MemoryPermit, Supervisor};
 use blockdb::{Code, Db, EraseOptions, Result, VerifyOptions};
 
 use crate::founding::founded;

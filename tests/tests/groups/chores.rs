@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use blockdb::groups::{Mover, Settler};
-use blockdb::shard::two_phase::TxnId;
+use blockdb::internals::groups::{Mover, Settler};
+use blockdb::internals::shard::two_phase::TxnId;
 use blockdb::{Code, Result};
 
 use crate::replica::Replica;

@@ -9,11 +9,11 @@ use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use blockdb::database::backup::direct::{Bucket, Sent};
-use blockdb::disk::simulated::SimDisk;
-use blockdb::host::simulated::SimClock;
-use blockdb::host::supervision;
-use blockdb::shard::placement::moving::{MoveTarget, Order};
+use blockdb::internals::database::backup::direct::{Bucket, Sent};
+use blockdb::internals::disk::simulated::SimDisk;
+use blockdb::internals::host::simulated::SimClock;
+use blockdb::internals::host::supervision;
+use blockdb::internals::shard::placement::moving::{MoveTarget, Order};
 use blockdb::{Code, Db, Keep, Options, Record, Result, Timestamp, VerifyOptions, doc};
 
 use crate::Workload;

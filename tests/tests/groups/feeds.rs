@@ -1,9 +1,9 @@
 //! A feed over all groups that asks a former leader.
 
+use blockdb::internals::shard::Shard;
+use blockdb::internals::shard::placement::carried::CarriedLeaf;
+use blockdb::internals::shard::placement::moving::{MoveSource, MoveTarget, Order};
 use blockdb::proof::LeafKind;
-use blockdb::shard::Shard;
-use blockdb::shard::placement::carried::CarriedLeaf;
-use blockdb::shard::placement::moving::{MoveSource, MoveTarget, Order};
 use blockdb::{Event, Record, Result};
 
 use crate::founding::founded;

@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 
-use blockdb::cluster::membership::founding;
-use blockdb::cluster::{Member, Membership};
-use blockdb::disk::simulated::SimDisk;
-use blockdb::host::simulated::SimClock;
-use blockdb::shard::commit::acts::Act;
-use blockdb::shard::placement::directory::{Group, Listing};
+use blockdb::internals::cluster::membership::founding;
+use blockdb::internals::cluster::{Member, Membership};
+use blockdb::internals::disk::simulated::SimDisk;
+use blockdb::internals::host::simulated::SimClock;
+use blockdb::internals::shard::commit::acts::Act;
+use blockdb::internals::shard::placement::directory::{Group, Listing};
 use blockdb::{CollectionOptions, Result, doc};
 use blockdb_tests::simulation::FOLDER;
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use blockdb::doc;
-use blockdb::shard::placement::moving::{MoveSource, MoveTarget, Order};
+use blockdb::internals::shard::placement::moving::{MoveSource, MoveTarget, Order};
 
 use crate::founding::founded;
 use crate::observations::MOVING;

@@ -28,9 +28,9 @@ mod world;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
-use blockdb::host::simulated::Dice;
-use blockdb::shard::placement::directory::Group;
-use blockdb::shard::placement::moving::{MoveSource, MoveTarget, Order};
+use blockdb::internals::host::simulated::Dice;
+use blockdb::internals::shard::placement::directory::Group;
+use blockdb::internals::shard::placement::moving::{MoveSource, MoveTarget, Order};
 use blockdb::{Code, RequestId, doc};
 use blockdb_tests::simulation::campaign::{Campaign, Name};
 use blockdb_tests::simulation::mixed;

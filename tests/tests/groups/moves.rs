@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use blockdb::groups::Hub;
-use blockdb::shard::placement::departed::has_no_trace_of;
-use blockdb::shard::placement::directory::Placement;
+use blockdb::internals::groups::Hub;
+use blockdb::internals::shard::placement::departed::has_no_trace_of;
+use blockdb::internals::shard::placement::directory::Placement;
 use blockdb::{Code, Result};
 
 use crate::network::broken;

@@ -4,12 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, Weak};
 
-use blockdb::groups::{Change, Lead, Members, Settler};
-use blockdb::shard::Shard;
-use blockdb::shard::placement::directory::ReplicaId;
-use blockdb::shard::replica::agreement::Agreement;
-use blockdb::shard::replica::epoch::Permit;
-use blockdb::shard::replica::member::LogPosition;
+use blockdb::internals::groups::{Change, Lead, Members, Settler};
+use blockdb::internals::shard::Shard;
+use blockdb::internals::shard::placement::directory::ReplicaId;
+use blockdb::internals::shard::replica::agreement::Agreement;
+use blockdb::internals::shard::replica::epoch::Permit;
+use blockdb::internals::shard::replica::member::LogPosition;
 use blockdb::{Code, Db, Error, Result};
 use bytes::Bytes;
 

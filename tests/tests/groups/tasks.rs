@@ -7,7 +7,7 @@ use std::sync::mpsc::{Sender, channel};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 
-use blockdb::host::simulated::SimClock;
+use blockdb::internals::host::simulated::SimClock;
 
 /// A run that takes longer than this in simulated time makes no progress.
 const RUN_US_MAX: u64 = 200_000_000;

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use blockdb::disk::simulated::{CrashMode, SimDisk};
-use blockdb::groups::Hub;
-use blockdb::host::Host;
-use blockdb::host::simulated::{Dice, SimClock};
+use blockdb::internals::disk::simulated::{CrashMode, SimDisk};
+use blockdb::internals::groups::Hub;
+use blockdb::internals::host::Host;
+use blockdb::internals::host::simulated::{Dice, SimClock};
 use blockdb::{Db, Options, Result};
 use blockdb_tests::simulation::{FOLDER, tiny};
 

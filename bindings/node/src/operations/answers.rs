@@ -2,8 +2,7 @@
 
 use std::sync::Arc;
 
-use blockdb::disk::Vfs;
-use blockdb::disk::real::RealVfs;
+use blockdb::hosting::system::{RealVfs, Vfs};
 use blockdb::{AnswerOptions, Auditor, CheckedAnswer, Result, Timestamp, Trust};
 
 use crate::answer::{Answer, Items};

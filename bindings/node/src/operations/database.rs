@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use blockdb::api::calls::stop_flag;
-use blockdb::host::Host;
+use blockdb::hosting::system::Host;
 use blockdb::proof::VerifierKeys;
 use blockdb::{Db, OperationList, OperationResult, OperationResults, Result, Trust, VerifyOptions};
 use blockdb_storage::{PublishedOptions, verify_published};

@@ -3,8 +3,7 @@
 use std::sync::Arc;
 
 use blockdb::api::catalogue::{OPERATIONS, Operation};
-use blockdb::disk::Vfs;
-use blockdb::disk::real::RealVfs;
+use blockdb::hosting::system::{RealVfs, Vfs};
 use blockdb::proof::assessment::require_collection;
 use blockdb::{
     ConnectOptions, Durability, MasterKey, Options, Result, Timestamp, Trust, check_with, unpack,

@@ -1,6 +1,6 @@
 //! `configure`: changes settings of a collection at run time.
 
-use blockdb::collection::settings::{CONFIRM, parse_change};
+use blockdb::hosting::collections::{CONFIRM, parse_change};
 use clap::Args;
 
 use crate::args::Cli;

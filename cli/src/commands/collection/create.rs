@@ -3,8 +3,7 @@
 use std::path::PathBuf;
 
 use blockdb::CollectionOptions;
-use blockdb::collection::name::validate_name;
-use blockdb::collection::schema::Schema;
+use blockdb::hosting::collections::{Schema, validate_name};
 use clap::Args;
 
 use crate::args::Cli;

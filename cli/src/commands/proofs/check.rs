@@ -9,7 +9,7 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use blockdb::api::proofs::progress_word;
-use blockdb::host::Host;
+use blockdb::hosting::system::Host;
 use blockdb::proof::assessment::relation;
 use blockdb::proof::{
     Assessment, CheckOptions, Checkpoint, ConsistencyProof, LogName, Note, Progress, Reader,

@@ -2,8 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-use blockdb::collection::query::FieldPath;
-use blockdb::host::Host;
+use blockdb::hosting::collections::FieldPath;
+use blockdb::hosting::system::Host;
 use blockdb::proof::VerifierKeys;
 use blockdb::proof::answer::followed;
 use blockdb::{Code, Db, LogBound, Timestamp};

@@ -6,7 +6,7 @@ use std::io::Write;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use blockdb::host::Host;
+use blockdb::hosting::system::Host;
 use blockdb::proof::VerifierKeys;
 use blockdb::{Result, Timestamp};
 use blockdb_audit::monitor::{self, Level, MonitorOptions};

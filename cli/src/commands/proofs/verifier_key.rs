@@ -3,7 +3,7 @@
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 
-use blockdb::host::Host;
+use blockdb::hosting::system::Host;
 use blockdb::proof::{KeyKind, VerifierKey as Line, VerifierKeys};
 use blockdb::{Code, Db, Error, Result, Trust};
 use blockdb_transfer::files::check_output;

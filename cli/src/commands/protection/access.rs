@@ -1,10 +1,10 @@
 //! `token`, `role` and `tenant`: manage access to a server with authentication.
 
-use blockdb::access::{
+use blockdb::hosting::access::{
     AccessRequest, Answer, BUILT_IN, Grant, NewTenant, NewToken, Pattern, Permission, RoleInfo,
     TenantInfo, TokenInfo,
 };
-use blockdb::text::duration::{self, DAYS, HOURS, MINUTES, SECONDS};
+use blockdb::hosting::text::duration::{self, DAYS, HOURS, MINUTES, SECONDS};
 use blockdb::{Code, Error, Result};
 use clap::{Args, Subcommand};
 

@@ -2,8 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use blockdb::disk::replace::Readers;
-use blockdb::host::Host;
+use blockdb::hosting::system::{Host, Readers};
 use blockdb::{Error, Result, Timestamp};
 use blockdb_server::authority::{
     AUTHORITY_DAYS, Authority, CERTIFICATE_DAYS, Holder, Identity, with_local_names,

@@ -3,9 +3,8 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use blockdb::database::KeyPair;
-use blockdb::host::Host;
-use blockdb::{Error, MasterKey, Timestamp};
+use blockdb::hosting::system::Host;
+use blockdb::{Error, KeyPair, MasterKey, Timestamp};
 use clap::{Args, Subcommand};
 use serde::Serialize;
 

@@ -1,6 +1,6 @@
 //! `erase --subject` and `export --subject`: the records about one person.
 
-use blockdb::collection::schema::SubjectMarks;
+use blockdb::hosting::collections::SubjectMarks;
 use blockdb::{
     Code, CollectionInfo, Document, Error, SubjectOptions, SubjectOutcome, SubjectRecord,
     SubjectReport,

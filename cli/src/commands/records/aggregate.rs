@@ -1,6 +1,6 @@
 //! `aggregate`: groups records, and shows the number of records, sums and other values of each group.
 
-use blockdb::collection::query::Reading;
+use blockdb::hosting::collections::Reading;
 use blockdb::{Aggregate as Query, Document, Period, Result, Tally, Value};
 use blockdb_transfer::similar;
 use blockdb_transfer::spreadsheet::cell::cell as text_of;

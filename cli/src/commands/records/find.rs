@@ -1,6 +1,6 @@
 //! `find` and `count`: read records that match a filter.
 
-use blockdb::collection::query::{FieldPath, Sort};
+use blockdb::hosting::collections::{FieldPath, Sort};
 use blockdb::{Document, Error, Object, Result, Tally, Value};
 use blockdb_transfer::similar;
 use clap::Args;

@@ -5,7 +5,7 @@ use std::io::Write;
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::Duration;
 
-use blockdb::host::threads::not_started;
+use blockdb::hosting::system::not_started;
 use blockdb::{Code, Db, Error, Reason, Result};
 use blockdb_postgres::client::Address;
 use blockdb_postgres::{Comparison, Difference, DifferenceKind, Phase, Progress, Settings, Status};

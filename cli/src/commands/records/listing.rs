@@ -1,6 +1,6 @@
 //! How `find` and `search` show their records: as usual, with a column for each field, with the hits, or as CSV.
 
-use blockdb::collection::query::{FieldPath, Reached};
+use blockdb::hosting::collections::{FieldPath, Reached};
 use blockdb::{Find, Record, Result};
 use blockdb_transfer::fields::Hits;
 use blockdb_transfer::spreadsheet::text;

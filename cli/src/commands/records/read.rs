@@ -1,8 +1,7 @@
 //! `get`, `history` and `scan`: read records by key.
 
 use blockdb::proof::answer::followed::committed;
-use blockdb::shard::read::KeyRange;
-use blockdb::{Code, Error, LogBound, Record};
+use blockdb::{Code, Error, KeyRange, LogBound, Record};
 use clap::Args;
 
 use super::source::Source;

@@ -1,6 +1,6 @@
 //! `search`: reads the records that contain some words. It is `find` with the operator `$words`, newest first.
 
-use blockdb::collection::query::words::{QUOTES, WORDS};
+use blockdb::hosting::collections::{QUOTES, WORDS};
 use blockdb::{Collection, Object, Result};
 use blockdb_transfer::fields::Hits;
 use blockdb_transfer::similar;

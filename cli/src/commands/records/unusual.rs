@@ -1,6 +1,6 @@
 //! `unusual`: shows the hours in which a collection has unusually many or few records.
 
-use blockdb::host::Host;
+use blockdb::hosting::system::Host;
 use blockdb::{Aggregate, Document, Object, Result, Timestamp, Value};
 use blockdb_transfer::period::Period;
 use blockdb_transfer::spreadsheet::cell::cell;

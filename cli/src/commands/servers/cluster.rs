@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use blockdb::cluster::Member;
-use blockdb::cluster::membership::founding;
+use blockdb::hosting::node::founding;
+use blockdb::hosting::node::members::Member;
 use blockdb::{Code, ConnectOptions, Error, Result};
 use blockdb_server::config::Config;
 use blockdb_server::node::cluster::{

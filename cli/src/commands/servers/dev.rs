@@ -8,8 +8,8 @@ use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::Duration;
 
-use blockdb::cluster::Member;
-use blockdb::cluster::membership::founding;
+use blockdb::hosting::node::founding;
+use blockdb::hosting::node::members::Member;
 use blockdb::{Code, Error, Options, Result};
 use clap::Args;
 

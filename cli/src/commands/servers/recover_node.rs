@@ -3,10 +3,9 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use blockdb::cluster::membership::ended::KEEP_GROUPS;
-use blockdb::cluster::membership::founding;
-use blockdb::cluster::membership::recovering::{self, Newest, continues};
-use blockdb::shard::replica::member::Identity;
+use blockdb::hosting::node::founding;
+use blockdb::hosting::node::members::{Identity, KEEP_GROUPS};
+use blockdb::hosting::node::recovering::{self, Newest, continues};
 use blockdb::{Error, Options, Result};
 use blockdb_server::node::cluster::{Others, StatusResponse, running_cluster};
 use serde_json::{Value, json};

@@ -3,10 +3,9 @@
 
 use std::path::PathBuf;
 
-use blockdb::Result;
 use blockdb::api::remote::Credentials;
-use blockdb::cluster::membership::founding;
-use blockdb::{Code, Error};
+use blockdb::hosting::node::founding;
+use blockdb::{Code, Error, Result};
 use blockdb_server::node::cluster::{
     JoinRequest, PEER_ADDRESS_DEFAULT, check_address, check_announced,
 };

@@ -4,8 +4,8 @@
 use std::path::{Component, Path, PathBuf};
 use std::time::Duration;
 
-use blockdb::disk::archive::SETTINGS_FILE;
-use blockdb::disk::real::RealVfs;
+use blockdb::hosting::backups::SETTINGS_FILE;
+use blockdb::hosting::system::RealVfs;
 use blockdb::{ArchiveInfo, ArchiveOptions, ArchiveSettings, Db, Error, Options};
 use clap::Args;
 use serde::Serialize;

@@ -1,7 +1,7 @@
 //! `repair`: rebuilds everything that is derived from the ledger.
 
-use blockdb::database::guests::Participant;
-use blockdb::shard::repair::rebuild::Lost;
+use blockdb::hosting::Lost;
+use blockdb::hosting::guests::Participant;
 use blockdb::{Code, Error};
 use clap::Args;
 

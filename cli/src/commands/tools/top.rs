@@ -7,8 +7,7 @@ mod view;
 
 use std::time::Duration;
 
-use blockdb::database::stats::{CollectionStats, DatabaseStats};
-use blockdb::{Db, Error, Result};
+use blockdb::{CollectionStats, DatabaseStats, Db, Error, Result};
 use clap::Args;
 use crossterm::event::{self, Event, KeyCode, KeyEventKind, KeyModifiers};
 

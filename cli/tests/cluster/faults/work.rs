@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use blockdb::host::simulated::Dice;
+use blockdb::internals::host::simulated::Dice;
 use blockdb::proof::VerifierKeys;
 use blockdb::{Code, ConnectOptions, Db, Document, Record, TransactionOptions, Value, doc};
 

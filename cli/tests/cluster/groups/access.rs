@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use blockdb::access::{AccessRequest, Answer, NewToken};
+use blockdb::internals::access::{AccessRequest, Answer, NewToken};
 use blockdb::{Code, ConnectOptions, Db, doc};
 
 use super::light::join_as;

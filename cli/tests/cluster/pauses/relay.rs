@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, mpsc};
 use std::time::{Duration, Instant};
 
-use blockdb::host::simulated::Dice;
+use blockdb::internals::host::simulated::Dice;
 
 use super::NODES;
 

@@ -9,8 +9,8 @@ use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use blockdb::cluster::membership::founding;
-use blockdb::cluster::{Member, Membership};
+use blockdb::internals::cluster::membership::founding;
+use blockdb::internals::cluster::{Member, Membership};
 use blockdb::{Db, Options};
 use blockdb_server::node::cluster::{Question, ask};
 use serde_json::{Value, json};

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use blockdb::disk::simulated::{CrashMode, SimDisk};
-use blockdb::host::Host;
-use blockdb::host::simulated::SimClock;
+use blockdb::internals::disk::simulated::{CrashMode, SimDisk};
+use blockdb::internals::host::Host;
+use blockdb::internals::host::simulated::SimClock;
 use blockdb::{Code, Db, MasterKey, Options, VerifyOptions, doc};
 
 use super::{Bench, PAGE_BYTES};

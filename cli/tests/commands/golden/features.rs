@@ -1,8 +1,8 @@
 //! The archives, derived files and proofs of an earlier build.
 
 use blockdb::MasterKey;
+use blockdb::hosting::text::hex;
 use blockdb::proof::answer::hashes::hash;
-use blockdb::text::hex;
 use blockdb_storage::backup::BlockingBucket;
 
 use crate::shell::{Shell, golden};

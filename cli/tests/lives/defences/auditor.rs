@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
-use blockdb::disk::Vfs;
-use blockdb::disk::simulated::SimDisk;
+use blockdb::internals::disk::Vfs;
+use blockdb::internals::disk::simulated::SimDisk;
 use blockdb::{Trust, doc};
 
 use super::{Defence, Refusals, Shown};

@@ -12,7 +12,7 @@ mod witness;
 use std::collections::BTreeMap;
 
 use blockdb::Code;
-use blockdb::host::simulated::Dice;
+use blockdb::internals::host::simulated::Dice;
 
 use crate::life::Life;
 use crate::model::{History, Model};

@@ -8,10 +8,10 @@ use std::sync::atomic::AtomicBool;
 use std::sync::mpsc::channel;
 use std::time::Duration;
 
-use blockdb::disk::real::RealVfs;
-use blockdb::disk::simulated::SimDisk;
-use blockdb::host::Host;
-use blockdb::host::simulated::SimClock;
+use blockdb::internals::disk::real::RealVfs;
+use blockdb::internals::disk::simulated::SimDisk;
+use blockdb::internals::host::Host;
+use blockdb::internals::host::simulated::SimClock;
 use blockdb::proof::{LogName, VerifierKeys};
 use blockdb::{Code, Options};
 use blockdb_audit::monitor::MonitorOptions;

@@ -3,9 +3,9 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use blockdb::disk::simulated::SimDisk;
-use blockdb::host::Host;
-use blockdb::host::simulated::SimClock;
+use blockdb::internals::disk::simulated::SimDisk;
+use blockdb::internals::host::Host;
+use blockdb::internals::host::simulated::SimClock;
 use blockdb::proof::{CheckOptions, Submission, VerifierKeys};
 use blockdb::{Witness, WitnessReply, check_with};
 use blockdb_audit::witness::{Logs, Store};

@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use blockdb::disk::archive::memory::MemoryStores;
-use blockdb::disk::archive::{OWNER_FOLDER, Stores};
-use blockdb::disk::encryption::{EncryptedVfs, WrappedKey};
-use blockdb::disk::fields::Field;
-use blockdb::disk::simulated::SimDisk;
+use blockdb::internals::disk::archive::memory::MemoryStores;
+use blockdb::internals::disk::archive::{OWNER_FOLDER, Stores};
+use blockdb::internals::disk::encryption::{EncryptedVfs, WrappedKey};
+use blockdb::internals::disk::fields::Field;
+use blockdb::internals::disk::simulated::SimDisk;
 use bytes::Bytes;
 
 use crate::outcome::{Failure, Outcome};

@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
-use blockdb::cluster::consensus::{self, Node, Start, Timing, Waiting};
-use blockdb::cluster::membership::returning::Returning;
-use blockdb::cluster::membership::{founding, recovering};
-use blockdb::cluster::{Announced, Member, Membership, NodeId};
-use blockdb::disk::archive::{Archive, NodeReport, Peers};
-use blockdb::host::Clock;
+use blockdb::internals::cluster::consensus::{self, Node, Start, Timing, Waiting};
+use blockdb::internals::cluster::membership::returning::Returning;
+use blockdb::internals::cluster::membership::{founding, recovering};
+use blockdb::internals::cluster::{Announced, Member, Membership, NodeId};
+use blockdb::internals::disk::archive::{Archive, NodeReport, Peers};
+use blockdb::internals::host::Clock;
 use blockdb::{Code, Db};
 use blockdb_tests::simulation::mixed;
 

@@ -16,12 +16,12 @@ use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use blockdb::disk::encryption::EncryptedVfs;
-use blockdb::disk::found::{found, list_found};
-use blockdb::disk::simulated::{CrashMode, SimDisk};
-use blockdb::disk::{Access, Vfs};
-use blockdb::host::Host;
-use blockdb::host::simulated::{SimClock, SimRandom};
+use blockdb::internals::disk::encryption::EncryptedVfs;
+use blockdb::internals::disk::found::{found, list_found};
+use blockdb::internals::disk::simulated::{CrashMode, SimDisk};
+use blockdb::internals::disk::{Access, Vfs};
+use blockdb::internals::host::Host;
+use blockdb::internals::host::simulated::{SimClock, SimRandom};
 use blockdb::{ArchiveSettings, Db, MasterKey, Options, Tuning};
 use blockdb_tests::simulation::{mixed, tiny};
 

@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use blockdb::access::{AccessRequest, Answer, AuditLog, Guard, NewToken, Pattern, Registry};
+use blockdb::internals::access::{
+    AccessRequest, Answer, AuditLog, Guard, NewToken, Pattern, Registry,
+};
 use blockdb::{Code, Db, EraseOptions, Value};
 
 use super::{Step, records};
@@ -24,10 +26,18 @@ fn create(life: &mut Life) -> Outcome {
     life.note(format!("{name}: {role} of {collection}"));
     let (roles, on) = (vec![role.to_owned()], vec![Pattern::parse(collection)?]);
     let new = NewToken { name: name.clone(), roles, on, ..NewToken::default() };
-    let Answer::Issued(issued) = life.site.engine().manage_access(&AccessRequest::CreateToken(new))? else {
+    let Answer::Issued(issued) =
+        life.site.engine().manage_access(&AccessRequest::CreateToken(new))?
+    else {
         return Err(Failure("no token was issued".to_owned()));
     };
-    life.model.tokens.push(Token { name, secret: issued.token, role, collection, is_revoked: false });
+    life.model.tokens.push(Token {
+        name,
+        secret: issued.token,
+        role,
+        collection,
+        is_revoked: false,
+    });
     Ok(())
 }
 
@@ -72,7 +82,10 @@ fn try_everything(life: &mut Life) -> Outcome {
     let role = if token.collection == name { token.role } else { "none" };
     let refused = |what: &str, result: blockdb::Result<()>| {
         let code = result.as_ref().err().map(blockdb::Error::code);
-        require!(code == Some(Code::PermissionDenied), "{token:?} may not {what} in {name}, but gets {result:?}");
+        require!(
+            code == Some(Code::PermissionDenied),
+            "{token:?} may not {what} in {name}, but gets {result:?}"
+        );
         Ok(())
     };
     match role {

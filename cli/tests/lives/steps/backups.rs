@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use blockdb::disk::simulated::SimDisk;
+use blockdb::internals::disk::simulated::SimDisk;
 use blockdb::{ArchiveSettings, BackupReport, Options};
 
 use super::{Step, restarts};
@@ -16,7 +16,8 @@ use crate::sites::{self, Bucket, FOLDER, Machine, Way};
 pub const STEPS: &[Step] = &[
     Step::new("make a backup", 3, back_up_and_keep).when(Life::has_collection),
     Step::new("move by backup and restore", 2, move_database).when(Life::has_collection),
-    Step::new("restore an earlier backup", 2, restore_earlier).when(|life| !life.backups.is_empty()),
+    Step::new("restore an earlier backup", 2, restore_earlier)
+        .when(|life| !life.backups.is_empty()),
 ];
 
 /// The folder of the backup. Each node of a cluster has its own.

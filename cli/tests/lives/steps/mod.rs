@@ -1,6 +1,6 @@
 //! The steps of a life, by feature. A new feature adds a file with its `STEPS`, and its name to the list below.
 
-use blockdb::host::simulated::Dice;
+use blockdb::internals::host::simulated::Dice;
 
 use crate::life::Life;
 use crate::outcome::Outcome;

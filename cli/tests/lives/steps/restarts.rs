@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use blockdb::disk::simulated::{CrashMode, SimDisk};
+use blockdb::internals::disk::simulated::{CrashMode, SimDisk};
 
 use super::Step;
 use super::records::DAYS;

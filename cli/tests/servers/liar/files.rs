@@ -2,7 +2,7 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use blockdb::host::simulated::Dice;
+use blockdb::internals::host::simulated::Dice;
 use serde_json::json;
 
 use super::auditor::{Audit, Auditor};

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use blockdb::host::simulated::Dice;
+use blockdb::internals::host::simulated::Dice;
 use blockdb::{Collection, CollectionOptions, Db, doc};
 
 use super::auditor::{Audit, Auditor};

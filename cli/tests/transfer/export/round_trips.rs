@@ -1,6 +1,6 @@
 //! An export that is imported again changes nothing, and the edits of a table change only their fields.
 
-use blockdb::host::simulated::Dice;
+use blockdb::internals::host::simulated::Dice;
 use serde_json::{Map, Value, json};
 
 use super::{records, text};

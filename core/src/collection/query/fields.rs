@@ -11,7 +11,7 @@ use crate::limits::PROJECTION_FIELDS_MAX;
 /// if only they are named, the document is empty.
 ///
 /// ```
-/// use blockdb::collection::query::Projection;
+/// use blockdb::internals::collection::query::Projection;
 /// use blockdb::doc;
 ///
 /// let fields = Projection::parse(&["name".into(), "size.w".into()])?;

@@ -35,7 +35,7 @@ use crate::error::Result;
 /// A condition that selects records of a collection.
 ///
 /// ```
-/// use blockdb::collection::query::{Encoded, Filter};
+/// use blockdb::hosting::collections::{Encoded, Filter};
 /// use blockdb::doc;
 ///
 /// let filter = Filter::parse(&doc! { "size": { "$gte": 1000 }, "tags": "new" }.to_object())?;

@@ -53,7 +53,7 @@ impl IndexField {
 /// The fields of an index, in order.
 ///
 /// ```
-/// use blockdb::collection::query::IndexFields;
+/// use blockdb::internals::collection::query::IndexFields;
 /// use blockdb::doc;
 ///
 /// let fields = IndexFields::parse(&["section", "-size"])?;

@@ -1,7 +1,7 @@
 //! Tests erasures that a minimum age or a legal hold postpones.
 
-use blockdb::disk::simulated::SimDisk;
-use blockdb::host::simulated::SimClock;
+use blockdb::internals::disk::simulated::SimDisk;
+use blockdb::internals::host::simulated::SimClock;
 use blockdb::{Db, SubjectOutcome, doc};
 
 use super::{ADA, keys_of, marked, options, put_all, revisions};

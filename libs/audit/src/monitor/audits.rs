@@ -4,11 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-use blockdb::disk::Access;
-use blockdb::disk::found::{found, read_found};
-use blockdb::disk::replace::{Readers, Replacement, replace_file};
-use blockdb::host::Host;
-use blockdb::maps::audit::Finding;
+use blockdb::hosting::backups::Finding;
+use blockdb::hosting::system::{
+    Access, Host, Readers, Replacement, found, read_found, replace_file,
+};
 use blockdb::proof::answer::Audited;
 use blockdb::proof::{Hash, KeyKind, SigningKey};
 use blockdb::{Code, Error, Result};

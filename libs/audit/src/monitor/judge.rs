@@ -9,11 +9,9 @@ mod drops;
 use std::collections::BTreeSet;
 
 use blockdb::api::leaves::VerifiedLeaf;
-use blockdb::collection::descriptor::Hold;
-use blockdb::collection::query::Filter;
-use blockdb::collection::{CollectionId, Descriptor, SYSTEM_NAME};
-use blockdb::database::backup::mirror::{CopiedLog, Mirror};
-use blockdb::maps::audit::Finding;
+use blockdb::hosting::CollectionId;
+use blockdb::hosting::backups::{CopiedLog, Finding, Mirror};
+use blockdb::hosting::collections::{Descriptor, Filter, Hold, SYSTEM_NAME};
 use blockdb::proof::assessment::FUTURE_US_MAX;
 use blockdb::proof::assessment::removals::{ENTRIES_MAX, expiry_days};
 use blockdb::proof::{Erasure, Leaf, LeafKind, Positions, Removals, hash_leaf};

@@ -4,10 +4,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use blockdb::disk::VfsLock;
-use blockdb::disk::found::found;
-use blockdb::disk::replace::replace_file;
-use blockdb::host::{Clock, Host};
+use blockdb::hosting::system::{Clock, Host, VfsLock, found, replace_file};
 use blockdb::{Code, Error, Result};
 
 use super::state::{State, VERSION};

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use blockdb::host::{Clock, Host};
+use blockdb::hosting::system::{Clock, Host};
 use blockdb::proof::{Acceptance, LogName, VerifierKeys};
 use blockdb::{ConnectOptions, Error, Result};
 

@@ -9,10 +9,10 @@ use std::sync::mpsc::Sender;
 
 use blockdb::api::leaves::{SEARCHED_AT_ONCE, VerifiedLeaf};
 use blockdb::api::witnessed::WitnessWait;
-use blockdb::collection::{CollectionId, SYSTEM_NAME};
-use blockdb::database::backup::mirror::Mirror;
-use blockdb::host::Clock;
-use blockdb::maps::audit::Finding;
+use blockdb::hosting::CollectionId;
+use blockdb::hosting::backups::{Finding, Mirror};
+use blockdb::hosting::collections::SYSTEM_NAME;
+use blockdb::hosting::system::Clock;
 use blockdb::proof::answer::Statement;
 use blockdb::proof::keys::KeptCheckpoint;
 use blockdb::proof::{Checkpoint, LogName, Progress, VerifierKeys};

@@ -3,9 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use blockdb::collection::CollectionId;
-use blockdb::collection::descriptor::{HOLDS, Hold};
-use blockdb::database::backup::mirror::Kept;
+use blockdb::hosting::CollectionId;
+use blockdb::hosting::backups::Kept;
+use blockdb::hosting::collections::{HOLDS, Hold};
 use blockdb::proof::{Hash, LeafKind, Positions};
 use blockdb::{Code, Document, Error, Result, Value};
 use serde::{Deserialize, Serialize};

@@ -2,9 +2,7 @@
 
 use std::path::Path;
 
-use blockdb::disk::found::read_found;
-use blockdb::disk::replace::{Readers, Replacement};
-use blockdb::host::Host;
+use blockdb::hosting::system::{Host, Readers, Replacement, read_found};
 use blockdb::proof::WitnessKey;
 use blockdb::{Error, Result};
 use zeroize::Zeroizing;

@@ -30,7 +30,7 @@ use axum::Router;
 use axum::body::Body;
 use axum::http::{Request, StatusCode};
 use axum::response::IntoResponse;
-use blockdb::host::Host;
+use blockdb::hosting::system::Host;
 use blockdb::proof::VerifierKey;
 use blockdb::{Code, Error, Result};
 use hyper::body::Incoming;
@@ -166,7 +166,7 @@ fn read_logs(path: &str) -> Result<Vec<u8>> {
 }
 
 fn parse(file: &str, text: &[u8]) -> Result<Logs> {
-    let logs = blockdb::text::decode(text).and_then(|text| Logs::parse(&text));
+    let logs = blockdb::hosting::text::decode(text).and_then(|text| Logs::parse(&text));
     logs.map_err(|error| Error::invalid(format!("{file}: {}", error.detail())))
 }
 

@@ -4,7 +4,7 @@
 use std::collections::{BTreeSet, HashMap};
 
 use blockdb::Result;
-use blockdb::host::sync::Mutex;
+use blockdb::hosting::system::Mutex;
 use blockdb::proof::history::{given_up_log, replaced_log};
 use blockdb::proof::{LogName, VerifierKeys};
 

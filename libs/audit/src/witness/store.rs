@@ -17,15 +17,11 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use blockdb::api::trust::keep_evidence;
-use blockdb::disk::found::{list_found, read_found};
-use blockdb::disk::replace::replace_file;
-use blockdb::disk::{Vfs, VfsLock};
-use blockdb::host::Host;
-use blockdb::host::sync::Mutex;
-use blockdb::limits::NOTE_BYTES_MAX;
+use blockdb::hosting::limits::NOTE_BYTES_MAX;
+use blockdb::hosting::system::{Host, Mutex, Vfs, VfsLock, list_found, read_found, replace_file};
+use blockdb::hosting::text::hex;
 use blockdb::proof::history::second_history;
 use blockdb::proof::{Checkpoint, LogName, Note, Refusal, Submission, VerifierKey, WitnessKey};
-use blockdb::text::hex;
 use blockdb::{Code, Error, Result};
 use ring::digest::{SHA256, digest};
 

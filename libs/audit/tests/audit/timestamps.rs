@@ -24,7 +24,7 @@ fn a_time_stamp_confirms_its_text_and_its_time() {
     let asked = request("text\n");
     let token = asked.read(&tsa.answer(&asked.encode().unwrap()), &tsa.certificate()).unwrap();
     let time = tsa.certificate().verify(&token, "text\n").unwrap();
-    let now_us = blockdb::host::Host::real().clock.wall_us();
+    let now_us = blockdb::internals::host::Host::real().clock.wall_us();
     assert!((now_us - time.micros()).abs() < 60_000_000, "{time}");
     // The user can also trust the certificate of the signer itself.
     assert_eq!(tsa.trusted("tsa.pem").verify(&token, "text\n").unwrap(), time);

@@ -3,7 +3,7 @@
 use std::net::TcpListener;
 use std::path::Path;
 
-use blockdb::host::Host;
+use blockdb::internals::host::Host;
 use blockdb::{Code, Db, doc};
 use blockdb_audit::cosigning::{ANSWER, Address, ask_now, ask_once};
 use blockdb_audit::witness::{Witness, WitnessOptions, verifier_keys};

@@ -14,9 +14,8 @@
 mod verifications;
 mod wording;
 
-use blockdb::database::Database;
+use blockdb::hosting::{Database, View};
 use blockdb::proof::{Assessment, Note, NoteSignature, Standing, timestamp};
-use blockdb::shard::state::View;
 use blockdb::{Error, Result, Timestamp};
 use serde::Serialize;
 

@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use blockdb::VerifyReport;
-use blockdb::collection::CollectionId;
-use blockdb::database::Database;
+use blockdb::hosting::{CollectionId, Database};
 
 use super::Mark;
 

@@ -43,7 +43,7 @@ pub fn to_protobuf(signal: Signal, body: &[u8]) -> Result<Converted> {
         Signal::Traces => Message::TracesRequest,
     };
     // One byte that is not UTF-8 must not cost the whole request.
-    let text = blockdb::text::decode(body).unwrap_or_else(|_| escape_invalid(body).into());
+    let text = blockdb::hosting::text::decode(body).unwrap_or_else(|_| escape_invalid(body).into());
     let (mut out, mut parser) = (Converted::default(), serde_json::Deserializer::from_str(&text));
     let parsed = parser.deserialize_map(Object { out: &mut out, message, depth: 0 });
     check_records(out.records)?;

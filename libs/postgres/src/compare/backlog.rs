@@ -2,7 +2,7 @@
 
 use std::collections::{HashMap, HashSet};
 
-use blockdb::text::unhex;
+use blockdb::hosting::text::unhex;
 use blockdb::{Code, Error, Result};
 
 use crate::client::{Connection, literal};

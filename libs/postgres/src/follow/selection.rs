@@ -240,7 +240,7 @@ impl Selection {
                 "the table {name} would be stored in the journal; choose another --name"
             ));
         }
-        if let Err(error) = blockdb::collection::name::validate_name(collection) {
+        if let Err(error) = blockdb::hosting::collections::validate_name(collection) {
             let cause = error.detail();
             problems.push(format!(
                 "the table {name} cannot be stored: {cause}; add a --prefix, such as pg."

@@ -1,6 +1,6 @@
 //! The key of a row's record. Rust and SQL compute the same key, so that PostgreSQL can sort rows in the order of records.
 
-use blockdb::limits::KEY_BYTES_MAX;
+use blockdb::hosting::limits::KEY_BYTES_MAX;
 use blockdb::{Error, Result};
 use ring::digest::{SHA256, digest};
 
@@ -22,7 +22,7 @@ pub(crate) fn key(parts: &[&[u8]]) -> Result<String> {
     if (1..=KEY_BYTES_MAX).contains(&key.len()) && !key.starts_with(HASHED) {
         return Ok(key);
     }
-    Ok(format!("{HASHED}{}", blockdb::text::hex(digest(&SHA256, key.as_bytes()).as_ref())))
+    Ok(format!("{HASHED}{}", blockdb::hosting::text::hex(digest(&SHA256, key.as_bytes()).as_ref())))
 }
 
 /// The bytes of [`key`] as an expression of SQL. `format` prints a value as the stream does, which a cast does not.

@@ -1,8 +1,8 @@
 //! The document of a revision. A value that the collection cannot hold is replaced by its hash, so that no row stops the
 //! follower.
 
+use blockdb::hosting::text::hex;
 use blockdb::proof::answer::Amount;
-use blockdb::text::hex;
 use blockdb::{Db, Document, Object, Result, Value};
 use ring::digest::{SHA256, digest};
 

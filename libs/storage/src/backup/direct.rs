@@ -1,4 +1,4 @@
-//! A direct backup in a bucket. The engine makes its objects (`blockdb::database::backup::direct`). This file gives it the bucket,
+//! A direct backup in a bucket. The engine makes its objects (`core/src/database/backup/direct`). This file gives it the bucket,
 //! and completes each backup with a list, by the same rules as a backup of files.
 //!
 //! The object `begun` names the progress of an interrupted run. Its parts remain until a run has stored this number.
@@ -7,9 +7,8 @@ use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use blockdb::database::Database;
-use blockdb::database::backup::direct::{Attempt, Bucket, Head, Sent};
-use blockdb::disk::archive;
+use blockdb::hosting::Database;
+use blockdb::hosting::backups::{self, Attempt, Bucket, Head, Sent};
 use blockdb::{BackupReport, Code, Error, Keep, Result};
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -176,7 +175,7 @@ impl Bucket for BlockingBucket {
         })
     }
 
-    fn copy(&self, source: &archive::Place, from: &str, to: &str) -> Result<bool> {
+    fn copy(&self, source: &backups::Place, from: &str, to: &str) -> Result<bool> {
         let mut known = self.source.lock().unwrap_or_else(PoisonError::into_inner);
         let place = match known.take().filter(|(address, _)| address == source.address()) {
             Some((_, place)) => place,

@@ -3,7 +3,7 @@
 
 use std::collections::HashMap;
 
-use blockdb::collection::query::FieldPath;
+use blockdb::hosting::collections::FieldPath;
 use blockdb::{Code, Error, Object, Record, Result, Value};
 
 use crate::advice::FIELDS;

@@ -21,7 +21,7 @@ mod table;
 use std::io::{ErrorKind, Write};
 use std::path::Path;
 
-use blockdb::collection::query::{FieldPath, Reached};
+use blockdb::hosting::collections::{FieldPath, Reached};
 use blockdb::{Code, Collection, Error, LogBound, Record, Result};
 use serde::Serialize;
 

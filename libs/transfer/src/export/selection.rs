@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use blockdb::collection::query::Filter;
+use blockdb::hosting::collections::Filter;
 use blockdb::{Code, Collection, CollectionInfo, Error, LogBound, Object, Record, Records, Result};
 
 use super::ExportOptions;

@@ -48,7 +48,7 @@ pub(super) fn write(
 
 #[cfg(test)]
 mod tests {
-    use blockdb::host::simulated::Dice;
+    use blockdb::internals::host::simulated::Dice;
     use blockdb::{Document, Object, Timestamp, Value, doc};
 
     use super::*;

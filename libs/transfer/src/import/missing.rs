@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use blockdb::collection::query::FieldPath;
-use blockdb::host::Host;
+use blockdb::hosting::collections::FieldPath;
+use blockdb::hosting::system::Host;
 use blockdb::{
     Code, Collection, Db, Document, Error, IndexOptions, Object, OperationList, Record, Result,
     Timestamp, TransactionOptions, Value,

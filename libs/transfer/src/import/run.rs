@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use blockdb::collection::name::validate_name;
+use blockdb::hosting::collections::validate_name;
 use blockdb::{Code, CollectionInfo, Db, Error, OnError, Result};
 
 use super::batches::Batches;

@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use blockdb::text::without_mark;
+use blockdb::hosting::text::without_mark;
 use blockdb::{Code, Error, Result};
 use serde::de::IgnoredAny;
 use serde_json::Deserializer;

@@ -27,7 +27,7 @@ mod whole;
 
 use std::collections::HashSet;
 
-use blockdb::text::without_mark;
+use blockdb::hosting::text::without_mark;
 use blockdb::{Error, Result};
 
 pub use cells::Cells;

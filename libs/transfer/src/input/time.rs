@@ -1,6 +1,6 @@
 //! Times as other programs write them.
 
-use blockdb::collection::query::Reading;
+use blockdb::hosting::collections::Reading;
 use blockdb::{Error, Result, Timestamp, Value};
 
 /// Number of decimals of a second that a timestamp keeps.

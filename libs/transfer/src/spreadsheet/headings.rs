@@ -4,7 +4,7 @@
 use std::borrow::Cow;
 use std::collections::HashSet;
 
-use blockdb::collection::query::{FieldPath, Reached};
+use blockdb::hosting::collections::{FieldPath, Reached};
 use blockdb::{Object, Value};
 
 /// The column with the key.

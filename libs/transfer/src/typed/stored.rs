@@ -1,6 +1,6 @@
 //! The fields and keys of a collection, as far as a typed query depends on them.
 
-use blockdb::collection::query::Filter;
+use blockdb::hosting::collections::Filter;
 use blockdb::{Collection, Object, Result};
 
 use super::{Names, joined, one};

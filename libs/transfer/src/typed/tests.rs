@@ -1,4 +1,4 @@
-use blockdb::host::simulated::Dice;
+use blockdb::internals::host::simulated::Dice;
 use blockdb::{Code, CollectionOptions, Db, doc};
 
 use super::*;

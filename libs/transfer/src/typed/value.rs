@@ -3,8 +3,7 @@
 
 use std::net::IpAddr;
 
-use blockdb::collection::query::Target;
-use blockdb::collection::query::words::{Phrase, QUOTES, WORDS};
+use blockdb::hosting::collections::{Phrase, QUOTES, Target, WORDS};
 use blockdb::{Document, Error, Object, Result, Timestamp, Value};
 
 use super::{joined, one};

@@ -1,6 +1,6 @@
 //! Remembers the extremes of a value in the last four to five weeks, and recognises a value far outside of them.
 
-use blockdb::disk::fields::Field;
+use blockdb::hosting::system::Field;
 
 use super::floats;
 use super::range::Range;

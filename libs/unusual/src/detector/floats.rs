@@ -1,6 +1,6 @@
 //! Floating-point numbers in the saved state, bit for bit.
 
-use blockdb::disk::fields::Field;
+use blockdb::hosting::system::Field;
 
 pub fn put(values: &[f32], out: &mut Vec<u8>) {
     values.iter().for_each(|value| value.to_bits().put(out));

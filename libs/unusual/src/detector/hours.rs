@@ -3,7 +3,7 @@
 
 use std::ops::RangeInclusive;
 
-use blockdb::disk::fields::Field;
+use blockdb::hosting::system::Field;
 
 use super::floats;
 use super::range::Range;

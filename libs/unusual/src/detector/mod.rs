@@ -16,7 +16,7 @@ mod tests;
 
 use std::collections::VecDeque;
 
-use blockdb::disk::fields::Field;
+use blockdb::hosting::system::Field;
 
 use self::extremes::Extremes;
 use self::hours::{Bounds, Hours};

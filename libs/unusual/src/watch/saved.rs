@@ -1,7 +1,7 @@
 //! The state of a [`Watch`] as bytes: a magic text with the version, the series of an unused token, the subjects with their
 //! series, and the CRC-32C of all before it. A series is its detector and its last incident.
 
-use blockdb::disk::fields::Field;
+use blockdb::hosting::system::Field;
 use blockdb::{Code, Error, Result};
 
 use super::{Incident, Measure, SUBJECTS_MAX, Subject, Watch, Watched};

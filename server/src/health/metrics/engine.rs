@@ -8,12 +8,10 @@ use std::fmt;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use blockdb::Db;
-use blockdb::access::Usage;
-use blockdb::database::stats::{CollectionStats, DatabaseStats};
-use blockdb::groups::add_stats;
-use blockdb::shard::operations::{Counted, EffortStats};
-use blockdb::shard::state::View;
+use blockdb::hosting::access::Usage;
+use blockdb::hosting::node::groups::add_stats;
+use blockdb::hosting::{Counted, EffortStats, View};
+use blockdb::{CollectionStats, DatabaseStats, Db};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeCounterValue, NoLabelSet};
 use prometheus_client::metrics::MetricType;

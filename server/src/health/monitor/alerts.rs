@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use blockdb::database::opening::{clock_doubt, times_apart};
-use blockdb::groups::stats_of_node;
+use blockdb::hosting::node::groups::stats_of_node;
+use blockdb::hosting::{clock_doubt, times_apart};
 use blockdb_proto::cluster::{NodeStatus, StatusResponse};
 use serde::Serialize;
 use tokio::time::Instant;

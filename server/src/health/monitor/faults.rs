@@ -6,10 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 
-use blockdb::collection::CollectionId;
-use blockdb::database::Database;
-use blockdb::disk::archive::is_object;
-use blockdb::disk::damage::Damage;
+use blockdb::hosting::backups::is_object;
+use blockdb::hosting::{CollectionId, Damage, Database};
 use blockdb::{Db, Fault};
 
 /// Faults that are kept for health reports. `blockdb verify` lists all.

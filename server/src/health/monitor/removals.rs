@@ -1,7 +1,7 @@
 //! Erased documents that are still in the files of this node, for the metrics and the status of a cluster.
 
 use blockdb::Db;
-use blockdb::shard::erasure::unremoved::WaitingRemovals;
+use blockdb::hosting::WaitingRemovals;
 
 use crate::config::Config;
 

@@ -14,10 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use blockdb::collection::CollectionId;
-use blockdb::database::Database;
-use blockdb::database::opening::span;
-use blockdb::shard::operations::Pass;
+use blockdb::hosting::{CollectionId, Database, Pass, span};
 use blockdb::{Db, Fault, Result, VerifyOptions, VerifyReport};
 use serde::Serialize;
 use tokio::time::timeout;
@@ -404,7 +401,7 @@ fn find_faults(
 mod tests {
     use std::slice::from_ref;
 
-    use blockdb::disk::archive::memory::MemoryStores;
+    use blockdb::internals::disk::archive::memory::MemoryStores;
     use blockdb::{ArchiveSettings, Collection, Durability, Options, Tuning, doc};
 
     use super::*;

@@ -2,7 +2,7 @@
 
 use axum::http::Method;
 use axum::http::header::CACHE_CONTROL;
-use blockdb::access::{AccessRequest, Answer as Answered, Grant, NewTenant, NewToken};
+use blockdb::hosting::access::{AccessRequest, Answer as Answered, Grant, NewTenant, NewToken};
 use blockdb::{Code, Error};
 use serde::Deserialize;
 use serde_json::{Value, json};

@@ -2,8 +2,8 @@
 //! with new commits.
 
 use axum::http::Method;
-use blockdb::collection::query::{Cursor, Filter, Sort, query_hash};
-use blockdb::limits::PAGE_BYTES_MAX;
+use blockdb::hosting::collections::{Cursor, Filter, Sort, query_hash};
+use blockdb::hosting::limits::PAGE_BYTES_MAX;
 use blockdb::{Code, Event, LogBound, Object, Place, Record, Records, Result};
 use serde_json::json;
 

@@ -2,7 +2,7 @@
 
 use axum::http::header::{CACHE_CONTROL, CONTENT_DISPOSITION};
 use axum::http::{HeaderName, Method};
-use blockdb::host::Host;
+use blockdb::hosting::system::Host;
 use blockdb::{Code, Error, Result, Timestamp};
 use blockdb_evidence::{Selection, collect_served};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};

@@ -14,10 +14,10 @@ use std::time::Duration;
 
 use blockdb::api::incoming::{Incoming, Pauses};
 use blockdb::document::validate_key;
-use blockdb::host::real::RealClock;
-use blockdb::host::supervision;
-use blockdb::limits::BATCH_RECORDS_MAX;
-use blockdb::text::without_mark;
+use blockdb::hosting::limits::BATCH_RECORDS_MAX;
+use blockdb::hosting::supervision;
+use blockdb::hosting::system::RealClock;
+use blockdb::hosting::text::without_mark;
 use blockdb::{
     BulkError, BulkResult, BulkStop, Code, Document, Error, InsertMany, Keyed, OnError, Reason,
     Result, doc,

@@ -2,8 +2,8 @@
 //! contains the number of keys that are done, a hash of all keys, and the cursor of this state.
 
 use blockdb::api::parts::Snapshot;
-use blockdb::collection::query::{Filter, Sort, query_hash};
-use blockdb::limits::PAGE_RECORDS_MAX;
+use blockdb::hosting::collections::{Filter, Sort, query_hash};
+use blockdb::hosting::limits::PAGE_RECORDS_MAX;
 use blockdb::{Error, Result};
 
 use crate::app::App;

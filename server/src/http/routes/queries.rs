@@ -125,7 +125,7 @@ impl Fields {
     pub fn into_list(self) -> Vec<String> {
         match self {
             Fields::List(fields) => fields,
-            Fields::Text(text) => blockdb::collection::query::FieldPath::split_list(&text),
+            Fields::Text(text) => blockdb::hosting::collections::FieldPath::split_list(&text),
         }
     }
 }

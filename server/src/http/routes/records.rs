@@ -3,13 +3,12 @@
 use axum::http::Method;
 use axum::http::header::{ETAG, IF_MATCH, IF_NONE_MATCH};
 use axum::response::Response;
-use blockdb::access::{Needs, Permission};
 use blockdb::api::each::Insert;
 use blockdb::api::version::{self, Version};
-use blockdb::host::supervision;
+use blockdb::hosting::access::{Needs, Permission};
+use blockdb::hosting::supervision;
 use blockdb::proof::RECEIPT_MEDIA_TYPE;
-use blockdb::shard::read::KeyRange;
-use blockdb::{Code, Document, Error, Keyed, LogBound, Object, Record, Result, Value};
+use blockdb::{Code, Document, Error, KeyRange, Keyed, LogBound, Object, Record, Result, Value};
 use serde::Deserialize;
 use serde_json::json;
 use serde_json::value::RawValue;

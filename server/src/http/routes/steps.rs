@@ -1,9 +1,10 @@
 //! Operations in an open transaction. Each is read from a JSON object without unknown fields, and returns its result as
 //! JSON.
 
-use blockdb::limits::PAGE_BYTES_MAX;
-use blockdb::shard::read::KeyRange;
-use blockdb::{Aggregate, Document, Error, Keyed, Object, Records, Result, Transaction, Value};
+use blockdb::hosting::limits::PAGE_BYTES_MAX;
+use blockdb::{
+    Aggregate, Document, Error, KeyRange, Keyed, Object, Records, Result, Transaction, Value,
+};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::json;

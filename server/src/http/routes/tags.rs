@@ -16,8 +16,8 @@ use axum::http::{HeaderName, HeaderValue, Method, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use blockdb::api::version::{Expected, Known, Version};
-use blockdb::collection::CollectionId;
-use blockdb::text::hex;
+use blockdb::hosting::CollectionId;
+use blockdb::hosting::text::hex;
 use blockdb::{Code, Error, Result};
 use serde_json::{Value, json};
 

@@ -8,7 +8,7 @@
 
 use axum::http::Method;
 use axum::http::header::CACHE_CONTROL;
-use blockdb::ledger::Ledger;
+use blockdb::hosting::Ledger;
 use blockdb::proof::tile::TILE_WIDTH;
 use blockdb::proof::tlog_tiles::{TileContent, TilePath, push_entry};
 use blockdb::{Code, Error, Result};

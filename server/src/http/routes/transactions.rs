@@ -3,7 +3,7 @@
 
 use axum::http::{Method, StatusCode};
 use axum::response::IntoResponse;
-use blockdb::limits::{ANSWER_BYTES_MAX, TRANSACTION_MS_MAX};
+use blockdb::hosting::limits::{ANSWER_BYTES_MAX, TRANSACTION_MS_MAX};
 use blockdb::{Code, OperationList, Result, TransactionOptions};
 use serde_json::value::RawValue;
 use serde_json::{Value, json};

@@ -18,10 +18,9 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
-use blockdb::database::Database;
-use blockdb::database::backup::partial::group_names;
-use blockdb::database::backup::schedule::BackupSchedule;
-use blockdb::host::backoff::Backoff;
+use blockdb::hosting::Database;
+use blockdb::hosting::backups::{BackupSchedule, group_names};
+use blockdb::hosting::system::Backoff;
 use blockdb::{BackupReport, Code, Error, Result, ScheduledBackups, Timestamp};
 use blockdb_proto::cluster::StatusResponse;
 use serde::Serialize;

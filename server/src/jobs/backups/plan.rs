@@ -18,10 +18,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use blockdb::database::Database;
-use blockdb::database::backup::succession::taken_over;
-use blockdb::disk::Vfs;
-use blockdb::disk::real::RealVfs;
+use blockdb::hosting::Database;
+use blockdb::hosting::backups::taken_over;
+use blockdb::hosting::system::{RealVfs, Vfs};
 use blockdb::{BackupReport, Code, Error, Keep, Result, Timestamp};
 use blockdb_storage::backup::{self, BlockingBucket, List, Source, Sums};
 use blockdb_storage::runtime::blocking;

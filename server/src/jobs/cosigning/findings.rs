@@ -5,9 +5,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
-use blockdb::collection::CollectionId;
-use blockdb::host::backoff::Backoff;
-use blockdb::shard::signing::signed::Signed;
+use blockdb::hosting::system::Backoff;
+use blockdb::hosting::{CollectionId, Signed};
 use blockdb::{Code, Error};
 use blockdb_audit::cosigning::Address;
 use tokio::sync::Semaphore;

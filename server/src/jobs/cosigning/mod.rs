@@ -17,10 +17,9 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use blockdb::api::witness::{Exchange, store};
-use blockdb::collection::CollectionId;
-use blockdb::host::sync::Mutex;
+use blockdb::hosting::system::Mutex;
+use blockdb::hosting::{CollectionId, Signed};
 use blockdb::proof::{Note, VerifierKey};
-use blockdb::shard::signing::signed::Signed;
 use blockdb::{Code, Collection, Db, Error, Result};
 use blockdb_audit::cosigning::cosignature;
 use blockdb_storage::https::Sender;

@@ -3,10 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use blockdb::collection::CollectionId;
-use blockdb::host::sync::Mutex;
+use blockdb::hosting::system::Mutex;
+use blockdb::hosting::{CollectionId, Signed};
 use blockdb::proof::{Checkpoint, Note};
-use blockdb::shard::signing::signed::Signed;
 use blockdb::{Db, Result};
 
 use super::findings::Asked;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use blockdb::collection::CollectionId;
+use blockdb::hosting::CollectionId;
 use blockdb::{Code, Error, Timestamp};
 use tokio::time::Instant;
 

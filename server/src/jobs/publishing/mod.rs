@@ -9,10 +9,8 @@ mod findings;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use blockdb::collection::CollectionId;
+use blockdb::hosting::{CollectionId, Signed, advance_to};
 use blockdb::proof::{Checkpoint, Note, root_at};
-use blockdb::shard::placement::carried::advance_to;
-use blockdb::shard::signing::signed::Signed;
 use blockdb::{Code, Db, Error, Result};
 use blockdb_storage::{Place, PlaceOptions, latest, publish, publish_copy};
 use futures_util::{StreamExt, stream};

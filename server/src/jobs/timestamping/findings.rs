@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use blockdb::host::backoff::Backoff;
+use blockdb::hosting::system::Backoff;
 use blockdb::{Error, Result};
 use tokio::time::Instant;
 

@@ -14,8 +14,8 @@ use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
 use blockdb::api::witness::store;
-use blockdb::collection::CollectionId;
-use blockdb::host::Host;
+use blockdb::hosting::CollectionId;
+use blockdb::hosting::system::Host;
 use blockdb::proof::timestamp::{is_timestamp, timestamp_line};
 use blockdb::proof::{Checkpoint, Note};
 use blockdb::{Code, Db, Error, Result, Timestamp};

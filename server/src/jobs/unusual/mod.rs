@@ -14,11 +14,8 @@ use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
 use blockdb::Result;
-use blockdb::collection::CollectionId;
-use blockdb::database::Database;
-use blockdb::disk::found::read_found;
-use blockdb::disk::replace::{Readers, Replacement};
-use blockdb::shard::operations::Counted;
+use blockdb::hosting::system::{Readers, Replacement, read_found};
+use blockdb::hosting::{CollectionId, Counted, Database};
 use blockdb_unusual::{Activity, STEP_S, SUBJECTS_MAX, Subject, Watch};
 
 use self::tokens::Tokens;

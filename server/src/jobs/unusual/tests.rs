@@ -5,8 +5,8 @@ use std::io::{Read, Write};
 use std::ops::Range;
 use std::path::Path;
 
-use blockdb::access::{AccessRequest, Answer, NewToken};
-use blockdb::host::{Clock, Host};
+use blockdb::internals::access::{AccessRequest, Answer, NewToken};
+use blockdb::internals::host::{Clock, Host};
 use blockdb::{ConnectOptions, Db, Durability, MasterKey, Options, doc};
 use tokio::runtime::Runtime;
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use blockdb::access::{AccessRequest, Answer};
+use blockdb::hosting::access::{AccessRequest, Answer};
 use blockdb::{Result, Timestamp};
 use blockdb_unusual::{LEARNING_DAYS, Subject};
 

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use blockdb::access::Part;
-use blockdb::cluster::membership::members;
-use blockdb::text::hex;
+use blockdb::hosting::access::Part;
+use blockdb::hosting::node::members;
+use blockdb::hosting::text::hex;
 use blockdb::{Code, Error};
 use blockdb_proto::cluster::cluster_server::Cluster as ClusterService;
 use blockdb_proto::cluster::{

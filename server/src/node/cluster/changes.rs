@@ -3,10 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use blockdb::cluster::TypeConfig;
-use blockdb::cluster::consensus::Node;
-use blockdb::database::Database;
-use blockdb::shard::replica::member::Identity;
+use blockdb::hosting::Database;
+use blockdb::hosting::node::members::Identity;
+use blockdb::hosting::node::raft::{Node, TypeConfig};
 use tokio::time::sleep;
 
 use super::contact::Contact;

@@ -5,13 +5,10 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use blockdb::cluster::TypeConfig;
-use blockdb::cluster::consensus::Node;
-use blockdb::cluster::data::comparing::ends;
-use blockdb::cluster::membership::members;
-use blockdb::cluster::peer::{Peer, Peers};
-use blockdb::database::Database;
-use blockdb::shard::replica::member::Identity;
+use blockdb::hosting::Database;
+use blockdb::hosting::node::members::{self, Identity};
+use blockdb::hosting::node::peers::{Peer, Peers, ends};
+use blockdb::hosting::node::raft::{Node, TypeConfig};
 use blockdb::{Code, Error};
 
 use super::conditions::{Condition, Conditions};

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use blockdb::database::opening::span;
+use blockdb::hosting::span;
 use blockdb_proto::cluster::NodeReport;
 
 /// Larger differences between clocks are a problem. Synchronised clocks differ by milliseconds. The limit is far above

@@ -4,10 +4,9 @@
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
-use blockdb::cluster::TypeConfig;
-use blockdb::cluster::consensus::Node;
-use blockdb::cluster::membership::members;
-use blockdb::database::Database;
+use blockdb::hosting::Database;
+use blockdb::hosting::node::members;
+use blockdb::hosting::node::raft::{Node, TypeConfig};
 use blockdb::{Code, Error, Result};
 use tokio::time::{Instant, timeout};
 

@@ -13,7 +13,7 @@ use axum::http::{HeaderName, HeaderValue, Request, Response, Version};
 use blockdb::api::catalogue;
 use blockdb::api::remote::pool::{Placed, Pool, Use, connection_window_bytes};
 use blockdb::api::remote::reads::{LEADER, SEEN};
-use blockdb::cluster::membership::members;
+use blockdb::hosting::node::members;
 use blockdb::{Code, Error, Result};
 use bytes::Bytes;
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};

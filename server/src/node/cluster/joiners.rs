@@ -5,11 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use blockdb::cluster::consensus::Node;
-use blockdb::cluster::membership::members;
-use blockdb::cluster::peer::Notes;
-use blockdb::cluster::{NodeId, TypeConfig};
-use blockdb::shard::replica::member::Identity;
+use blockdb::hosting::node::members::{self, Identity, NodeId};
+use blockdb::hosting::node::peers::Notes;
+use blockdb::hosting::node::raft::{Node, TypeConfig};
 use blockdb_proto::cluster::StatusResponse;
 use tokio::time::Instant;
 

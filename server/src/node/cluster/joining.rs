@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use blockdb::api::remote::Credentials;
-use blockdb::cluster::data::receiving::ReceivingFolder;
-use blockdb::cluster::peer::{ENCRYPTED, NodeCertificate, client};
-use blockdb::shard::replica::level::Level;
+use blockdb::hosting::node::members::Level;
+use blockdb::hosting::node::peers::{ENCRYPTED, NodeCertificate, client};
+use blockdb::hosting::node::recovering::ReceivingFolder;
 use blockdb::{Code, Error, Options, Result};
 use blockdb_proto::cluster::{CopyPiece, CopyRequest, JoinRequest, Target};
 use tokio::time::{Duration, Instant, sleep, timeout};

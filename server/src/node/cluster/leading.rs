@@ -6,15 +6,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
-use blockdb::cluster::consensus::Node;
-use blockdb::cluster::leading::rounds::{Rounds, Support};
-use blockdb::cluster::membership::members;
-use blockdb::cluster::membership::returning::Probation;
-use blockdb::cluster::peer::{Peer, Peers};
-use blockdb::cluster::{RaftLog, TypeConfig};
-use blockdb::database::leader::{CommonEnd, Leader};
 use blockdb::document::Document;
-use blockdb::shard::replica::member::Identity;
+use blockdb::hosting::node::members::{self, Identity, Probation};
+use blockdb::hosting::node::peers::{Peer, Peers};
+use blockdb::hosting::node::raft::{CommonEnd, Leader, Node, RaftLog, Rounds, Support, TypeConfig};
 use blockdb::{Code, Error, Result};
 use tokio::runtime::Handle;
 use tokio::sync::Mutex;

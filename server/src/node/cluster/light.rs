@@ -3,10 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use blockdb::cluster::membership::members;
-use blockdb::cluster::membership::records::{self, Role};
-use blockdb::cluster::peer::Wanted;
-use blockdb::database::Database;
+use blockdb::hosting::Database;
+use blockdb::hosting::node::members::{self, Role};
+use blockdb::hosting::node::peers::Wanted;
 use blockdb::{Code, Error, Result};
 use blockdb_proto::cluster::StatusResponse;
 use tokio::sync::mpsc;
@@ -26,7 +25,7 @@ const ADVICE: &str = "wait until a light node has taken a vote, or add a node wi
 pub async fn fill_when_chosen(database: Arc<Database>, own: u64, wanted: mpsc::Sender<Wanted>) {
     loop {
         beat::next(LOOK).await;
-        match records::of_nodes(&database).map(|mut all| all.remove(&own)) {
+        match members::of_nodes(&database).map(|mut all| all.remove(&own)) {
             // The channel is full if the node is about to copy the data.
             Ok(Some(own)) if own.role == Role::Filling => drop(wanted.try_send(Wanted::Fill)),
             Ok(_) => {}

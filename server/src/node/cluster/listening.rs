@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use blockdb::api::remote::status::status_of;
-use blockdb::cluster::Member;
-use blockdb::cluster::peer::Services;
-use blockdb::limits::MESSAGE_BYTES_MAX;
+use blockdb::hosting::limits::MESSAGE_BYTES_MAX;
+use blockdb::hosting::node::members::Member;
+use blockdb::hosting::node::peers::Services;
 use blockdb::{Code, Error, Result};
 use blockdb_proto::cluster::calls_server::CallsServer;
 use blockdb_proto::cluster::peer_server::PeerServer;

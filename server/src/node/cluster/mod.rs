@@ -32,17 +32,11 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use blockdb::cluster::consensus::Node;
-use blockdb::cluster::leading::rounds::Rounds;
-use blockdb::cluster::membership::members::{self, WITHOUT_MAJORITY};
-use blockdb::cluster::membership::records::NodeRecord;
-use blockdb::cluster::peer::{NodeCertificate, Notes, Wanted};
-use blockdb::cluster::{RaftLog, TypeConfig};
-use blockdb::database::Database;
-use blockdb::groups::{Lead, RaftLead};
-use blockdb::shard::operations::EffortStats;
-use blockdb::shard::replica::epoch::Permit;
-use blockdb::shard::replica::member::Identity;
+use blockdb::hosting::node::groups::{Lead, RaftLead};
+use blockdb::hosting::node::members::{self, Identity, NodeRecord, WITHOUT_MAJORITY};
+use blockdb::hosting::node::peers::{NodeCertificate, Notes, Wanted};
+use blockdb::hosting::node::raft::{Node, Permit, RaftLog, Rounds, TypeConfig};
+use blockdb::hosting::{Database, EffortStats};
 use blockdb::{Code, Error, Result};
 pub use blockdb_proto::cluster::{
     AddGroupsRequest, GroupStatus, GroupsResponse, JoinRequest, PlaceStatus, PlannedStep,
@@ -273,9 +267,9 @@ impl Cluster {
     }
 
     /// This replica for the recovery of its group. `root` is the replica of group 0 on the same node.
-    pub(crate) fn started(&self, root: &Cluster) -> blockdb::groups::StartedReplica {
+    pub(crate) fn started(&self, root: &Cluster) -> blockdb::hosting::node::groups::StartedReplica {
         let (database, log) = (self.database.clone(), self.log.clone());
-        blockdb::groups::StartedReplica {
+        blockdb::hosting::node::groups::StartedReplica {
             id: self.identity.node,
             database,
             log,

@@ -6,7 +6,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderName, HeaderValue, Request};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use blockdb::shard::replica::member::Identity;
+use blockdb::hosting::node::members::Identity;
 use ring::hmac;
 
 use crate::requests::forwarded::Forwarded;

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use blockdb::cluster::membership::parting;
+use blockdb::hosting::node::members;
 use blockdb::{Code, Error, Result};
 use tokio::time::{sleep, timeout};
 
@@ -23,7 +23,7 @@ impl Cluster {
         let agreed = within(WITHIN, self.agree()).await;
         if self.database.shard.leads()
             && let Err(error) =
-                within(ANNOUNCED_WITHIN, parting::announce_committed(&self.node)).await
+                within(ANNOUNCED_WITHIN, members::announce_committed(&self.node)).await
         {
             tracing::debug!(%error, "not all nodes have confirmed the last signatures");
         }
@@ -58,7 +58,7 @@ impl Cluster {
     async fn store_notes(&self) -> Result<usize> {
         let database = self.database.clone();
         let deadline_us = database.shard.env.host.clock.monotonic_us() + WITHIN.as_micros() as u64;
-        parting::apply_committed(&self.node).await;
+        members::apply_committed(&self.node).await;
         let stored = spawn_blocking(move || {
             database.shard.signing.store_agreed_notes(&database.shard, deadline_us)
         });

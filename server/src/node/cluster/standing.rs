@@ -5,14 +5,10 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use blockdb::cluster::consensus::{GROUP, Node};
-use blockdb::cluster::membership::ended::Ended;
-use blockdb::cluster::membership::members;
-use blockdb::cluster::membership::returning::Known;
-use blockdb::cluster::peer::{Peer, Peers, read_known};
-use blockdb::cluster::{NodeId, TypeConfig};
-use blockdb::database::Database;
-use blockdb::shard::replica::member::Identity;
+use blockdb::hosting::Database;
+use blockdb::hosting::node::members::{self, Ended, Identity, Known, NodeId};
+use blockdb::hosting::node::peers::{Peer, Peers, read_known};
+use blockdb::hosting::node::raft::{GROUP, Node, TypeConfig};
 use blockdb_proto::cluster::recall_response::Standing as Found;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};

@@ -5,18 +5,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use blockdb::cluster::consensus::{self, GROUP, Start, Timing};
-use blockdb::cluster::leading::leases::Leases;
-use blockdb::cluster::leading::rounds::Rounds;
-use blockdb::cluster::membership::ended::Ended;
-use blockdb::cluster::membership::founding;
-use blockdb::cluster::membership::members::{self, WITHOUT_MAJORITY};
-use blockdb::cluster::membership::returning::Returning;
-use blockdb::cluster::peer::{Channels, Notes, PeerService, Peers, Services, Wanted};
-use blockdb::cluster::{Announced, MissingEntries, TypeConfig, ticks};
-use blockdb::database::Database;
-use blockdb::limits::PROPOSAL_MS_MAX;
-use blockdb::shard::replica::member::Identity;
+use blockdb::hosting::Database;
+use blockdb::hosting::limits::PROPOSAL_MS_MAX;
+use blockdb::hosting::node::founding;
+use blockdb::hosting::node::members::{self, Ended, Identity, Returning, WITHOUT_MAJORITY};
+use blockdb::hosting::node::peers::{Channels, Notes, PeerService, Peers, Services, Wanted};
+use blockdb::hosting::node::raft::{
+    self, Announced, GROUP, Leases, Rounds, Start, Timing, TypeConfig,
+};
+use blockdb::hosting::node::recovering::MissingEntries;
 use blockdb::{Code, Error, Result};
 use futures_util::FutureExt;
 use rustls::ClientConfig;
@@ -178,7 +175,7 @@ impl Cluster {
         let leases = settings.read_leases.then(|| Arc::new(Leases::new(log.clone(), &timing)));
         let start = Start {
             number: identity.node,
-            config: consensus::config(&timing)?,
+            config: raft::config(&timing)?,
             network: network(&common.raft_channels),
             announced: announced.clone(),
             leases: leases.clone(),
@@ -190,7 +187,7 @@ impl Cluster {
         };
         let node = common
             .raft
-            .run(async move || consensus::start::<TypeConfig, _, _>(&shard, start).await)
+            .run(async move || raft::start::<TypeConfig, _, _>(&shard, start).await)
             .await?;
         // The node asks the others what it has promised to them, before it takes part in their decisions.
         let returning = Returning::begin(node.clone(), log.clone()).await?;
@@ -231,10 +228,9 @@ impl Cluster {
             Standing::new(identity, node.clone(), database.clone(), peers.clone(), contact.clone());
         let mut tasks = JoinSet::new();
         if log.group() != GROUP {
-            common.raft.spawn(
-                &mut tasks,
-                ticks::pause_while_led(node.clone(), heard, common.raft.clone()),
-            );
+            common
+                .raft
+                .spawn(&mut tasks, raft::pause_while_led(node.clone(), heard, common.raft.clone()));
         }
         if database.shard.current().light.is_some() {
             tasks.spawn(

@@ -4,13 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use blockdb::cluster::consensus::Node;
-use blockdb::cluster::membership::members;
-use blockdb::cluster::peer::{Peer, Peers};
-use blockdb::cluster::{NodeId, TypeConfig};
-use blockdb::database::Database;
-use blockdb::shard::placement::directory::node_of;
-use blockdb::shard::replica::level::Level;
+use blockdb::hosting::Database;
+use blockdb::hosting::node::groups::node_of;
+use blockdb::hosting::node::members::{self, Level, NodeId};
+use blockdb::hosting::node::peers::{Peer, Peers};
+use blockdb::hosting::node::raft::{Node, TypeConfig};
 use blockdb_proto::cluster::StatusResponse;
 use futures_util::future::join_all;
 

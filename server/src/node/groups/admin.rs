@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
-use blockdb::groups::{Hub, NewGroups, ReplicaAllocator, Survey};
-use blockdb::shard::placement::directory::{Phase, Wishes, node_of};
+use blockdb::hosting::node::groups::{
+    Hub, NewGroups, Phase, ReplicaAllocator, Survey, Wishes, node_of,
+};
 use blockdb::{Code, Error, Result};
 use blockdb_proto::cluster::{
     AddGroupsRequest, GroupStatus, GroupsResponse, MoveRequest, PlaceStatus, PlannedStep,

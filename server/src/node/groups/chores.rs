@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use blockdb::Result;
-use blockdb::groups::{Healer, Mover, ReplicaAllocator, Settler};
+use blockdb::hosting::node::groups::{Healer, Mover, ReplicaAllocator, Settler};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Groups, locked, replica};

@@ -6,12 +6,11 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use blockdb::api::remote::status::{error_of, is_of_server, status_of};
-use blockdb::cluster::membership::members;
-use blockdb::cluster::peer::{NodeCertificate, Recipient, channel, identity_target};
-use blockdb::database::backup::direct::Bucket;
-use blockdb::groups::{Hub, Links, Message, NodeFacts, may_wait};
-use blockdb::limits::MESSAGE_BYTES_MAX;
-use blockdb::shard::replica::member::Identity;
+use blockdb::hosting::backups::Bucket;
+use blockdb::hosting::limits::MESSAGE_BYTES_MAX;
+use blockdb::hosting::node::groups::{Hub, Links, Message, NodeFacts, may_wait};
+use blockdb::hosting::node::members::{self, Identity};
+use blockdb::hosting::node::peers::{NodeCertificate, Recipient, channel, identity_target};
 use blockdb::{Code, Error, Result};
 use blockdb_proto::cluster::calls_client::CallsClient;
 use blockdb_proto::cluster::calls_server::Calls;

@@ -23,7 +23,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use blockdb::groups::Hub;
+use blockdb::hosting::node::groups::Hub;
 use blockdb::{Code, Db, Error, Result};
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;

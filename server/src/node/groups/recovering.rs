@@ -1,7 +1,7 @@
 //! The call of operators that recovers a group. The leader of group 0 answers it.
 
 use blockdb::Result;
-use blockdb::groups::{RecoveryErasures, RecoveryPlan, Remains};
+use blockdb::hosting::node::groups::{RecoveryErasures, RecoveryPlan, Remains};
 use blockdb_proto::cluster::{
     KeptCollection, RecoverGroupRequest, RecoverGroupResponse, ReplicaEnd,
 };

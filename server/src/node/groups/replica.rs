@@ -6,15 +6,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use blockdb::cluster::MissingEntries;
-use blockdb::cluster::data::receiving::ReceivingFolder;
-use blockdb::cluster::membership::members;
-use blockdb::cluster::peer::Wanted;
-use blockdb::database::Database;
-use blockdb::database::erasure::file::AppliedErasures;
-use blockdb::groups::placement::replicas::{Needed, ReplicaFolder};
-use blockdb::shard::placement::directory::ReplicaId;
-use blockdb::{Code, Db, Error, RestoreReport, RestoredCollection, Result};
+use blockdb::hosting::Database;
+use blockdb::hosting::node::groups::{Needed, ReplicaFolder, ReplicaId};
+use blockdb::hosting::node::members;
+use blockdb::hosting::node::peers::Wanted;
+use blockdb::hosting::node::recovering::{MissingEntries, ReceivingFolder};
+use blockdb::{AppliedErasures, Code, Db, Error, RestoreReport, RestoredCollection, Result};
 use blockdb_proto::cluster::Target;
 use tokio::time::sleep;
 

@@ -9,9 +9,8 @@ use axum::body::Body;
 use axum::http::{HeaderName, HeaderValue, Request, Response};
 use blockdb::api::remote::reads::{GROUP, GROUP_LEADER, LEADER, SEEN};
 use blockdb::api::remote::status::error_of;
-use blockdb::cluster::membership::members;
-use blockdb::groups::coordinator_of;
-use blockdb::shard::state::is_elsewhere;
+use blockdb::hosting::node::groups::{coordinator_of, is_elsewhere};
+use blockdb::hosting::node::members;
 use blockdb::{Code, Error, Result};
 use tokio::time::{Instant, sleep};
 

@@ -14,7 +14,7 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use axum::Router;
-use blockdb::database::memory::IN_MEMORY;
+use blockdb::hosting::IN_MEMORY;
 use blockdb::{Code, Db, Error, Result};
 use blockdb_console::tickets::Tickets;
 use tokio::net::TcpListener;

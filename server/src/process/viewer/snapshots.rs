@@ -4,8 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use blockdb::collection::CollectionId;
-use blockdb::shard::background::restart::RestartPoint;
+use blockdb::hosting::{CollectionId, RestartPoint};
 use blockdb::{Db, Error, Result};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use blockdb::access::Tenant;
+use blockdb::hosting::access::Tenant;
 use blockdb::{Code, Error, Result};
 use tokio::time::Instant;
 

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use blockdb::access::{Event, Outcome, Principal};
+use blockdb::hosting::access::{Event, Outcome, Principal};
 use blockdb::{Code, Error, Result};
 use tokio::time::Instant;
 

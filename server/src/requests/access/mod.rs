@@ -20,8 +20,8 @@ use arc_swap::ArcSwap;
 use axum::body::Body;
 use axum::http::header::AUTHORIZATION;
 use axum::http::{HeaderMap, Request};
-use blockdb::access::{self, AuditLog, Guard, Pattern, Permission, Principal, Registry};
 use blockdb::api::catalogue::{ADMINISTRATION, Administration};
+use blockdb::hosting::access::{self, AuditLog, Guard, Pattern, Permission, Principal, Registry};
 use blockdb::{Code, Db, Error, Result};
 use tokio::time::sleep;
 

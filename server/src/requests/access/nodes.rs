@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use axum::http::HeaderMap;
-use blockdb::access::{Event, Needs, Outcome, Permission};
+use blockdb::hosting::access::{Event, Needs, Outcome, Permission};
 use blockdb::{Error, Result};
 
 use super::{Access, panicked, token_of, unauthenticated};

@@ -4,7 +4,7 @@ use std::future::Future;
 use std::time::Duration;
 
 use axum::http::HeaderMap;
-use blockdb::text::duration::{self, Unit};
+use blockdb::hosting::text::duration::{self, Unit};
 use tokio::time::{Instant, timeout_at};
 
 use super::call::{Call, Protocol};

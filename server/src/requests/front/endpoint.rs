@@ -6,9 +6,9 @@
 use std::sync::LazyLock;
 
 use axum::http::Method;
-use blockdb::access::Needs;
-use blockdb::access::Permission::{Follow, Read, Write};
 use blockdb::api::operation::{self, Facts, PERFORM, Scope};
+use blockdb::hosting::access::Needs;
+use blockdb::hosting::access::Permission::{Follow, Read, Write};
 
 use super::Kind;
 

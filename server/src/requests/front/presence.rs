@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
-use blockdb::access::Guard;
+use blockdb::hosting::access::Guard;
 use blockdb::{Code, Error, Result};
 use tokio::sync::Notify;
 use tokio::time::sleep;

@@ -8,7 +8,7 @@ use axum::http::{StatusCode, Version};
 use axum::response::IntoResponse;
 use axum::routing::{get, post};
 use blockdb::Db;
-use blockdb::host::supervision;
+use blockdb::internals::host::supervision;
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 

@@ -15,7 +15,7 @@ use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use blockdb::access::Tenant;
+use blockdb::hosting::access::Tenant;
 use blockdb::{Code, Error, Result};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 
@@ -259,8 +259,8 @@ impl Shares {
 #[cfg(test)]
 mod tests {
     use blockdb::Db;
-    use blockdb::access::{AccessRequest, NewTenant, Registry};
-    use blockdb::host::supervision;
+    use blockdb::internals::access::{AccessRequest, NewTenant, Registry};
+    use blockdb::internals::host::supervision;
 
     use super::*;
 

@@ -6,7 +6,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use blockdb::Result;
-use blockdb::host::supervision::{self, MemoryPermit, Supervisor};
+use blockdb::hosting::supervision::{self, MemoryPermit, Supervisor};
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 

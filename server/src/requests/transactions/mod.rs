@@ -7,8 +7,8 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use blockdb::access::Guard;
-use blockdb::shard::replica::epoch::Permit;
+use blockdb::hosting::access::Guard;
+use blockdb::hosting::node::raft::Permit;
 use blockdb::{Code, CommitInfo, Db, Error, RequestId, Result, Transaction, TransactionState};
 use tokio::time::Instant;
 

@@ -3,7 +3,7 @@
 
 use std::net::SocketAddr;
 
-use blockdb::database::guests::Proof;
+use blockdb::hosting::guests::Proof;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, copy, sink};
 use tokio::net::TcpStream;
 use tokio::time::timeout;

@@ -1,7 +1,7 @@
 //! A private certificate authority, and the certificates that it signs for servers, nodes and clients. The caller stores
 //! the files.
 
-use blockdb::cluster::peer::NODE_NAME;
+use blockdb::hosting::node::peers::NODE_NAME;
 use blockdb::{Error, Result, Timestamp};
 use jiff::tz::Offset;
 use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};

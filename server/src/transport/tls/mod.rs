@@ -11,7 +11,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use arc_swap::{ArcSwap, ArcSwapOption};
-use blockdb::cluster::peer::{NODE_NAME, NodeCertificate};
+use blockdb::hosting::node::peers::{NODE_NAME, NodeCertificate};
 use blockdb::{Error, Result};
 use rustls::client::verify_server_name;
 use rustls::crypto::CryptoProvider;
@@ -70,7 +70,7 @@ impl Files {
         let read = |name: &str, path: &str| match path.is_empty() {
             true => Ok(Vec::new()),
             // An empty file would turn TLS off.
-            false => match blockdb::text::decode_pem(&read_file(name, path)?) {
+            false => match blockdb::hosting::text::decode_pem(&read_file(name, path)?) {
                 bytes if bytes.is_empty() => Err(unusable(name, "the file is empty")),
                 bytes => Ok(bytes),
             },

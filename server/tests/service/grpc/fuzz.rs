@@ -1,7 +1,7 @@
 //! Sends random messages to every gRPC method. Each call must get a response, none may end in an internal error, and
 //! the server must keep running.
 
-use blockdb::host::simulated::Dice;
+use blockdb::internals::host::simulated::Dice;
 use blockdb::{Db, doc};
 use bytes::{Buf, BufMut, Bytes};
 use tokio_stream::StreamExt;

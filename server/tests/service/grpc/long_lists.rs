@@ -1,7 +1,7 @@
 //! Long lists of collections and tokens, and long reports, arrive whole at gRPC clients that accept messages of up to
 //! 4 MiB, which is their default. `message_sizes.rs` tests lists of records.
 
-use blockdb::access::{AccessRequest, Answer, NewToken, Pattern};
+use blockdb::internals::access::{AccessRequest, Answer, NewToken, Pattern};
 use blockdb::{
     CollectionInfo, CollectionOptions, ConnectOptions, Db, Durability, Options, VerifyOptions,
     VerifyReport, doc,

@@ -4,7 +4,7 @@ use std::net::TcpListener;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use blockdb::host::Host;
+use blockdb::internals::host::Host;
 use blockdb::proof::{CheckOptions, VerifierKeys};
 use blockdb::{Collection, Db, check_with, doc};
 use blockdb_audit::witness::{Witness, WitnessOptions, verifier_keys};

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use authority::{Tsa, listen};
 use blockdb::api::witness::store;
-use blockdb::host::Host;
+use blockdb::internals::host::Host;
 use blockdb::proof::timestamp::{EarlierStamp, is_timestamp, timestamp_line};
 use blockdb::proof::{CheckOptions, Note, Receipt, TlogProof, VerifierKeys};
 use blockdb::{Code, Db, Options, ProveOptions, Timestamp, check_with, doc};

@@ -22,9 +22,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context, Result, bail, ensure};
-use blockdb::disk::real::RealVfs;
-use blockdb::host::Host;
-use blockdb::host::simulated::SimClock;
+use blockdb::internals::disk::real::RealVfs;
+use blockdb::internals::host::Host;
+use blockdb::internals::host::simulated::SimClock;
 use blockdb::{Collection, Db, Document, Options, Record, Value, doc};
 use data::{Numbers, Order};
 

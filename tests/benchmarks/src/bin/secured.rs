@@ -9,7 +9,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, bail};
-use blockdb::access::{AccessRequest, Answer, NewToken};
+use blockdb::internals::access::{AccessRequest, Answer, NewToken};
 use blockdb::{ConnectOptions, Db, doc};
 use blockdb_server::{Config, Server};
 use tokio::runtime::Runtime;

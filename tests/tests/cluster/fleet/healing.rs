@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use blockdb::groups::Survey;
-use blockdb::shard::placement::directory::node_of;
+use blockdb::internals::groups::Survey;
+use blockdb::internals::shard::placement::directory::node_of;
 use blockdb_tests::simulation::campaign::{Campaign, Name};
 use blockdb_tests::simulation::mixed;
 

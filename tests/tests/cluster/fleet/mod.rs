@@ -14,12 +14,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use blockdb::cluster::membership::founding;
-use blockdb::cluster::{Member, Membership};
-use blockdb::disk::simulated::{CrashMode, SimDisk};
-use blockdb::groups::{Hub, NewGroups, Survey};
-use blockdb::host::Host;
-use blockdb::host::simulated::{Dice, SimClock};
+use blockdb::internals::cluster::membership::founding;
+use blockdb::internals::cluster::{Member, Membership};
+use blockdb::internals::disk::simulated::{CrashMode, SimDisk};
+use blockdb::internals::groups::{Hub, NewGroups, Survey};
+use blockdb::internals::host::Host;
+use blockdb::internals::host::simulated::{Dice, SimClock};
 use blockdb::{CollectionOptions, Db, Options, Result, doc};
 use blockdb_tests::simulation::{mixed, tiny};
 

@@ -4,19 +4,19 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use blockdb::cluster::consensus::{self, Start, Timing, Waiting};
-use blockdb::cluster::data::copying;
-use blockdb::cluster::data::receiving::ReceivingFolder;
-use blockdb::cluster::leading::rounds::Rounds;
-use blockdb::cluster::membership::founding;
-use blockdb::cluster::membership::returning::Returning;
-use blockdb::cluster::{Announced, RaftLog};
-use blockdb::groups::placement::replicas::Needed;
-use blockdb::groups::{
+use blockdb::internals::cluster::consensus::{self, Start, Timing, Waiting};
+use blockdb::internals::cluster::data::copying;
+use blockdb::internals::cluster::data::receiving::ReceivingFolder;
+use blockdb::internals::cluster::leading::rounds::Rounds;
+use blockdb::internals::cluster::membership::founding;
+use blockdb::internals::cluster::membership::returning::Returning;
+use blockdb::internals::cluster::{Announced, RaftLog};
+use blockdb::internals::groups::placement::replicas::Needed;
+use blockdb::internals::groups::{
     Change, Healer, Hub, Lead, Members, Mover, RaftLead, ReplicaAllocator, Settler, StartedReplica,
 };
-use blockdb::shard::placement::directory::ReplicaId;
-use blockdb::shard::replica::epoch::Permit;
+use blockdb::internals::shard::placement::directory::ReplicaId;
+use blockdb::internals::shard::replica::epoch::Permit;
 use blockdb::{Code, Db, Error, Result};
 
 use super::links::{Port, Switch};

@@ -12,9 +12,9 @@
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
-use blockdb::disk::simulated::{CrashMode, Fault, SimDisk};
-use blockdb::host::Host;
-use blockdb::host::simulated::SimClock;
+use blockdb::internals::disk::simulated::{CrashMode, Fault, SimDisk};
+use blockdb::internals::host::Host;
+use blockdb::internals::host::simulated::SimClock;
 use blockdb::{Code, EraseOptions, ErasedRevisions, Options, Result, doc};
 
 use super::*;

@@ -1,6 +1,6 @@
 //! Backups copy archived segments, or refer to them on request. A restored database never shares objects with its original.
 
-use blockdb::disk::Vfs;
+use blockdb::internals::disk::Vfs;
 use blockdb::{ArchiveSettings, Code, Db, doc};
 use blockdb_tests::simulation::FOLDER;
 

@@ -2,11 +2,11 @@
 
 use std::sync::{Arc, mpsc};
 
-use blockdb::disk::simulated::SimDisk;
+use blockdb::internals::disk::simulated::SimDisk;
+use blockdb::internals::shard::placement::directory::Directory;
+use blockdb::internals::shard::replica::renewal::renew_logs;
+use blockdb::internals::shard::state::View;
 use blockdb::proof::Positions;
-use blockdb::shard::placement::directory::Directory;
-use blockdb::shard::replica::renewal::renew_logs;
-use blockdb::shard::state::View;
 use blockdb::{Code, CollectionOptions, Db, EraseOptions, doc};
 
 use blockdb_tests::simulation::FOLDER;

@@ -14,9 +14,9 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
-use blockdb::disk::archive::is_object;
-use blockdb::disk::archive::memory::MemoryStores;
-use blockdb::disk::simulated::SimDisk;
+use blockdb::internals::disk::archive::is_object;
+use blockdb::internals::disk::archive::memory::MemoryStores;
+use blockdb::internals::disk::simulated::SimDisk;
 use blockdb::proof::VerifierKeys;
 use blockdb::{
     ArchiveInfo, ArchiveOptions, ArchiveSettings, CollectionOptions, Db, Durability, IndexOptions,
@@ -263,7 +263,8 @@ fn each_rule_moves_only_the_segments_that_are_due() {
     db.close().unwrap();
 
     let db = site.open_with(ArchiveSettings { after: String::new(), local_mb: 1, ..at_once() });
-    let (things, mut dice) = (db.collection("things"), blockdb::host::simulated::Dice::new(4));
+    let (things, mut dice) =
+        (db.collection("things"), blockdb::internals::host::simulated::Dice::new(4));
     for n in 0..80 {
         let noise: String = (0..1500).map(|_| format!("{:016x}", dice.bits())).collect();
         things.put(&format!("large{n}"), doc! { "noise": noise }, None).unwrap();

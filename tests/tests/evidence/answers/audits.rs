@@ -2,7 +2,7 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use blockdb::maps::audit::{Audit, Finding};
+use blockdb::internals::maps::audit::{Audit, Finding};
 use blockdb::proof::answer::{Amount, Definition, Form, Kinds, LogFacts, Question, Statement};
 use blockdb::proof::{Erasure, LeafKind, Signer, VerifierKeys};
 use blockdb::{AnswerOptions, Auditor, Code, Timestamp, Value, doc};
@@ -128,7 +128,10 @@ const LOGS: &[Log] = &[
     ("28 a repeated entry", WRONG, |it| lie(it, 1, |all| all.insert(0, all[0].clone()))),
     ("28 an added entry", WRONG, |it| {
         lie(it, 0, |all| {
-            all.push((b"\x20z\0".to_vec(), blockdb::maps::Facts { chain: [0; 32], ..all[0].1 }))
+            all.push((
+                b"\x20z\0".to_vec(),
+                blockdb::internals::maps::Facts { chain: [0; 32], ..all[0].1 },
+            ))
         })
     }),
     ("28 a record that cannot be in the map", WRONG, |it| {

@@ -5,18 +5,18 @@ use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use blockdb::disk::Vfs;
-use blockdb::disk::pool::FilePool;
-use blockdb::disk::simulated::SimDisk;
-use blockdb::ledger::{Ledger, LedgerOptions, LedgerPosition, PendingLeaf};
-use blockdb::maps::{
+use blockdb::internals::disk::Vfs;
+use blockdb::internals::disk::pool::FilePool;
+use blockdb::internals::disk::simulated::SimDisk;
+use blockdb::internals::ledger::{Ledger, LedgerOptions, LedgerPosition, PendingLeaf};
+use blockdb::internals::maps::{
     Batch, Builder, Facts, Folder, Footer, MapProver, Run, Scan, Writer, show, stated,
 };
+use blockdb::internals::table::BlockCache;
 use blockdb::proof::answer::{
     Answer, Bound, Checker, Definition, Head, Page, Question, ShownLeaf, Statement,
 };
 use blockdb::proof::{Checkpoint, Erasure, Erasures, Hash, LeafKind, commitment, root_at};
-use blockdb::table::BlockCache;
 use blockdb::{Document, doc};
 use blockdb_tests::vectors::{Chance, ORIGIN, Signers};
 

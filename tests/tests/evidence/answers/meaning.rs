@@ -1,6 +1,6 @@
 //! What answers and periods say besides their records: the present time, expiry, the ended field, and single maps.
 
-use blockdb::maps::audit::{Audit, Finding};
+use blockdb::internals::maps::audit::{Audit, Finding};
 use blockdb::proof::answer::{Answer, AnswerVerdict, Form, Head, LogFacts, Question, check_answer};
 use blockdb::proof::period::{self, Period};
 use blockdb::proof::{Assessment, LeafKind, Note, Signer, VerifierKeys};

@@ -5,11 +5,11 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
-use blockdb::collection::CollectionId;
-use blockdb::disk::Vfs;
-use blockdb::disk::simulated::SimDisk;
-use blockdb::host::Host;
-use blockdb::host::simulated::SimClock;
+use blockdb::internals::collection::CollectionId;
+use blockdb::internals::disk::Vfs;
+use blockdb::internals::disk::simulated::SimDisk;
+use blockdb::internals::host::Host;
+use blockdb::internals::host::simulated::SimClock;
 use blockdb::proof::{CheckOptions, VerifierKeys};
 use blockdb::{
     CollectionOptions, Db, IndexOptions, KeySource, Options, ProveOptions, VerifyOptions,

@@ -5,10 +5,10 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use blockdb::disk::encryption::EncryptedVfs;
-use blockdb::disk::simulated::SimDisk;
-use blockdb::disk::{Access, Vfs};
-use blockdb::host::simulated::SimRandom;
+use blockdb::internals::disk::encryption::EncryptedVfs;
+use blockdb::internals::disk::simulated::SimDisk;
+use blockdb::internals::disk::{Access, Vfs};
+use blockdb::internals::host::simulated::SimRandom;
 use blockdb::{CollectionOptions, IndexOptions, Options, Tuning, doc};
 use blockdb_tests::simulation::master_key;
 

@@ -4,10 +4,10 @@ use std::cell::Cell;
 use std::sync::Arc;
 use std::time::Duration;
 
-use blockdb::database::backup::direct::{Bucket, Head, Sent};
-use blockdb::disk::simulated::SimDisk;
-use blockdb::host::Host;
-use blockdb::host::simulated::{Dice, SimClock};
+use blockdb::internals::database::backup::direct::{Bucket, Head, Sent};
+use blockdb::internals::disk::simulated::SimDisk;
+use blockdb::internals::host::Host;
+use blockdb::internals::host::simulated::{Dice, SimClock};
 use blockdb::{
     Code, CollectionOptions, Db, EraseOptions, Error, Keep, MasterKey, Options, Result, doc,
 };

@@ -1,10 +1,10 @@
 //! A shard takes part in three transfers, and crashes at each disk operation of these steps.
 
-use blockdb::disk::simulated::CrashMode;
-use blockdb::host::Clock;
-use blockdb::host::simulated::SimRandom;
-use blockdb::shard::two_phase::{PrepareTerms, Share, TxnId, Verdict};
-use blockdb::transaction::locks::LockFigures;
+use blockdb::internals::disk::simulated::CrashMode;
+use blockdb::internals::host::Clock;
+use blockdb::internals::host::simulated::SimRandom;
+use blockdb::internals::shard::two_phase::{PrepareTerms, Share, TxnId, Verdict};
+use blockdb::internals::transaction::locks::LockFigures;
 use blockdb::{Result, Tuning};
 use blockdb_tests::simulation::campaign::{Campaign, Name};
 use blockdb_tests::simulation::images::Crash;

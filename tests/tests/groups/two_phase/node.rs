@@ -5,16 +5,16 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use blockdb::document::Value;
-use blockdb::ledger::Slot;
+use blockdb::internals::ledger::Slot;
+use blockdb::internals::shard::Shard;
+use blockdb::internals::shard::commit::committer::Committed;
+use blockdb::internals::shard::commit::entry::{BatchBuilder, NewRecord, Proposal};
+use blockdb::internals::shard::commit::requests::Mark;
+use blockdb::internals::shard::read::KeyRange;
+use blockdb::internals::shard::state::View;
+use blockdb::internals::shard::two_phase::{LockHolder, Participant, PrepareTerms, Share, TxnId};
+use blockdb::internals::transaction::locks::{Mode, lock_of};
 use blockdb::proof::{Hash, LeafKind};
-use blockdb::shard::Shard;
-use blockdb::shard::commit::committer::Committed;
-use blockdb::shard::commit::entry::{BatchBuilder, NewRecord, Proposal};
-use blockdb::shard::commit::requests::Mark;
-use blockdb::shard::read::KeyRange;
-use blockdb::shard::state::View;
-use blockdb::shard::two_phase::{LockHolder, Participant, PrepareTerms, Share, TxnId};
-use blockdb::transaction::locks::{Mode, lock_of};
 use blockdb::{
     Code, CollectionOptions, Db, Document, Error, IndexOptions, Result, TransactionOptions, doc,
 };

@@ -1,14 +1,14 @@
 //! The steps of a transaction on one of its shards: how long prepared records and their locks last, which operations
 //! they prevent, and which times a shard assigns.
 
-use blockdb::disk::simulated::CrashMode;
 use blockdb::document::Value;
-use blockdb::host::Clock;
-use blockdb::host::simulated::SimRandom;
-use blockdb::limits::TOMBSTONE_MS;
-use blockdb::shard::commit::requests::{Answer, Mark};
-use blockdb::shard::two_phase::{PrepareTerms, Share, TxnId, Verdict};
-use blockdb::transaction::locks::LockFigures;
+use blockdb::internals::disk::simulated::CrashMode;
+use blockdb::internals::host::Clock;
+use blockdb::internals::host::simulated::SimRandom;
+use blockdb::internals::limits::TOMBSTONE_MS;
+use blockdb::internals::shard::commit::requests::{Answer, Mark};
+use blockdb::internals::shard::two_phase::{PrepareTerms, Share, TxnId, Verdict};
+use blockdb::internals::transaction::locks::LockFigures;
 use blockdb::{
     Code, Durability, IndexOptions, LogBound, Result, Timestamp, Transaction, TransactionOptions,
     doc,

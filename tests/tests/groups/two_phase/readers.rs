@@ -4,10 +4,10 @@
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 use blockdb::document::Value;
-use blockdb::host::Clock;
-use blockdb::host::simulated::{Dice, SimRandom};
-use blockdb::shard::two_phase::{PrepareTerms, Share, TxnId, Verdict};
-use blockdb::transaction::locks::{LockFigures, Mode, lock_of};
+use blockdb::internals::host::Clock;
+use blockdb::internals::host::simulated::{Dice, SimRandom};
+use blockdb::internals::shard::two_phase::{PrepareTerms, Share, TxnId, Verdict};
+use blockdb::internals::transaction::locks::{LockFigures, Mode, lock_of};
 use blockdb::{Collection, Db, Durability, Options, Record, doc};
 use blockdb_tests::simulation::oracle;
 
@@ -62,9 +62,9 @@ impl Threads {
         dice: &mut Dice,
         told: impl FnOnce(),
     ) {
+        use blockdb::internals::shard::commit::entry::{BatchBuilder, NewRecord};
         use blockdb::proof::LeafKind;
-        use blockdb::shard::commit::entry::{BatchBuilder, NewRecord};
-        let clock = blockdb::host::real::RealClock::new();
+        let clock = blockdb::internals::host::real::RealClock::new();
         let txn = TxnId::new(clock.wall_us(), &SimRandom::new(dice.bits()));
         let mut participants: Vec<u32> = legs.iter().map(|leg| leg.shard).collect();
         participants.sort_unstable();

@@ -116,7 +116,7 @@ impl Required {
             Err(_) => input::read_text(key.as_ref(), "key")?,
         };
         // A monitor that has not met a statement yet has an empty file.
-        Ok(Some((key, blockdb::text::decode(&input::read_whole(audits)?)?.into_owned())))
+        Ok(Some((key, blockdb::hosting::text::decode(&input::read_whole(audits)?)?.into_owned())))
     }
 
     fn receipt(&self, keys: &VerifierKeys) -> Outcome<Option<Verdict>> {

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use blockdb::host::Host;
+use blockdb::hosting::system::Host;
 use blockdb::proof::answer::Pieces;
 use blockdb::{Code, Db, Document, Error, ProveFindOptions, doc};
 use clap::Args;

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use blockdb::database::stats::CollectionStats;
+use blockdb::CollectionStats;
 use indicatif::{HumanBytes, HumanCount};
 
 use super::Look;

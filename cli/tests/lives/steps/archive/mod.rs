@@ -7,8 +7,8 @@ mod upkeep;
 
 use std::collections::BTreeSet;
 
-use blockdb::host::simulated::Dice;
-use blockdb::shard::archive::Round;
+use blockdb::internals::host::simulated::Dice;
+use blockdb::internals::shard::archive::Round;
 use blockdb::{ArchiveSettings, Db};
 
 use super::{Step, erasing, records};

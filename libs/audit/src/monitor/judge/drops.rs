@@ -1,8 +1,9 @@
 //! Judges the drop of a collection. A server does not send a dropped log, so only the memory and the copy know its records.
 
 use blockdb::Result;
-use blockdb::collection::{CollectionId, Descriptor, Status};
-use blockdb::database::backup::mirror::CopiedLog;
+use blockdb::hosting::CollectionId;
+use blockdb::hosting::backups::CopiedLog;
+use blockdb::hosting::collections::{Descriptor, Status};
 use blockdb::proof::Leaf;
 
 use super::{Event, MINIMUM_ERROR_US, Sources, after, too_young, when};

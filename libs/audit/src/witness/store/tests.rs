@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use blockdb::disk::simulated::{CrashMode, SimDisk};
-use blockdb::host::simulated::SimClock;
+use blockdb::internals::disk::simulated::{CrashMode, SimDisk};
+use blockdb::internals::host::simulated::SimClock;
 use blockdb::proof::{AddCheckpoint, Frontier, Hash, KeyKind, SigningKey, hash_leaf};
 
 use super::*;

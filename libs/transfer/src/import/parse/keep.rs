@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::fmt;
 
 use blockdb::Document;
-use blockdb::limits::DOCUMENT_DEPTH_MAX;
+use blockdb::hosting::limits::DOCUMENT_DEPTH_MAX;
 use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
@@ -39,7 +39,8 @@ pub fn read(text: &[u8], parse: &Parse) -> blockdb::Result<(Document, u64)> {
 /// The JSON to store for `text`. `is_valid` decides whether a small document can be stored as it is. Returns `None` if
 /// `text` is not a JSON object.
 fn rewritten(text: &[u8], is_valid: &dyn Fn(&str) -> bool) -> Option<String> {
-    let text = without_half_pairs(std::str::from_utf8(blockdb::text::without_mark(text)).ok()?);
+    let text =
+        without_half_pairs(std::str::from_utf8(blockdb::hosting::text::without_mark(text)).ok()?);
     object(text.trim(), 1, is_valid)
 }
 

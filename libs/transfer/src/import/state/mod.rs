@@ -25,8 +25,7 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use blockdb::disk::real::RealVfs;
-use blockdb::disk::replace::replace_file;
+use blockdb::hosting::system::{RealVfs, replace_file};
 use blockdb::{Code, Collection, CollectionInfo, Error, Result};
 use serde::{Deserialize, Serialize};
 

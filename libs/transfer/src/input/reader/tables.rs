@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use blockdb::text::without_mark;
+use blockdb::hosting::text::without_mark;
 use blockdb::{Code, Error, Result};
 use memchr::{memchr, memchr_iter};
 use serde::de::IgnoredAny;

@@ -4,7 +4,7 @@
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use blockdb::text::without_mark;
+use blockdb::hosting::text::without_mark;
 use blockdb::{Timestamp, Value};
 
 use super::Table;

@@ -1,7 +1,7 @@
 //! Routes that describe how a collection is protected, what it has lost, and where a record is in its tree.
 
 use axum::http::Method;
-use blockdb::access::{Needs, Permission};
+use blockdb::hosting::access::{Needs, Permission};
 use blockdb::proof::{Assessment, Removals};
 use blockdb::{Code, Error, Result};
 use blockdb_console::trust::{self, Job, Jobs, Mark, Trust};

@@ -2,7 +2,7 @@
 
 use std::fs::File;
 
-use blockdb::host::Host;
+use blockdb::internals::host::Host;
 
 use super::*;
 

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use blockdb::cluster::peer::Peer;
-use blockdb::cluster::{TypeConfig, Vote};
 use blockdb::doc;
-use blockdb::shard::commit::acts::Act;
+use blockdb::internals::cluster::peer::Peer;
+use blockdb::internals::cluster::{TypeConfig, Vote};
+use blockdb::internals::shard::commit::acts::Act;
 use openraft::RaftNetworkV2;
 use openraft::errors::RPCError;
 use openraft::network::RPCOption;

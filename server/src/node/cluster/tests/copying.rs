@@ -5,9 +5,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use blockdb::Code;
-use blockdb::cluster::peer::client;
-use blockdb::shard::background::restart::RestartPoint;
-use blockdb::shard::replica::level::Level;
+use blockdb::internals::cluster::peer::client;
+use blockdb::internals::shard::background::restart::RestartPoint;
+use blockdb::internals::shard::replica::level::Level;
 use blockdb_proto::cluster as wire;
 use tokio::time::sleep;
 use tonic::Status;

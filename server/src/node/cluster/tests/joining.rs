@@ -4,8 +4,8 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 
-use blockdb::access::{AccessRequest, Answer, NewToken};
 use blockdb::api::remote::Credentials;
+use blockdb::internals::access::{AccessRequest, Answer, NewToken};
 use blockdb::{Code, ConnectOptions, Db, Options, Result};
 use blockdb_proto::cluster::JoinRequest;
 use tokio::time::timeout;

@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 
 use blockdb::Options;
 use blockdb::api::remote::Credentials;
-use blockdb::cluster::membership::{founding, members, recovering};
-use blockdb::cluster::peer::client;
-use blockdb::cluster::{Member, Membership};
-use blockdb::shard::replica::level::Level;
+use blockdb::internals::cluster::membership::{founding, members, recovering};
+use blockdb::internals::cluster::peer::client;
+use blockdb::internals::cluster::{Member, Membership};
+use blockdb::internals::shard::replica::level::Level;
 use blockdb_proto::cluster as wire;
 use openraft::ChangeMembers;
 use openraft::async_runtime::WatchReceiver;

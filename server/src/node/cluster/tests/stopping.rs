@@ -5,9 +5,9 @@ use std::net::{TcpListener, TcpStream};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use blockdb::cluster::membership::founding;
-use blockdb::cluster::{RaftLog, RaftLogOptions, TypeConfig};
-use blockdb::host::Host;
+use blockdb::internals::cluster::membership::founding;
+use blockdb::internals::cluster::{RaftLog, RaftLogOptions, TypeConfig};
+use blockdb::internals::host::Host;
 use blockdb::{Code, Options, TransactionOptions, VerifyOptions, doc};
 use openraft::storage::RaftLogStorage;
 

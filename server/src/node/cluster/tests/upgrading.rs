@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::time::Instant;
 
-use blockdb::cluster::membership::members;
-use blockdb::cluster::peer::{client, identity_target};
-use blockdb::shard::replica::level::Level;
-use blockdb::shard::replica::member::Identity;
+use blockdb::internals::cluster::membership::members;
+use blockdb::internals::cluster::peer::{client, identity_target};
+use blockdb::internals::shard::replica::level::Level;
+use blockdb::internals::shard::replica::member::Identity;
 use blockdb_proto::cluster as wire;
 
 use super::{Alone, PATIENCE, free_address};

@@ -2,7 +2,9 @@
 
 use std::hash::BuildHasherDefault;
 
-use blockdb::table::cache::{BlockCache, CacheKey, ENTRY_OVERHEAD_BYTES, PlaceHasher, RecentKeys};
+use blockdb::internals::table::cache::{
+    BlockCache, CacheKey, ENTRY_OVERHEAD_BYTES, PlaceHasher, RecentKeys,
+};
 use quick_cache::Weighter;
 use quick_cache::sync::DefaultLifecycle;
 

@@ -2,7 +2,7 @@
 //! read and their admission follow `ledger/mod.rs`, `ledger/store/frames.rs`, `ledger/read/ahead.rs` and
 //! `table/reader.rs` of the engine.
 
-use blockdb::table::cache::Kind;
+use blockdb::internals::table::cache::Kind;
 
 use crate::trace::{Access, Admission, BLOCK_BYTES};
 

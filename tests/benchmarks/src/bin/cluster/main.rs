@@ -27,8 +27,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow};
-use blockdb::cluster::Member;
-use blockdb::cluster::membership::founding;
+use blockdb::internals::cluster::Member;
+use blockdb::internals::cluster::membership::founding;
 use blockdb::{ConnectOptions, Db, Options, Reads, doc};
 use blockdb_server::{NodeFolder, Sources};
 use process::{Process, Used, free_ports};
