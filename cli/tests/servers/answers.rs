@@ -238,7 +238,8 @@ pub fn state_without(shell: &Shell, key: &str) {
     let (mut maps, mut files) = (Vec::new(), Vec::new());
     for definition in view.descriptor.maps().unwrap() {
         let builder = Builder::new(
-            (&collection.ledger, &collection.maps.folder),
+            &collection.ledger,
+            &collection.maps.folder,
             &definition,
             &omitted,
             &|| Ok(()),

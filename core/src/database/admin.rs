@@ -184,7 +184,7 @@ impl Database {
         let purged = self.shard.purges.purge(&self.shard, view.collection.id);
         let erased = self.shard.erasure.erase_log(&self.shard)?;
         drop((gate, act));
-        let archived = self.shard.finish_archived_purge(view.collection.id);
+        let archived = self.shard.archiver.finish_purge(&self.shard, view.collection.id);
         purged.and(archived).map(|()| Tombstone { erased, ..tombstone })
     }
 
@@ -224,7 +224,7 @@ impl Database {
         let erased = self.shard.erasure.erase_log(&self.shard)?;
         drop(act);
         for descriptor in &dropped {
-            purged = purged.and(self.shard.finish_archived_purge(descriptor.id));
+            purged = purged.and(self.shard.archiver.finish_purge(&self.shard, descriptor.id));
         }
         purged.map(|()| Some(Tombstone { erased, ..tombstone }))
     }

@@ -173,7 +173,7 @@ impl ArchiveManager<'_> {
         shard.write_blocks()?;
         loop {
             let seen = shard.env.progress.seen();
-            match shard.archive_round(&|| self.scope.check_open())? {
+            match shard.archiver.run_round(shard, &|| self.scope.check_open())? {
                 Round::Idle => return Ok(()),
                 Round::Moved => {
                     waits = 0;

@@ -157,7 +157,7 @@ impl Workers {
         if let Some(shard) = self.shard.take() {
             shard.env.work.notify();
             shard.env.progress.notify();
-            shard.archiving.wake.notify();
+            shard.archiver.wake.notify();
         }
         for thread in self.threads.drain(..) {
             // A worker that panicked has already disabled writes in its `drop`.

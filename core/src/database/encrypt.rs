@@ -33,7 +33,7 @@ pub(super) fn encrypt(shard: &Shard, progress: &mut dyn FnMut(Progress)) -> Resu
     let env = &shard.env;
     let Some(encryption) = env.host.vfs.encryption() else { return Ok(()) };
     encryption.begin(&env.dir, true)?;
-    shard.request_archive_encryption()?;
+    shard.archiver.request_encryption(shard)?;
     let mut proceed = |left| {
         progress(left);
         env.workers.advance();
@@ -146,7 +146,7 @@ impl Encryptor<'_> {
         };
         let Progress { mut files_left, mut bytes_left } = progress;
         for shard in self.scope.all_shards() {
-            let (segments, bytes) = shard.unencrypted_segments()?;
+            let (segments, bytes) = shard.archiver.unencrypted_segments(&shard)?;
             (files_left, bytes_left) = (files_left + segments, bytes_left + bytes);
         }
         Ok(EncryptionStatus {
@@ -192,9 +192,10 @@ impl Encryptor<'_> {
         encrypted.inspect_err(|error| note_failure(self.shard, error))?;
         for shard in self.scope.all_shards() {
             // A follower returns at once, and takes the objects of its leader later.
-            while shard.unencrypted_segments()?.0 > 0
-                && shard.archive_round(&|| self.scope.check_open())? == Round::Moved
-            {}
+            while shard.archiver.unencrypted_segments(&shard)?.0 > 0
+                && shard.archiver.run_round(&shard, &|| self.scope.check_open())? == Round::Moved
+            {
+            }
         }
         self.status()
     }
@@ -207,7 +208,7 @@ impl Encryptor<'_> {
         let begun = self.layer()?.begin(&env.dir, true);
         // If it is unknown whether the keys are durable, no file may be encrypted with them.
         begun.inspect_err(|error| note_failure(self.shard, error))?;
-        self.shard.request_archive_encryption()?;
+        self.shard.archiver.request_encryption(self.shard)?;
         if awaited_key(self.shard)?.is_some() {
             match env.host.background {
                 Background::Threads => self.workers.lock().encrypt()?,

@@ -245,7 +245,7 @@ impl Database {
         // This looks for lost notes. A purge makes a restart point, after which all notes count as durable.
         self.shard.signing.note_all_unsigned(&self.shard);
         self.shard.purges.finish(&self.shard)?;
-        self.shard.complete_removals()?;
+        self.shard.removals.complete(&self.shard)?;
         self.keys().open(options)?;
         if self.archive().is_used() {
             self.shard.jobs.use_archive(&self.shard);
@@ -400,7 +400,7 @@ impl Database {
         shard.write_blocks()?;
         shard.signing.sign_unsigned(shard, deadline_us())?;
         // After the signatures, because this has no time limit, and the process may be killed.
-        shard.complete_removals()?;
+        shard.removals.complete(shard)?;
         shard.tables.flush_at_close(shard, deadline_us())?;
         derived::make_at_close(shard, if self.is_of_command { u64::MAX } else { deadline_us() });
         shard.rendering.render_at_close(shard.context(), deadline_us())?;

@@ -153,10 +153,10 @@ pub(super) fn open(dir: &Path, options: &Options) -> Result<Opened> {
     }
     shard.register(descriptors.into_values().collect())?;
     directory::register(&shard)?;
-    shard.load_level()?;
+    shard.env.levels.load(&shard)?;
     if options.member {
         // The node can commit before it has applied its log.
-        shard.check_clock()?;
+        shard.clock().check()?;
         // `finish` does the rest once the log of the group has been applied.
         return Ok(Opened { shard, lock, report, crew });
     }
@@ -168,7 +168,7 @@ pub(super) fn open(dir: &Path, options: &Options) -> Result<Opened> {
             open_log(&shard, recovered)?;
         }
     }
-    shard.check_clock()?;
+    shard.clock().check()?;
     finish(&shard, &mut report)?;
     if !options.read_only {
         write_system_genesis(&shard)?;
@@ -205,7 +205,7 @@ pub(super) fn finish(shard: &Shard, report: &mut RecoveryReport) -> Result<()> {
     report.warn(env.read_only, last_commit_us);
     report.warn_of_damage(&env.pool.damages().list());
     if !env.read_only {
-        report.warnings.extend(clock_doubt(shard.clock_doubt_ms()));
+        report.warnings.extend(clock_doubt(shard.purges.clock_doubt_ms(shard)));
     }
     // The descriptor of a new collection can still be in the writer's log, which is not read here.
     if !env.beside_writer {

@@ -44,7 +44,8 @@ type Input = (Arc<Run>, bool);
 impl<'a> Builder<'a> {
     /// `proceed` is called between steps, and ends the work with an error.
     pub fn new(
-        (ledger, folder): (&'a Ledger, &'a Folder),
+        ledger: &'a Ledger,
+        folder: &'a Folder,
         definition: &'a Definition,
         erased: &'a Positions,
         proceed: &'a dyn Fn() -> Result<()>,

@@ -4,10 +4,13 @@ use crate::disk::Access;
 use crate::disk::found::found;
 use crate::error::{Result, Storage};
 use crate::host::bugs::bug;
+use crate::host::sync::ArcSwap;
 use crate::host::trusted::{ClockMark, TrustedTimes};
 use crate::limits::CLOCK_APART_MS_MAX;
 use crate::shard::Shard;
+use crate::shard::background::sealer::Sealer;
 use crate::shard::environment::Environment;
+use crate::shard::state::ShardState;
 
 /// The file with the last reading of the steady clock. Only apps have it. It needs no sync, because it is only valid until the
 /// machine is started again.
@@ -41,29 +44,44 @@ impl Environment {
     }
 }
 
+/// Compares the machine's clock with the last run and with the other nodes, and decides which times are trusted.
+pub struct ClockGuard<'a> {
+    env: &'a Environment,
+    state: &'a ArcSwap<ShardState>,
+    /// Its restart point stores the doubt.
+    sealer: &'a Sealer,
+}
+
 impl Shard {
+    /// Returns the guard of the clock.
+    pub fn clock(&self) -> ClockGuard<'_> {
+        ClockGuard { env: &self.env, state: &self.state, sealer: &self.sealer }
+    }
+}
+
+impl ClockGuard<'_> {
     /// Compares the clock with the last run, and stores a doubt. Must be called before the first commit.
-    pub(crate) fn check_clock(&self) -> Result<()> {
+    pub(crate) fn check(&self) -> Result<()> {
         let stored = self.sealer.lock().clock;
-        self.env.trusted.open(stored, self.current().last_time_us, self.env.times.now_us());
-        if self.env.read_only { Ok(()) } else { self.store_clock_mark() }
+        self.env.trusted.open(stored, self.state.load().last_time_us, self.env.times.now_us());
+        if self.env.read_only { Ok(()) } else { self.store_mark() }
     }
 
     /// Ends the doubt about the clock of this machine, and lets commit times follow it at once. Does nothing if the clocks
     /// of a cluster decide.
-    pub(crate) fn confirm_clock(&self) -> Result<()> {
+    pub(crate) fn confirm(&self) -> Result<()> {
         if self.env.trusted.has_voters() {
             return Ok(());
         }
         self.env.times.restart();
         self.env.trusted.confirm();
         self.env.save_clock()?;
-        self.store_clock_mark()
+        self.store_mark()
     }
 
-    fn store_clock_mark(&self) -> Result<()> {
-        let env = &self.env;
-        let clock = env.clock_mark(self.current().last_time_us);
+    fn store_mark(&self) -> Result<()> {
+        let env = self.env;
+        let clock = env.clock_mark(self.state.load().last_time_us);
         let mut restart = self.sealer.lock();
         if restart.clock != clock {
             let mut next = restart.clone();
@@ -88,12 +106,10 @@ impl Shard {
         self.env.trusted.times(self.env.times.now_us())
     }
 
-    /// By how many milliseconds the expiry of records and purges are behind the machine's clock, because it is doubted.
-    /// 0 if no collection waits for them, and if the clocks of a cluster decide.
-    pub fn clock_doubt_ms(&self) -> u64 {
-        let is_relevant = self.purges.is_awaited(self) && !self.env.trusted.has_voters();
-        let Some(times) = self.trusted_times().filter(|_| is_relevant) else { return 0 };
-        let doubt_ms = self.env.host.clock.wall_us().saturating_sub(times.maximum_us) / 1_000;
-        if doubt_ms > CLOCK_APART_MS_MAX { doubt_ms.unsigned_abs() } else { 0 }
+    /// Returns by how many milliseconds the time of a commit made now would be ahead of the machine's clock. The value
+    /// is negative if the clock has jumped forward and the database did not follow.
+    pub fn times_ahead_ms(&self) -> i64 {
+        let next_us = self.env.times.now_us().max(self.state.load().last_time_us.saturating_add(1));
+        next_us.saturating_sub(self.env.host.clock.wall_us()) / 1_000
     }
 }

@@ -50,7 +50,7 @@
 
 pub mod archive;
 pub mod background;
-pub(crate) mod clock;
+pub mod clock;
 pub mod collections;
 pub mod columns;
 pub mod commit;
@@ -129,8 +129,8 @@ pub struct Shard {
     pub(crate) removals: Removals,
     heals: Heals,
     pub(crate) departed: placement::departed::Departed,
-    /// The moves of segments to the archive.
-    pub archiving: archive::Archiving,
+    /// Moves segments to the archive.
+    pub archiver: archive::Archiver,
     pub(crate) jobs: Jobs,
     pub(crate) rendering: Rendering,
     pub(crate) opening: Opening,
@@ -190,7 +190,7 @@ impl Shard {
             removals: Removals::default(),
             heals: Heals::default(),
             departed: placement::departed::Departed::default(),
-            archiving: archive::Archiving::default(),
+            archiver: archive::Archiver::default(),
             jobs: Jobs::default(),
             rendering: Rendering::default(),
             opening,
@@ -247,16 +247,10 @@ impl Shard {
         Context { env: &self.env, state: &self.state, committer: &self.committer }
     }
 
-    /// Returns by how many milliseconds the time of a commit made now would be ahead of the machine's clock. The value
-    /// is negative if the clock has jumped forward and the database did not follow.
-    pub fn times_ahead_ms(&self) -> i64 {
-        let next_us = self.env.times.now_us().max(self.current().last_time_us.saturating_add(1));
-        next_us.saturating_sub(self.env.host.clock.wall_us()) / 1_000
-    }
-
     /// Registers the collections found when the database is opened. Those named by the restart point are loaded from
     /// disk.
     pub fn register(&self, descriptors: Vec<Descriptor>) -> Result<()> {
+        assert!(self.opening.is_running(), "later collections come from log entries");
         let mut commit_state = self.committer.lock_state();
         let mut state = ShardState::clone(&commit_state.state);
         for descriptor in descriptors {

@@ -348,6 +348,7 @@ impl OpenCollection {
             self.memtable_since_us.store(0, Ordering::Relaxed);
             return false;
         };
+        debug_assert!(flushing.units.back().is_none_or(|last| last.end_seq <= next_seq));
         let primary = full.clone();
         self.tables.store(Arc::new(tables.with_memtable(Arc::new(MemTable::new()))));
         let mut indexes = Vec::new();

@@ -47,6 +47,7 @@ impl Opening {
 
     /// Ends the opening: the log has been replayed, and all later entries are new.
     pub fn end(&self) {
+        assert!(self.is_running(), "an opening ends once");
         self.is_running.store(false, Ordering::Release);
     }
 

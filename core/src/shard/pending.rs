@@ -93,7 +93,9 @@ impl Pending {
     /// Adds the records of one log entry. They must follow all earlier ones.
     pub fn push(&self, part: PendingPart) -> Arc<PendingPart> {
         let part = Arc::new(part);
-        self.parts.write().push_back((part.part.first_seq, part.clone()));
+        let mut parts = self.parts.write();
+        debug_assert!(parts.back().is_none_or(|(_, last)| last.end_seq() <= part.part.first_seq));
+        parts.push_back((part.part.first_seq, part.clone()));
         part
     }
 

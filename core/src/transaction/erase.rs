@@ -86,7 +86,7 @@ pub fn erase(
     let collection = &view.collection;
     // The permit must be taken before the state is read (`shard/replica/epoch.rs`).
     let permit = shard.permit()?;
-    shard.check_all_read(Level::Archives, "an erasure")?;
+    shard.env.levels.check_all_read(Level::Archives, "an erasure")?;
     let mut owner = locks.begin();
     let deadline = locks.deadline_in_ms(LOCK_WAIT_MS_MAX);
     let look = || {

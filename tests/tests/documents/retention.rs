@@ -267,7 +267,7 @@ fn a_leader_with_a_wrong_clock_erases_and_dates_records_by_the_majority() {
     machine.jump(20);
     let db = machine.open();
     let right_us = machine.clock.wall_us() - 20 * DAY_US;
-    db.database().shard.note_clocks(&[machine.clock.wall_us(), right_us, right_us], 3);
+    db.database().shard.clock().note_clocks(&[machine.clock.wall_us(), right_us, right_us], 3);
     assert_eq!(db.expire(true).unwrap().records, 0);
     assert_refused(erase(&db, "a"), Code::Retained, "most nodes");
     assert_eq!(db.collection("c").insert(doc! {}).unwrap().timestamp.micros(), right_us);

@@ -89,7 +89,8 @@ impl Cluster {
         let cluster = Cluster::run(machines, 1)?;
         // In its first second, a server shares the ownership of the archive with the other nodes.
         for running in cluster.running.values() {
-            match running.db.database().shard.archive_round(&|| Ok(())) {
+            let shard = &running.db.database().shard;
+            match shard.archiver.run_round(shard, &|| Ok(())) {
                 // The later nodes have not seen the place yet.
                 Err(error) if error.code() == Code::PreconditionFailed => {}
                 round => drop(round?),
@@ -214,7 +215,7 @@ impl Cluster {
     fn compare_clocks(&self) {
         let times: Vec<i64> = self.machines.iter().map(|machine| machine.clock.wall_us()).collect();
         for running in self.running.values() {
-            running.db.database().shard.note_clocks(&times, times.len());
+            running.db.database().shard.clock().note_clocks(&times, times.len());
         }
     }
 }

@@ -55,7 +55,7 @@ pub fn count(target: Target<'_>, query: Option<&FindQuery>) -> Result<u64> {
     let query = Ended::query_in(&view, &asked.query)?;
     let count = view.count(&query.filter)?;
     let absent = Subject::of_result(&query.filter, count == 0);
-    asked.report(view.left_out((&query.filter, &Sort::default()), absent)?);
+    asked.report(view.left_out(&query.filter, &Sort::default(), absent)?);
     Ok(count)
 }
 
@@ -167,7 +167,7 @@ pub fn explain(target: Target<'_>, query: &FindQuery) -> Result<Explain> {
         archive.insert("bytes_read", Value::try_from(bytes)?);
         plan.insert("archive", Value::Object(archive));
     }
-    let left_out = view.left_out((&query.filter, &query.sort), Vec::new())?;
+    let left_out = view.left_out(&query.filter, &query.sort, Vec::new())?;
     let notes: Vec<String> = left_out.into_iter().map(|entry| entry.message).collect();
     if !notes.is_empty() {
         plan.insert("notes", notes);
@@ -216,7 +216,7 @@ impl Answer {
     fn report(&mut self) -> Result<()> {
         if let Some((tally, view, query)) = self.tally.take() {
             let absent = Subject::of_result(&query.filter, self.is_empty);
-            tally.add(view.left_out((&query.filter, &query.sort), absent)?);
+            tally.add(view.left_out(&query.filter, &query.sort, absent)?);
         }
         Ok(())
     }

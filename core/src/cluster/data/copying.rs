@@ -43,7 +43,7 @@ pub fn send(
         shard.make_restart_point()?;
     }
     // The receiver cuts the last segment of the restart point, so this must not become a stub.
-    let pause = shard.archiving.pause();
+    let pause = shard.archiver.pause();
     let (mut restart, derived) = derived::with_restart_point(shard)?;
     let member = restart.member.as_mut();
     let member = member.ok_or_else(|| Error::new(Code::Internal, "not a cluster node"))?;

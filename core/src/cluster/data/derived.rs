@@ -55,7 +55,8 @@ pub fn with_restart_point(shard: &Shard) -> Result<(RestartPoint, Vec<DerivedSna
             let has_new_words = |taken: &DerivedSnapshot| {
                 taken.manifest.indexes.iter().any(|index| index.has_all_words)
             };
-            derived.retain(|taken| !has_new_words(taken) || shard.all_read(Level::Queries));
+            derived
+                .retain(|taken| !has_new_words(taken) || shard.env.levels.all_read(Level::Queries));
             return Ok((restart, derived));
         }
     }

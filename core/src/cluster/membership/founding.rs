@@ -21,6 +21,7 @@ use crate::disk::{Access, Vfs};
 use crate::error::{Code, Error, Result, Storage};
 use crate::shard::background::restart::RestartPoint;
 use crate::shard::replica::epoch::Epoch;
+use crate::shard::replica::level::Levels;
 use crate::shard::replica::member::{self, Identity, LogPosition, Members};
 use crate::sorting::ColdSort;
 
@@ -77,7 +78,7 @@ pub fn is_continued(options: &Options, dir: &Path) -> Result<bool> {
 /// before the database is copied for them, the cluster finds it out when all of them run.
 pub fn prepare(dir: &Path, options: &Options, group: [u8; 16]) -> Result<()> {
     let database = Database::open(dir, options)?;
-    database.shard.record_first_level(group)?;
+    Levels::record_first(&database.shard, group)?;
     database.close_completely()
 }
 

@@ -77,7 +77,7 @@ pub async fn join(
     };
     let is_full = present.iter().filter(stays).count() >= VOTERS_MAX;
     if new.role == Role::Voter && is_full && database.shard.current().groups().is_some() {
-        database.shard.check_all_read(Level::Archives, "a light node")?;
+        database.shard.env.levels.check_all_read(Level::Archives, "a light node")?;
         new.role = Role::Light;
     }
     let known: BTreeSet<NodeId> = present.into_keys().collect();

@@ -56,8 +56,8 @@ fn found(disk: &SimDisk) -> Db {
 /// Nodes 2 and 3 answer with these levels.
 fn round(db: &Db, second: Option<u64>, third: Option<u64>) {
     let answers = BTreeMap::from([(1, OWN), (2, second), (3, third)]);
-    db.database().shard.note_levels(&answers);
-    db.database().shard.raise_level(&answers).unwrap();
+    db.database().shard.env.levels.note_answers(&answers);
+    db.database().shard.env.levels.raise(&db.database().shard, &answers).unwrap();
 }
 
 fn problems(db: &Db) -> String {
@@ -75,16 +75,16 @@ fn restart(db: &Db, disk: &SimDisk) -> Result<Db> {
 fn the_level_rises_when_all_nodes_answer_with_it_and_never_falls() {
     let disk = SimDisk::new();
     let db = found(&disk);
-    let (shard, levels) = (&db.database().shard, &db.database().shard.env.levels);
-    assert!(!shard.all_read(Level::Archives));
+    let levels = &db.database().shard.env.levels;
+    assert!(!levels.all_read(Level::Archives));
     round(&db, RELEASED, None);
-    assert!(!shard.all_read(Level::Archives));
+    assert!(!levels.all_read(Level::Archives));
     assert!(problems(&db).contains("node 3 has not reported its version"), "{}", problems(&db));
     round(&db, None, OWN);
-    assert!(shard.all_read(Level::Archives) && levels.recorded() == 0);
+    assert!(levels.all_read(Level::Archives) && levels.recorded() == 0);
     // Node 3 is stopped, and may return with an earlier program.
     round(&db, OWN, None);
-    assert!(!shard.all_read(Level::OWN));
+    assert!(!levels.all_read(Level::OWN));
     levels.admit(Some(3), 0).unwrap();
     assert!(problems(&db).contains("node 3 runs an earlier version"), "{}", problems(&db));
 
@@ -93,7 +93,7 @@ fn the_level_rises_when_all_nodes_answer_with_it_and_never_falls() {
     round(&db, RELEASED, RELEASED);
     round(&db, OWN, OWN);
     assert_eq!((levels.recorded(), &*problems(&db)), (Level::OWN.number(), ""));
-    assert!(restart(&db, &disk).unwrap().database().shard.all_read(Level::OWN));
+    assert!(restart(&db, &disk).unwrap().database().shard.env.levels.all_read(Level::OWN));
 
     assert!(levels.admit(Some(2), 0).is_err() && levels.admit(None, 0).is_err());
     assert!(problems(&db).starts_with("node 2 is refused"), "{}", problems(&db));
@@ -106,7 +106,7 @@ fn a_new_cluster_has_its_own_level_and_not_that_of_a_restored_one() {
     for (recorded_for, has_level) in [(CLUSTER, true), ([8; 16], false)] {
         let disk = SimDisk::new();
         founding::prepare(Path::new(DIR), &options(&disk, 1), recorded_for).unwrap();
-        assert_eq!(found(&disk).database().shard.all_read(Level::OWN), has_level);
+        assert_eq!(found(&disk).database().shard.env.levels.all_read(Level::OWN), has_level);
     }
     let mut recovered = [9; 16];
     recovered[..4].copy_from_slice(&CLUSTER[..4]);
@@ -159,7 +159,7 @@ fn features_are_refused_with_the_number_of_the_node_that_cannot_read_them() {
         assert_eq!(error.code(), Code::PreconditionFailed, "{error}");
         assert!(error.detail().contains("but node 3 runs an earlier version. "), "{error}");
     }
-    assert!(database.shard.check_remaining_read(Level::Archives, "a recovery").is_err());
+    assert!(database.shard.env.levels.check_remaining_read(Level::Archives, "a recovery").is_err());
     round(&db, OWN, RELEASED);
     features.iter().for_each(|feature| feature().unwrap());
 

@@ -246,7 +246,10 @@ impl ArchiveManager<'_> {
                 "give take_over or clean; folder needs both, and confirm needs clean",
             ));
         }
-        self.shard.check_all_read(Level::OwnedArchives, "taking over or cleaning the archive")?;
+        self.shard
+            .env
+            .levels
+            .check_all_read(Level::OwnedArchives, "taking over or cleaning the archive")?;
         let mut report = ArchiveReport::default();
         if *take_over && folder.is_none() {
             self.take_over(&mut report)?;
@@ -314,7 +317,7 @@ impl ArchiveManager<'_> {
         let _stopped: Vec<_> = shards
             .iter()
             .filter(|it| !it.is_replica())
-            .map(|it| it.archiving.stop_moves())
+            .map(|it| it.archiver.stop_moves())
             .collect();
         let used = uses(false)?;
         report.checked = checked.checked;

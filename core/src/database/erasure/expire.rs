@@ -62,7 +62,7 @@ impl Eraser<'_> {
         if !env.trusted.has_voters() || env.read_only {
             return Ok(env.host.clock.wall_us());
         }
-        self.shard.trusted_times().map(|times| times.maximum_us).ok_or_else(|| {
+        self.shard.clock().trusted_times().map(|times| times.maximum_us).ok_or_else(|| {
             let detail = "the clocks of most nodes are not known yet; try again in some seconds";
             Error::new(Code::Unavailable, detail)
         })
@@ -85,10 +85,10 @@ impl Eraser<'_> {
         self.scope.check_writable()?;
         let shard = &**self.shard;
         let act = Act::begin(shard)?.by(actor);
-        shard.check_all_read(Level::Archives, "expiry")?;
+        shard.env.levels.check_all_read(Level::Archives, "expiry")?;
         let now_us = self.confirmed_us()?;
         let clock_at = Timestamp::from_micros(now_us).to_string();
-        shard.confirm_clock()?;
+        shard.clock().confirm()?;
         let (state, before) = (shard.snapshot(), shard.trace.total());
         shard.purges.run_round(&act)?;
         let after = shard.trace.total();

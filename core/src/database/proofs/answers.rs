@@ -17,7 +17,7 @@ use crate::proof::answer::{
 };
 use crate::proof::{Checkpoint, LeafKind, Note, root_at};
 use crate::shard::environment::Durability;
-use crate::shard::maps::Stated;
+use crate::shard::maps::{Stated, StatementWriter};
 use crate::shard::state::View;
 use crate::shard::two_phase::Reach;
 
@@ -133,7 +133,7 @@ impl Prover<'_> {
     /// A statement that is complete for `view`. One from before `since_us` is used only if no new one can be made. The answer
     /// shows its time.
     fn statement(&self, view: &View, since_us: i64) -> Result<Arc<Stated>> {
-        match self.shard.current_statement(view)? {
+        match view.current_statement()? {
             Some(current) if current.time_us >= since_us => Ok(current),
             current => self
                 .new_statement(view, since_us)
@@ -150,7 +150,7 @@ impl Prover<'_> {
         if self.shard.env.durability == Durability::None {
             return Err(unsigned_mode());
         }
-        self.shard.state_maps(view, since_us)
+        StatementWriter::new(&self.shard, view).state(since_us)
     }
 
     /// The newest statement that witnesses have cosigned, or else the newest one.

@@ -15,6 +15,7 @@ use crate::proof::answer::{Form, Head, Question, ShownLeaf};
 use crate::proof::multi::multi_path;
 use crate::proof::{Checkpoint, Erasure, LeafKind, Opening, Positions};
 use crate::shard::environment::Durability;
+use crate::shard::maps::StatementWriter;
 use crate::shard::state::View;
 use crate::shard::two_phase::Reach;
 
@@ -35,7 +36,7 @@ impl Prover<'_> {
         let is_current = question.as_of_seq.is_none_or(|seq| seq.saturating_add(2) >= view.end_seq);
         if is_current && !request.last && !env.read_only && env.durability != Durability::None {
             let since_us = times.end().saturating_add(1).min(env.times.now_us() - FRESH_US);
-            match self.shard.mark_time(&view, since_us) {
+            match StatementWriter::new(&self.shard, &view).mark_time(since_us) {
                 Err(error) if cannot_refresh(&error) => {}
                 marked => marked?,
             }

@@ -73,7 +73,7 @@ impl Verification<'_> {
     /// Reports the removed end of the log, and commit times that differ from the machine's clock.
     pub(in crate::database) fn note_opening(&self, report: &mut VerifyReport) {
         report.not_checked.extend(self.database.recovery.cut_warning(self.shard.env.read_only));
-        report.not_checked.extend(times_apart(self.shard.times_ahead_ms()));
+        report.not_checked.extend(times_apart(self.shard.clock().times_ahead_ms()));
     }
 
     /// Reports the first leaf that is dated in the future, and the last block before it. A restore
@@ -84,7 +84,7 @@ impl Verification<'_> {
         report: &mut VerifyReport,
     ) -> Result<()> {
         let now_us = self.shard.env.host.clock.wall_us();
-        let ahead = times_apart(self.shard.times_ahead_ms().max(0)).is_some();
+        let ahead = times_apart(self.shard.clock().times_ahead_ms().max(0)).is_some();
         if !ahead || view.descriptor.status != Status::Live {
             return Ok(());
         }

@@ -36,7 +36,7 @@ pub struct NewGroups {
 impl Hub {
     /// Records new groups, and returns their numbers. They can be used as soon as they are founded.
     pub fn add_groups(self: &Arc<Self>, new: &NewGroups) -> Result<Vec<u32>> {
-        self.root.shard.check_all_read(Level::Archives, "a new group")?;
+        self.root.shard.env.levels.check_all_read(Level::Archives, "a new group")?;
         let survey = self.survey()?;
         // If there are groups, all nodes know them.
         let is_needed = |node: u64| survey.directory.groups.is_empty() || !survey.is_given_up(node);

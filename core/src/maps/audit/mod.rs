@@ -116,7 +116,8 @@ impl<'a> Audit<'a> {
         let mut kept = Vec::new();
         for run in &self.runs {
             let builder = Builder::new(
-                (self.ledger, self.folder),
+                self.ledger,
+                self.folder,
                 &run.footer.definition,
                 &self.erased.0,
                 self.proceed,
@@ -238,8 +239,7 @@ impl<'a> Audit<'a> {
         if let Some(lost) = self.lost_seq.filter(is_lost_again) {
             return Ok(Some(unchecked(lost)));
         }
-        let mut builder =
-            Builder::new((self.ledger, self.folder), definition, erased, self.proceed);
+        let mut builder = Builder::new(self.ledger, self.folder, definition, erased, self.proceed);
         builder.is_durable = self.is_continued;
         let mut runs = Vec::new();
         let made = map.runs().try_for_each(|seqs| {

@@ -6,11 +6,12 @@
 
 mod removal;
 mod room;
+mod timer;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::collection::{CollectionId, Status};
-use crate::disk::archive::ArchiveSettings;
+use crate::disk::archive::{Archive, ArchiveSettings};
 use crate::error::{Code, Error, Result};
 use crate::host::sync::atomic::{AtomicUsize, Ordering};
 use crate::host::sync::{Mutex, MutexGuard};
@@ -27,13 +28,15 @@ use room::Room;
 /// After this time, a follower does the work of its leader, whose settings or segments may differ.
 const LEADER_WITHIN_US: u64 = 120_000_000;
 
-/// The work of a shard on its archive.
+/// Moves the segments of a shard to the archive and back, and changes their objects.
 #[derive(Debug, Default)]
-pub struct Archiving {
+pub struct Archiver {
     /// Wakes the thread when the workers stop.
     pub(crate) wake: Signal,
     /// The space that writers must leave.
     pub(in crate::shard) room: Room,
+    /// The time of the next round, in monotonic microseconds, and the notifications that the last one has seen.
+    timer: Mutex<(u64, u64)>,
     /// Locked during a round.
     turn: Mutex<()>,
     /// Since when rounds fail, in monotonic microseconds, and the last error.
@@ -52,6 +55,15 @@ pub struct Archiving {
     key_looks_us: Mutex<BTreeMap<CollectionId, u64>>,
 }
 
+/// The work of the archiver on one collection.
+struct ArchiveStep<'a> {
+    archiver: &'a Archiver,
+    shard: &'a Shard,
+    view: &'a View,
+    /// Ends the step with an error.
+    proceed: &'a dyn Fn() -> Result<()>,
+}
+
 /// The result of a round, for one collection or for all.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Round {
@@ -65,7 +77,7 @@ pub enum Round {
 
 /// While this exists, no further segment begins to move.
 #[derive(Debug)]
-pub struct Pause<'a>(&'a Archiving);
+pub struct Pause<'a>(&'a Archiver);
 
 impl Drop for Pause<'_> {
     fn drop(&mut self) {
@@ -73,7 +85,7 @@ impl Drop for Pause<'_> {
     }
 }
 
-impl Archiving {
+impl Archiver {
     /// Keeps the segments after the next restart point local.
     pub fn pause(&self) -> Pause<'_> {
         self.pauses.fetch_add(1, Ordering::AcqRel);
@@ -83,6 +95,54 @@ impl Archiving {
     /// Waits until no segment is moving. None moves while the result exists.
     pub(crate) fn stop_moves(&self) -> MutexGuard<'_, ()> {
         self.turn.lock()
+    }
+
+    /// Moves at most one segment of each collection, and completes purges and encryptions. The error of one collection does not stop the others.
+    /// `proceed` ends the round with an error.
+    pub fn run_round(&self, shard: &Shard, proceed: &dyn Fn() -> Result<()>) -> Result<Round> {
+        let _turn = self.turn.lock();
+        shard.env.check_healthy()?;
+        let state = shard.snapshot();
+        // Each opening reads all of the system collection.
+        let is_closed = |view: &&View| view.collection.ledger.position().segment > 1;
+        let others = state.collections.values().filter(|view| view.collection.id != state.system);
+        let mut views: Vec<&View> = others.filter(is_closed).collect();
+        views.cold_sort_by_key(|view| view.collection.id);
+        let fitness = check_place(&shard.env.archive, &views);
+        let (mut round, is_fit) = (Round::Idle, fitness.is_ok());
+        let mut outcome = fitness.and_then(|()| shard.env.archive.probe());
+        for view in views {
+            let id = view.collection.id;
+            let proceed = || {
+                proceed()?;
+                let status = shard.current().collections.get(&id).map(|it| it.descriptor.status);
+                match status == Some(view.descriptor.status) {
+                    true => Ok(()),
+                    false => Err(Error::new(Code::Conflict, "the collection was dropped or moved")),
+                }
+            };
+            let step = ArchiveStep { archiver: self, shard, view, proceed: &proceed };
+            match step.run(is_fit) {
+                Ok(step) => round = round.max(step),
+                Err(error) if error.code() == Code::Closed => return Err(error),
+                // Its files may be gone.
+                Err(_) if proceed().is_err() => round = round.max(Round::Waiting),
+                Err(error) => {
+                    let name = &view.descriptor.name;
+                    outcome = outcome.and(Err(error.note(format!("in collection {name:?}"))));
+                }
+            }
+        }
+        self.room.set_growing(round == Round::Moved || round == Round::Waiting && outcome.is_ok());
+        if round == Round::Moved {
+            shard.env.progress.notify();
+        }
+        let mut problem = self.problem.lock();
+        let since_us =
+            problem.take().map_or_else(|| shard.env.host.clock.monotonic_us(), |it| it.0);
+        *problem = outcome.as_ref().err().map(|error| (since_us, error.to_string()));
+        // The other collections must not wait for the pause after a failure.
+        if round == Round::Moved { Ok(round) } else { outcome.map(|()| round) }
     }
 }
 
@@ -103,199 +163,107 @@ pub(in crate::shard) fn destinations(
 impl Shard {
     /// Whether a collection has archived segments. Damage can hide them.
     pub fn has_archived(&self) -> bool {
-        let state = self.snapshot();
-        state
-            .collections
-            .values()
-            .any(|view| view.collection.ledger.archived_end().is_ok_and(|end| end > 0))
+        self.snapshot().collections.values().any(|view| view.collection.has_archived())
     }
 
     /// For how many milliseconds the work on the archive has failed, and its last error.
     pub fn archive_problem(&self) -> Option<(u64, String)> {
-        let (since_us, error) = self.archiving.problem.lock().clone()?;
+        let (since_us, error) = self.archiver.problem.lock().clone()?;
         Some((self.env.host.clock.monotonic_us().saturating_sub(since_us) / 1000, error))
     }
+}
 
-    /// Moves at most one segment of each collection, and completes purges and encryptions. The error of one collection does not stop the others.
-    /// `proceed` ends the round with an error.
-    pub fn archive_round(&self, proceed: &dyn Fn() -> Result<()>) -> Result<Round> {
-        let _turn = self.archiving.turn.lock();
-        self.env.check_healthy()?;
-        let state = self.snapshot();
-        // Each opening reads all of the system collection.
-        let is_closed = |view: &&View| view.collection.ledger.position().segment > 1;
-        let others = state.collections.values().filter(|view| view.collection.id != state.system);
-        let mut views: Vec<&View> = others.filter(is_closed).collect();
-        views.cold_sort_by_key(|view| view.collection.id);
-        let fitness = self.check_place(&views);
-        let (mut round, is_fit) = (Round::Idle, fitness.is_ok());
-        let mut outcome = fitness.and_then(|()| self.env.archive.probe());
-        for view in views {
-            let proceed = || {
-                proceed()?;
-                let status = self
-                    .current()
-                    .collections
-                    .get(&view.collection.id)
-                    .map(|it| it.descriptor.status);
-                match status == Some(view.descriptor.status) {
-                    true => Ok(()),
-                    false => Err(Error::new(Code::Conflict, "the collection was dropped or moved")),
-                }
-            };
-            match self.archive_collection(view, is_fit, &proceed) {
-                Ok(step) => round = round.max(step),
-                Err(error) if error.code() == Code::Closed => return Err(error),
-                // Its files may be gone.
-                Err(_) if proceed().is_err() => round = round.max(Round::Waiting),
-                Err(error) => {
-                    let name = &view.descriptor.name;
-                    outcome = outcome.and(Err(error.note(format!("in collection {name:?}"))));
-                }
-            }
-        }
-        self.archiving
-            .room
-            .set_growing(round == Round::Moved || round == Round::Waiting && outcome.is_ok());
-        if round == Round::Moved {
-            self.env.progress.notify();
-        }
-        let mut problem = self.archiving.problem.lock();
-        let since_us = problem.take().map_or_else(|| self.env.host.clock.monotonic_us(), |it| it.0);
-        *problem = outcome.as_ref().err().map(|error| (since_us, error.to_string()));
-        // The other collections must not wait for the pause after a failure.
-        if round == Round::Moved { Ok(round) } else { outcome.map(|()| round) }
-    }
-
-    /// Checks that the segments of `views` can move to the place of the settings.
-    fn check_place(&self, views: &[&View]) -> Result<()> {
-        let archive = &self.env.archive;
-        let Some(place) = archive.own_place().filter(|_| archive.settings().moves_segments())
-        else {
-            return Ok(());
-        };
-        // Earlier versions have written no marker, so only their objects show that this is the right place.
-        let is_claimed = archive.has_claim(&place)?;
-        for view in
-            views.iter().filter(|view| !is_claimed && view.descriptor.status != Status::Moved)
-        {
-            let is_there = view
-                .collection
-                .ledger
-                .archived()?
-                .is_some_and(|it| it.place == place.address() && !it.is_purged);
-            if is_there && place.folders(&archive.folder(view.collection.id))?.is_empty() {
-                let detail = format!(
-                    "{} lacks the objects of collection {:?}; check that the destination is mounted, and that its endpoint is right. If they \
-                     are lost, run `blockdb archive --take-over`",
-                    place.address(),
-                    view.descriptor.name
-                );
-                return Err(Error::new(Code::PreconditionFailed, detail));
-            }
-        }
-        archive.check_place()
-    }
-
-    fn archive_collection(
-        &self,
-        view: &View,
-        is_fit: bool,
-        proceed: &dyn Fn() -> Result<()>,
-    ) -> Result<Round> {
-        let (settings, status) = (self.env.archive.settings(), view.descriptor.status);
-        if status == Status::Purged && !self.purge_archived(view, proceed)? {
+impl ArchiveStep<'_> {
+    /// Does what is due. `is_fit` is the result of [`check_place`].
+    fn run(&self, is_fit: bool) -> Result<Round> {
+        let &ArchiveStep { shard, view, proceed, .. } = self;
+        let (settings, status) = (shard.env.archive.settings(), view.descriptor.status);
+        if status == Status::Purged && !self.purge()? {
             return Ok(Round::Idle);
         }
         if settings.bring_back && status != Status::Moved {
             return Ok(match view.collection.ledger.bring_back(proceed)? {
                 true => Round::Moved,
                 false if view.collection.ledger.archived_end()? > 0 => Round::Waiting,
-                false => self.encrypt_archived(view, proceed)?,
+                false => self.encrypt()?,
             });
         }
         if !is_fit {
             return Ok(Round::Idle);
         }
-        if let Some(place) = self.env.archive.own_place().filter(|_| status != Status::Moved)
-            && !self.archiving.readdressed.lock().contains(&view.collection.id)
+        if let Some(place) = shard.env.archive.own_place().filter(|_| status != Status::Moved)
+            && !self.archiver.readdressed.lock().contains(&view.collection.id)
         {
             view.collection.ledger.readdress(&place, proceed)?;
-            self.archiving.readdressed.lock().insert(view.collection.id);
+            self.archiver.readdressed.lock().insert(view.collection.id);
         }
         let may_grow = matches!(status, Status::Live | Status::Arriving | Status::Leaving);
-        let to =
-            destination(&self.env, view.collection.id).filter(|_| may_grow && !settings.bring_back);
-        let round = to.map_or(Ok(Round::Idle), |to| self.send_due(view, &to, proceed))?;
+        let to = destination(&shard.env, view.collection.id)
+            .filter(|_| may_grow && !settings.bring_back);
+        let round = to.map_or(Ok(Round::Idle), |to| self.send_due(&to))?;
         // Moves come first, because they free the disk.
         match round {
             Round::Moved => Ok(round),
-            _ => Ok(round.max(self.encrypt_archived(view, proceed)?)),
+            _ => Ok(round.max(self.encrypt()?)),
         }
     }
 
-    fn send_due(
-        &self,
-        view: &View,
-        to: &Destination,
-        proceed: &dyn Fn() -> Result<()>,
-    ) -> Result<Round> {
-        let (env, collection) = (&self.env, &view.collection);
+    fn send_due(&self, to: &Destination) -> Result<Round> {
+        let &ArchiveStep { shard, view, proceed, .. } = self;
+        let (env, collection) = (&shard.env, &view.collection);
         let oldest = match collection.ledger.oldest_local()? {
-            _ if !self.all_read(Level::Archives) => {
-                return Ok(Round::Idle);
-            }
+            _ if !env.levels.all_read(Level::Archives) => return Ok(Round::Idle),
             Some(oldest) if is_due(env.archive.settings(), &oldest, env.times.now_us())? => oldest,
             _ => {
-                self.archiving.waiting_us.lock().remove(&collection.id);
+                self.archiver.waiting_us.lock().remove(&collection.id);
                 return Ok(Round::Idle);
             }
         };
         // In this order. A copy that begins after the look has a restart point after this segment.
-        if let Some(round) = self.release(view, &oldest)? {
+        if let Some(round) = self.release(&oldest)? {
             return Ok(round);
         }
         env.archive.keep_spare()?;
-        if self.archiving.pauses.load(Ordering::Acquire) > 0 {
+        if self.archiver.pauses.load(Ordering::Acquire) > 0 {
             return Ok(Round::Waiting);
         }
         let now_us = env.host.clock.monotonic_us();
-        let since_us = *self.archiving.waiting_us.lock().entry(collection.id).or_insert(now_us);
+        let since_us = *self.archiver.waiting_us.lock().entry(collection.id).or_insert(now_us);
         let is_late = now_us >= since_us + LEADER_WITHIN_US;
         let sending = Sending {
             to,
-            creates: self.leads() || is_late,
+            creates: shard.leads() || is_late,
             awaits_erasures: view.descriptor.status == Status::Arriving,
-            renews_keys: self.all_read(Level::OwnedArchives),
+            renews_keys: env.levels.all_read(Level::OwnedArchives),
             proceed,
         };
-        if self.archiving.problem.lock().is_none() {
-            self.archiving.room.set_growing(true);
+        if self.archiver.problem.lock().is_none() {
+            self.archiver.room.set_growing(true);
         }
         if !collection.ledger.send_segment(oldest.number, &sending)? {
             return Ok(Round::Waiting);
         }
         if !is_late {
-            self.archiving.waiting_us.lock().remove(&collection.id);
+            self.archiver.waiting_us.lock().remove(&collection.id);
         }
         Ok(Round::Moved)
     }
 
     /// Makes sure that the next opening needs nothing of a segment. Returns the result of the round if this is not true yet.
-    fn release(&self, view: &View, oldest: &OldestLocal) -> Result<Option<Round>> {
-        let collection = &view.collection;
+    fn release(&self, oldest: &OldestLocal) -> Result<Option<Round>> {
+        let (shard, collection) = (self.shard, &self.view.collection);
         let is_flushing = !collection.flushing.lock().units.is_empty();
         // A restart point covers the watermark, so its last segment is a later one.
         if collection.table_work.lock().manifest.watermark_seq <= oldest.end_seq {
-            let now_us = self.env.host.clock.monotonic_us();
-            if let Some(error) = self.env.workers.full_disk(now_us).filter(|_| is_flushing) {
+            let now_us = shard.env.host.clock.monotonic_us();
+            if let Some(error) = shard.env.workers.full_disk(now_us).filter(|_| is_flushing) {
                 // Another program has taken the space that writers leave.
-                self.env.archive.use_spare()?;
+                shard.env.archive.use_spare()?;
                 return Err(error.note("no segment can move until you free some space"));
             }
             let has_keys = collection.memtable_since_us.load(Ordering::Relaxed) > 0;
             if has_keys && !is_flushing {
-                self.rotate(collection.id)?;
+                shard.rotate(collection.id)?;
             }
             // Without keys, the watermark stays until the next record.
             return Ok(Some(if has_keys || is_flushing { Round::Waiting } else { Round::Idle }));
@@ -303,13 +271,39 @@ impl Shard {
         if collection.removals.lock().front().is_some_and(|(seq, _)| *seq < oldest.end_seq) {
             return Ok(Some(Round::Waiting));
         }
-        let removed_seq = self.sealer.lock().removed.get(&collection.id).copied().unwrap_or(0);
+        let removed_seq = shard.sealer.lock().removed.get(&collection.id).copied().unwrap_or(0);
         let erasures = collection.erasures.load_full();
         if erasures.leaves.iter().any(|leaf| (removed_seq..oldest.end_seq).contains(&leaf.seq)) {
-            self.make_restart_point()?;
+            shard.make_restart_point()?;
         }
         Ok(None)
     }
+}
+
+/// Checks that the segments of `views` can move to the place of the settings.
+fn check_place(archive: &Archive, views: &[&View]) -> Result<()> {
+    let Some(place) = archive.own_place().filter(|_| archive.settings().moves_segments()) else {
+        return Ok(());
+    };
+    // Earlier versions have written no marker, so only their objects show that this is the right place.
+    let is_claimed = archive.has_claim(&place)?;
+    for view in views.iter().filter(|view| !is_claimed && view.descriptor.status != Status::Moved) {
+        let is_there = view
+            .collection
+            .ledger
+            .archived()?
+            .is_some_and(|it| it.place == place.address() && !it.is_purged);
+        if is_there && place.folders(&archive.folder(view.collection.id))?.is_empty() {
+            let detail = format!(
+                "{} lacks the objects of collection {:?}; check that the destination is mounted, and that its endpoint is right. If they \
+                     are lost, run `blockdb archive --take-over`",
+                place.address(),
+                view.descriptor.name
+            );
+            return Err(Error::new(Code::PreconditionFailed, detail));
+        }
+    }
+    archive.check_place()
 }
 
 /// Whether one of the rules moves a segment.

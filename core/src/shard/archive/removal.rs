@@ -8,7 +8,7 @@
 //! Each replica establishes by itself that no object has the documents. The record only tells a follower when to look. If it finds work
 //! that the leader did not know of, it does this itself.
 
-use super::{LEADER_WITHIN_US, Round, destinations};
+use super::{ArchiveStep, Archiver, LEADER_WITHIN_US, Round, destinations};
 use crate::collection::{CollectionId, Status};
 use crate::document::{Document, Object, Value};
 use crate::error::{Code, Error, Result};
@@ -16,6 +16,7 @@ use crate::ledger::Change;
 use crate::proof::Positions;
 use crate::shard::Shard;
 use crate::shard::commit::acts::Act;
+use crate::shard::environment::Environment;
 use crate::shard::replica::level::Level;
 use crate::shard::state::View;
 
@@ -42,20 +43,21 @@ fn record_key(id: CollectionId) -> String {
     format!("archive/{id}")
 }
 
-impl Shard {
+impl Archiver {
     /// The removal of a collection that waits for the leader.
     pub(in crate::shard) fn awaited_removal(&self, id: CollectionId) -> Option<Awaited> {
-        self.archiving.awaited.lock().get(&id).copied()
+        self.awaited.lock().get(&id).copied()
     }
 
     /// Makes the next removal of a collection begin with its local files.
     pub(in crate::shard) fn forget_awaited_removal(&self, id: CollectionId) {
-        self.archiving.awaited.lock().remove(&id);
+        self.awaited.lock().remove(&id);
     }
 
     /// Removes the documents of the `waiting` erasures from the archive. Returns false if this has to wait for the leader.
-    pub(in crate::shard) fn erase_archived(
+    pub(in crate::shard) fn erase(
         &self,
+        shard: &Shard,
         view: &View,
         waiting: &[(u64, Positions)],
         due: &Positions,
@@ -63,70 +65,122 @@ impl Shard {
         let finished_end = view.collection.ledger.finished_end()?;
         let last = waiting.iter().rfind(|(_, positions)| positions.meets(0, finished_end));
         let Some((leaf_seq, _)) = last else { return Ok(true) };
-        self.remove_archived(view, due, (leaf_seq + 1, waiting.len()), &|| {
-            self.env.workers.advance();
-            self.env.check_not_stopping()
-        })
+        let proceed = &|| {
+            shard.env.workers.advance();
+            shard.env.check_not_stopping()
+        };
+        let step = ArchiveStep { archiver: self, shard, view, proceed };
+        step.remove(due, leaf_seq + 1, waiting.len())
     }
 
+    /// Removes the documents of the collection `id`, which was just purged, from the archive.
+    pub(crate) fn finish_purge(&self, shard: &Shard, id: CollectionId) -> Result<()> {
+        let state = shard.snapshot();
+        let Some(view) = state.collections.get(&id) else { return Ok(()) };
+        let explain = |error: Error| {
+            let text = match error.code() {
+                Code::Corrupt => {
+                    "the collection is purged, except for this object; the database keeps trying"
+                }
+                _ => {
+                    "the collection is purged, but the archive still has documents of it; the database keeps trying"
+                }
+            };
+            error.note(text)
+        };
+        let proceed = &|| shard.env.check_not_stopping();
+        ArchiveStep { archiver: self, shard, view, proceed }.purge().map(drop).map_err(explain)
+    }
+
+    /// Completes the purges whose stubs still name objects with documents.
+    pub(in crate::shard) fn finish_purges(&self, shard: &Shard) -> Result<()> {
+        let state = shard.snapshot();
+        let purged = state.collections.values().filter(|it| it.descriptor.status == Status::Purged);
+        for view in purged {
+            if view.collection.ledger.archived()?.is_some_and(|part| !part.is_purged) {
+                ArchiveStep { archiver: self, shard, view, proceed: &|| Ok(()) }.purge()?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Asks for the objects of all groups to be encrypted with the master key of the folder, if the database has an archive.
+    pub(crate) fn request_encryption(&self, shard: &Shard) -> Result<()> {
+        match shard.env.archive.has_places() || shard.has_archived() {
+            true => shard.env.archive.request_encryption(),
+            false => Ok(()),
+        }
+    }
+
+    /// The number and the length of the archived segments whose objects may lack the master key of the folder. A collection whose objects
+    /// no stub names counts as one.
+    pub(crate) fn unencrypted_segments(&self, shard: &Shard) -> Result<(u64, u64)> {
+        let (state, mut left) = (shard.snapshot(), (0, 0));
+        for view in state.collections.values().filter(|view| view.collection.id != state.system) {
+            if view.awaited_master(&shard.env)?.is_some() {
+                let (segments, bytes) =
+                    view.collection.ledger.archived()?.map_or((1, 0), |it| (it.segments, it.bytes));
+                left = (left.0 + u64::from(segments), left.1 + bytes);
+            }
+        }
+        Ok(left)
+    }
+}
+
+impl View {
+    /// See [`Archive::awaited_master`](crate::disk::archive::Archive::awaited_master).
+    fn awaited_master(&self, env: &Environment) -> Result<Option<(String, bool)>> {
+        let (id, ledger) = (self.collection.id, &self.collection.ledger);
+        if self.descriptor.status.is_emptied() || ledger.position().segment < 2 {
+            return Ok(None);
+        }
+        let Some(awaited) = env.archive.awaited_master(&id.to_string())? else {
+            return Ok(None);
+        };
+        Ok((!destinations(env, id)?.is_empty() || ledger.archived_end()? > 0).then_some(awaited))
+    }
+}
+
+impl ArchiveStep<'_> {
     /// Removes all documents of a purged collection from the archive. Returns false if this has to wait for the leader.
-    pub(super) fn purge_archived(
-        &self,
-        view: &View,
-        proceed: &dyn Fn() -> Result<()>,
-    ) -> Result<bool> {
+    pub(super) fn purge(&self) -> Result<bool> {
+        let &ArchiveStep { archiver, view, .. } = self;
         let id = view.collection.id;
         view.collection.ledger.note_purge();
-        let is_done = self.archiving.purged.lock().contains(&id)
+        let is_done = archiver.purged.lock().contains(&id)
             || view.collection.ledger.position().segment < 2
-            || self.remove_archived(view, &Positions::all(), (PURGED, 0), proceed)?;
-        self.archiving.purged.lock().extend(is_done.then_some(id));
+            || self.remove(&Positions::all(), PURGED, 0)?;
+        archiver.purged.lock().extend(is_done.then_some(id));
         Ok(is_done)
     }
 
     /// Removes the documents `due`, which `erasures` leaves before `end_seq` have erased.
-    fn remove_archived(
-        &self,
-        view: &View,
-        due: &Positions,
-        (end_seq, erasures): (u64, usize),
-        proceed: &dyn Fn() -> Result<()>,
-    ) -> Result<bool> {
-        let (id, ledger, places) = (
-            view.collection.id,
-            &view.collection.ledger,
-            destinations(&self.env, view.collection.id)?,
-        );
+    fn remove(&self, due: &Positions, end_seq: u64, erasures: usize) -> Result<bool> {
+        let &ArchiveStep { archiver, shard, view, proceed } = self;
+        let (id, ledger) = (view.collection.id, &view.collection.ledger);
+        let places = &destinations(&shard.env, id)?;
         if places.is_empty() && ledger.archived_end()? == 0 {
             return Ok(true);
         }
-        let (now_us, awaited) = (self.env.host.clock.monotonic_us(), self.awaited_removal(id));
+        let (now_us, awaited) = (shard.env.host.clock.monotonic_us(), archiver.awaited_removal(id));
         let since_us = awaited.map_or(now_us, |it| it.since_us);
-        let can_log = self.is_replica() && self.all_read(Level::OwnedArchives);
+        let can_log = shard.is_replica() && shard.env.levels.all_read(Level::OwnedArchives);
         let is_late = now_us >= since_us + if can_log { LEADER_WITHIN_US } else { UNLOGGED_US };
-        let may_write = self.leads() || is_late || self.logged_clean(id)? >= end_seq;
+        let may_write = shard.leads() || is_late || self.logged_clean(id)? >= end_seq;
         if !may_write && awaited.is_some_and(|it| can_log || now_us < it.looked_us + LOOK_US) {
             return Ok(false);
         }
 
-        self.forget_awaited_removal(id);
-        if !ledger.change_objects(&Change {
-            due,
-            renews_keys: false,
-            places: &places,
-            may_write,
-            proceed,
-        })? {
-            self.archiving
-                .awaited
-                .lock()
-                .insert(id, Awaited { erasures, since_us, looked_us: now_us });
+        archiver.forget_awaited_removal(id);
+        let change = Change { due, renews_keys: false, places, may_write, proceed };
+        if !ledger.change_objects(&change)? {
+            archiver.awaited.lock().insert(id, Awaited { erasures, since_us, looked_us: now_us });
             return Ok(false);
         }
-        if can_log && self.leads() && self.logged_clean(id)? < end_seq {
+        if can_log && shard.leads() && self.logged_clean(id)? < end_seq {
             let mut body = Object::new();
             body.insert(CLEAN_BEFORE, Value::Int(end_seq as i64));
-            let logged = Act::begin_access(self)
+            let logged = Act::begin_access(shard)
                 .and_then(|act| act.record_system(&record_key(id), &Document::from_value(&body)?));
             match logged {
                 // The next leader logs it, or the followers end their wait.
@@ -143,7 +197,7 @@ impl Shard {
 
     /// The position in the newest record of a collection, or 0.
     fn logged_clean(&self, id: CollectionId) -> Result<u64> {
-        let state = self.snapshot();
+        let state = self.shard.snapshot();
         let leaf = state.collections[&state.system].get(record_key(id).as_bytes(), None)?;
         let body = leaf.and_then(|leaf| leaf.body()).map(Document::from_canonical).transpose()?;
         Ok(match body.map(|body| body.get(CLEAN_BEFORE)).transpose()?.flatten() {
@@ -152,102 +206,27 @@ impl Shard {
         })
     }
 
-    /// Does this for the collection `id`, which was just purged.
-    pub(crate) fn finish_archived_purge(&self, id: CollectionId) -> Result<()> {
-        let state = self.snapshot();
-        let Some(view) = state.collections.get(&id) else { return Ok(()) };
-        let explain = |error: Error| {
-            let text = match error.code() {
-                Code::Corrupt => {
-                    "the collection is purged, except for this object; the database keeps trying"
-                }
-                _ => {
-                    "the collection is purged, but the archive still has documents of it; the database keeps trying"
-                }
-            };
-            error.note(text)
-        };
-        self.purge_archived(view, &|| self.env.check_not_stopping()).map(drop).map_err(explain)
-    }
-
-    /// Completes the purges whose stubs still name objects with documents.
-    pub(in crate::shard) fn finish_archived_purges(&self) -> Result<()> {
-        let state = self.snapshot();
-        let purged = state.collections.values().filter(|it| it.descriptor.status == Status::Purged);
-        for view in purged {
-            if view.collection.ledger.archived()?.is_some_and(|part| !part.is_purged) {
-                self.purge_archived(view, &|| Ok(()))?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Asks for the objects of all groups to be encrypted with the master key of the folder, if the database has an archive.
-    pub(crate) fn request_archive_encryption(&self) -> Result<()> {
-        match self.env.archive.has_places() || self.has_archived() {
-            true => self.env.archive.request_encryption(),
-            false => Ok(()),
-        }
-    }
-
-    /// The number and the length of the archived segments whose objects may lack the master key of the folder. A collection whose objects
-    /// no stub names counts as one.
-    pub(crate) fn unencrypted_segments(&self) -> Result<(u64, u64)> {
-        let (state, mut left) = (self.snapshot(), (0, 0));
-        for view in state.collections.values().filter(|view| view.collection.id != state.system) {
-            if self.awaited_master(view)?.is_some() {
-                let (segments, bytes) =
-                    view.collection.ledger.archived()?.map_or((1, 0), |it| (it.segments, it.bytes));
-                left = (left.0 + u64::from(segments), left.1 + bytes);
-            }
-        }
-        Ok(left)
-    }
-
-    /// See [`Archive::awaited_master`](crate::disk::archive::Archive::awaited_master).
-    fn awaited_master(&self, view: &View) -> Result<Option<(String, bool)>> {
-        let (id, ledger) = (view.collection.id, &view.collection.ledger);
-        if view.descriptor.status.is_emptied() || ledger.position().segment < 2 {
-            return Ok(None);
-        }
-        let Some(awaited) = self.env.archive.awaited_master(&id.to_string())? else {
-            return Ok(None);
-        };
-        Ok((!destinations(&self.env, id)?.is_empty() || ledger.archived_end()? > 0)
-            .then_some(awaited))
-    }
-
     /// Gives the objects of a collection the master key of the folder, if `encrypt` has asked for it.
-    pub(super) fn encrypt_archived(
-        &self,
-        view: &View,
-        proceed: &dyn Fn() -> Result<()>,
-    ) -> Result<Round> {
-        let Some((master, true)) = self.awaited_master(view)? else { return Ok(Round::Idle) };
-        let (archive, id) = (&self.env.archive, view.collection.id);
-        let (may_write, clock) =
-            (self.leads() && self.all_read(Level::OwnedArchives), &self.env.host.clock);
+    pub(super) fn encrypt(&self) -> Result<Round> {
+        let &ArchiveStep { archiver, shard, view, proceed } = self;
+        let Some((master, true)) = view.awaited_master(&shard.env)? else { return Ok(Round::Idle) };
+        let (archive, id) = (&shard.env.archive, view.collection.id);
+        let (may_write, clock) = (
+            shard.leads() && shard.env.levels.all_read(Level::OwnedArchives),
+            &shard.env.host.clock,
+        );
         let begun_us = clock.monotonic_us();
         if may_write {
             archive.check_masters()?;
-        } else if self.archiving.key_looks_us.lock().get(&id).is_some_and(|at_us| begun_us < *at_us)
-        {
+        } else if archiver.key_looks_us.lock().get(&id).is_some_and(|at_us| begun_us < *at_us) {
             return Ok(Round::Idle);
         }
-        let (due, places) = (&Positions::default(), &destinations(&self.env, id)?);
-        if !view.collection.ledger.change_objects(&Change {
-            due,
-            renews_keys: true,
-            places,
-            may_write,
-            proceed,
-        })? {
+        let (due, places) = (&Positions::default(), &destinations(&shard.env, id)?);
+        let change = Change { due, renews_keys: true, places, may_write, proceed };
+        if !view.collection.ledger.change_objects(&change)? {
             // A look reads the header of each object, so the pause grows with their number.
             let now_us = clock.monotonic_us();
-            self.archiving
-                .key_looks_us
-                .lock()
-                .insert(id, now_us + LOOK_US + 10 * (now_us - begun_us));
+            archiver.key_looks_us.lock().insert(id, now_us + LOOK_US + 10 * (now_us - begun_us));
             return Ok(Round::Idle);
         }
         archive.note_master(&id.to_string(), master).map(|()| Round::Moved)

@@ -140,6 +140,7 @@ impl TableWorkers {
             return Ok(());
         }
         let mut manifest = work.manifest.clone();
+        debug_assert!(manifest.watermark_seq <= unit.end_seq, "memtables are flushed in order");
         manifest.watermark_seq = unit.end_seq;
         manifest.erasures = unit.erasures.clone();
         manifest.tables.extend_from_slice(&primary);

@@ -10,7 +10,7 @@
 use std::time::Duration;
 
 use super::scope::Scope;
-use super::{archiver, syncer};
+use super::syncer;
 use crate::error::{Code, Error, Result};
 use crate::host::cancel::Cancel;
 use crate::host::sync::atomic::{AtomicBool, Ordering};
@@ -49,7 +49,7 @@ const JOBS: &[Job] = &[
     job("making optional files", Tables, |s, scope, cancel| Ok(derived::make_one(s, scope, cancel).into())).reads_archive(),
 
     job("syncing the log", Syncer, |s, _, _| s.jobs.syncer.sync_due(s)),
-    job("archiving", Archiver, |s, _, cancel| Ok(s.jobs.archiver.archive_due(s, cancel))),
+    job("archiving", Archiver, |s, _, cancel| Ok(s.archiver.run_due(s, cancel))),
 ];
 
 /// The kinds of threads.
@@ -81,7 +81,7 @@ impl Thread {
 
     /// The signal that starts a round before its time.
     pub fn signal(self, shard: &Shard) -> &Signal {
-        if self == Archiver { &shard.archiving.wake } else { &shard.env.work }
+        if self == Archiver { &shard.archiver.wake } else { &shard.env.work }
     }
 }
 
@@ -148,14 +148,13 @@ impl Job {
 pub(crate) struct Jobs {
     /// Whether the archiver and the archive worker run.
     uses_archive: AtomicBool,
-    archiver: archiver::Timer,
     syncer: syncer::Timer,
 }
 
 impl Jobs {
     /// Adds the archiver and the archive worker. Call this before any job runs.
     pub fn use_archive(&self, shard: &Shard) {
-        self.archiver.start(shard);
+        shard.archiver.start(shard);
         self.uses_archive.store(true, Ordering::Release);
     }
 

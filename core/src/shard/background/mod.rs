@@ -1,7 +1,6 @@
 //! What the threads of a database do for a shard after a commit: blocks, tables, indexes, restart points, and the files
 //! with statistics and rendered texts. `jobs.rs` lists all jobs, and `database/background.rs` has the threads.
 
-mod archiver;
 pub mod builder;
 pub mod flusher;
 pub mod jobs;

@@ -250,6 +250,8 @@ impl Sealer {
         collection.sealing.lock().pop_front();
         self.note_dirty([id]);
         self.note_unsigned(cx.env, id);
+        // A record leaves the memory only after readers can find it in the ledger.
+        debug_assert!(collection.ledger.position().end_seq > job.first_seq + job.count);
         let freed = collection.pending.remove_below(job.first_seq + job.count);
         cx.env.pending.remove(freed);
         if collection.ledger.unsynced_bytes() >= EARLY_SYNC_BYTES {

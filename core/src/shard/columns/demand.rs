@@ -47,7 +47,8 @@ impl Demand {
         &mut self,
         targets: &[Target],
         records: u64,
-        (rows, closed_seq): (u64, u64),
+        rows: u64,
+        closed_seq: u64,
         now_us: u64,
     ) -> bool {
         let (is_long, mut is_wanted) = (records >= rows / LONG_SHARE, false);

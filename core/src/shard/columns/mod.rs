@@ -190,7 +190,7 @@ impl OpenCollection {
     pub(in crate::shard) fn ask_for_columns(&self, targets: &[Target], records: u64) {
         let (work, closed_seq) = (&self.columns.work, self.ledger.position().end_seq);
         let now_us = work.clock.monotonic_us();
-        if self.columns.demand.lock().note(targets, records, (work.rows, closed_seq), now_us) {
+        if self.columns.demand.lock().note(targets, records, work.rows, closed_seq, now_us) {
             work.queue.add(self.id, true);
         }
     }

@@ -33,7 +33,8 @@ pub struct ColumnWork {
 
 impl ColumnWork {
     pub(in crate::shard) fn new(
-        (pool, cache): (Arc<FilePool>, Arc<BlockCache>),
+        pool: Arc<FilePool>,
+        cache: Arc<BlockCache>,
         clock: Arc<dyn Clock>,
         tuning: &Tuning,
         signal: Option<Arc<Signal>>,

@@ -129,7 +129,7 @@ impl<'a> Act<'a> {
         descriptor: &Descriptor,
         leaf: Option<(LeafKind, &Document)>,
     ) -> Result<()> {
-        self.shard.check_features(descriptor)?;
+        self.shard.env.levels.check_features(self.shard, descriptor)?;
         let mut batch = BatchBuilder::new(self.permit, None).by(self.actor.clone());
         batch.part(self.shard.env.database_id);
         self.add_system_record(&mut batch, &descriptor.key(), &descriptor.to_document()?)?;

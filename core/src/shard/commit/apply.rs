@@ -52,6 +52,8 @@ impl Shard {
         log_end: crate::log::Position,
     ) -> Result<()> {
         let mut commit_state = self.committer.lock_state();
+        assert!(commit_state.log().is_none(), "the log is opened after its replay");
+        debug_assert_eq!(index, commit_state.state.applied + 1, "recovery refuses gaps");
         commit_state.note_generation(log_end.generation, index);
         let mut state = ShardState::clone(&commit_state.state);
         state.applied = index;
@@ -99,6 +101,8 @@ impl Shard {
     }
 
     pub(in crate::shard) fn publish(&self, commit_state: &mut CommitState, state: ShardState) {
+        debug_assert!(state.applied >= commit_state.state.applied, "no entry is taken back");
+        debug_assert!(state.last_time_us >= commit_state.state.last_time_us);
         commit_state.state = Arc::new(state);
         self.state.store(commit_state.state.clone());
         self.env.published.notify();
@@ -262,13 +266,17 @@ impl Shard {
         {
             return Err(hole(seal.collection, seal.first_seq, progress.unsealed_first));
         }
-        collection.sealing.lock().push_back(SealJob {
+        let mut sealing = collection.sealing.lock();
+        let follows = |last: &SealJob| last.first_seq + last.count + 1 == seal.first_seq;
+        debug_assert!(sealing.back().is_none_or(follows), "only a header is between two blocks");
+        sealing.push_back(SealJob {
             first_seq: seal.first_seq,
             count: seal.count,
             timestamp_us: seal.timestamp_us,
             head: seal.head,
             log_end,
         });
+        drop(sealing);
         progress.next_seq += 1;
         progress.unsealed_first = progress.next_seq;
         progress.unsealed_bytes = 0;
@@ -295,7 +303,9 @@ impl Shard {
                     self.apply_descriptor(state, Descriptor::from_document(&body()?)?)?;
                 }
                 Some(key) if Listing::is_key(key) => state.apply_listing(seq, key, &body()?)?,
-                Some(key) if self.env.levels.is_key(key) => self.apply_level(&body()?)?,
+                Some(key) if self.env.levels.is_key(key) => {
+                    self.env.levels.apply(&body()?, self.env.read_only)?
+                }
                 _ => {}
             }
         }
@@ -351,6 +361,9 @@ impl Shard {
                 }
                 apply_schema(&collection, None, &descriptor)?;
                 self.opening.load(self, &collection, &descriptor)?;
+                debug_assert!(
+                    status.is_emptied() || collection.tables.load().memtables().len() == 1
+                );
                 apply_maps(&collection.indexes.load(), &descriptor)?;
                 if position != durable && !self.env.read_only {
                     collection.ledger.note_unsynced(&durable)?;

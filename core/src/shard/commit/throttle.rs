@@ -30,7 +30,7 @@ pub fn throttle<'c>(
     // The system collection has the tokens and the audit log, without which no operator could help.
     let is_data = |collection: &OpenCollection| collection.id != shard.env.database_id;
     if shard.env.archive.settings().moves_segments() && collections.clone().any(is_data) {
-        shard.archiving.room.take(&shard.env, bytes())?;
+        shard.archiver.room.take(&shard.env, bytes())?;
     }
     let pressure = shard.env.compaction_pressure(collections.clone());
     if pressure == Pressure::Stop || over_budget(shard) {

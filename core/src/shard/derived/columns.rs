@@ -58,6 +58,11 @@ impl DerivedFiles for Columns {
             && view.make_columns(&shard.env, false, cancel)?)
     }
 
+    fn make_at_close(&self, env: &Environment, view: &View) -> Option<Result<bool>> {
+        let are_named = view.descriptor.settings.columns.is_some();
+        are_named.then(|| view.make_columns(env, true, &Cancel::default()))
+    }
+
     fn erase(&self, _: &Shard, view: &View, _: &Positions, _: &Cancel) -> Result<bool> {
         view.collection.remove_erased_columns().map(|()| true)
     }

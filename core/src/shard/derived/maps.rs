@@ -12,6 +12,7 @@ use crate::proof::Positions;
 use crate::shard::Shard;
 use crate::shard::background::paced::PacedQueue;
 use crate::shard::environment::Environment;
+use crate::shard::maps::RunBuilder;
 use crate::shard::open_collection::OpenCollection;
 use crate::shard::state::View;
 
@@ -47,7 +48,7 @@ impl DerivedFiles for Maps {
     }
 
     fn make(&self, shard: &Shard, view: &View, cancel: &Cancel) -> Result<bool> {
-        shard.build_next_run(view, cancel)
+        RunBuilder::new(shard, view, &|| view.go_on_mapping(&shard.env, cancel)).build_next()
     }
 
     fn erase(&self, shard: &Shard, view: &View, _: &Positions, cancel: &Cancel) -> Result<bool> {

@@ -63,7 +63,7 @@ pub(crate) trait DerivedFiles {
     fn note_descriptor(
         &self,
         _env: &Environment,
-        _core: &OpenCollection,
+        _collection: &OpenCollection,
         _old: Option<&Descriptor>,
         _new: &Descriptor,
     ) {
@@ -72,6 +72,11 @@ pub(crate) trait DerivedFiles {
     /// Does one step of making optional files. Returns whether another one is needed.
     fn make(&self, _shard: &Shard, _view: &View, _cancel: &Cancel) -> Result<bool> {
         Ok(false)
+    }
+
+    /// [`DerivedFiles::make`] while the database is closed. `None` if the files can wait for the next opening.
+    fn make_at_close(&self, _env: &Environment, _view: &View) -> Option<Result<bool>> {
+        None
     }
 
     /// Removes all data of the erased records `due`, durably. Returns false if this has to wait for other work.
@@ -136,19 +141,16 @@ pub(in crate::shard) fn make_one(shard: &Shard, scope: Scope, cancel: &Cancel) -
     has_worked
 }
 
-/// Completes the columns that settings name, until the deadline in monotonic microseconds. No worker may run.
+/// Completes the optional files that settings name, until the deadline in monotonic microseconds. No worker may run.
 pub(crate) fn make_at_close(shard: &Shard, deadline_us: u64) {
-    let (env, state, cancel) = (&*shard.env, shard.snapshot(), Cancel::default());
-    let views = state.names.values().filter_map(|id| state.live(*id));
-    for view in views.filter(|view| view.descriptor.settings.columns.is_some()) {
-        while env.host.clock.monotonic_us() < deadline_us
-            && note_made(
-                env,
-                &columns::Columns,
-                &view.collection,
-                view.make_columns(env, true, &cancel),
-            )
-        {}
+    let (env, state) = (&*shard.env, shard.snapshot());
+    for view in state.names.values().filter_map(|id| state.live(*id)) {
+        for kind in KINDS {
+            while env.host.clock.monotonic_us() < deadline_us
+                && let Some(made) = kind.make_at_close(env, view)
+                && note_made(env, *kind, &view.collection, made)
+            {}
+        }
     }
 }
 

@@ -192,7 +192,7 @@ impl Expired {
 /// Erases the next expired records of a collection from `from_seq` on. Returns where to continue, or `None` at the end.
 fn erase_expired_of(act: &Act<'_>, id: CollectionId, from_seq: u64) -> Result<Option<u64>> {
     let shard = act.shard;
-    let Some(times) = shard.trusted_times() else { return Ok(None) };
+    let Some(times) = shard.clock().trusted_times() else { return Ok(None) };
     let find = |view: &View| {
         let expires = view.descriptor.settings.retain_max_days > 0;
         expires.then(|| Expired::find(shard, view, from_seq, times)).transpose()

@@ -133,7 +133,7 @@ pub fn erase_due(act: &Act<'_>, id: CollectionId) -> Result<()> {
     if act.shard.snapshot().live(id).is_none_or(|view| view.descriptor.postponed_seq.is_none()) {
         return Ok(());
     }
-    let Some(times) = act.shard.trusted_times() else { return Ok(()) };
+    let Some(times) = act.shard.clock().trusted_times() else { return Ok(()) };
     let find = |view: &View| {
         let retention = Retention::agreed(view, act.shard, times.minimum_us)?;
         let (end_seq, mut found) = (first_too_young(view, times.minimum_us)?, Vec::new());

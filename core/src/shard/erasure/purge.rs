@@ -14,6 +14,7 @@ use crate::host::Background;
 use crate::host::sync::Mutex;
 use crate::host::sync::atomic::{AtomicU64, Ordering};
 use crate::ledger::Slot;
+use crate::limits::CLOCK_APART_MS_MAX;
 use crate::proof::LeafKind;
 use crate::shard::background::scope::Scope;
 use crate::shard::commit::acts::Act;
@@ -98,7 +99,7 @@ impl Purges {
         if now_us < next_us {
             return Ok(self.is_awaited(shard).then_some(next_us));
         }
-        if shard.trusted_times().is_none() || !shard.all_read(Level::Archives) {
+        if shard.clock().trusted_times().is_none() || !shard.env.levels.all_read(Level::Archives) {
             return Ok(self.is_awaited(shard).then_some(now_us + LOOK_AGAIN_US));
         }
         // Do not block: the thread that holds this lock may be waiting for the current thread. Try again later.
@@ -145,8 +146,17 @@ impl Purges {
     }
 
     /// Whether a collection is dropped or has records that expire.
-    pub(in crate::shard) fn is_awaited(&self, shard: &Shard) -> bool {
+    fn is_awaited(&self, shard: &Shard) -> bool {
         self.dropped.load(Ordering::Acquire) > 0 || shard.expiring.is_any()
+    }
+
+    /// By how many milliseconds the expiry of records and purges are behind the machine's clock, because it is doubted.
+    /// 0 if no collection waits for them, and if the clocks of a cluster decide.
+    pub fn clock_doubt_ms(&self, shard: &Shard) -> u64 {
+        let is_relevant = self.is_awaited(shard) && !shard.env.trusted.has_voters();
+        let Some(times) = shard.clock().trusted_times().filter(|_| is_relevant) else { return 0 };
+        let doubt_ms = shard.env.host.clock.wall_us().saturating_sub(times.maximum_us) / 1_000;
+        if doubt_ms > CLOCK_APART_MS_MAX { doubt_ms.unsigned_abs() } else { 0 }
     }
 
     /// Purges dropped collections whose retention is over, and erases expired records. Returns the number of these
@@ -162,7 +172,7 @@ impl Purges {
     }
 
     fn purge_older(&self, shard: &Shard, retention: Duration, act: &Act<'_>) -> Result<usize> {
-        let Some(times) = shard.trusted_times() else { return Ok(0) };
+        let Some(times) = shard.clock().trusted_times() else { return Ok(0) };
         let mut count = 0;
         for (id, view) in shard.snapshot().collections.iter() {
             if is_due(&view.descriptor, retention, times.maximum_us) {
@@ -185,6 +195,8 @@ impl Purges {
     pub fn purge(&self, shard: &Shard, id: CollectionId) -> Result<()> {
         let collection = shard.collection(id)?;
         shard.make_restart_point()?;
+        // Only now, because the restart point waits until a replica has applied the whole entry.
+        debug_assert!(collection.dropped.load(Ordering::Acquire), "a purge is logged first");
         let mut restart = shard.sealer.lock();
         let erased = collection.ledger.purge_bodies_with(&|| shard.env.workers.advance());
         if erased.as_ref().is_err_and(|error| error.code() != Code::Corrupt) {
@@ -208,6 +220,7 @@ impl Purges {
 
     /// Completes purges that a crash has interrupted, and removes the documents from the log.
     pub fn finish(&self, shard: &Shard) -> Result<()> {
+        assert!(!shard.opening.is_running(), "the log can order further purges");
         let state = shard.snapshot();
         for (id, view) in state.collections.iter() {
             if view.descriptor.status != Status::Purged {

@@ -228,7 +228,7 @@ fn remove_from_files(shard: &Shard, id: CollectionId, cancel: &Cancel) -> Result
     let collection = &view.collection;
     let Some(_turn) = collection.removal_turn.try_lock() else { return Ok(Removed::Later) };
     let mut waiting = Vec::from(collection.removals.lock().clone());
-    let awaited = shard.awaited_removal(id);
+    let awaited = shard.archiver.awaited_removal(id);
     waiting.truncate(awaited.map_or(usize::MAX, |awaited| awaited.erasures));
     let runs = waiting.iter().flat_map(|(_, positions)| positions.runs().iter().copied());
     let due = Positions::from_runs(runs);
@@ -244,10 +244,10 @@ fn remove_from_files(shard: &Shard, id: CollectionId, cancel: &Cancel) -> Result
     // If a damaged file keeps some documents, they stay hidden. The archive loses its own nevertheless.
     let archived = match &local {
         Err(error) if error.code() != Code::Corrupt => Ok(false),
-        _ => shard.erase_archived(view, &waiting, &due),
+        _ => shard.archiver.erase(shard, view, &waiting, &due),
     };
     if local.is_err() {
-        shard.forget_awaited_removal(id);
+        shard.archiver.forget_awaited_removal(id);
     }
     if !local.and(archived)? {
         return Ok(Removed::Awaited);
@@ -258,7 +258,8 @@ fn remove_from_files(shard: &Shard, id: CollectionId, cancel: &Cancel) -> Result
     drop(shard.sealer.lock());
     // In this order, so that the removal never looks complete before the log is clean.
     shard.erasure.note_due();
-    collection.removals.lock().drain(..waiting.len());
+    let done: Vec<_> = collection.removals.lock().drain(..waiting.len()).collect();
+    debug_assert_eq!(done, waiting, "only the holder of the turn removes erasures from the list");
     shard.removals.note_done(&shard.env, collection);
     // Erasures that came during the wait were not part of it.
     let has_more = awaited.is_some() && !collection.removals.lock().is_empty();

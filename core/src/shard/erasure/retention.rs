@@ -81,7 +81,7 @@ impl<'v> Retention<'v> {
     /// cover what they cover there, so that the result does not depend on the leader.
     pub fn agreed(view: &'v View, shard: &Shard, now_us: i64) -> Result<Self> {
         let time = view.descriptor.settings.event_time()?;
-        let meaning = |filter: Filter| match shard.all_read(Level::Queries) {
+        let meaning = |filter: Filter| match shard.env.levels.all_read(Level::Queries) {
             true => filter.or_with_earlier_words().or_undecided(time.as_ref()),
             false => filter.with_earlier_words(),
         };
@@ -99,7 +99,7 @@ impl<'v> Retention<'v> {
 
     /// The rules at the trusted time of `shard`. Every decision to destroy records must use this time.
     pub fn now(view: &'v View, shard: &Shard) -> Result<Self> {
-        let now_us = shard.trusted_times().map_or(i64::MIN, |times| times.minimum_us);
+        let now_us = shard.clock().trusted_times().map_or(i64::MIN, |times| times.minimum_us);
         let advice = if shard.env.trusted.has_voters() { OTHER_CLOCKS } else { OWN_CLOCK };
         let doubt = Some((shard.env.host.clock.wall_us(), advice));
         Ok(Retention { doubt, ..Retention::agreed(view, shard, now_us)? })

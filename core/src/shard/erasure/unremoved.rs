@@ -10,7 +10,7 @@ use crate::host::bugs::bug;
 use crate::host::cancel::Cancel;
 use crate::shard::Shard;
 use crate::shard::background::scope::Scope;
-use crate::shard::erasure::removal::{Removed, is_of_archive, remove_documents};
+use crate::shard::erasure::removal::{Removals, Removed, is_of_archive, remove_documents};
 use crate::shard::state::View;
 
 /// The removals that a node has not completed.
@@ -68,45 +68,48 @@ impl Shard {
         self.removals.hurry();
         self.env.work.notify();
     }
+}
 
+impl Removals {
     /// Completes all waiting removals on the caller's thread. No worker may run.
     ///
     /// A damaged file, a full disk or an archive that is away must not prevent opening and closing. Then the removal keeps waiting, and `verify`
     /// names it.
-    pub(crate) fn complete_removals(&self) -> Result<()> {
+    pub(crate) fn complete(&self, shard: &Shard) -> Result<()> {
         if bug!("removal_left_waiting") {
             return Ok(());
         }
         // A replica needs the other nodes to end blocks and to shorten its log.
-        if self.is_replica() {
-            self.hurry_removals();
+        if shard.is_replica() {
+            shard.hurry_removals();
             return Ok(());
         }
-        for id in self.removals.waiting() {
-            self.accept_obstacle(self.remove_now(id))?;
+        assert!(!shard.opening.is_running(), "the log can order further erasures");
+        for id in self.waiting() {
+            accept_obstacle(shard, self.remove_now(shard, id))?;
         }
-        self.accept_obstacle(self.finish_archived_purges())?;
-        self.accept_obstacle(self.erasure.erase_if_due(self))
+        accept_obstacle(shard, shard.archiver.finish_purges(shard))?;
+        accept_obstacle(shard, shard.erasure.erase_if_due(shard))
     }
 
-    fn remove_now(&self, id: CollectionId) -> Result<()> {
+    fn remove_now(&self, shard: &Shard, id: CollectionId) -> Result<()> {
         let cancel = Cancel::default();
         // Without workers, only damaged tables or the call of another thread can delay a removal.
-        while remove_documents(self, id, &cancel)? == Removed::Later
-            && self.heals.heal_one(self, Scope::All, &cancel)?
+        while remove_documents(shard, id, &cancel)? == Removed::Later
+            && shard.heals.heal_one(shard, Scope::All, &cancel)?
         {}
         Ok(())
     }
+}
 
-    fn accept_obstacle(&self, result: Result<()>) -> Result<()> {
-        match result {
-            Err(error) if error.code() == Code::Corrupt => {
-                self.env.pool.damages().note(&error);
-                Ok(())
-            }
-            Err(error) if error.code() == Code::StorageFull => self.env.check_healthy(),
-            Err(error) if is_of_archive(self, &error) => Ok(()),
-            result => result,
+fn accept_obstacle(shard: &Shard, result: Result<()>) -> Result<()> {
+    match result {
+        Err(error) if error.code() == Code::Corrupt => {
+            shard.env.pool.damages().note(&error);
+            Ok(())
         }
+        Err(error) if error.code() == Code::StorageFull => shard.env.check_healthy(),
+        Err(error) if is_of_archive(shard, &error) => Ok(()),
+        result => result,
     }
 }

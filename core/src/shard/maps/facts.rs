@@ -1,13 +1,11 @@
 //! Gathers the facts that answers carry next to their statement, and commits their leaf.
 
+use super::StatementWriter;
 use crate::document::{Document, Timestamp, Value};
-use crate::error::{Code, Error, Result};
+use crate::error::{Code, Result};
+use crate::proof::Erasure;
 use crate::proof::answer::LogFacts;
-use crate::proof::{Erasure, LeafKind};
 use crate::shard::Shard;
-use crate::shard::commit::acts::add_own_leaf;
-use crate::shard::commit::committer::Work;
-use crate::shard::commit::entry::BatchBuilder;
 use crate::shard::replica::epoch::Permit;
 use crate::shard::replica::level::Level;
 use crate::shard::state::View;
@@ -84,7 +82,7 @@ impl Gathered {
     }
 }
 
-impl Shard {
+impl StatementWriter<'_> {
     /// Commits a leaf with `facts`, and returns its position. It needs the level of statements, whose programs skip it.
     pub(super) fn commit_facts(
         &self,
@@ -93,24 +91,21 @@ impl Shard {
         facts: &LogFacts,
     ) -> Result<u64> {
         let _gate = view.collection.gate.read();
-        self.snapshot().view_of(&view.collection, &view.descriptor.name)?;
+        self.shard.snapshot().view_of(&view.collection, &view.descriptor.name)?;
         view.collection.check_end()?;
         let facts = LogFacts { followed_until: view.followed_until()?, ..facts.clone() };
-        let mut batch = BatchBuilder::new(permit, None);
-        batch.part(view.collection.id);
-        add_own_leaf(&self.env, &mut batch, LeafKind::Settings, &facts.to_document()?);
-        let committed = self.commit(Work::Write(batch.finish()))?;
-        let unplaced = || Error::new(Code::Internal, "a leaf was committed without a position");
-        committed.first_seqs.first().copied().ok_or_else(unplaced)
+        self.commit_leaf(permit, &facts.to_document()?).map(|(seq, _)| seq)
     }
 
     /// Adds a leaf without facts, unless the log has one from `since_us` on. It proves that no record was written meanwhile. The
     /// system collection has only records.
-    pub fn mark_time(&self, view: &View, since_us: i64) -> Result<()> {
+    pub fn mark_time(&self, since_us: i64) -> Result<()> {
+        let (shard, view) = (self.shard, self.asked);
         let _turn = view.collection.maps.stating.lock();
-        let (permit, state) = (self.permit()?, self.snapshot());
+        let (permit, state) = (shard.permit()?, shard.snapshot());
         let view = state.view_of(&view.collection, &view.descriptor.name)?;
-        let may_write = view.collection.id != state.system && self.all_read(Level::Archives);
+        let may_write =
+            view.collection.id != state.system && shard.env.levels.all_read(Level::Archives);
         if may_write && view.seq_at(since_us)? == view.end_seq {
             self.commit_facts(view, permit, &LogFacts::default())?;
         }

@@ -20,7 +20,7 @@ use crate::disk::found::list_found;
 use crate::error::{Code, Error, Result};
 use crate::host::sync::Mutex;
 use crate::host::sync::atomic::{AtomicU64, Ordering};
-use crate::maps::{Builder, FOLDER, Folder, Run, stated};
+use crate::maps::{FOLDER, Folder, Run, stated};
 use crate::proof::answer::{Definition, LogFacts, Statement};
 use crate::proof::{Erasures, LeafKind};
 use crate::shard::environment::Environment;
@@ -28,6 +28,8 @@ use crate::shard::open_collection::OpenCollection;
 use crate::sorting::ColdSort;
 
 pub use schedule::MapProgress;
+pub(in crate::shard) use schedule::RunBuilder;
+pub(crate) use stating::StatementWriter;
 
 /// The ending of the empty file that names a statement whose runs are kept.
 const MARKER: &str = ".statement";
@@ -281,12 +283,7 @@ impl OpenCollection {
         };
         let erasures = self.erasures_for_table();
         for run in self.with_maps(|held| Ok(held.full.clone()))? {
-            let builder = Builder::new(
-                (&self.ledger, folder),
-                &run.footer.definition,
-                &erasures.positions,
-                proceed,
-            );
+            let builder = self.map_builder(&run.footer.definition, &erasures.positions, proceed);
             let cleaned = match builder.make(run.seqs(), std::slice::from_ref(&run)) {
                 Err(error) if error.code() == Code::Closed => return Err(error),
                 // For example, the disk is full. Deleting the run removes the entries too.

@@ -11,6 +11,7 @@ use crate::maps::{Builder, Run};
 use crate::proof::Positions;
 use crate::proof::answer::Definition;
 use crate::shard::Shard;
+use crate::shard::background::sealer::Sealer;
 use crate::shard::environment::Environment;
 use crate::shard::open_collection::OpenCollection;
 use crate::shard::state::View;
@@ -61,7 +62,8 @@ pub(super) fn unbroken(runs: &[Arc<Run>]) -> (&[Arc<Run>], u64) {
 /// The leaves of the next run to make. `has_caller` leaves out what a statement need not wait for.
 fn next_run(
     runs: &[Arc<Run>],
-    (unit, end_seq): (u64, u64),
+    unit: u64,
+    end_seq: u64,
     erased: &Positions,
     has_caller: bool,
 ) -> Option<Range<u64>> {
@@ -86,13 +88,27 @@ fn next_run(
     due.map(|units| units.start * unit..units.end * unit).find(|seqs| !is_whole(seqs))
 }
 
-impl Shard {
+/// Builds the runs of the maps of one collection.
+pub(in crate::shard) struct RunBuilder<'a> {
+    env: &'a Environment,
+    sealer: &'a Sealer,
+    view: &'a View,
+    /// Ends a build with an error.
+    proceed: &'a dyn Fn() -> Result<()>,
+}
+
+impl<'a> RunBuilder<'a> {
+    pub fn new(shard: &'a Shard, view: &'a View, proceed: &'a dyn Fn() -> Result<()>) -> Self {
+        RunBuilder { env: &shard.env, sealer: &shard.sealer, view, proceed }
+    }
+
     /// Builds one full run in the background. Returns false if none is due.
-    pub(in crate::shard) fn build_next_run(&self, view: &View, cancel: &Cancel) -> Result<bool> {
+    pub fn build_next(&self) -> Result<bool> {
+        let maps = &self.view.collection.maps;
         // A caller that has the turn builds the same runs, but may leave long merges.
-        let Some(_turn) = view.collection.maps.building.try_lock() else { return Ok(false) };
-        let built = self.build_run(view, false, &|| view.go_on_mapping(&self.env, cancel));
-        if let Some(held) = &mut *view.collection.maps.held.lock() {
+        let Some(_turn) = maps.building.try_lock() else { return Ok(false) };
+        let built = self.build_run(false);
+        if let Some(held) = &mut *maps.held.lock() {
             held.problem = built.as_ref().err().map(Error::to_string);
         }
         // `describe` shows each failure. Only that of the disk is damage.
@@ -103,21 +119,16 @@ impl Shard {
 
     /// Builds the next full run of a collection, and deletes those that are not needed any more. Returns false if none was due. The
     /// caller has the turn.
-    pub(super) fn build_run(
-        &self,
-        view: &View,
-        has_caller: bool,
-        proceed: &dyn Fn() -> Result<()>,
-    ) -> Result<bool> {
-        let (env, collection, wanted) = (&*self.env, &view.collection, view.descriptor.maps()?);
+    pub(super) fn build_run(&self, has_caller: bool) -> Result<bool> {
+        let &RunBuilder { env, view, proceed, .. } = self;
+        let (collection, wanted) = (&view.collection, view.descriptor.maps()?);
         collection.sweep_maps(env, &wanted)?;
-        let (erasures, sizes) = (
-            collection.erasures_for_table(),
-            (collection.unit_leaves(), collection.ledger.position().end_seq),
-        );
+        let erasures = collection.erasures_for_table();
+        let (unit, end_seq) = (collection.unit_leaves(), collection.ledger.position().end_seq);
         for definition in &wanted {
             let known = collection.with_maps(|held| Ok(held.full_of(definition)))?;
-            let Some(seqs) = next_run(&known, sizes, &erasures.positions, has_caller) else {
+            let Some(seqs) = next_run(&known, unit, end_seq, &erasures.positions, has_caller)
+            else {
                 continue;
             };
             // A purge may have deleted the files since the view was taken.
@@ -127,12 +138,7 @@ impl Shard {
             let inputs = known.iter().filter(|run| seqs.contains(&run.seqs().start));
             let needed = inputs.map(|run| run.bytes).sum::<u64>() + 2 * env.tuning.log_bytes_max;
             collection.check_space(env, "building the maps", needed)?;
-            let builder = Builder::new(
-                (&collection.ledger, &collection.maps.folder),
-                definition,
-                &erasures.positions,
-                proceed,
-            );
+            let builder = collection.map_builder(definition, &erasures.positions, proceed);
             match builder.make(seqs, &known) {
                 Ok(run) => {
                     // The sweep of the next step deletes its inputs.
@@ -165,6 +171,16 @@ impl View {
 }
 
 impl OpenCollection {
+    /// Returns what writes the run files of one map.
+    pub(super) fn map_builder<'a>(
+        &'a self,
+        map: &'a Definition,
+        erased: &'a Positions,
+        proceed: &'a dyn Fn() -> Result<()>,
+    ) -> Builder<'a> {
+        Builder::new(&self.ledger, &self.maps.folder, map, erased, proceed)
+    }
+
     /// Returns `error`, unless the build can be repeated: a record was erased meanwhile, or an input is damaged.
     pub(super) fn recover_build(
         &self,

@@ -4,18 +4,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Stated;
-use super::schedule::unbroken;
+use super::schedule::{RunBuilder, unbroken};
+use crate::document::Document;
 use crate::error::{Code, Error, Reason, Result, Storage, Violation};
 use crate::host::bugs::bug;
 use crate::host::sync::atomic::AtomicU64;
 use crate::host::{Background, supervision};
-use crate::maps::{Builder, Run, stated};
+use crate::maps::{Run, stated};
 use crate::proof::LeafKind;
 use crate::proof::answer::{LogFacts, RUNS_MAX, Statement};
 use crate::shard::Shard;
 use crate::shard::commit::acts::add_own_leaf;
 use crate::shard::commit::committer::Work;
 use crate::shard::commit::entry::BatchBuilder;
+use crate::shard::environment::Environment;
 use crate::shard::replica::epoch::Permit;
 use crate::shard::state::View;
 
@@ -32,38 +34,35 @@ const RATE_WITH_EXPIRY: (u64, u64) = (60_000_000, 60);
 
 type Draft = (Statement, Vec<Vec<Arc<Run>>>);
 
-impl Shard {
-    /// The newest statement, if it is complete for all leaves of `view`.
-    pub fn current_statement(&self, view: &View) -> Result<Option<Arc<Stated>>> {
-        let (collection, wanted) = (&view.collection, view.descriptor.maps()?);
-        let Some(newest) = collection.statements()?.pop() else { return Ok(None) };
-        let (seq, Statement { end, maps, .. }) = (newest.seq, &newest.statement);
-        let is_last = match view.end_seq.saturating_sub(seq) {
-            ..=1 => true,
-            2 => collection
-                .look_with(&mut collection.ledger.reader(), seq + 1)?
-                .is_none_or(|it| it.kind == LeafKind::BlockHeader),
-            _ => bug!("statement_never_renewed"),
-        };
-        let has_all =
-            wanted.iter().all(|definition| maps.iter().any(|map| map.definition == *definition));
-        Ok((has_all && (*end >= view.end_seq || *end == seq && is_last)).then_some(newest))
+/// Commits the statements of one collection, and their facts, for one caller.
+pub(crate) struct StatementWriter<'a> {
+    pub(super) shard: &'a Shard,
+    env: &'a Environment,
+    /// The collection as the caller has seen it.
+    pub(super) asked: &'a View,
+    /// The position and the content of the facts that were committed for the next statement.
+    facts: Option<(u64, LogFacts)>,
+}
+
+impl<'a> StatementWriter<'a> {
+    pub fn new(shard: &'a Shard, asked: &'a View) -> Self {
+        StatementWriter { shard, env: &shard.env, asked, facts: None }
     }
 
     /// Returns a statement that is complete for all leaves of `asked`, and not older than `since_us`. Callers at the same time
     /// share one. It is not signed yet.
-    pub fn state_maps(&self, asked: &View, since_us: i64) -> Result<Arc<Stated>> {
-        let (env, collection, name) = (&*self.env, &asked.collection, &asked.descriptor.name);
+    pub fn state(mut self, since_us: i64) -> Result<Arc<Stated>> {
+        let StatementWriter { shard, env, asked, .. } = self;
+        let (collection, name) = (&asked.collection, &asked.descriptor.name);
         let deadline_us = env.host.clock.monotonic_us() + PATIENCE_US;
         supervision::rest();
         let mut turn = collection.maps.stating.lock();
         let (counted_until_us, gathered) = &mut *turn;
-        let mut written: Option<(u64, LogFacts)> = None;
         loop {
             // The permit must be taken before the state is read (`shard/replica/epoch.rs`).
-            let permit = self.permit()?;
-            let view = self.snapshot().view_of(collection, name)?.clone();
-            let current = self.current_statement(&view.clone().before(asked.end_seq))?;
+            let permit = shard.permit()?;
+            let view = shard.snapshot().view_of(collection, name)?.clone();
+            let current = view.clone().before(asked.end_seq).current_statement()?;
             // A statement of this call counts as new, also if the clock was set back meanwhile.
             if let Some(current) =
                 current.filter(|it| it.time_us >= since_us || it.seq >= asked.end_seq)
@@ -77,14 +76,11 @@ impl Shard {
             };
             proceed()?;
             if env.host.clock.monotonic_us() > deadline_us {
-                return Err(self.still_building(&view));
+                return Err(view.still_building());
             }
             let seen = env.progress.seen();
-            let built = collection
-                .maps
-                .building
-                .try_lock()
-                .map(|_turn| self.build_run(&view, true, &proceed));
+            let builder = RunBuilder::new(shard, &view, &proceed);
+            let built = collection.maps.building.try_lock().map(|_turn| builder.build_run(true));
             if built.transpose()? == Some(true) {
                 env.maps.add(collection.id, false);
                 continue;
@@ -92,9 +88,9 @@ impl Shard {
             let counted_us = self.rate_allows(&view, *counted_until_us)?;
             if counted_us.is_some() {
                 // The statement covers their leaf. After the statement, it would end the leaves for which an answer is complete.
-                let facts = gathered.update(self, &view)?;
-                if facts != written.as_ref().map(|it| it.1.clone()).unwrap_or_default() {
-                    written = Some((self.commit_facts(&view, permit, &facts)?, facts));
+                let facts = gathered.update(shard, &view)?;
+                if facts != self.facts.as_ref().map(|it| it.1.clone()).unwrap_or_default() {
+                    self.facts = Some((self.commit_facts(&view, permit, &facts)?, facts));
                     continue;
                 }
             }
@@ -102,7 +98,7 @@ impl Shard {
             match draft.zip(counted_us) {
                 Some((draft, counted_us)) => {
                     *counted_until_us = counted_us;
-                    self.commit_statement(&view, permit, draft, written.clone())?;
+                    self.commit_statement(&view, permit, draft)?;
                 }
                 None if env.host.background == Background::Threads => {
                     env.progress.wait(seen, Some(LOOK))
@@ -137,15 +133,17 @@ impl Shard {
 
     /// Ends the block, and builds the tails. Returns `None` if full runs are missing, or if an erasure has arrived meanwhile.
     fn draft(&self, view: &View, proceed: &dyn Fn() -> Result<()>) -> Result<Option<Draft>> {
-        let (env, collection) = (&*self.env, &view.collection);
-        self.sealer.note_maps(env)?;
+        let (env, collection) = (self.env, &view.collection);
+        self.shard.sealer.note_maps(env)?;
         if collection.ledger.position().end_seq < view.end_seq {
-            self.seal(collection.id)?;
+            self.shard.seal(collection.id)?;
             let look = || {
                 view.check_live()
                     .map(|()| (collection.ledger.position().end_seq >= view.end_seq).then_some(()))
             };
-            env.wait_for_workers("a block to be written", look, || self.write_blocks().map(drop))?;
+            env.wait_for_workers("a block to be written", look, || {
+                self.shard.write_blocks().map(drop)
+            })?;
         }
         let _turn = collection.maps.tails.lock();
         proceed()?;
@@ -175,12 +173,7 @@ impl Shard {
             }
             let mut runs = runs.to_vec();
             if covered < end {
-                let builder = Builder::new(
-                    (&collection.ledger, &collection.maps.folder),
-                    &definition,
-                    &erasures.positions,
-                    proceed,
-                );
+                let builder = collection.map_builder(&definition, &erasures.positions, proceed);
                 let tail = match builder.make(covered..end, &[&known.1[..], &full].concat()) {
                     Ok(tail) => tail,
                     Err(error) => {
@@ -213,30 +206,18 @@ impl Shard {
     }
 
     /// Commits the leaf, unless an erasure has arrived.
-    fn commit_statement(
-        &self,
-        view: &View,
-        permit: Permit,
-        (statement, runs): Draft,
-        facts: Option<(u64, LogFacts)>,
-    ) -> Result<()> {
-        let (env, collection, body) = (&*self.env, &view.collection, statement.to_document()?);
-        let used_us = AtomicU64::new(0);
+    fn commit_statement(&self, view: &View, permit: Permit, draft: Draft) -> Result<()> {
+        let (env, collection, (statement, runs)) = (self.env, &view.collection, draft);
+        let (body, facts, used_us) =
+            (statement.to_document()?, self.facts.clone(), AtomicU64::new(0));
         let mut stated = Stated { seq: 0, statement, time_us: 0, facts, runs, used_us };
         let gate = collection.gate.read();
-        self.snapshot().view_of(collection, &view.descriptor.name)?;
+        self.shard.snapshot().view_of(collection, &view.descriptor.name)?;
         if !stated.knows(&collection.erasures_for_table()) {
             return Ok(());
         }
         collection.check_end()?;
-        let mut batch = BatchBuilder::new(permit, None);
-        batch.part(collection.id);
-        add_own_leaf(env, &mut batch, LeafKind::Settings, &body);
-        let committed = self.commit(Work::Write(batch.finish()))?;
-        let unplaced =
-            || Error::new(Code::Internal, "a statement was committed without a position");
-        stated.seq = committed.first_seqs.first().copied().ok_or_else(unplaced)?;
-        stated.time_us = committed.time_us;
+        (stated.seq, stated.time_us) = self.commit_leaf(permit, &body)?;
         stated.note_use(env);
         let marker = collection.maps.marker(stated.seq);
         collection.with_maps(|held| {
@@ -248,13 +229,42 @@ impl Shard {
         collection.sweep_maps(env, &view.descriptor.maps()?)
     }
 
-    fn still_building(&self, view: &View) -> Error {
-        let maps = view.descriptor.maps().unwrap_or_default();
-        let built: f64 = maps.iter().map(|map| view.collection.map_progress(map).built).sum();
+    /// Commits a leaf of the collection, and returns its position and its time. The caller holds the collection's lock.
+    pub(super) fn commit_leaf(&self, permit: Permit, body: &Document) -> Result<(u64, i64)> {
+        let mut batch = BatchBuilder::new(permit, None);
+        batch.part(self.asked.collection.id);
+        add_own_leaf(self.env, &mut batch, LeafKind::Settings, body);
+        let committed = self.shard.commit(Work::Write(batch.finish()))?;
+        let unplaced = || Error::new(Code::Internal, "a leaf was committed without a position");
+        Ok((committed.first_seqs.first().copied().ok_or_else(unplaced)?, committed.time_us))
+    }
+}
+
+impl View {
+    /// The newest statement, if it is complete for all leaves of this view.
+    pub fn current_statement(&self) -> Result<Option<Arc<Stated>>> {
+        let (collection, wanted) = (&self.collection, self.descriptor.maps()?);
+        let Some(newest) = collection.statements()?.pop() else { return Ok(None) };
+        let (seq, Statement { end, maps, .. }) = (newest.seq, &newest.statement);
+        let is_last = match self.end_seq.saturating_sub(seq) {
+            ..=1 => true,
+            2 => collection
+                .look_with(&mut collection.ledger.reader(), seq + 1)?
+                .is_none_or(|it| it.kind == LeafKind::BlockHeader),
+            _ => bug!("statement_never_renewed"),
+        };
+        let has_all =
+            wanted.iter().all(|definition| maps.iter().any(|map| map.definition == *definition));
+        Ok((has_all && (*end >= self.end_seq || *end == seq && is_last)).then_some(newest))
+    }
+
+    fn still_building(&self) -> Error {
+        let maps = self.descriptor.maps().unwrap_or_default();
+        let built: f64 = maps.iter().map(|map| self.collection.map_progress(map).built).sum();
         let found = format!("{:.0} %", 100.0 * built / maps.len().max(1) as f64);
         let detail = format!(
             "the maps of collection {:?} are being built, and have reached {found}; ask again",
-            view.descriptor.name
+            self.descriptor.name
         );
         Error::because(Reason::MapsBuilding, detail).with_errors(vec![Violation {
             path: String::new(),

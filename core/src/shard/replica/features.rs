@@ -5,7 +5,7 @@ use crate::collection::Descriptor;
 use crate::collection::query::{Filter, IndexFields, Target};
 use crate::error::Result;
 use crate::shard::Shard;
-use crate::shard::replica::level::Level;
+use crate::shard::replica::level::{Level, Levels};
 
 /// The features that `descriptor` uses, each with its level.
 fn features_of(descriptor: &Descriptor) -> Result<Vec<(Level, &'static str)>> {
@@ -29,13 +29,13 @@ fn features_of(descriptor: &Descriptor) -> Result<Vec<(Level, &'static str)>> {
     Ok(used)
 }
 
-impl Shard {
+impl Levels {
     /// Fails with `precondition_failed` if `next` adds a feature to its collection that a node cannot read.
-    pub(in crate::shard) fn check_features(&self, next: &Descriptor) -> Result<()> {
+    pub(in crate::shard) fn check_features(&self, shard: &Shard, next: &Descriptor) -> Result<()> {
         if self.all_read(Level::OWN) {
             return Ok(());
         }
-        let state = self.snapshot();
+        let state = shard.snapshot();
         let before = state.collections.get(&next.id).map(|view| features_of(&view.descriptor));
         let before = before.transpose()?.unwrap_or_default();
         let mut added = features_of(next)?.into_iter().filter(|feature| !before.contains(feature));

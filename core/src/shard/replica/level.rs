@@ -4,8 +4,8 @@
 //! Each program has a level. When all nodes have answered with a higher one, the leader of group 0 records it in the system
 //! collection as the level of the cluster. From then on, the nodes refuse programs with a lower one.
 //!
-//! To write something new, add a level at the end of the list. Then ask [`Shard::all_read`] in background work, or
-//! [`Shard::check_all_read`] in a call of a user.
+//! To write something new, add a level at the end of the list. Then ask [`Levels::all_read`] in background work, or
+//! [`Levels::check_all_read`] in a call of a user.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -110,7 +110,8 @@ impl Levels {
         self.key.as_ref().is_some_and(|own| own.as_bytes() == key)
     }
 
-    fn all_read(&self, level: Level) -> bool {
+    /// Whether all nodes can read what belongs to `level`. This sends no request.
+    pub fn all_read(&self, level: Level) -> bool {
         if self.key.is_none() || self.recorded() >= level.number() {
             return true;
         }
@@ -157,35 +158,19 @@ impl Levels {
         }
         problems
     }
-}
-
-fn refusal(node: Option<u64>) -> Error {
-    let node = node.map_or("the new node".to_owned(), |node| format!("node {node}"));
-    let detail = format!(
-        "{node} is refused, because it runs an earlier version than the cluster, and cannot read what the other nodes write: \
-         start it with their version"
-    );
-    Error::new(Code::Unsupported, detail)
-}
-
-impl Shard {
-    /// Whether all nodes can read what belongs to `level`. This sends no request.
-    pub fn all_read(&self, level: Level) -> bool {
-        self.env.levels.all_read(level)
-    }
 
     /// Fails with `precondition_failed` unless all nodes can read `level`, to which `feature` belongs.
     pub fn check_all_read(&self, level: Level, feature: &str) -> Result<()> {
         if self.all_read(level) {
             return Ok(());
         }
-        let nodes = self.env.levels.nodes.lock();
+        let nodes = self.nodes.lock();
         Err(not_upgraded(feature, &nodes.below(level, &nodes.members)))
     }
 
-    /// [`Shard::check_all_read`] without the nodes that have never answered. A recovery cannot wait for them.
+    /// [`Levels::check_all_read`] without the nodes that have never answered. A recovery cannot wait for them.
     pub fn check_remaining_read(&self, level: Level, feature: &str) -> Result<()> {
-        let nodes = self.env.levels.nodes.lock();
+        let nodes = self.nodes.lock();
         let remaining = nodes.members.iter().copied().filter(|node| nodes.known.contains_key(node));
         let late = nodes.below(level, &remaining.collect());
         drop(nodes);
@@ -196,38 +181,37 @@ impl Shard {
     }
 
     /// Notes the level with which each member has just answered, including this node. `None` means no answer.
-    pub fn note_levels(&self, answers: &BTreeMap<u64, Option<u64>>) {
-        let mut nodes = self.env.levels.nodes.lock();
+    pub fn note_answers(&self, answers: &BTreeMap<u64, Option<u64>>) {
+        let mut nodes = self.nodes.lock();
         nodes.members = answers.keys().copied().collect();
         nodes.known.extend(answers.iter().filter_map(|(node, level)| Some((*node, (*level)?))));
     }
 
     /// Raises the level of the cluster to the lowest of these `answers`, if all members have answered and this node leads
     /// group 0. Earlier answers do not count, because a stopped node may return with another program.
-    pub fn raise_level(&self, answers: &BTreeMap<u64, Option<u64>>) -> Result<()> {
-        let levels = &self.env.levels;
-        let (Some(key), Some(&Some(level))) = (&levels.key, answers.values().min()) else {
+    pub fn raise(&self, shard: &Shard, answers: &BTreeMap<u64, Option<u64>>) -> Result<()> {
+        let (Some(key), Some(&Some(level))) = (&self.key, answers.values().min()) else {
             return Ok(());
         };
-        if level <= levels.recorded() || !self.leads() {
+        if level <= self.recorded() || !shard.leads() {
             return Ok(());
         }
-        Act::begin(self)?.record_system(key, &Document::from_serialize(&Recorded { level })?)
+        Act::begin(shard)?.record_system(key, &Document::from_serialize(&Recorded { level })?)
     }
 
     /// Records the level of this program for a `cluster` that is about to be founded with this database.
-    pub fn record_first_level(&self, cluster: [u8; 16]) -> Result<()> {
+    pub fn record_first(shard: &Shard, cluster: [u8; 16]) -> Result<()> {
         let body = Document::from_serialize(&Recorded { level: Level::OWN.number() })?;
-        Act::begin(self)?.record_system(&key_of(cluster), &body)
+        Act::begin(shard)?.record_system(&key_of(cluster), &body)
     }
 
     /// Applies the record with the level. Fails if this program is below it, unless it only reads the folder.
-    pub(in crate::shard) fn apply_level(&self, body: &Document) -> Result<()> {
+    pub(in crate::shard) fn apply(&self, body: &Document, is_read_only: bool) -> Result<()> {
         let Recorded { level } = body.deserialize()?;
-        self.env.levels.recorded.fetch_max(level, Ordering::AcqRel);
-        match self.env.read_only {
+        self.recorded.fetch_max(level, Ordering::AcqRel);
+        match is_read_only {
             true => Ok(()),
-            false => self.env.levels.admit(None, Level::OWN.number()).map_err(|error| {
+            false => self.admit(None, Level::OWN.number()).map_err(|error| {
                 error.reworded(
                     "the cluster of this node was upgraded, and this version cannot read what it writes: start the node \
                      with the version of the others",
@@ -237,13 +221,24 @@ impl Shard {
     }
 
     /// Reads the level from the system collection while the database is opened.
-    pub fn load_level(&self) -> Result<()> {
-        let (Some(key), state) = (&self.env.levels.key, self.snapshot()) else { return Ok(()) };
+    pub fn load(&self, shard: &Shard) -> Result<()> {
+        let (Some(key), state) = (&self.key, shard.snapshot()) else { return Ok(()) };
         match state.collections[&state.system].get(key.as_bytes(), None)?.map(|leaf| leaf.slot) {
-            Some(Slot::Live { body, .. }) => self.apply_level(&Document::from_canonical(body)?),
+            Some(Slot::Live { body, .. }) => {
+                self.apply(&Document::from_canonical(body)?, shard.env.read_only)
+            }
             _ => Ok(()),
         }
     }
+}
+
+fn refusal(node: Option<u64>) -> Error {
+    let node = node.map_or("the new node".to_owned(), |node| format!("node {node}"));
+    let detail = format!(
+        "{node} is refused, because it runs an earlier version than the cluster, and cannot read what the other nodes write: \
+         start it with their version"
+    );
+    Error::new(Code::Unsupported, detail)
 }
 
 /// The error for a `feature` that the `late` nodes cannot read.

@@ -99,6 +99,7 @@ impl Signing {
     /// be missing or damaged, and is signed again then. If the log was closed, this concerns only the notes that were
     /// written after the last restart point.
     pub fn note_all_unsigned(&self, shard: &Shard) {
+        assert!(!shard.opening.is_running(), "the log can have further signatures");
         let has_crashed = !shard.env.is_untouched && !shard.env.has_unsynced_ledgers;
         for (id, view) in shard.current().collections.iter() {
             let size = view.collection.ledger.position().end_seq;

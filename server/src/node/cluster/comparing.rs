@@ -51,7 +51,7 @@ pub async fn compare(
     // For each node, the connection to it, and the ends of ledgers that it has confirmed.
     let mut known: BTreeMap<u64, (Peer, BTreeMap<_, u64>)> = BTreeMap::new();
     loop {
-        let knows_time = database.shard.trusted_times().is_some();
+        let knows_time = database.shard.clock().trusted_times().is_some();
         beat::next(if knows_time { EVERY } else { EVERY_AT_START }).await;
         // The time of each voter, and when it arrived by the monotonic clock.
         let mut clocks = Vec::new();
@@ -97,7 +97,7 @@ pub async fn compare(
             |(time_us, at_us): (i64, u64)| time_us.saturating_add_unsigned(now_us - at_us);
         let mut times_us: Vec<i64> = clocks.into_iter().map(current).collect();
         times_us.extend(voters.contains(&identity.node).then(|| clock.wall_us()));
-        database.shard.note_clocks(&times_us, voters.len());
+        database.shard.clock().note_clocks(&times_us, voters.len());
         let against = different.iter().filter(|number| voters.contains(number)).count();
         *differing.0.lock().unwrap_or_else(PoisonError::into_inner) = different;
         conditions.store(Arc::new(reported));

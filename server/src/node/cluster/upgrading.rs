@@ -40,7 +40,9 @@ impl Upgrading {
     /// Asks each member once, and raises the level if that is due. Returns false if the upgrade was already complete.
     pub async fn round(&mut self) -> bool {
         let shard = self.database.shard.clone();
-        let (false, Some((_, own))) = (shard.all_read(Level::OWN), shard.applied_member()) else {
+        let (false, Some((_, own))) =
+            (shard.env.levels.all_read(Level::OWN), shard.applied_member())
+        else {
             return false;
         };
         let others = members::others_of(&self.node, self.own);
@@ -57,8 +59,8 @@ impl Upgrading {
             answers.entry(number).or_default();
         }
         answers.insert(self.own, Some(Level::OWN.number()));
-        shard.note_levels(&answers);
-        match spawn_blocking(move || shard.raise_level(&answers)).await {
+        shard.env.levels.note_answers(&answers);
+        match spawn_blocking(move || shard.env.levels.raise(&shard, &answers)).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => tracing::warn!(%error, "the end of the upgrade is not recorded yet"),
             Err(error) => tracing::error!(%error, "recording the end of the upgrade panicked"),

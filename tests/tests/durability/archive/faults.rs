@@ -202,10 +202,10 @@ fn an_outage_that_only_a_reader_has_met_is_a_problem_until_it_ends() {
     let error = verify(&db).unwrap_err();
     assert_eq!(error.to_string().matches("unavailable").count(), 1, "{error}");
     let shard = &db.database().shard;
-    shard.archive_round(&|| Ok(())).unwrap_err();
+    shard.archiver.run_round(shard, &|| Ok(())).unwrap_err();
     assert!(shard.archive_problem().unwrap().1.contains(PLACE));
     site.reconnect();
-    shard.archive_round(&|| Ok(())).unwrap();
+    shard.archiver.run_round(shard, &|| Ok(())).unwrap();
     assert_eq!(shard.archive_problem(), None);
 }
 

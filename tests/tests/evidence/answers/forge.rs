@@ -171,12 +171,10 @@ impl Forge {
     /// The true runs of a map that end at `ends`, and at the end of the log.
     pub fn runs(&mut self, definition: &Definition, ends: &[u64]) -> Vec<Arc<Run>> {
         let ends = [&[0], ends, &[self.seal()]].concat();
-        let builder = Builder::new(
-            (&self.ledger, &self.folder),
-            definition,
-            &self.erasures.positions,
-            &|| Ok(()),
-        );
+        let builder =
+            Builder::new(&self.ledger, &self.folder, definition, &self.erasures.positions, &|| {
+                Ok(())
+            });
         ends.windows(2).map(|pair| builder.make(pair[0]..pair[1], &[]).unwrap()).collect()
     }
 

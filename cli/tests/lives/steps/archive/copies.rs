@@ -104,7 +104,8 @@ pub fn restore_old(life: &mut Life) -> Outcome {
 
 /// The database refuses to change objects, and names the step that ends this. The operator takes this step.
 fn take_over(life: &mut Life) -> Outcome {
-    let problem = life.site.engine().database().shard.archive_round(&|| Ok(()));
+    let shard = life.site.engine().database().shard.clone();
+    let problem = shard.archiver.run_round(&shard, &|| Ok(()));
     let is_named = problem.as_ref().is_err_and(|error| error.detail().contains("--take-over"));
     require!(
         is_named || life.machine().archive.bring_back,

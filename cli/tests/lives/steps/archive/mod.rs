@@ -134,7 +134,7 @@ fn settle(life: &mut Life) -> Outcome {
     life.advance(DUE_US);
     work_until(life, |db| {
         let shard = &db.database().shard;
-        Ok(match (shard.archive_round(&|| Ok(())), shard.waiting_removals()) {
+        Ok(match (shard.archiver.run_round(shard, &|| Ok(())), shard.waiting_removals()) {
             (Ok(Round::Idle), removals) if removals.count == 0 => None,
             other => Some(format!("{other:?}")),
         })

@@ -103,7 +103,7 @@ pub fn send_with(root: &Shard, leaders: &dyn Leaders, attempt: &Attempt<'_>) -> 
     let mut run = Run::begin(&root.env, leaders, attempt)?;
     // The size of a bucket is unknown.
     run.refers = run.env.archive.settings().refers(run.has_references);
-    run.can_copy = root.all_read(Level::OwnedArchives);
+    run.can_copy = root.env.levels.all_read(Level::OwnedArchives);
     let error = match run.complete() {
         Err(error) if error.code() == Code::Unavailable && run.has_progress => error,
         done => return done,

@@ -52,7 +52,7 @@ fn a_revision_written_during_the_search_keeps_its_key_readable() {
     let shard = &db.database().shard;
     let view = || shard.snapshot().by_name("logs").unwrap().clone();
     let before = view();
-    let expired = Expired::find(shard, &before, 0, shard.trusted_times().unwrap()).unwrap();
+    let expired = Expired::find(shard, &before, 0, shard.clock().trusted_times().unwrap()).unwrap();
     assert_eq!((expired.records, expired.newest.len(), expired.next_seq), (2, 2, None));
     logs.put("a", doc! {}, None).unwrap();
     assert_eq!(expired.keys(&before, &view()).unwrap(), 1);

@@ -96,7 +96,8 @@ impl View {
     /// What the query on this view has left out. `subjects` are those that its result suggests.
     pub(crate) fn left_out(
         &self,
-        (filter, sort): (&Filter, &Sort),
+        filter: &Filter,
+        sort: &Sort,
         mut subjects: Vec<Subject>,
     ) -> Result<Vec<LeftOut>> {
         let Some(doubts) = &self.doubts else { return Ok(Vec::new()) };
@@ -144,7 +145,7 @@ impl View {
             let archived = view.collection.ledger.archived_end()?.checked_sub(1);
             (range.after_seq, *reverse) = (range.after_seq.max(archived), true);
         }
-        let mut examined = Matches::new(&view, &plan, index, (None, Some(1)), None)?;
+        let mut examined = Matches::new(&view, &plan, index, None, Some(1), None)?;
         for _ in 0..NAMES_EXAMINED_MAX {
             let slot = examined.next_record()?.map(|leaf| leaf.slot);
             let Some(Slot::Live { body, .. }) = slot else { break };
@@ -173,7 +174,7 @@ impl View {
     fn has_any(&self, filter: &Filter) -> Result<bool> {
         let (plan, index) = self.plan_unfit(filter)?;
         Ok(plan.estimate > LEFT_OUT_RECORDS_MIN
-            || Matches::new(self, &plan, index, (None, Some(1)), Some(&[]))?.next()?.is_some())
+            || Matches::new(self, &plan, index, None, Some(1), Some(&[]))?.next()?.is_some())
     }
 
     /// Counts the records of a subject. If this would read more than `reads_max`, it reads only so many of the newest ones.
@@ -187,7 +188,7 @@ impl View {
             let filter = newest.and(subject.filter.clone());
             (plan, index) = (query::plan_count(&filter, &[], &self.figures()), None);
         }
-        let matches = |values| Matches::new(self, &plan, index.clone(), (None, None), values);
+        let matches = |values| Matches::new(self, &plan, index.clone(), None, None, values);
         let count = matches(Some(&[]))?.count()?;
         let first = if count > 0 { matches(None)?.next_record()? } else { None };
         let Some(leaf) = first else { return Ok((None, is_exact)) };

@@ -31,7 +31,7 @@ impl View {
             }
         }
         let (groups, subjects) = groups.finish_among(filter)?;
-        Ok((groups, self.left_out((filter, &Sort::default()), subjects)?))
+        Ok((groups, self.left_out(filter, &Sort::default(), subjects)?))
     }
 
     /// If only the number of records and extremes of all of them are wanted, reads one record for each extreme. Returns
@@ -113,12 +113,12 @@ impl View {
         let values: Vec<Target> = aggregation.targets().cloned().collect();
         let other = || query::plan_count(filter, &[], &self.figures());
         let (plan, index, is_covered) =
-            match self.plan_for_columns((&plan, !is_covered), &values, other)? {
+            match self.plan_for_columns(&plan, !is_covered, &values, other)? {
                 Some(other) => (other, None, false),
                 None => (plan, index, is_covered),
             };
         note_use(index.as_deref());
-        let mut matches = Matches::new(self, &plan, index, (None, None), Some(&values))?;
+        let mut matches = Matches::new(self, &plan, index, None, None, Some(&values))?;
         if is_covered {
             return matches.each_value(|entry, count| {
                 groups.add(entry, count)?;

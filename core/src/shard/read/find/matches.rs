@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::ops::{Bound, Range};
 use std::sync::Arc;
 
-use super::places::{FieldRuns, Places};
+use super::index_scan::{FieldRuns, IndexScan};
 use super::postings::Postings;
 use super::revisions::Revisions;
 use super::sweep::{ColumnReads, Part, Sweep};
@@ -27,9 +27,9 @@ use crate::shard::state::View;
 
 pub(super) type Leaves = Box<dyn Iterator<Item = Result<StoredLeaf>> + Send>;
 
-enum Source {
+enum AccessPath {
     Nothing,
-    Places(Box<Places>),
+    Index(Box<IndexScan>),
     Postings(Box<Postings>),
     Keyed(Box<Records>),
     Points(std::vec::IntoIter<String>),
@@ -37,7 +37,7 @@ enum Source {
     Sweep(Box<Sweep>),
 }
 
-impl Source {
+impl AccessPath {
     /// Opens the access path of `plan`. If `after` is given, reading starts at the position of this record.
     fn new(
         view: &View,
@@ -48,11 +48,11 @@ impl Source {
         values: Option<&[Target]>,
     ) -> Result<Self> {
         Ok(match &plan.access {
-            Access::Nothing => Source::Nothing,
+            Access::Nothing => AccessPath::Nothing,
             Access::Keys { points } if view.shows_all_revisions => {
-                Source::Leaves(Box::new(Revisions::of_keys(view, points)))
+                AccessPath::Leaves(Box::new(Revisions::of_keys(view, points)))
             }
-            Access::Keys { points } => Source::Points(points.clone().into_iter()),
+            Access::Keys { points } => AccessPath::Points(points.clone().into_iter()),
             Access::KeyRange { lower, upper, reverse } => {
                 let mut range =
                     KeyRange { lower: lower.clone(), upper: upper.clone(), reverse: *reverse };
@@ -63,24 +63,24 @@ impl Source {
                     }
                 }
                 match view.shows_all_revisions {
-                    true => Source::Leaves(Box::new(Revisions::in_range(view, range))),
-                    false => Source::Keyed(Box::new(view.scan(&range))),
+                    true => AccessPath::Leaves(Box::new(Revisions::in_range(view, range))),
+                    false => AccessPath::Keyed(Box::new(view.scan(&range))),
                 }
             }
             Access::Ledger { range, reverse } => {
                 let seqs = stretch(view, range, *reverse, after)?;
-                match Sweep::new(view, (seqs.clone(), *reverse), &plan.residual, values)? {
-                    Some(sweep) => Source::Sweep(Box::new(sweep)),
-                    None => Source::Leaves(between(view, seqs, *reverse)),
+                match Sweep::new(view, seqs.clone(), *reverse, &plan.residual, values)? {
+                    Some(sweep) => AccessPath::Sweep(Box::new(sweep)),
+                    None => AccessPath::Leaves(between(view, seqs, *reverse)),
                 }
             }
             Access::Index { ranges, reverse, distinct, .. } => {
                 let index = index.ok_or_else(|| missing_index(plan))?;
-                let mut places = Places::new(view, index, ranges, *reverse, *distinct, runs);
+                let mut scan = IndexScan::new(view, index, ranges, *reverse, *distinct, runs);
                 if let Some(leaf) = after {
-                    places.begin_at(leaf)?;
+                    scan.begin_at(leaf)?;
                 }
-                Source::Places(Box::new(places))
+                AccessPath::Index(Box::new(scan))
             }
             Access::Words { lookup, range, reverse, .. } => {
                 let index = index.ok_or_else(|| missing_index(plan))?;
@@ -91,7 +91,7 @@ impl Source {
                     (Some(leaf), true) => end_seq = leaf.seq.clamp(from_seq, end_seq),
                 }
                 let postings = Postings::new(view, &index, lookup, from_seq..end_seq, *reverse)?;
-                Source::Postings(Box::new(postings))
+                AccessPath::Postings(Box::new(postings))
             }
         })
     }
@@ -99,11 +99,11 @@ impl Source {
     /// Returns the sequence number of the next entry of an index, and whether its record can match.
     fn next_entry(&mut self, wanted: &Wanted) -> Result<Option<(u64, bool)>> {
         match self {
-            Source::Places(places) => {
-                let Some(place) = places.next()? else { return Ok(None) };
-                Ok(Some((place.seq, !wanted.covered || places.decides(&wanted.filter, &place)?)))
+            AccessPath::Index(scan) => {
+                let Some(entry) = scan.next()? else { return Ok(None) };
+                Ok(Some((entry.seq, !wanted.covered || scan.decides(&wanted.filter, &entry)?)))
             }
-            Source::Postings(postings) => Ok(postings.next()?.map(|seq| (seq, true))),
+            AccessPath::Postings(postings) => Ok(postings.next()?.map(|seq| (seq, true))),
             _ => Ok(None),
         }
     }
@@ -196,7 +196,7 @@ pub(crate) fn encoded<'a>(leaf: &'a StoredLeaf, document: &'a Document) -> Resul
 pub(super) struct Matches {
     view: View,
     wanted: Wanted,
-    source: Source,
+    path: AccessPath,
     /// Whether this order is the requested sort order.
     pub in_order: bool,
     reader: LedgerReader,
@@ -215,7 +215,8 @@ impl Matches {
         view: &View,
         plan: &Plan,
         index: Option<Arc<Index>>,
-        (after, limit): (Option<&StoredLeaf>, Option<u64>),
+        after: Option<&StoredLeaf>,
+        limit: Option<u64>,
         values: Option<&[Target]>,
     ) -> Result<Self> {
         let runs = FieldRuns::of(plan);
@@ -234,7 +235,7 @@ impl Matches {
             newest: meets_revisions && view.hides_old_revisions(),
         };
         Ok(Matches {
-            source: Source::new(view, plan, index, runs, after.filter(|_| in_order), values)?,
+            path: AccessPath::new(view, plan, index, runs, after.filter(|_| in_order), values)?,
             reader: view.collection.ledger.reader(),
             view: view.clone(),
             wanted,
@@ -260,14 +261,14 @@ impl Matches {
 
     /// Returns the rows that `next` has just returned again, as records.
     pub fn read_records(&mut self, stripe: &Stripe, rows: &[Row]) {
-        if let Source::Sweep(sweep) = &mut self.source {
+        if let AccessPath::Sweep(sweep) = &mut self.path {
             sweep.read_records(stripe, rows);
         }
     }
 
     /// Returns what was read from columns so far.
     pub fn column_reads(&self) -> ColumnReads {
-        if let Source::Sweep(sweep) = &self.source {
+        if let AccessPath::Sweep(sweep) = &self.path {
             sweep.reads.clone()
         } else {
             ColumnReads::default()
@@ -282,21 +283,21 @@ impl Matches {
             }
             self.view.check_live()?;
             supervision::check()?;
-            let leaf = match &mut self.source {
-                Source::Nothing => None,
-                Source::Places(_) | Source::Postings(_) => {
+            let leaf = match &mut self.path {
+                AccessPath::Nothing => None,
+                AccessPath::Index(_) | AccessPath::Postings(_) => {
                     if !self.fill()? {
                         return Ok(None);
                     }
                     continue;
                 }
-                Source::Keyed(records) => records.next().transpose()?,
-                Source::Leaves(leaves) => leaves.next().transpose()?,
-                Source::Sweep(sweep) => match sweep.next()? {
+                AccessPath::Keyed(records) => records.next().transpose()?,
+                AccessPath::Leaves(leaves) => leaves.next().transpose()?,
+                AccessPath::Sweep(sweep) => match sweep.next()? {
                     Some(Part::Leaf(leaf)) => Some(leaf),
                     rows => return Ok(rows),
                 },
-                Source::Points(points) => match points.next() {
+                AccessPath::Points(points) => match points.next() {
                     None => None,
                     Some(key) => match self.view.get(key.as_bytes(), None)? {
                         None => continue,
@@ -318,7 +319,7 @@ impl Matches {
         let mut seqs = Vec::with_capacity(self.batch);
         let mut any = false;
         while seqs.len() < self.batch {
-            let Some((seq, may_match)) = self.source.next_entry(wanted)? else { break };
+            let Some((seq, may_match)) = self.path.next_entry(wanted)? else { break };
             any = true;
             reads.entries += 1;
             if may_match {
@@ -340,8 +341,8 @@ impl Matches {
         &mut self,
         visit: impl FnMut(&IndexEntry<'_>, u64) -> Result<()>,
     ) -> Result<()> {
-        match &mut self.source {
-            Source::Places(places) => places.each_value(&self.wanted.filter, visit),
+        match &mut self.path {
+            AccessPath::Index(scan) => scan.each_value(&self.wanted.filter, visit),
             // No entry can match.
             _ => Ok(()),
         }
@@ -350,11 +351,11 @@ impl Matches {
     /// Counts the matches. If index entries are enough to evaluate the filter, no records are read.
     pub fn count(&mut self) -> Result<u64> {
         let mut count = 0;
-        if matches!(self.source, Source::Places(_) | Source::Postings(_))
+        if matches!(self.path, AccessPath::Index(_) | AccessPath::Postings(_))
             && self.wanted.covered
             && !self.wanted.newest
         {
-            while let Some((_, is_match)) = self.source.next_entry(&self.wanted)? {
+            while let Some((_, is_match)) = self.path.next_entry(&self.wanted)? {
                 count += u64::from(is_match);
             }
             return Ok(count);

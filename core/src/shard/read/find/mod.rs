@@ -5,7 +5,7 @@
 //! index provides the order, the sort keys.
 //!
 //! ```text
-//!   Plan ──► places (index entries) ──► records in batches, by place ──► newest? ──► filter ─┐
+//!   Plan ──► index entries ────────► records in batches, by position ──► newest? ──► filter ─┐
 //!            or records themselves  ─────────────────────────────────────────────────────────┤
 //!            or columns (`sweep.rs`) ──► rows that match, and records that may ──────────────┤
 //!                                                       ◄── order, limit, cursor ◄───────────┘
@@ -13,8 +13,8 @@
 
 mod doubts;
 mod grouped;
+mod index_scan;
 mod matches;
-mod places;
 mod postings;
 mod replaced;
 mod revisions;
@@ -121,9 +121,7 @@ impl View {
         if !plan.sorted && plan.runs.is_none() && query.limit.is_some() {
             let other =
                 || query::plan(&query.filter, &query.sort, query.limit, &[], &self.figures());
-            if let Some(other) =
-                self.plan_for_columns((&plan, true), &query.sort.targets(), other)?
-            {
+            if let Some(other) = self.plan_for_columns(&plan, true, &query.sort.targets(), other)? {
                 return Ok((other, None));
             }
         }
@@ -177,8 +175,8 @@ impl View {
         let after = query.after_seq.map(|seq| self.collection.read(seq)).transpose()?;
         let after_key = after.as_ref().map(|leaf| sort_key(&query.sort, leaf)).transpose()?;
         let values = (!plan.sorted).then(|| query.sort.targets());
-        let page = (after.as_ref(), query.limit);
-        let matches = Matches::new(self, plan, index, page, values.as_deref())?;
+        let matches =
+            Matches::new(self, plan, index, after.as_ref(), query.limit, values.as_deref())?;
         let order = match matches.in_order {
             true => {
                 let skip = after_key.map(|key| (query.sort.clone(), key));
@@ -211,10 +209,10 @@ impl View {
             self.plan_with(|stats, figures| query::plan_count(filter, stats, figures))?;
         let reads_records = !plan.covered || self.hides_old_revisions();
         let other = || query::plan_count(filter, &[], &self.figures());
-        let other = self.plan_for_columns((&plan, reads_records), &[], other)?;
+        let other = self.plan_for_columns(&plan, reads_records, &[], other)?;
         let (plan, index) = other.map_or((plan, index), |other| (other, None));
         note_use(index.as_deref());
-        Matches::new(self, &plan, index, (None, None), Some(&[]))?.count()
+        Matches::new(self, &plan, index, None, None, Some(&[]))?.count()
     }
 }
 

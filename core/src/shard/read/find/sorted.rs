@@ -40,7 +40,8 @@ pub(super) fn examine(doubts: &Doubts, sort: &Sort, leaf: &StoredLeaf) -> Result
 /// Returns the sequence numbers of the matches in the order of `sort`, at most `limit` of them. Fails with `too_large`
 /// if the sort keys need more than `SORT_BYTES_MAX`.
 fn sort_seqs(
-    (matches, doubts): (&mut Matches, Option<&Doubts>),
+    matches: &mut Matches,
+    doubts: Option<&Doubts>,
     sort: &Sort,
     limit: Option<u64>,
     after_key: Option<&[u8]>,
@@ -127,7 +128,7 @@ impl Sorted {
         limit: Option<u64>,
         after_key: Option<&[u8]>,
     ) -> Result<Self> {
-        let seqs = sort_seqs((&mut matches, view.doubts.as_deref()), sort, limit, after_key)?;
+        let seqs = sort_seqs(&mut matches, view.doubts.as_deref(), sort, limit, after_key)?;
         Ok(Sorted {
             view: view.clone(),
             reader: view.collection.ledger.reader(),

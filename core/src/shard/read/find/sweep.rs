@@ -115,7 +115,8 @@ impl View {
     /// records of its entries. Asks for the columns if they would be.
     pub(super) fn plan_for_columns(
         &self,
-        (plan, reads_records): (&Plan, bool),
+        plan: &Plan,
+        reads_records: bool,
         values: &[Target],
         without_indexes: impl FnOnce() -> Plan,
     ) -> Result<Option<Plan>> {
@@ -168,7 +169,8 @@ impl Sweep {
     /// Returns `None` if columns cannot help.
     pub fn new(
         view: &View,
-        (seqs, reverse): (Range<u64>, bool),
+        seqs: Range<u64>,
+        reverse: bool,
         filter: &Filter,
         values: Option<&[Target]>,
     ) -> Result<Option<Self>> {

@@ -17,7 +17,7 @@ fn the_level_rises_by_itself_and_an_earlier_program_is_refused_then() {
     let (db, server) = node.lead();
     let cluster = server.running().cluster.clone().unwrap();
     let begun = Instant::now();
-    while !db.database().shard.all_read(Level::OWN) {
+    while !db.database().shard.env.levels.all_read(Level::OWN) {
         assert!(begun.elapsed() < PATIENCE);
         std::thread::sleep(PATIENCE / 1000);
     }

@@ -42,8 +42,8 @@ impl Seen {
     }
 }
 
-/// An index entry and the sequence number of its record.
-pub(super) struct Place {
+/// The encoded key of an index entry, and the sequence number of its record.
+pub(super) struct EncodedEntry {
     pub seq: u64,
     key: Vec<u8>,
 }
@@ -70,7 +70,7 @@ impl FieldRuns {
 }
 
 /// Iterates over the entries of some ranges of an index, in order. If requested, it returns each record only once.
-pub(super) struct Places {
+pub(super) struct IndexScan {
     doubts: Option<Arc<super::Doubts>>,
     index: Arc<Index>,
     set: Arc<TableSet>,
@@ -81,14 +81,14 @@ pub(super) struct Places {
     /// The records returned so far, if each may be returned only once.
     seen: Option<Seen>,
     runs: Option<FieldRuns>,
-    run: VecDeque<Place>,
-    ahead: Option<Place>,
+    run: VecDeque<EncodedEntry>,
+    ahead: Option<EncodedEntry>,
     memory: LargeMemory,
     /// The erased records. Their entries may still be in tables.
     erasures: Arc<Erasures>,
 }
 
-impl Places {
+impl IndexScan {
     pub fn new(
         view: &View,
         index: Arc<Index>,
@@ -97,7 +97,7 @@ impl Places {
         distinct: bool,
         runs: Option<FieldRuns>,
     ) -> Self {
-        Places {
+        IndexScan {
             set: index.tables.load_full(),
             index,
             ranges: ranges.to_vec().into(),
@@ -138,7 +138,7 @@ impl Places {
         Ok(())
     }
 
-    fn entry(&mut self) -> Result<Option<Place>> {
+    fn entry(&mut self) -> Result<Option<EncodedEntry>> {
         loop {
             supervision::check()?;
             if self.scan.is_none() {
@@ -172,18 +172,18 @@ impl Places {
                 }
                 self.memory.grow_to(seen.bytes())?;
             }
-            return Ok(Some(Place { seq: entry.seq, key: entry.key }));
+            return Ok(Some(EncodedEntry { seq: entry.seq, key: entry.key }));
         }
     }
 
     /// Returns the next entry, with runs sorted.
-    pub fn next(&mut self) -> Result<Option<Place>> {
+    pub fn next(&mut self) -> Result<Option<EncodedEntry>> {
         let Some(runs) = self.runs else { return self.entry() };
-        if let Some(place) = self.run.pop_front() {
-            return Ok(Some(place));
+        if let Some(entry) = self.run.pop_front() {
+            return Ok(Some(entry));
         }
         let Some(first) =
-            self.ahead.take().map_or_else(|| self.entry(), |place| Ok(Some(place)))?
+            self.ahead.take().map_or_else(|| self.entry(), |entry| Ok(Some(entry)))?
         else {
             return Ok(None);
         };
@@ -195,9 +195,9 @@ impl Places {
         let prefix = self.prefix(runs.fields, &first.key).to_vec();
         let mut run = vec![first];
         let mut bytes = 0;
-        while let Some(place) = self.entry()? {
-            if self.prefix(runs.fields, &place.key) != prefix {
-                self.ahead = Some(place);
+        while let Some(entry) = self.entry()? {
+            if self.prefix(runs.fields, &entry.key) != prefix {
+                self.ahead = Some(entry);
                 break;
             }
             if run.len() >= DISTINCT_RECORDS_MAX {
@@ -205,11 +205,11 @@ impl Places {
                 let max = DISTINCT_RECORDS_MAX as u64;
                 return Err(Error::too_large(limit, max + 1, max));
             }
-            bytes += (place.key.len() + size_of::<Place>()) as u64;
+            bytes += (entry.key.len() + size_of::<EncodedEntry>()) as u64;
             self.memory.grow_to(bytes)?;
-            run.push(place);
+            run.push(entry);
         }
-        run.sort_by_key(|place| if runs.newest_first { !place.seq } else { place.seq });
+        run.sort_by_key(|entry| if runs.newest_first { !entry.seq } else { entry.seq });
         self.run = run.into();
         Ok(self.run.pop_front())
     }
@@ -221,16 +221,16 @@ impl Places {
     }
 
     /// Whether the index entry matches the remaining filter.
-    pub fn decides(&self, filter: &Filter, place: &Place) -> Result<bool> {
+    pub fn decides(&self, filter: &Filter, entry: &EncodedEntry) -> Result<bool> {
         if filter.is_all() {
             return Ok(true);
         }
-        super::Doubts::check(self.doubts.as_deref(), filter, &self.decode(place)?)
+        super::Doubts::check(self.doubts.as_deref(), filter, &self.decode(entry)?)
     }
 
-    fn decode(&self, place: &Place) -> Result<IndexEntry<'_>> {
+    fn decode(&self, entry: &EncodedEntry) -> Result<IndexEntry<'_>> {
         let index = &self.index;
-        IndexEntry::decode(&index.fields, &place.key, place.seq).ok_or_else(|| {
+        IndexEntry::decode(&index.fields, &entry.key, entry.seq).ok_or_else(|| {
             let detail = format!("index {:?} has an entry that cannot be decoded", index.name);
             Error::new(Code::Corrupt, detail)
         })
@@ -242,18 +242,18 @@ impl Places {
         filter: &Filter,
         mut visit: impl FnMut(&IndexEntry<'_>, u64) -> Result<()>,
     ) -> Result<()> {
-        let mut equal: Option<(Place, u64)> = None;
-        while let Some(place) = self.next()? {
-            if !self.decides(filter, &place)? {
+        let mut equal: Option<(EncodedEntry, u64)> = None;
+        while let Some(entry) = self.next()? {
+            if !self.decides(filter, &entry)? {
                 continue;
             }
             if let Some((first, count)) = &mut equal
-                && first.key == place.key
+                && first.key == entry.key
             {
                 *count += 1;
                 continue;
             }
-            if let Some((first, count)) = equal.replace((place, 1)) {
+            if let Some((first, count)) = equal.replace((entry, 1)) {
                 visit(&self.decode(&first)?, count)?;
             }
         }

@@ -1,10 +1,9 @@
-//! The job that moves segments to the archive: when its rounds are due. `shard/archive` does the work.
+//! When the rounds of the archiver are due.
 
-use super::jobs::Next;
+use super::{Archiver, Round};
 use crate::host::cancel::Cancel;
-use crate::host::sync::Mutex;
 use crate::shard::Shard;
-use crate::shard::archive::Round;
+use crate::shard::background::jobs::Next;
 
 /// Interval at which due segments are looked for. A command ends before the first look.
 const LOOK_US: u64 = 1_000_000;
@@ -13,24 +12,21 @@ const WAIT_US: u64 = 250_000;
 /// Delay after a failure.
 const RETRY_US: u64 = 3_000_000;
 
-/// The time of the next round, in monotonic microseconds, and the notifications that the last one has seen.
-#[derive(Debug, Default)]
-pub(super) struct Timer(Mutex<(u64, u64)>);
-
-impl Timer {
-    pub fn start(&self, shard: &Shard) {
+impl Archiver {
+    /// Sets the time of the first round.
+    pub(in crate::shard) fn start(&self, shard: &Shard) {
         let first_us = shard.env.host.clock.monotonic_us() + LOOK_US;
-        *self.0.lock() = (first_us, shard.archiving.wake.seen());
+        *self.timer.lock() = (first_us, self.wake.seen());
     }
 
-    /// Runs a round if one is due. A failure changes no file, so it does not disable writes. The shard keeps it for health checks.
-    pub fn archive_due(&self, shard: &Shard, cancel: &Cancel) -> Next {
-        let (clock, seen) = (&shard.env.host.clock, shard.archiving.wake.seen());
-        let (due_us, seen_before) = *self.0.lock();
+    /// Runs a round if one is due. A failure changes no file, so it does not disable writes. It is kept for health checks.
+    pub(in crate::shard) fn run_due(&self, shard: &Shard, cancel: &Cancel) -> Next {
+        let (clock, seen) = (&shard.env.host.clock, self.wake.seen());
+        let (due_us, seen_before) = *self.timer.lock();
         if seen == seen_before && clock.monotonic_us() < due_us {
             return Next::At(due_us);
         }
-        let pause_us = match shard.archive_round(&|| cancel.check()) {
+        let pause_us = match self.run_round(shard, &|| cancel.check()) {
             Ok(Round::Moved) => {
                 // The waiting work on a collection may now be that of another thread (`scope.rs`).
                 shard.env.work.notify();
@@ -41,7 +37,7 @@ impl Timer {
             Err(_) => RETRY_US,
         };
         let due_us = clock.monotonic_us() + pause_us;
-        *self.0.lock() = (due_us, seen);
+        *self.timer.lock() = (due_us, seen);
         Next::At(due_us)
     }
 }
