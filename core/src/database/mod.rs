@@ -243,7 +243,7 @@ impl Database {
         self.archive().note_identity();
         self.shard.rendering.render_at_opening(self.shard.context())?;
         // This looks for lost notes. A purge makes a restart point, after which all notes count as durable.
-        self.shard.signing.note_all_unsigned(&self.shard);
+        self.shard.signing.note_all_unsigned(&self.shard, self.recovery.created);
         self.shard.purges.finish(&self.shard)?;
         self.shard.removals.complete(&self.shard)?;
         self.keys().open(options)?;

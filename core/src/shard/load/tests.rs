@@ -129,3 +129,20 @@ fn a_process_that_is_killed_again_and_again_signs_its_blocks() {
     let report = db.verify(&Default::default(), &|_, _| {}).unwrap();
     assert!(report.faults.is_empty(), "{:?}", report.faults);
 }
+
+#[test]
+fn the_first_signature_is_early_after_a_crash_but_not_in_a_new_database() {
+    let (clock, mut disk) = (SimClock::new(0), SimDisk::new());
+    for has_crashed in [false, true] {
+        let db = options(disk.clone(), &clock, u64::from(has_crashed)).open("/db").unwrap();
+        let records = db.create_collection("c", CollectionOptions::new().if_not_exists(true));
+        let records = records.unwrap();
+        records.insert(doc! {}).unwrap();
+        records.seal().unwrap();
+        clock.advance_us(SIGN_INTERVAL_US / 12);
+        db.run_background().unwrap();
+        let state = db.database().shard.snapshot();
+        assert_eq!(state.by_name("c").unwrap().signed.is_some(), has_crashed);
+        disk = disk.process_crash_image();
+    }
+}

@@ -98,9 +98,9 @@ impl Signing {
     /// Called after opening. Notes all collections with blocks after the last signed checkpoint. After a crash, a note may
     /// be missing or damaged, and is signed again then. If the log was closed, this concerns only the notes that were
     /// written after the last restart point.
-    pub fn note_all_unsigned(&self, shard: &Shard) {
+    pub fn note_all_unsigned(&self, shard: &Shard, is_created: bool) {
         assert!(!shard.opening.is_running(), "the log can have further signatures");
-        let has_crashed = !shard.env.is_untouched && !shard.env.has_unsynced_ledgers;
+        let has_crashed = !is_created && !shard.env.is_untouched && !shard.env.has_unsynced_ledgers;
         for (id, view) in shard.current().collections.iter() {
             let size = view.collection.ledger.position().end_seq;
             let is_new = size > view.signed.map_or(0, |signed| signed.size);
