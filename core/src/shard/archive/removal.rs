@@ -232,3 +232,35 @@ impl ArchiveStep<'_> {
         archive.note_master(&id.to_string(), master).map(|()| Round::Moved)
     }
 }
+
+#[cfg(test)]
+#[cfg(not(explored))]
+mod tests {
+    use std::sync::Arc;
+
+    use super::Awaited;
+    use crate::disk::simulated::SimDisk;
+    use crate::host::Host;
+    use crate::host::simulated::SimClock;
+    use crate::{EraseOptions, Options, doc};
+
+    #[test]
+    fn a_wait_for_the_leader_ends_with_its_removal_if_no_object_is_left() {
+        let host = Host::simulated(Arc::new(SimDisk::new()), SimClock::new(0), 1);
+        let db = Options::new().host(host).open("/db").unwrap();
+        let events = db.create_collection("events", Default::default()).unwrap();
+        events.insert(("a", doc! {})).unwrap();
+        events.seal().unwrap();
+        let shard = &db.database().shard;
+        let id = shard.snapshot().by_name("events").unwrap().collection.id;
+        shard
+            .archiver
+            .awaited
+            .lock()
+            .insert(id, Awaited { erasures: 1, since_us: 0, looked_us: 0 });
+        let options = EraseOptions { reason: "asked".into(), ..Default::default() };
+        events.erase(&["a"], &options).unwrap();
+        // Otherwise all later removals would skip the local files.
+        assert!(shard.archiver.awaited_removal(id).is_none());
+    }
+}

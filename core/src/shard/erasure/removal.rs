@@ -246,7 +246,7 @@ fn remove_from_files(shard: &Shard, id: CollectionId, cancel: &Cancel) -> Result
         Err(error) if error.code() != Code::Corrupt => Ok(false),
         _ => shard.archiver.erase(shard, view, &waiting, &due),
     };
-    if local.is_err() {
+    if local.is_err() || matches!(archived, Ok(true)) {
         shard.archiver.forget_awaited_removal(id);
     }
     if !local.and(archived)? {

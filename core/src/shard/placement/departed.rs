@@ -110,6 +110,8 @@ fn remove_departed(shard: &Shard, id: CollectionId, index: u64) -> Result<bool> 
     let mut state = ShardState::clone(&commit_state.state);
     state.collections.remove(&id);
     shard.publish(&mut commit_state, state);
+    // If the collection comes back, its next removal must not skip the local files.
+    shard.archiver.forget_awaited_removal(id);
     shard.rendering.note_stale(env, id);
     shard.erasure.note_due();
     Ok(true)
