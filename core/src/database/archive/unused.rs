@@ -246,10 +246,8 @@ impl ArchiveManager<'_> {
                 "give take_over or clean; folder needs both, and confirm needs clean",
             ));
         }
-        self.shard
-            .env
-            .levels
-            .check_all_read(Level::OwnedArchives, "taking over or cleaning the archive")?;
+        let levels = &self.shard.env.levels;
+        levels.check_all_read(Level::OwnedArchives, "taking over or cleaning the archive")?;
         let mut report = ArchiveReport::default();
         if *take_over && folder.is_none() {
             self.take_over(&mut report)?;

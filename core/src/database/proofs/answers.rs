@@ -150,7 +150,7 @@ impl Prover<'_> {
         if self.shard.env.durability == Durability::None {
             return Err(unsigned_mode());
         }
-        StatementWriter::new(&self.shard, view).state(since_us)
+        StatementWriter::new(self.shard, view).state(since_us)
     }
 
     /// The newest statement that witnesses have cosigned, or else the newest one.

@@ -36,7 +36,7 @@ impl Prover<'_> {
         let is_current = question.as_of_seq.is_none_or(|seq| seq.saturating_add(2) >= view.end_seq);
         if is_current && !request.last && !env.read_only && env.durability != Durability::None {
             let since_us = times.end().saturating_add(1).min(env.times.now_us() - FRESH_US);
-            match StatementWriter::new(&self.shard, &view).mark_time(since_us) {
+            match StatementWriter::new(self.shard, &view).mark_time(since_us) {
                 Err(error) if cannot_refresh(&error) => {}
                 marked => marked?,
             }

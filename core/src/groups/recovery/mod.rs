@@ -44,11 +44,8 @@ impl RecoveryPlan {
     /// `gives_up` is needed if the group has no replica, and begins again without collections, and if the recovery
     /// [deletes records](Self::deletes_records). `erasures` is a file of erasures, whose records the group erases again.
     pub fn execute(&self, hub: &Arc<Hub>, gives_up: bool, erasures: Option<&str>) -> Result<()> {
-        hub.root
-            .shard
-            .env
-            .levels
-            .check_remaining_read(Level::Archives, "the recovery of a group")?;
+        let levels = &hub.root.shard.env.levels;
+        levels.check_remaining_read(Level::Archives, "the recovery of a group")?;
         let (number, best) = (self.group, self.best());
         let refused = |detail: String| Err(Error::new(Code::PreconditionFailed, detail));
         let node = match (best, gives_up) {
