@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use crate::database::encrypt::{continue_encryption, is_interruption};
 use crate::error::{Code, Error, Result};
-use crate::host::cancel::Cancel;
+use crate::host::cancel::CancelFlag;
 use crate::host::suspension::Resumable;
 use crate::host::sync::Mutex;
 use crate::host::sync::atomic::{AtomicBool, Ordering};
@@ -35,7 +35,7 @@ pub struct Workers {
     threads: Vec<JoinHandle<()>>,
     /// The threads that this database shares with others, instead of a sealer and table workers of its own.
     shared: Option<Membership>,
-    stop: Arc<Cancel>,
+    stop: Arc<CancelFlag>,
     shard: Option<Arc<Shard>>,
     /// Starts the threads when it is woken.
     start: Option<Arc<Resumable>>,
@@ -174,7 +174,7 @@ struct Worker {
     /// Its index in [`WorkerHealth`](crate::shard::background::workers::WorkerHealth).
     number: usize,
     shard: Arc<Shard>,
-    stop: Arc<Cancel>,
+    stop: Arc<CancelFlag>,
 }
 
 impl Worker {
@@ -195,7 +195,7 @@ impl Worker {
 
     fn round(&self, thread: Thread) -> Next {
         let retry_us = || self.shard.env.host.clock.monotonic_us() + RETRY.as_micros() as u64;
-        let next = self.step(|shard| run_round(shard, thread, &self.stop));
+        let next = self.step(|shard| run_round(shard, thread, &*self.stop));
         next.unwrap_or_else(|| Next::At(retry_us()))
     }
 

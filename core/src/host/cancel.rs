@@ -1,13 +1,25 @@
-//! Ends long work early. Its owner requests the end, and the work checks for it between its steps.
+//! Ends long work early. The work checks a [`Cancel`] between its steps.
 
 use crate::error::{Code, Error, Result};
 use crate::host::sync::atomic::{AtomicBool, Ordering};
 
-/// A request to end long work. Work that must complete gets `Cancel::default()`, which no other thread knows.
-#[derive(Debug, Default)]
-pub struct Cancel(AtomicBool);
+/// Tells long work when to end: a [`CancelFlag`], or a closure if there are several reasons.
+pub trait Cancel {
+    /// Fails with the reason if the work has to end.
+    fn check(&self) -> Result<()>;
+}
 
-impl Cancel {
+impl<F: Fn() -> Result<()>> Cancel for F {
+    fn check(&self) -> Result<()> {
+        self()
+    }
+}
+
+/// A request to end long work. Work that must complete gets `CancelFlag::default()`, which no other thread knows.
+#[derive(Debug, Default)]
+pub struct CancelFlag(AtomicBool);
+
+impl CancelFlag {
     /// Lets all further checks fail.
     pub fn request(&self) {
         self.0.store(true, Ordering::Release);
@@ -22,10 +34,10 @@ impl Cancel {
     pub fn is_requested(&self) -> bool {
         self.0.load(Ordering::Acquire)
     }
+}
 
-    /// Fails with `closed` if the work has to end.
-    #[inline]
-    pub fn check(&self) -> Result<()> {
+impl Cancel for CancelFlag {
+    fn check(&self) -> Result<()> {
         match self.is_requested() {
             true => Err(Error::new(Code::Closed, "the database is being closed")),
             false => Ok(()),

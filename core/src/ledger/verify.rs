@@ -27,6 +27,7 @@ use super::read::window::{STREAM_BYTES, Window};
 use super::store::Store;
 use super::{Ledger, StoredLeaf};
 use crate::error::{Code, Error, Result};
+use crate::host::cancel::Cancel;
 use crate::host::threads::not_started;
 use crate::proof::{Frontier, Hash};
 use audit::{Auditor, Start};
@@ -72,14 +73,14 @@ pub struct VerifyScope<'a> {
     pub from_block: u64,
     /// Sizes for which the roots are needed, ascending.
     pub sizes: &'a [u64],
-    /// Called before each block. Returns true to stop the run.
-    pub stop: &'a dyn Fn() -> bool,
+    /// Checked before each block. The summary of a cancelled run says where to continue.
+    pub cancel: &'a dyn Cancel,
 }
 
 impl VerifyScope<'_> {
     /// The whole ledger, with `threads` worker threads.
     pub fn whole(threads: usize) -> Self {
-        VerifyScope { threads, from_block: 0, sizes: &[], stop: &|| false }
+        VerifyScope { threads, from_block: 0, sizes: &[], cancel: &|| Ok(()) }
     }
 }
 
@@ -152,7 +153,7 @@ fn run_alone(
     take: &mut dyn FnMut(Job, Inspection, Report<'_>) -> Result<()>,
 ) -> Result<bool> {
     while let Some(job) = walker.next(fault)? {
-        if (scope.stop)() {
+        if scope.cancel.check().is_err() {
             return Ok(false);
         }
         let found = run(&job, collection)?;
@@ -208,7 +209,7 @@ fn run_parallel(
                 waiting.push_back((job, result));
             }
             let Some((job, result)) = waiting.pop_front() else { return Ok(true) };
-            if (scope.stop)() {
+            if scope.cancel.check().is_err() {
                 return Ok(false);
             }
             let lost = |_| Error::new(Code::Internal, "a verification worker failed");

@@ -11,6 +11,7 @@ use crate::document::DocumentRef;
 use crate::document::fields::order;
 use crate::error::{Code, Error, Result, Storage};
 use crate::host::bugs::bug;
+use crate::host::cancel::Cancel;
 use crate::ledger::{Ledger, LedgerReader, Slot, StoredLeaf};
 use crate::proof::answer::hashes::{Secret, map_key, map_root};
 use crate::proof::answer::{Definition, Kinds, StatedMap};
@@ -21,7 +22,7 @@ const PIECE_LEAVES: u64 = 1 << 16;
 const PIECE_BYTES: usize = 16 << 20;
 /// Limit of the runs that are read side by side.
 const INPUTS_MAX: usize = 64;
-/// Leaves or entries between two calls of `proceed`.
+/// Leaves or entries between two checks of `cancel`.
 const STEP: u64 = 4096;
 
 /// Builds the runs of one map.
@@ -31,7 +32,7 @@ pub struct Builder<'a> {
     definition: &'a Definition,
     /// The records that the runs leave out.
     erased: &'a Positions,
-    proceed: &'a dyn Fn() -> Result<()>,
+    cancel: &'a dyn Cancel,
     /// The record that has caused the error `erased`: it has no document, although it is not among `erased`.
     pub missing_seq: Cell<Option<u64>>,
     /// Whether runs are synced, also the parts of a merge. A power loss could otherwise leave a damaged file, which `verify` reports.
@@ -42,20 +43,20 @@ pub struct Builder<'a> {
 type Input = (Arc<Run>, bool);
 
 impl<'a> Builder<'a> {
-    /// `proceed` is called between steps, and ends the work with an error.
+    /// `cancel` is checked between steps, and ends the work with an error.
     pub fn new(
         ledger: &'a Ledger,
         folder: &'a Folder,
         definition: &'a Definition,
         erased: &'a Positions,
-        proceed: &'a dyn Fn() -> Result<()>,
+        cancel: &'a dyn Cancel,
     ) -> Self {
         Builder {
             ledger,
             folder,
             definition,
             erased,
-            proceed,
+            cancel,
             missing_seq: Cell::new(None),
             is_durable: true,
         }
@@ -130,7 +131,7 @@ impl<'a> Builder<'a> {
             (self.ledger.iter(seqs.start, !self.definition.is_of_keys()), seqs.start);
         while end < seqs.end && piece.batch.bytes.len() < PIECE_BYTES {
             if (end - seqs.start).is_multiple_of(STEP) {
-                (self.proceed)()?;
+                self.cancel.check()?;
             }
             let leaf = leaves.next().transpose()?.filter(|leaf| leaf.seq == end);
             let leaf = leaf
@@ -185,7 +186,7 @@ impl<'a> Builder<'a> {
             sink_first(&mut heap, |a, b| a.get().0 < b.get().0);
             done += 1;
             if done.is_multiple_of(STEP) {
-                (self.proceed)()?;
+                self.cancel.check()?;
             }
         }
         let run = writer.finish(self.is_durable)?;
@@ -208,7 +209,7 @@ impl<'a> Builder<'a> {
                 left -= u64::from(self.is_erased(scan.get().1));
                 done += 1;
                 if done.is_multiple_of(STEP) {
-                    (self.proceed)()?;
+                    self.cancel.check()?;
                 }
             }
         }

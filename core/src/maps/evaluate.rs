@@ -6,6 +6,7 @@ use std::ops::Range;
 use crate::document::fields::{FieldPath, Reached};
 use crate::document::{Document, DocumentRef, Value};
 use crate::error::Result;
+use crate::host::cancel::Cancel;
 use crate::ledger::{Ledger, Slot, StoredLeaf};
 use crate::proof::answer::{
     Amount, Answer, Bound, Checker, Claim, Definition, Form, FoundRecord, Totals, key_bound,
@@ -49,7 +50,7 @@ impl Expected {
     }
 
     /// Compares the answer with the documents that `ledger` has now.
-    pub fn compare(&self, ledger: &Ledger, proceed: &dyn Fn() -> Result<()>) -> Result<Comparison> {
+    pub fn compare(&self, ledger: &Ledger, cancel: &dyn Cancel) -> Result<Comparison> {
         let (question, definition) = (&self.claim.question, &self.claim.definition);
         let end = self.claim.statement.end.min(question.as_of_seq.map_or(u64::MAX, |seq| seq + 1));
         let shown: BTreeSet<u64> = self.records.iter().map(|record| record.leaf.seq).collect();
@@ -65,7 +66,7 @@ impl Expected {
                     Some(None) => ended.map(|(field, _)| (field, false)),
                     None => ended,
                 };
-                proceed()?;
+                cancel.check()?;
                 continue;
             }
             if let Some(prev_seq) = leaf.prev_seq.filter(|_| question.form != Form::History) {
@@ -111,7 +112,7 @@ impl Expected {
     }
 
     /// The number of records after [`Expected::end`] that match the question, or that revise a record of the answer.
-    pub fn later_changes(&self, ledger: &Ledger, proceed: &dyn Fn() -> Result<()>) -> Result<u64> {
+    pub fn later_changes(&self, ledger: &Ledger, cancel: &dyn Cancel) -> Result<u64> {
         let matches = |leaf: &StoredLeaf| {
             entry_of(&self.claim.definition, leaf)
                 .is_some_and(|(place, _)| self.window.contains(&place))
@@ -120,7 +121,7 @@ impl Expected {
         for leaf in ledger.iter(self.end(), true) {
             let leaf = leaf?;
             if leaf.kind != LeafKind::Record {
-                proceed()?;
+                cancel.check()?;
                 continue;
             }
             let previous =

@@ -10,6 +10,7 @@ use crate::disk::Vfs;
 use crate::disk::found::{found, list_found, remove_found};
 use crate::disk::pool::FilePool;
 use crate::error::{Code, Error, Result, Storage};
+use crate::host::cancel::Cancel;
 use crate::host::sync::atomic::{AtomicU64, Ordering};
 use crate::ledger::Ledger;
 use crate::proof::root_at;
@@ -89,11 +90,11 @@ impl Folder {
         Ok(runs)
     }
 
-    /// Reads each byte of each run, and returns the errors. `proceed` ends this with an error.
-    pub fn check(&self, proceed: &dyn Fn() -> Result<()>) -> Result<Vec<Error>> {
+    /// Reads each byte of each run, and returns the errors. `cancel` ends this with an error.
+    pub fn check(&self, cancel: &dyn Cancel) -> Result<Vec<Error>> {
         let mut errors = Vec::new();
         for run in self.open_all()? {
-            proceed()?;
+            cancel.check()?;
             let checked = run.and_then(|run| {
                 let mut scan = Scan::new(&run)?;
                 while scan.advance()? {}

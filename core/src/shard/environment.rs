@@ -15,7 +15,7 @@ use crate::disk::found::read_found;
 use crate::disk::pool::FilePool;
 use crate::error::{Code, Error, Result, Storage};
 use crate::host::Host;
-use crate::host::cancel::Cancel;
+use crate::host::cancel::{Cancel, CancelFlag};
 use crate::host::keys::KeySource;
 use crate::host::steady::SteadyClock;
 use crate::host::suspension::{self, Resumable};
@@ -171,7 +171,7 @@ pub struct Environment {
     /// Whether the files of the database are in memory.
     pub is_in_memory: bool,
     /// Requested while the worker threads are being stopped. Long work then ends early, and is left to the next opening.
-    pub stopping: Cancel,
+    pub stopping: CancelFlag,
     /// Metrics of background work, and of the time callers had to wait for it.
     pub efforts: Efforts,
     /// State of the worker threads, for callers that wait for them.
@@ -255,7 +255,7 @@ impl Environment {
             unsynced: AtomicBool::new(false),
             seals_each_write: false,
             is_in_memory: false,
-            stopping: Cancel::default(),
+            stopping: CancelFlag::default(),
             efforts: Efforts::default(),
             workers: WorkerHealth::default(),
             poison: Mutex::new(None),

@@ -166,7 +166,7 @@ pub fn run(
     files: &TableFiles,
     take_number: &mut dyn FnMut() -> u32,
     options: &TableOptions,
-    cancel: &Cancel,
+    cancel: &dyn Cancel,
 ) -> Result<Vec<TableMeta>> {
     let mut options = options.clone();
     if job.level_from == job.level_to {

@@ -2,7 +2,7 @@
 //! compaction. On success, the files and their folder are synced, so a manifest may name them. On
 //! failure, the new files are removed.
 
-use crate::host::cancel::Cancel;
+use crate::host::cancel::{Cancel, CancelFlag};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -34,7 +34,7 @@ pub fn write_table(
         next += 1;
         next - 1
     };
-    write_tables(&files, &mut take_number, level, entries, options, &Cancel::default())
+    write_tables(&files, &mut take_number, level, entries, options, &CancelFlag::default())
 }
 
 /// Writes `entries` as tables on `level`, with numbers from `take_number`. Returns `closed`
@@ -45,7 +45,7 @@ pub fn write_tables(
     level: u8,
     entries: impl Entries,
     options: &TableOptions,
-    cancel: &Cancel,
+    cancel: &dyn Cancel,
 ) -> Result<Vec<TableMeta>> {
     let mut numbers = Vec::new();
     let mut take_number = || {
@@ -68,7 +68,7 @@ fn write_all(
     level: u8,
     mut entries: impl Entries,
     options: &TableOptions,
-    cancel: &Cancel,
+    cancel: &dyn Cancel,
 ) -> Result<Vec<TableMeta>> {
     let mut tables = Vec::new();
     let mut writer: Option<TableWriter<'_>> = None;

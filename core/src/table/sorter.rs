@@ -23,7 +23,7 @@ use super::merge::Entries;
 use super::reader::{Keep, Table};
 use super::writer::TableOptions;
 use crate::error::Result;
-use crate::host::cancel::Cancel;
+use crate::host::cancel::CancelFlag;
 
 /// The number of runs that are merged at once. Each needs the index of one table in memory, which has
 /// up to 200 KB with short keys.
@@ -57,7 +57,7 @@ impl Sorter {
         entries: impl Entries,
         take_number: &mut dyn FnMut() -> u32,
     ) -> Result<()> {
-        let cancel = Cancel::default();
+        let cancel = CancelFlag::default();
         let tables = write_tables(&self.files, take_number, 0, entries, &self.options, &cancel)?;
         self.runs.add(tables, 0);
         Ok(())
@@ -91,7 +91,7 @@ impl Sorter {
         let Run { tables, merges } = inputs;
         let open = |meta: TableMeta| Table::new(&self.files, &self.cache, meta);
         let inputs: Vec<Arc<Table>> = tables.into_iter().map(open).collect();
-        let cancel = Cancel::default();
+        let cancel = CancelFlag::default();
         let entries = merged(&inputs, Keep::Nothing)?;
         let outputs = write_tables(&self.files, take_number, 0, entries, &self.options, &cancel)?;
         self.runs.add(outputs, merges + 1);

@@ -132,9 +132,9 @@ impl Uses {
     /// Reads the objects in the stubs of `shard`, and adds their shelves. With `mends`, an older generation replaces a lost one.
     pub(crate) fn add_checked(&mut self, shard: &Shard, mends: bool) -> Result<()> {
         let state = shard.snapshot();
-        let proceed = || supervision::check_rights().and_then(|()| shard.env.check_not_stopping());
+        let cancel = || supervision::check_rights().and_then(|()| shard.env.check_not_stopping());
         for view in state.collections.values().filter(|it| it.descriptor.status.is_complete()) {
-            let (shelves, count) = view.collection.ledger.check_objects(mends, &proceed)?;
+            let (shelves, count) = view.collection.ledger.check_objects(mends, &cancel)?;
             for shelf in shelves {
                 let folder =
                     format!("{}/{}", shard.env.archive.folder(view.collection.id), shelf.name);

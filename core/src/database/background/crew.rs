@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::Worker;
 use crate::error::Result;
-use crate::host::cancel::Cancel;
+use crate::host::cancel::CancelFlag;
 use crate::host::sync::thread::JoinHandle;
 use crate::host::sync::{Condvar, Mutex};
 use crate::host::threads::not_started;
@@ -92,7 +92,7 @@ impl Crew {
     pub(super) fn join(
         self: &Arc<Self>,
         shard: &Arc<Shard>,
-        stop: &Arc<Cancel>,
+        stop: &Arc<CancelFlag>,
     ) -> Result<Membership> {
         let mut state = self.shared.state.lock();
         while let Some(name) = THREADS.get(state.threads.len()).map(|thread| thread.name()) {

@@ -268,7 +268,7 @@ fn pass_on(
         creates: true,
         awaits_erasures: false,
         renews_keys: true,
-        proceed: &|| Ok(()),
+        cancel: &|| Ok(()),
     };
     let mut bytes = 0;
     while ledger.position().end_seq < end_seq {

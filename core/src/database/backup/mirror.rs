@@ -31,6 +31,7 @@ use crate::disk::archive::Archive;
 use crate::document::{Document, Timestamp};
 use crate::error::{Code, Error, Result};
 use crate::host::Host;
+use crate::host::cancel::Cancel;
 use crate::ledger::{ArchivedSource, Ledger, LedgerPosition, Reference, Slot, StoredLeaf};
 use crate::maps::audit::{Audit, Finding};
 use crate::proof::answer::Statement;
@@ -247,7 +248,7 @@ impl Mirror {
     pub fn audit(
         &self,
         id: CollectionId,
-        proceed: &dyn Fn() -> Result<()>,
+        cancel: &dyn Cancel,
         report: &mut dyn FnMut(Vec<Finding>) -> Result<()>,
     ) -> Result<()> {
         let (folder, growing) = (self.copy.maps(id), self.growing.get(&id));
@@ -257,7 +258,7 @@ impl Mirror {
         {
             return Ok(());
         }
-        let mut audit = Audit::resume(&growing.ledger, &folder, proceed)?;
+        let mut audit = Audit::resume(&growing.ledger, &folder, cancel)?;
         // In this order. After a crash, a finding is reported again, and not lost.
         report(audit.run(&|_| true)?)?;
         audit.store()

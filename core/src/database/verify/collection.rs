@@ -79,7 +79,7 @@ impl Verification<'_> {
             threads: run.threads,
             from_block: self.options.from_block.unwrap_or(0),
             sizes: &sizes,
-            stop: &|| self.options.stopped(),
+            cancel: self.options,
         };
         let summary = ledger::verify(&collection.ledger, &scope, &mut each, &mut found, progress)?;
         if unlisted > 0 {

@@ -8,6 +8,7 @@ use super::scratch::in_scratch;
 use super::{Fault, VerifyOptions, VerifyReport, add_error};
 use crate::error::{Code, Error, Result};
 use crate::host::Host;
+use crate::host::cancel::Cancel;
 use crate::ledger::{Ledger, StoredLeaf};
 use crate::maps::audit::{Audit, Finding};
 use crate::maps::{Expected, Folder};
@@ -62,14 +63,10 @@ impl MapCheck {
         report: &mut VerifyReport,
     ) -> Result<()> {
         let name = log.name;
-        let proceed = || match options.stopped() {
-            true => Err(Error::new(Code::Closed, "the run was interrupted")),
-            false => Ok(()),
-        };
         let (mut notes, mut later, mut ended) = (Vec::new(), 0, None);
         let mut check = || {
             if let Some(runs) = log.runs {
-                for error in runs.check(&proceed)? {
+                for error in runs.check(options)? {
                     add_error(name, runs.dir(), error, faults)?;
                 }
             }
@@ -93,16 +90,16 @@ impl MapCheck {
                 ended = compare(
                     log,
                     expected,
-                    &proceed,
+                    options,
                     &mut |seq, what| wrong(Path::new(EXPECT), seq, what),
                     &mut notes,
                 )?;
-                later = expected.later_changes(log.ledger, &proceed)?;
+                later = expected.later_changes(log.ledger, options)?;
             }
             self.audit(
                 (log, host),
                 expected,
-                &proceed,
+                options,
                 &mut |seq, what| wrong(log.file, seq, what),
                 &mut notes,
             )
@@ -153,7 +150,7 @@ impl MapCheck {
         &self,
         (log, host): (&AuditedLog<'_>, &Host),
         expected: Option<&Expected>,
-        proceed: &dyn Fn() -> Result<()>,
+        cancel: &dyn Cancel,
         wrong: &mut dyn FnMut(u64, String),
         notes: &mut Vec<String>,
     ) -> Result<Option<String>> {
@@ -163,7 +160,7 @@ impl MapCheck {
         let is_small = log.size.0 <= IN_MEMORY_LEAVES && log.size.1 <= IN_MEMORY_BYTES;
         let findings = in_scratch(host, is_small, |pool, dir| {
             let folder = Folder::new(pool, dir, log.ledger.collection());
-            let mut audit = Audit::new(log.ledger, &folder, proceed);
+            let mut audit = Audit::new(log.ledger, &folder, cancel);
             audit.is_erased = log.is_erased;
             audit.run(&is_wanted)
         })?;
@@ -212,11 +209,11 @@ fn given(expected: &Expected) -> String {
 fn compare(
     log: &AuditedLog<'_>,
     expected: &Expected,
-    proceed: &dyn Fn() -> Result<()>,
+    cancel: &dyn Cancel,
     wrong: &mut dyn FnMut(u64, String),
     notes: &mut Vec<String>,
 ) -> Result<Option<(String, Vec<u64>)>> {
-    let (found, claim) = (expected.compare(log.ledger, proceed)?, &expected.claim);
+    let (found, claim) = (expected.compare(log.ledger, cancel)?, &expected.claim);
     for (seqs, what) in
         [(&found.omitted, "leaves out"), (&found.replaced, "shows as current the replaced")]
     {

@@ -39,7 +39,8 @@ use crate::collection::CollectionId;
 use crate::database::Database;
 use crate::database::verify::claims::Held;
 use crate::database::verify::signatures::KnownKeys;
-use crate::error::{Error, Result};
+use crate::error::{Code, Error, Result};
+use crate::host::cancel::Cancel;
 use crate::host::supervision;
 use crate::proof::VerifierKeys;
 use crate::shard::Shard;
@@ -78,6 +79,16 @@ impl VerifyOptions {
     pub(crate) fn stopped(&self) -> bool {
         self.stop.as_ref().is_some_and(|stop| stop.load(std::sync::atomic::Ordering::Relaxed))
             || supervision::check_now().is_err()
+    }
+}
+
+impl Cancel for VerifyOptions {
+    fn check(&self) -> Result<()> {
+        if self.stopped() {
+            Err(Error::new(Code::Closed, "the run was interrupted"))
+        } else {
+            Ok(())
+        }
     }
 }
 

@@ -105,14 +105,14 @@ impl ReplicaFolder {
             false => None,
         };
         let options = options.clone().apply_erasures(erasures.as_deref());
-        let proceed = || match hub.is_over(u64::MAX) {
+        let cancel = || match hub.is_over(u64::MAX) {
             true => Err(Error::new(Code::Closed, "the node is stopping")),
             false => listed(&hub.directory(), *group, id).map(drop),
         };
         let (bucket, fetched) = (hub.links.open_bucket(&awaited.backup)?, dir.join(FETCHED));
         let incarnation = hub.root.incarnation();
         let report =
-            options.restore_group(&*bucket, (&fetched, dir), awaited, incarnation, &proceed)?;
+            options.restore_group(&*bucket, (&fetched, dir), awaited, incarnation, &cancel)?;
         let vfs = &*options.host.vfs;
         remove_within(vfs, &fetched)?;
         vfs.remove_dir(&fetched).during("remove", &fetched)?;

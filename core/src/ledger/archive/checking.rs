@@ -8,6 +8,7 @@ use super::object::Object;
 use super::shelf::{Demand, Shelf, newest, shelf_name};
 use super::stub::Stub;
 use crate::error::{Error, Result};
+use crate::host::cancel::Cancel;
 use crate::ledger::Ledger;
 use crate::proof::Positions;
 
@@ -91,15 +92,11 @@ impl Ledger {
 
     /// Reads the newest objects of all archived segments, and compares them with the log. Returns their shelves, and their number.
     /// With `mends`, an object of which only an older generation is left is made again.
-    pub fn check_objects(
-        &self,
-        mends: bool,
-        proceed: &dyn Fn() -> Result<()>,
-    ) -> Result<(Vec<UsedShelf>, u64)> {
+    pub fn check_objects(&self, mends: bool, cancel: &dyn Cancel) -> Result<(Vec<UsedShelf>, u64)> {
         let archived = self.store.archived();
         let (store, mut shelves, mut count) = (&*self.store, Vec::new(), 0);
         for number in 1..=archived.last(&store.current())?.map_or(0, |last| last.number) {
-            proceed()?;
+            cancel.check()?;
             mends.then(|| archived.mend_objects(number)).transpose()?;
             let (shelf, listing, stub) = archived.follow_segment(number)?;
             let trailer = &stub.outline.trailer;

@@ -21,6 +21,7 @@ use crate::disk::Access;
 use crate::disk::archive::Place;
 use crate::disk::header::HEADER_BYTES;
 use crate::error::{Code, Error, Result, Storage};
+use crate::host::cancel::Cancel;
 use crate::ledger::Ledger;
 use crate::ledger::format::footer::{IndexEntry, SparseIndex, Trailer};
 use crate::ledger::format::leaf::Tally;
@@ -41,7 +42,7 @@ pub struct Sending<'a> {
     /// Whether it replaces objects of an earlier move that lack the master key of the folder.
     pub renews_keys: bool,
     /// Called between the steps. An error ends the move.
-    pub proceed: &'a dyn Fn() -> Result<()>,
+    pub cancel: &'a dyn Cancel,
 }
 
 /// A move to the archive in progress.
@@ -96,19 +97,19 @@ impl Ledger {
 
     /// Replaces the stub of the last archived segment by its blocks. The objects stay in the archive. Returns false if no segment
     /// is archived, or if this has to wait for an erasure.
-    pub fn bring_back(&self, proceed: &dyn Fn() -> Result<()>) -> Result<bool> {
+    pub fn bring_back(&self, cancel: &dyn Cancel) -> Result<bool> {
         let (store, archived) = (&*self.store, self.store.archived());
         let _turn = archived.stubs.turn.lock();
         let view = store.current();
         let Some(last) = archived.last(&view)? else { return Ok(false) };
         let (_, _, stub) = archived.follow_segment(last.number)?;
         archived.check_not_lost(last.trailer.first_seq, last.trailer.end_seq)?;
-        archived.bring_back(last.number, stub, proceed)
+        archived.bring_back(last.number, stub, cancel)
     }
 
     /// Names `place` in the stubs of the segments whose objects the operator has copied there, after it has compared these with
     /// their hashes. The first stub changes last, so an interrupted call continues.
-    pub fn readdress(&self, place: &Arc<Place>, proceed: &dyn Fn() -> Result<()>) -> Result<()> {
+    pub fn readdress(&self, place: &Arc<Place>, cancel: &dyn Cancel) -> Result<()> {
         let (store, archived) = (&*self.store, self.store.archived());
         let Some(last) = archived.last(&store.current())?.map(|last| last.number) else {
             return Ok(());
@@ -118,7 +119,7 @@ impl Ledger {
         }
         archived.archive()?.prepare(place)?;
         for number in (1..=last).rev() {
-            proceed()?;
+            cancel.check()?;
             let _turn = archived.stubs.turn.lock();
             let outline = archived.outline(number)?;
             if outline.place == place.address() {
@@ -160,7 +161,7 @@ impl Move<'_> {
             self.window.head(self.offset, trailer.footer_offset)?.header().previous_hash;
         let mut objects = Vec::new();
         while self.offset < trailer.footer_offset {
-            (self.sending.proceed)()?;
+            self.sending.cancel.check()?;
             let (blocks, facts) = self.read_blocks()?;
             // An erasure looks for objects under this lock, after it has hidden its records. So it misses none.
             let _turn = archived.stubs.turn.lock();
@@ -181,7 +182,7 @@ impl Move<'_> {
             stored_bytes: 0,
         };
         let _turns = (archived.stubs.turn.lock(), store.rewriting.lock());
-        (self.sending.proceed)()?;
+        self.sending.cancel.check()?;
         if !self.may_continue()? {
             return Ok(false);
         }
@@ -289,7 +290,7 @@ impl ArchivedSegments<'_> {
         &self,
         number: u32,
         stub: Arc<Stub>,
-        proceed: &dyn Fn() -> Result<()>,
+        cancel: &dyn Cancel,
     ) -> Result<bool> {
         let (trailer, path) = (stub.outline.trailer, self.store.segment_path(number));
         let is_hidden = || self.store.hidden.meets(trailer.first_seq, trailer.end_seq);
@@ -302,9 +303,9 @@ impl ArchivedSegments<'_> {
         // An erasure or a purge that has passed over the stub must find it again, with the objects.
         let mut rewriting = None;
         let replaced = self.replace_finished(number, |temporary| {
-            let segment = self.write_blocks(number, window, trailer, temporary, proceed)?;
+            let segment = self.write_blocks(number, window, trailer, temporary, cancel)?;
             rewriting = Some(self.store.rewriting.lock());
-            proceed()?;
+            cancel.check()?;
             match is_hidden() {
                 true => Err(Error::new(Code::Conflict, "an erasure has reached the segment")),
                 false => Ok(segment),
@@ -323,12 +324,12 @@ impl ArchivedSegments<'_> {
         mut window: Window,
         trailer: Trailer,
         path: &Path,
-        proceed: &dyn Fn() -> Result<()>,
+        cancel: &dyn Cancel,
     ) -> Result<Segment> {
         let file = self.store.create_segment(path, number, SegmentKind::Plain)?;
         let (mut index, mut offset) = (SparseIndex::default(), HEADER_BYTES as u64);
         while offset < trailer.footer_offset {
-            proceed()?;
+            cancel.check()?;
             let head = window.head(offset, trailer.footer_offset)?;
             let bytes = window.get(offset, head.block_bytes() as usize)?.unwrap_or_default();
             file.write_all_at(bytes, offset).during("write", path)?;

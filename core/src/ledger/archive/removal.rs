@@ -11,6 +11,7 @@ use super::stub::Stub;
 use super::{ArchivedSegments, Destination};
 use crate::disk::archive::Place;
 use crate::error::{Code, Error, Result};
+use crate::host::cancel::Cancel;
 use crate::ledger::Ledger;
 use crate::proof::Positions;
 
@@ -27,7 +28,7 @@ pub struct Change<'a> {
     /// Whether this replica creates and deletes objects. Otherwise it only takes those that another one has made.
     pub may_write: bool,
     /// Called after each segment. An error ends the work.
-    pub proceed: &'a dyn Fn() -> Result<()>,
+    pub cancel: &'a dyn Cancel,
 }
 
 impl Change<'_> {
@@ -56,7 +57,7 @@ impl Ledger {
                 Err(error) if error.code() == Code::Corrupt => {}
                 changed => is_done &= archived.archive()?.noting(changed)?,
             }
-            (change.proceed)()
+            change.cancel.check()
         };
         for place in 0..self.position().segment.saturating_sub(1) as usize {
             note(archived.change_segment(place, change, &mut own))?;

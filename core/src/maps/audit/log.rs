@@ -5,11 +5,12 @@ use crate::disk::fields::fields;
 use crate::document::Document;
 use crate::error::{Code, Error, Result};
 use crate::host::bugs::bug;
+use crate::host::cancel::Cancel;
 use crate::ledger::{Ledger, LedgerReader, StoredLeaf};
 use crate::proof::answer::{LogFacts, Statement};
 use crate::proof::{Erasure, Hash, LeafKind, Positions, root_at};
 
-/// Leaves between two calls of `proceed`.
+/// Leaves between two checks of `cancel`.
 const STEP: u64 = 4096;
 
 /// What an audit keeps of the leaves that it has read.
@@ -100,7 +101,7 @@ impl Log {
     }
 
     /// Reads the new leaves. Returns the positions of those that are statements, or can be.
-    pub fn read(&mut self, ledger: &Ledger, proceed: &dyn Fn() -> Result<()>) -> Result<Vec<u64>> {
+    pub fn read(&mut self, ledger: &Ledger, cancel: &dyn Cancel) -> Result<Vec<u64>> {
         let (leaves, mut statements) = (ledger.iter(self.seen.size, false), Vec::new());
         // In this order, so that the reader has all of these leaves.
         let mut reader = ledger.reader();
@@ -108,11 +109,11 @@ impl Log {
             let next = next?;
             let seq = next.seq;
             if seq.is_multiple_of(STEP) {
-                proceed()?;
+                cancel.check()?;
             }
             let fault = match next.kind {
                 LeafKind::Record => self.add_record(&next, &mut reader)?,
-                LeafKind::Erasure => self.add_erasure(seq, &mut reader, proceed)?,
+                LeafKind::Erasure => self.add_erasure(seq, &mut reader, cancel)?,
                 LeafKind::Settings => {
                     let body = leaf(reader.read(seq)?, seq)?.body();
                     let facts = body.as_ref().and_then(|body| LogFacts::of_leaf(next.kind, body));
@@ -160,7 +161,7 @@ impl Log {
         &mut self,
         seq: u64,
         reader: &mut LedgerReader,
-        proceed: &dyn Fn() -> Result<()>,
+        cancel: &dyn Cancel,
     ) -> Result<Option<String>> {
         let Some(erasure) = self.erasure_at(reader, seq)? else {
             return Ok(Some("is not a valid erasure".to_owned()));
@@ -171,7 +172,7 @@ impl Log {
         let (mut records, mut fault) = (0, None);
         for (done, named_seq) in (1_u64..).zip(new.iter()) {
             if done.is_multiple_of(STEP) {
-                proceed()?;
+                cancel.check()?;
             }
             let named = leaf(reader.read_leaf(named_seq)?, named_seq)?;
             let is_personal = named.key.is_none() || named.is_key_in_body;

@@ -15,6 +15,7 @@ use crate::disk::header::{FileHeader, FileKind, body_of, header_of, with_body};
 use crate::disk::replace::replace_file;
 use crate::error::{Code, Result};
 use crate::host::bugs::bug;
+use crate::host::cancel::Cancel;
 use crate::ledger::Ledger;
 use crate::proof::answer::{Audited, StatedMap, Statement};
 use crate::proof::{LeafKind, Positions, hash_leaf, root_at};
@@ -39,7 +40,7 @@ pub enum Finding {
 pub struct Audit<'a> {
     ledger: &'a Ledger,
     folder: &'a Folder,
-    proceed: &'a dyn Fn() -> Result<()>,
+    cancel: &'a dyn Cancel,
     /// Whether an erasure names a position. A database removes documents also while the erasure's leaf is in no block yet.
     pub is_erased: &'a dyn Fn(u64) -> bool,
     is_continued: bool,
@@ -52,18 +53,14 @@ pub struct Audit<'a> {
 }
 
 impl<'a> Audit<'a> {
-    /// An audit from the first leaf, whose runs are in the empty `folder`. `proceed` is called between steps, and ends the audit
+    /// An audit from the first leaf, whose runs are in the empty `folder`. `cancel` is checked between steps, and ends the audit
     /// with an error.
-    pub fn new(
-        ledger: &'a Ledger,
-        folder: &'a Folder,
-        proceed: &'a dyn Fn() -> Result<()>,
-    ) -> Self {
+    pub fn new(ledger: &'a Ledger, folder: &'a Folder, cancel: &'a dyn Cancel) -> Self {
         let (log, runs, erased) = Default::default();
         Audit {
             ledger,
             folder,
-            proceed,
+            cancel,
             is_erased: &|_| false,
             is_continued: false,
             log,
@@ -79,11 +76,7 @@ impl<'a> Audit<'a> {
     }
 
     /// Continues the audit in `folder`. It begins again if its progress is missing, damaged, or of other leaves.
-    pub fn resume(
-        ledger: &'a Ledger,
-        folder: &'a Folder,
-        proceed: &'a dyn Fn() -> Result<()>,
-    ) -> Result<Self> {
+    pub fn resume(ledger: &'a Ledger, folder: &'a Folder, cancel: &'a dyn Cancel) -> Result<Self> {
         let path = folder.dir().join(PROGRESS);
         let decode = |bytes: Vec<u8>| {
             header(ledger).check(header_of(&bytes, &path).ok()?, &path).ok()?;
@@ -95,7 +88,7 @@ impl<'a> Audit<'a> {
             is_continued: true,
             log,
             runs: folder.load(ledger)?,
-            ..Audit::new(ledger, folder, proceed)
+            ..Audit::new(ledger, folder, cancel)
         })
     }
 
@@ -103,8 +96,8 @@ impl<'a> Audit<'a> {
     /// The others are left out of the result, unless they are false for another reason.
     pub fn run(&mut self, is_wanted: &dyn Fn(u64) -> bool) -> Result<Vec<Finding>> {
         let mut findings = Vec::new();
-        for seq in self.log.read(self.ledger, self.proceed)? {
-            (self.proceed)()?;
+        for seq in self.log.read(self.ledger, self.cancel)? {
+            self.cancel.check()?;
             findings.extend(self.audit(seq, is_wanted(seq))?);
         }
         Ok(findings)
@@ -120,7 +113,7 @@ impl<'a> Audit<'a> {
                 self.folder,
                 &run.footer.definition,
                 &self.erased.0,
-                self.proceed,
+                self.cancel,
             );
             match run
                 .compare_erased(&self.erased.0)
@@ -239,7 +232,7 @@ impl<'a> Audit<'a> {
         if let Some(lost) = self.lost_seq.filter(is_lost_again) {
             return Ok(Some(unchecked(lost)));
         }
-        let mut builder = Builder::new(self.ledger, self.folder, definition, erased, self.proceed);
+        let mut builder = Builder::new(self.ledger, self.folder, definition, erased, self.cancel);
         builder.is_durable = self.is_continued;
         let mut runs = Vec::new();
         let made = map.runs().try_for_each(|seqs| {

@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::collection::{CollectionId, Status};
 use crate::disk::archive::{Archive, ArchiveSettings};
 use crate::error::{Code, Error, Result};
+use crate::host::cancel::Cancel;
 use crate::host::sync::atomic::{AtomicUsize, Ordering};
 use crate::host::sync::{Mutex, MutexGuard};
 use crate::ledger::{Destination, OldestLocal, Sending};
@@ -61,7 +62,7 @@ struct ArchiveStep<'a> {
     shard: &'a Shard,
     view: &'a View,
     /// Ends the step with an error.
-    proceed: &'a dyn Fn() -> Result<()>,
+    cancel: &'a dyn Cancel,
 }
 
 /// The result of a round, for one collection or for all.
@@ -98,8 +99,8 @@ impl Archiver {
     }
 
     /// Moves at most one segment of each collection, and completes purges and encryptions. The error of one collection does not stop the others.
-    /// `proceed` ends the round with an error.
-    pub fn run_round(&self, shard: &Shard, proceed: &dyn Fn() -> Result<()>) -> Result<Round> {
+    /// `cancel` ends the round with an error.
+    pub fn run_round(&self, shard: &Shard, cancel: &dyn Cancel) -> Result<Round> {
         let _turn = self.turn.lock();
         shard.env.check_healthy()?;
         let state = shard.snapshot();
@@ -113,20 +114,20 @@ impl Archiver {
         let mut outcome = fitness.and_then(|()| shard.env.archive.probe());
         for view in views {
             let id = view.collection.id;
-            let proceed = || {
-                proceed()?;
+            let cancel = || {
+                cancel.check()?;
                 let status = shard.current().collections.get(&id).map(|it| it.descriptor.status);
                 match status == Some(view.descriptor.status) {
                     true => Ok(()),
                     false => Err(Error::new(Code::Conflict, "the collection was dropped or moved")),
                 }
             };
-            let step = ArchiveStep { archiver: self, shard, view, proceed: &proceed };
+            let step = ArchiveStep { archiver: self, shard, view, cancel: &cancel };
             match step.run(is_fit) {
                 Ok(step) => round = round.max(step),
                 Err(error) if error.code() == Code::Closed => return Err(error),
                 // Its files may be gone.
-                Err(_) if proceed().is_err() => round = round.max(Round::Waiting),
+                Err(_) if cancel.check().is_err() => round = round.max(Round::Waiting),
                 Err(error) => {
                     let name = &view.descriptor.name;
                     outcome = outcome.and(Err(error.note(format!("in collection {name:?}"))));
@@ -176,13 +177,13 @@ impl Shard {
 impl ArchiveStep<'_> {
     /// Does what is due. `is_fit` is the result of [`check_place`].
     fn run(&self, is_fit: bool) -> Result<Round> {
-        let &ArchiveStep { shard, view, proceed, .. } = self;
+        let &ArchiveStep { shard, view, cancel, .. } = self;
         let (settings, status) = (shard.env.archive.settings(), view.descriptor.status);
         if status == Status::Purged && !self.purge()? {
             return Ok(Round::Idle);
         }
         if settings.bring_back && status != Status::Moved {
-            return Ok(match view.collection.ledger.bring_back(proceed)? {
+            return Ok(match view.collection.ledger.bring_back(cancel)? {
                 true => Round::Moved,
                 false if view.collection.ledger.archived_end()? > 0 => Round::Waiting,
                 false => self.encrypt()?,
@@ -194,7 +195,7 @@ impl ArchiveStep<'_> {
         if let Some(place) = shard.env.archive.own_place().filter(|_| status != Status::Moved)
             && !self.archiver.readdressed.lock().contains(&view.collection.id)
         {
-            view.collection.ledger.readdress(&place, proceed)?;
+            view.collection.ledger.readdress(&place, cancel)?;
             self.archiver.readdressed.lock().insert(view.collection.id);
         }
         let may_grow = matches!(status, Status::Live | Status::Arriving | Status::Leaving);
@@ -209,7 +210,7 @@ impl ArchiveStep<'_> {
     }
 
     fn send_due(&self, to: &Destination) -> Result<Round> {
-        let &ArchiveStep { shard, view, proceed, .. } = self;
+        let &ArchiveStep { shard, view, cancel, .. } = self;
         let (env, collection) = (&shard.env, &view.collection);
         let oldest = match collection.ledger.oldest_local()? {
             _ if !env.levels.all_read(Level::Archives) => return Ok(Round::Idle),
@@ -235,7 +236,7 @@ impl ArchiveStep<'_> {
             creates: shard.leads() || is_late,
             awaits_erasures: view.descriptor.status == Status::Arriving,
             renews_keys: env.levels.all_read(Level::OwnedArchives),
-            proceed,
+            cancel,
         };
         if self.archiver.problem.lock().is_none() {
             self.archiver.room.set_growing(true);

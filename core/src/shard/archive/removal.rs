@@ -65,11 +65,11 @@ impl Archiver {
         let finished_end = view.collection.ledger.finished_end()?;
         let last = waiting.iter().rfind(|(_, positions)| positions.meets(0, finished_end));
         let Some((leaf_seq, _)) = last else { return Ok(true) };
-        let proceed = &|| {
+        let cancel = &|| {
             shard.env.workers.advance();
             shard.env.check_not_stopping()
         };
-        let step = ArchiveStep { archiver: self, shard, view, proceed };
+        let step = ArchiveStep { archiver: self, shard, view, cancel };
         step.remove(due, leaf_seq + 1, waiting.len())
     }
 
@@ -88,8 +88,8 @@ impl Archiver {
             };
             error.note(text)
         };
-        let proceed = &|| shard.env.check_not_stopping();
-        ArchiveStep { archiver: self, shard, view, proceed }.purge().map(drop).map_err(explain)
+        let cancel = &shard.env.stopping;
+        ArchiveStep { archiver: self, shard, view, cancel }.purge().map(drop).map_err(explain)
     }
 
     /// Completes the purges whose stubs still name objects with documents.
@@ -98,7 +98,7 @@ impl Archiver {
         let purged = state.collections.values().filter(|it| it.descriptor.status == Status::Purged);
         for view in purged {
             if view.collection.ledger.archived()?.is_some_and(|part| !part.is_purged) {
-                ArchiveStep { archiver: self, shard, view, proceed: &|| Ok(()) }.purge()?;
+                ArchiveStep { archiver: self, shard, view, cancel: &|| Ok(()) }.purge()?;
             }
         }
         Ok(())
@@ -156,7 +156,7 @@ impl ArchiveStep<'_> {
 
     /// Removes the documents `due`, which `erasures` leaves before `end_seq` have erased.
     fn remove(&self, due: &Positions, end_seq: u64, erasures: usize) -> Result<bool> {
-        let &ArchiveStep { archiver, shard, view, proceed } = self;
+        let &ArchiveStep { archiver, shard, view, cancel } = self;
         let (id, ledger) = (view.collection.id, &view.collection.ledger);
         let places = &destinations(&shard.env, id)?;
         if places.is_empty() && ledger.archived_end()? == 0 {
@@ -172,7 +172,7 @@ impl ArchiveStep<'_> {
         }
 
         archiver.forget_awaited_removal(id);
-        let change = Change { due, renews_keys: false, places, may_write, proceed };
+        let change = Change { due, renews_keys: false, places, may_write, cancel };
         if !ledger.change_objects(&change)? {
             archiver.awaited.lock().insert(id, Awaited { erasures, since_us, looked_us: now_us });
             return Ok(false);
@@ -208,7 +208,7 @@ impl ArchiveStep<'_> {
 
     /// Gives the objects of a collection the master key of the folder, if `encrypt` has asked for it.
     pub(super) fn encrypt(&self) -> Result<Round> {
-        let &ArchiveStep { archiver, shard, view, proceed } = self;
+        let &ArchiveStep { archiver, shard, view, cancel } = self;
         let Some((master, true)) = view.awaited_master(&shard.env)? else { return Ok(Round::Idle) };
         let (archive, id) = (&shard.env.archive, view.collection.id);
         let (may_write, clock) = (
@@ -222,7 +222,7 @@ impl ArchiveStep<'_> {
             return Ok(Round::Idle);
         }
         let (due, places) = (&Positions::default(), &destinations(&shard.env, id)?);
-        let change = Change { due, renews_keys: true, places, may_write, proceed };
+        let change = Change { due, renews_keys: true, places, may_write, cancel };
         if !view.collection.ledger.change_objects(&change)? {
             // A look reads the header of each object, so the pause grows with their number.
             let now_us = clock.monotonic_us();

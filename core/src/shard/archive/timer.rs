@@ -20,13 +20,13 @@ impl Archiver {
     }
 
     /// Runs a round if one is due. A failure changes no file, so it does not disable writes. It is kept for health checks.
-    pub(in crate::shard) fn run_due(&self, shard: &Shard, cancel: &Cancel) -> Next {
+    pub(in crate::shard) fn run_due(&self, shard: &Shard, cancel: &dyn Cancel) -> Next {
         let (clock, seen) = (&shard.env.host.clock, self.wake.seen());
         let (due_us, seen_before) = *self.timer.lock();
         if seen == seen_before && clock.monotonic_us() < due_us {
             return Next::At(due_us);
         }
-        let pause_us = match self.run_round(shard, &|| cancel.check()) {
+        let pause_us = match self.run_round(shard, cancel) {
             Ok(Round::Moved) => {
                 // The waiting work on a collection may now be that of another thread (`scope.rs`).
                 shard.env.work.notify();

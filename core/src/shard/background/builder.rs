@@ -84,7 +84,7 @@ impl Builds {
 impl TableWorkers {
     /// Runs one step of building an index. Returns false if there was nothing to do, or if a follower has to wait for
     /// the leader.
-    pub fn build_one(&self, shard: &Shard, scope: Scope, cancel: &Cancel) -> Result<bool> {
+    pub fn build_one(&self, shard: &Shard, scope: Scope, cancel: &dyn Cancel) -> Result<bool> {
         let Some((id, number)) = self.next_build(shard, scope) else { return Ok(false) };
         let built = self.build_index(shard, id, number, cancel);
         self.builds.lock().end(id);
@@ -116,7 +116,7 @@ impl TableWorkers {
         shard: &Shard,
         id: CollectionId,
         number: u32,
-        cancel: &Cancel,
+        cancel: &dyn Cancel,
     ) -> Result<bool> {
         let state = shard.snapshot();
         let Some(view) = state.live(id) else { return Ok(true) };
@@ -168,7 +168,7 @@ impl TableWorkers {
         shard: &Shard,
         view: &View,
         index: &Arc<Index>,
-        cancel: &Cancel,
+        cancel: &dyn Cancel,
     ) -> Result<Step> {
         let collection = &view.collection;
         if collection.ledger.position().end_seq < index.since_seq {
@@ -243,7 +243,7 @@ impl TableWorkers {
         shard: &Shard,
         id: CollectionId,
         index: &Index,
-        cancel: &Cancel,
+        cancel: &dyn Cancel,
     ) -> Result<bool> {
         let collection = shard.collection(id)?;
         // Wait for all writers that were checked against the incomplete index. Later writers are checked against the
@@ -385,7 +385,7 @@ fn refusal(record: &str, error: &Error) -> Violation {
 }
 
 /// Reports progress to waiting callers. Fails if the workers have to stop.
-fn go_on_building(env: &Environment, cancel: &Cancel) -> Result<()> {
+fn go_on_building(env: &Environment, cancel: &dyn Cancel) -> Result<()> {
     env.workers.advance();
     cancel.check()
 }
@@ -431,7 +431,7 @@ fn doubles(
     env: &Environment,
     view: &View,
     index: &Index,
-    cancel: &Cancel,
+    cancel: &dyn Cancel,
 ) -> Result<Vec<Violation>> {
     let collection = &view.collection;
     let revisions = view.descriptor.settings.revisions;

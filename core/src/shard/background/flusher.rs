@@ -9,7 +9,7 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 
 use crate::error::{Code, Result};
-use crate::host::cancel::Cancel;
+use crate::host::cancel::{Cancel, CancelFlag};
 use crate::host::sync::atomic::Ordering;
 use crate::shard::Shard;
 use crate::shard::background::table_workers::TableWorkers;
@@ -175,7 +175,7 @@ impl TableWorkers {
     }
 
     /// Runs one compaction if one is worthwhile. Returns false if there was none.
-    pub fn compact_one(&self, shard: &Shard, cancel: &Cancel) -> Result<bool> {
+    pub fn compact_one(&self, shard: &Shard, cancel: &dyn Cancel) -> Result<bool> {
         let queued = self.to_compact();
         let state = shard.snapshot();
         let mut candidates: Vec<&View> =
@@ -339,7 +339,7 @@ fn write_memtable(
         0,
         memtable.entries(),
         options,
-        &Cancel::default(),
+        &CancelFlag::default(),
     )?;
     env.efforts.flushes.wrote(metas.iter().map(|meta| meta.file_bytes).sum());
     Ok(metas)
@@ -369,7 +369,7 @@ pub(in crate::shard) fn compact(
     view: &View,
     index: Option<&Index>,
     job: &Job,
-    cancel: &Cancel,
+    cancel: &dyn Cancel,
 ) -> Result<()> {
     let collection = &view.collection;
     let (files, tables) = match index {

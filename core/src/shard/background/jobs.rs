@@ -12,7 +12,7 @@ use std::time::Duration;
 use super::scope::Scope;
 use super::syncer;
 use crate::error::{Code, Error, Result};
-use crate::host::cancel::Cancel;
+use crate::host::cancel::{Cancel, CancelFlag};
 use crate::host::sync::atomic::{AtomicBool, Ordering};
 use crate::shard::environment::Signal;
 use crate::shard::placement::departed::delete_departed;
@@ -122,7 +122,7 @@ impl From<bool> for Next {
 
 /// One step of a job. [`note_failure`] is the rule for its errors. A job whose failure must not disable writes keeps the error
 /// for health checks, and does not return it.
-type Step = fn(&Shard, Scope, &Cancel) -> Result<Next>;
+type Step = fn(&Shard, Scope, &dyn Cancel) -> Result<Next>;
 
 struct Job {
     /// Completes the words "while …" in errors.
@@ -165,7 +165,7 @@ impl Jobs {
 }
 
 /// Runs one round of `thread`. After an error, the round is due again in [`RETRY`].
-pub fn run_round(shard: &Shard, thread: Thread, cancel: &Cancel) -> Result<Next> {
+pub fn run_round(shard: &Shard, thread: Thread, cancel: &dyn Cancel) -> Result<Next> {
     let env = &shard.env;
     let scope = match (shard.jobs.uses_archive(), thread) {
         (false, ArchiveWorker | Archiver) => return Ok(Next::Idle),
@@ -211,7 +211,7 @@ pub fn note_failure(shard: &Shard, job: &str, error: &Error) {
 impl Shard {
     /// Runs all jobs on the caller's thread, until none is due. Returns the first error.
     pub fn run_background(&self) -> Result<()> {
-        let (cancel, mut has_worked) = (Cancel::default(), !self.env.read_only);
+        let (cancel, mut has_worked) = (CancelFlag::default(), !self.env.read_only);
         while std::mem::take(&mut has_worked) {
             for thread in [Sealer, Syncer, Tables, ArchiveWorker, Archiver] {
                 while run_round(self, thread, &cancel)?.wait(self) == Some(Duration::ZERO) {

@@ -57,7 +57,7 @@ impl View {
         &self,
         env: &Environment,
         is_closing: bool,
-        cancel: &Cancel,
+        cancel: &dyn Cancel,
     ) -> Result<bool> {
         let collection = &self.collection;
         let _turn = collection.columns.turn.lock();
@@ -170,7 +170,7 @@ impl OpenCollection {
             .or_else(|| lacking(last.clone(), &is_last_due)))
     }
 
-    fn make_files(&self, seqs: &Range<u64>, wanted: &[Wanted], cancel: &Cancel) -> Result<()> {
+    fn make_files(&self, seqs: &Range<u64>, wanted: &[Wanted], cancel: &dyn Cancel) -> Result<()> {
         // The ledger hides the documents of these. If more are erased meanwhile, their removal deletes the files.
         let erased = erased_in(&self.erasures_for_table(), seqs);
         let builders = self.collect_rows(seqs, wanted, cancel)?;
@@ -199,7 +199,7 @@ impl OpenCollection {
         &self,
         seqs: &Range<u64>,
         wanted: &[Wanted],
-        cancel: &Cancel,
+        cancel: &dyn Cancel,
     ) -> Result<Vec<Builder>> {
         let bytes_max = self.columns.stripe_rows() as usize * ROW_VALUE_BYTES;
         let mut builders: Vec<Builder> = wanted.iter().map(|_| Builder::new(bytes_max)).collect();

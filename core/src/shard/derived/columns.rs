@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use super::{Check, DerivedFiles};
 use crate::collection::{Descriptor, Status};
 use crate::error::Result;
-use crate::host::cancel::Cancel;
+use crate::host::cancel::{Cancel, CancelFlag};
 use crate::proof::Positions;
 use crate::shard::Shard;
 use crate::shard::background::paced::PacedQueue;
@@ -53,17 +53,17 @@ impl DerivedFiles for Columns {
         }
     }
 
-    fn make(&self, shard: &Shard, view: &View, cancel: &Cancel) -> Result<bool> {
+    fn make(&self, shard: &Shard, view: &View, cancel: &dyn Cancel) -> Result<bool> {
         Ok(view.descriptor.status == Status::Live
             && view.make_columns(&shard.env, false, cancel)?)
     }
 
     fn make_at_close(&self, env: &Environment, view: &View) -> Option<Result<bool>> {
         let are_named = view.descriptor.settings.columns.is_some();
-        are_named.then(|| view.make_columns(env, true, &Cancel::default()))
+        are_named.then(|| view.make_columns(env, true, &CancelFlag::default()))
     }
 
-    fn erase(&self, _: &Shard, view: &View, _: &Positions, _: &Cancel) -> Result<bool> {
+    fn erase(&self, _: &Shard, view: &View, _: &Positions, _: &dyn Cancel) -> Result<bool> {
         view.collection.remove_erased_columns().map(|()| true)
     }
 
@@ -76,7 +76,7 @@ impl DerivedFiles for Columns {
         _: &Shard,
         view: &View,
         damaged: &BTreeSet<PathBuf>,
-        _: &Cancel,
+        _: &dyn Cancel,
     ) -> Result<bool> {
         let (collection, files) = (&view.collection, view.collection.column_files()?);
         let files = files.values().filter(|file| damaged.contains(&collection.column_path(file)));

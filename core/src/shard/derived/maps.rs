@@ -47,11 +47,17 @@ impl DerivedFiles for Maps {
         }
     }
 
-    fn make(&self, shard: &Shard, view: &View, cancel: &Cancel) -> Result<bool> {
+    fn make(&self, shard: &Shard, view: &View, cancel: &dyn Cancel) -> Result<bool> {
         RunBuilder::new(shard, view, &|| view.go_on_mapping(&shard.env, cancel)).build_next()
     }
 
-    fn erase(&self, shard: &Shard, view: &View, _: &Positions, cancel: &Cancel) -> Result<bool> {
+    fn erase(
+        &self,
+        shard: &Shard,
+        view: &View,
+        _: &Positions,
+        cancel: &dyn Cancel,
+    ) -> Result<bool> {
         view.collection
             .remove_erased_entries(&shard.env, &|| view.go_on_mapping(&shard.env, cancel))
     }
@@ -65,7 +71,7 @@ impl DerivedFiles for Maps {
         shard: &Shard,
         view: &View,
         damaged: &BTreeSet<PathBuf>,
-        _: &Cancel,
+        _: &dyn Cancel,
     ) -> Result<bool> {
         damaged
             .iter()

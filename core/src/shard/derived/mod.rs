@@ -70,7 +70,7 @@ pub(crate) trait DerivedFiles {
     }
 
     /// Does one step of making optional files. Returns whether another one is needed.
-    fn make(&self, _shard: &Shard, _view: &View, _cancel: &Cancel) -> Result<bool> {
+    fn make(&self, _shard: &Shard, _view: &View, _cancel: &dyn Cancel) -> Result<bool> {
         Ok(false)
     }
 
@@ -80,7 +80,13 @@ pub(crate) trait DerivedFiles {
     }
 
     /// Removes all data of the erased records `due`, durably. Returns false if this has to wait for other work.
-    fn erase(&self, shard: &Shard, view: &View, due: &Positions, cancel: &Cancel) -> Result<bool>;
+    fn erase(
+        &self,
+        shard: &Shard,
+        view: &View,
+        due: &Positions,
+        cancel: &dyn Cancel,
+    ) -> Result<bool>;
 
     /// Deletes all files with data of records, durably.
     fn clear(&self, shard: &Shard, collection: &OpenCollection) -> Result<()>;
@@ -91,7 +97,7 @@ pub(crate) trait DerivedFiles {
         shard: &Shard,
         view: &View,
         damaged: &BTreeSet<PathBuf>,
-        cancel: &Cancel,
+        cancel: &dyn Cancel,
     ) -> Result<bool>;
 
     /// Begins to compare the files with the ledger. `None` if `database/verify` has its own check, which adds figures to the report.
@@ -122,7 +128,7 @@ pub(in crate::shard) fn queues(env: &Environment) -> impl Iterator<Item = &Paced
 
 /// Runs one step of making optional files. Returns false if none is due. Only one table worker does this at a time, so the other
 /// one is free for flushes.
-pub(in crate::shard) fn make_one(shard: &Shard, scope: Scope, cancel: &Cancel) -> bool {
+pub(in crate::shard) fn make_one(shard: &Shard, scope: Scope, cancel: &dyn Cancel) -> bool {
     let Some(_turn) = shard.optional_turn.try_take(scope) else { return false };
     let env = &*shard.env;
     let has_worked = KINDS.iter().any(|kind| {
@@ -205,7 +211,7 @@ pub(in crate::shard) fn erase(
     shard: &Shard,
     view: &View,
     due: &Positions,
-    cancel: &Cancel,
+    cancel: &dyn Cancel,
 ) -> Result<bool> {
     for kind in KINDS {
         if !contained(&shard.env, *kind, &view.collection, kind.erase(shard, view, due, cancel))? {

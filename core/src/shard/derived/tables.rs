@@ -29,7 +29,13 @@ impl DerivedFiles for Tables {
             || is_of_keys && file.parent() == Some(&collection.dir)
     }
 
-    fn erase(&self, shard: &Shard, view: &View, due: &Positions, cancel: &Cancel) -> Result<bool> {
+    fn erase(
+        &self,
+        shard: &Shard,
+        view: &View,
+        due: &Positions,
+        cancel: &dyn Cancel,
+    ) -> Result<bool> {
         clean_tables(shard, view, due, cancel)
     }
 
@@ -42,7 +48,7 @@ impl DerivedFiles for Tables {
         shard: &Shard,
         view: &View,
         _: &BTreeSet<PathBuf>,
-        cancel: &Cancel,
+        cancel: &dyn Cancel,
     ) -> Result<bool> {
         view.collection.table_work.lock().are_damaged = true;
         match rebuild_in_use(shard, view, cancel) {

@@ -19,7 +19,7 @@ impl DerivedFiles for Tiles {
         "tiles"
     }
 
-    fn erase(&self, _: &Shard, _: &View, _: &Positions, _: &Cancel) -> Result<bool> {
+    fn erase(&self, _: &Shard, _: &View, _: &Positions, _: &dyn Cancel) -> Result<bool> {
         Ok(true)
     }
 
@@ -33,7 +33,7 @@ impl DerivedFiles for Tiles {
         shard: &Shard,
         view: &View,
         _: &BTreeSet<PathBuf>,
-        _: &Cancel,
+        _: &dyn Cancel,
     ) -> Result<bool> {
         let collection = &view.collection;
         if collection.are_tiles_rebuilt.load(Ordering::Acquire) {

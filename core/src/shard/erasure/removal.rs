@@ -21,7 +21,7 @@ use crate::collection::CollectionId;
 use crate::disk::archive::is_object;
 use crate::error::{Code, Error, Result};
 use crate::host::bugs::bug;
-use crate::host::cancel::Cancel;
+use crate::host::cancel::{Cancel, CancelFlag};
 use crate::host::sync::Mutex;
 use crate::proof::Positions;
 use crate::shard::background::scope::Scope;
@@ -110,7 +110,7 @@ impl Removals {
     }
 
     /// Removes the erased documents of one collection from its files. Returns false if no collection is due.
-    pub fn remove_one(&self, shard: &Shard, scope: Scope, cancel: &Cancel) -> Result<bool> {
+    pub fn remove_one(&self, shard: &Shard, scope: Scope, cancel: &dyn Cancel) -> Result<bool> {
         let takes = |id: &CollectionId| scope.takes_if(|| may_have_objects(shard, *id));
         let Some(id) = self.ready.lock().extract_if(.., takes).next() else { return Ok(false) };
         let again = || self.add(id, shard.env.host.clock.monotonic_us() + LOOK_AGAIN_US);
@@ -164,7 +164,7 @@ pub(in crate::shard) enum Removed {
 ///
 /// Returns `corrupt` if damaged files keep some documents.
 pub fn finish_erasures(shard: &Shard, id: CollectionId) -> Result<bool> {
-    let cancel = Cancel::default();
+    let cancel = CancelFlag::default();
     let look = || match remove_documents(shard, id, &cancel) {
         Ok(Removed::Later) => Ok(None),
         Ok(_) => Ok(Some(Ok(()))),
@@ -208,7 +208,7 @@ pub(super) fn is_of_archive(shard: &Shard, error: &Error) -> bool {
 pub(in crate::shard) fn remove_documents(
     shard: &Shard,
     id: CollectionId,
-    cancel: &Cancel,
+    cancel: &dyn Cancel,
 ) -> Result<Removed> {
     let removed = remove_from_files(shard, id, cancel);
     // Damaged files and an archive that is away keep their documents, but the log must not.
@@ -218,7 +218,7 @@ pub(in crate::shard) fn remove_documents(
     removed
 }
 
-fn remove_from_files(shard: &Shard, id: CollectionId, cancel: &Cancel) -> Result<Removed> {
+fn remove_from_files(shard: &Shard, id: CollectionId, cancel: &dyn Cancel) -> Result<Removed> {
     let state = shard.snapshot();
     let view = state.collections.get(&id);
     let Some(view) = view.filter(|view| !view.descriptor.status.is_emptied()) else {
@@ -273,7 +273,7 @@ fn clean_derived(
     view: &View,
     due: &Positions,
     last: u64,
-    cancel: &Cancel,
+    cancel: &dyn Cancel,
 ) -> Result<bool> {
     let collection = &view.collection;
     // Blocks that end from now on have no documents of erased records.

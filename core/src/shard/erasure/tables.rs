@@ -25,7 +25,7 @@ pub(in crate::shard) fn clean_tables(
     shard: &Shard,
     view: &View,
     due: &Positions,
-    cancel: &Cancel,
+    cancel: &dyn Cancel,
 ) -> Result<bool> {
     let collection = &view.collection;
     let indexes = collection.indexes.load_full();
@@ -95,7 +95,7 @@ fn tables_with(
     collection: &OpenCollection,
     indexes: &[Arc<Index>],
     due: &Positions,
-    cancel: &Cancel,
+    cancel: &dyn Cancel,
 ) -> Result<Vec<FoundTable>> {
     let mut sets: Vec<_> = indexes.iter().map(|index| index.tables.load_full()).collect();
     sets.push(collection.tables.load_full());
@@ -167,7 +167,7 @@ fn tables_with(
 }
 
 /// Whether a table has an entry of one of the `records`. This reads all of it.
-fn has_any_entry(table: &Arc<Table>, records: &Positions, cancel: &Cancel) -> Result<bool> {
+fn has_any_entry(table: &Arc<Table>, records: &Positions, cancel: &dyn Cancel) -> Result<bool> {
     let (meta, mut is_found) = (table.meta(), false);
     if records.meets(meta.min_seq, meta.max_seq + 1) {
         cancel.check()?;

@@ -7,7 +7,7 @@
 use crate::collection::CollectionId;
 use crate::error::{Code, Result};
 use crate::host::bugs::bug;
-use crate::host::cancel::Cancel;
+use crate::host::cancel::CancelFlag;
 use crate::shard::Shard;
 use crate::shard::background::scope::Scope;
 use crate::shard::erasure::removal::{Removals, Removed, is_of_archive, remove_documents};
@@ -93,7 +93,7 @@ impl Removals {
     }
 
     fn remove_now(&self, shard: &Shard, id: CollectionId) -> Result<()> {
-        let cancel = Cancel::default();
+        let cancel = CancelFlag::default();
         // Without workers, only damaged tables or the call of another thread can delay a removal.
         while remove_documents(shard, id, &cancel)? == Removed::Later
             && shard.heals.heal_one(shard, Scope::All, &cancel)?

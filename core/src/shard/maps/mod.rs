@@ -18,6 +18,7 @@ use std::sync::Arc;
 use crate::collection::CollectionId;
 use crate::disk::found::list_found;
 use crate::error::{Code, Error, Result};
+use crate::host::cancel::Cancel;
 use crate::host::sync::Mutex;
 use crate::host::sync::atomic::{AtomicU64, Ordering};
 use crate::maps::{FOLDER, Folder, Run, stated};
@@ -275,7 +276,7 @@ impl OpenCollection {
     pub(in crate::shard) fn remove_erased_entries(
         &self,
         env: &Environment,
-        proceed: &dyn Fn() -> Result<()>,
+        cancel: &dyn Cancel,
     ) -> Result<bool> {
         let (maps, folder) = (&self.maps, &self.maps.folder);
         let Some(_turns) = maps.building.try_lock().zip(maps.tails.try_lock()) else {
@@ -283,7 +284,7 @@ impl OpenCollection {
         };
         let erasures = self.erasures_for_table();
         for run in self.with_maps(|held| Ok(held.full.clone()))? {
-            let builder = self.map_builder(&run.footer.definition, &erasures.positions, proceed);
+            let builder = self.map_builder(&run.footer.definition, &erasures.positions, cancel);
             let cleaned = match builder.make(run.seqs(), std::slice::from_ref(&run)) {
                 Err(error) if error.code() == Code::Closed => return Err(error),
                 // For example, the disk is full. Deleting the run removes the entries too.

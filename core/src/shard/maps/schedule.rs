@@ -94,12 +94,12 @@ pub(in crate::shard) struct RunBuilder<'a> {
     sealer: &'a Sealer,
     view: &'a View,
     /// Ends a build with an error.
-    proceed: &'a dyn Fn() -> Result<()>,
+    cancel: &'a dyn Cancel,
 }
 
 impl<'a> RunBuilder<'a> {
-    pub fn new(shard: &'a Shard, view: &'a View, proceed: &'a dyn Fn() -> Result<()>) -> Self {
-        RunBuilder { env: &shard.env, sealer: &shard.sealer, view, proceed }
+    pub fn new(shard: &'a Shard, view: &'a View, cancel: &'a dyn Cancel) -> Self {
+        RunBuilder { env: &shard.env, sealer: &shard.sealer, view, cancel }
     }
 
     /// Builds one full run in the background. Returns false if none is due.
@@ -120,7 +120,7 @@ impl<'a> RunBuilder<'a> {
     /// Builds the next full run of a collection, and deletes those that are not needed any more. Returns false if none was due. The
     /// caller has the turn.
     pub(super) fn build_run(&self, has_caller: bool) -> Result<bool> {
-        let &RunBuilder { env, view, proceed, .. } = self;
+        let &RunBuilder { env, view, cancel, .. } = self;
         let (collection, wanted) = (&view.collection, view.descriptor.maps()?);
         collection.sweep_maps(env, &wanted)?;
         let erasures = collection.erasures_for_table();
@@ -138,7 +138,7 @@ impl<'a> RunBuilder<'a> {
             let inputs = known.iter().filter(|run| seqs.contains(&run.seqs().start));
             let needed = inputs.map(|run| run.bytes).sum::<u64>() + 2 * env.tuning.log_bytes_max;
             collection.check_space(env, "building the maps", needed)?;
-            let builder = collection.map_builder(definition, &erasures.positions, proceed);
+            let builder = collection.map_builder(definition, &erasures.positions, cancel);
             match builder.make(seqs, &known) {
                 Ok(run) => {
                     // The sweep of the next step deletes its inputs.
@@ -165,7 +165,11 @@ impl<'a> RunBuilder<'a> {
 
 impl View {
     /// Reports progress to waiting callers. Fails if the work on the maps has to end.
-    pub(in crate::shard) fn go_on_mapping(&self, env: &Environment, cancel: &Cancel) -> Result<()> {
+    pub(in crate::shard) fn go_on_mapping(
+        &self,
+        env: &Environment,
+        cancel: &dyn Cancel,
+    ) -> Result<()> {
         cancel.check().and(self.check_live()).map(|()| env.workers.advance())
     }
 }
@@ -176,9 +180,9 @@ impl OpenCollection {
         &'a self,
         map: &'a Definition,
         erased: &'a Positions,
-        proceed: &'a dyn Fn() -> Result<()>,
+        cancel: &'a dyn Cancel,
     ) -> Builder<'a> {
-        Builder::new(&self.ledger, &self.maps.folder, map, erased, proceed)
+        Builder::new(&self.ledger, &self.maps.folder, map, erased, cancel)
     }
 
     /// Returns `error`, unless the build can be repeated: a record was erased meanwhile, or an input is damaged.

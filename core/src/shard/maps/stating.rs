@@ -8,6 +8,7 @@ use super::schedule::{RunBuilder, unbroken};
 use crate::document::Document;
 use crate::error::{Code, Error, Reason, Result, Storage, Violation};
 use crate::host::bugs::bug;
+use crate::host::cancel::Cancel;
 use crate::host::sync::atomic::AtomicU64;
 use crate::host::{Background, supervision};
 use crate::maps::{Run, stated};
@@ -69,17 +70,17 @@ impl<'a> StatementWriter<'a> {
             {
                 return Ok(current);
             }
-            let proceed = || {
+            let cancel = || {
                 env.check_not_stopping()?;
                 supervision::check()?;
                 view.check_live()
             };
-            proceed()?;
+            cancel.check()?;
             if env.host.clock.monotonic_us() > deadline_us {
                 return Err(view.still_building());
             }
             let seen = env.progress.seen();
-            let builder = RunBuilder::new(shard, &view, &proceed);
+            let builder = RunBuilder::new(shard, &view, &cancel);
             let built = collection.maps.building.try_lock().map(|_turn| builder.build_run(true));
             if built.transpose()? == Some(true) {
                 env.maps.add(collection.id, false);
@@ -94,7 +95,7 @@ impl<'a> StatementWriter<'a> {
                     continue;
                 }
             }
-            let draft = counted_us.map(|_| self.draft(&view, &proceed)).transpose()?.flatten();
+            let draft = counted_us.map(|_| self.draft(&view, &cancel)).transpose()?.flatten();
             match draft.zip(counted_us) {
                 Some((draft, counted_us)) => {
                     *counted_until_us = counted_us;
@@ -132,7 +133,7 @@ impl<'a> StatementWriter<'a> {
     }
 
     /// Ends the block, and builds the tails. Returns `None` if full runs are missing, or if an erasure has arrived meanwhile.
-    fn draft(&self, view: &View, proceed: &dyn Fn() -> Result<()>) -> Result<Option<Draft>> {
+    fn draft(&self, view: &View, cancel: &dyn Cancel) -> Result<Option<Draft>> {
         let (env, collection) = (self.env, &view.collection);
         self.shard.sealer.note_maps(env)?;
         if collection.ledger.position().end_seq < view.end_seq {
@@ -146,7 +147,7 @@ impl<'a> StatementWriter<'a> {
             })?;
         }
         let _turn = collection.maps.tails.lock();
-        proceed()?;
+        cancel.check()?;
         // In this order, so that no full run is longer than the statement, and no erasure is missed.
         let known = collection.with_maps(|held| {
             let tails = held
@@ -173,7 +174,7 @@ impl<'a> StatementWriter<'a> {
             }
             let mut runs = runs.to_vec();
             if covered < end {
-                let builder = collection.map_builder(&definition, &erasures.positions, proceed);
+                let builder = collection.map_builder(&definition, &erasures.positions, cancel);
                 let tail = match builder.make(covered..end, &[&known.1[..], &full].concat()) {
                     Ok(tail) => tail,
                     Err(error) => {

@@ -72,7 +72,7 @@ impl Heals {
 
     /// Replaces the damaged files of one kind in one collection. Returns false if there are none, or if they have to wait for other
     /// work on the same collection.
-    pub fn heal_one(&self, shard: &Shard, scope: Scope, cancel: &Cancel) -> Result<bool> {
+    pub fn heal_one(&self, shard: &Shard, scope: Scope, cancel: &dyn Cancel) -> Result<bool> {
         self.sort_damages(shard);
         if self.is_idle() || scope.rests(&shard.env) {
             return Ok(false);
@@ -152,7 +152,7 @@ pub(in crate::shard) fn of_tiles(collection: &OpenCollection, error: &Error) -> 
 pub(in crate::shard) fn rebuild_in_use(
     shard: &Shard,
     view: &View,
-    cancel: &Cancel,
+    cancel: &dyn Cancel,
 ) -> Result<bool> {
     let collection = &view.collection;
     let indexes = collection.indexes.load_full();

@@ -13,7 +13,7 @@ use bytes::Bytes;
 
 use crate::collection::{Descriptor, IndexState, Status};
 use crate::error::{Code, Error, Result};
-use crate::host::cancel::Cancel;
+use crate::host::cancel::{Cancel, CancelFlag};
 use crate::ledger::{Slot, StoredLeaf};
 use crate::proof::{Erasures, LeafKind};
 use crate::shard::Shard;
@@ -86,7 +86,7 @@ pub(in crate::shard) struct Content<'a> {
     /// Names the tables from which the entries of unreadable leaves are taken.
     pub old: &'a Manifest,
     /// Ends the work early.
-    pub cancel: &'a Cancel,
+    pub cancel: &'a dyn Cancel,
 }
 
 /// New tables of a collection and its indexes.
@@ -240,7 +240,7 @@ impl Opening {
             next_number += 1;
             next_number - 1
         };
-        let cancel = Cancel::default();
+        let cancel = CancelFlag::default();
         let content = Content { indexes: &indexes, end_seq, old: &old, cancel: &cancel };
         let written =
             self.write_all_tables(&shard.env, collection, descriptor, &content, &mut take_number)?;
@@ -359,7 +359,7 @@ impl Opening {
         rebuild: &mut Rebuild<'_>,
         end_seq: u64,
         unreadable: &mut Unreadable,
-        cancel: &Cancel,
+        cancel: &dyn Cancel,
     ) -> Result<u64> {
         let share = if self.is_running() { CHUNK_SHARE } else { SHARE_IN_USE };
         let bytes_max = env.tuning.memtable_bytes_max() / share;

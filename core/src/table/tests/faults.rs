@@ -1,7 +1,7 @@
 //! Tests of durability: the order of syncs, and the remaining files after a full disk, a cancelled
 //! compaction, or an obsolete table.
 
-use crate::host::cancel::Cancel;
+use crate::host::cancel::CancelFlag;
 use std::ops::Bound;
 
 use super::*;
@@ -64,7 +64,7 @@ fn a_cancelled_compaction_gives_up_and_leaves_nothing() {
     let before = room.disk.names();
     let inputs = tables.iter().map(|table| table.meta().number).collect();
     let job = Job { level_from: 0, level_to: 1, inputs, trivial_move: false };
-    let (options, cancel) = (small_options(), Cancel::default());
+    let (options, cancel) = (small_options(), CancelFlag::default());
     cancel.request();
     let mut number = 100;
     let mut take_number = || {

@@ -1,7 +1,7 @@
 //! Compares a table set with a sorted map, at every snapshot, during concurrent flushes and
 //! compactions.
 
-use crate::host::cancel::Cancel;
+use crate::host::cancel::CancelFlag;
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
@@ -184,7 +184,7 @@ impl Model {
             *next_number += 1;
             *next_number - 1
         };
-        let cancel = Cancel::default();
+        let cancel = CancelFlag::default();
         let files = &self.room.files;
         let metas = compaction::run(&job, &inputs, files, &mut take_number, &self.options, &cancel);
         let metas = metas.unwrap();

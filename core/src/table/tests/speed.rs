@@ -168,7 +168,7 @@ fn flush_and_compaction() {
     tables.extend(older);
     let inputs = tables.iter().map(|table| table.meta().number).collect();
     let job = Job { level_from: 0, level_to: 1, inputs, trivial_move: false };
-    let cancel = crate::host::cancel::Cancel::default();
+    let cancel = crate::host::cancel::CancelFlag::default();
     let mut number = 100;
     let mut take_number = || {
         number += 1;

@@ -23,6 +23,7 @@ use crate::database::backup::states::none_until;
 use crate::document::Timestamp;
 use crate::error::{Code, Error, Result};
 use crate::host::Host;
+use crate::host::cancel::Cancel;
 use crate::ledger::LedgerPosition;
 use crate::shard::background::restart::RestartPoint;
 use crate::shard::placement::directory::Awaited;
@@ -46,7 +47,7 @@ struct Fetch<'a> {
     /// Accepts or refuses this state.
     check: &'a dyn Fn(&Catalog, &Originals) -> Result<()>,
     /// Ends the fetch with an error.
-    proceed: &'a dyn Fn() -> Result<()>,
+    cancel: &'a dyn Cancel,
 }
 
 /// What a fetch has received so far.
@@ -91,9 +92,9 @@ impl Options {
                 false => Ok(()),
             }
         };
-        let (group, proceed) = (self.restored_nodes.map(|_| 0), || Ok(()));
-        let (choose, check, proceed) = (&choose, &check, &proceed);
-        let fetch = Fetch { options: self, bucket, folder, group, choose, check, proceed };
+        let (group, cancel) = (self.restored_nodes.map(|_| 0), || Ok(()));
+        let (choose, check, cancel) = (&choose, &check, &cancel);
+        let fetch = Fetch { options: self, bucket, folder, group, choose, check, cancel };
         let (source, state) = fetch.complete()?;
         let scope = self.restored_nodes.map_or(Scope::Whole, |nodes| {
             Scope::Root(Awaited {
@@ -117,7 +118,7 @@ impl Options {
         (folder, dir): (&Path, &Path),
         awaited: &Awaited,
         incarnation: u64,
-        proceed: &dyn Fn() -> Result<()>,
+        cancel: &dyn Cancel,
     ) -> Result<RestoreReport> {
         let replaced = || {
             let detail = format!(
@@ -135,7 +136,7 @@ impl Options {
             (digest_of(state) == awaited.sha256).then_some(()).ok_or_else(replaced)
         };
         let (group, choose, check) = (Some(awaited.group), &choose, &check);
-        let fetch = Fetch { options: self, bucket, folder, group, choose, check, proceed };
+        let fetch = Fetch { options: self, bucket, folder, group, choose, check, cancel };
         let (source, _) = fetch.complete()?;
         self.restore_source(source, dir, &[], &Scope::Group { incarnation })
     }
@@ -155,7 +156,7 @@ impl<'a> Fetch<'a> {
             if error.code() != Code::Unavailable || !received.last_us.is_some_and(is_recent) {
                 return Err(error);
             }
-            (self.proceed)()?;
+            self.cancel.check()?;
             self.bucket.pause(PAUSE);
         };
         let (state, mirror) = received.begun.expect("a successful update has chosen the state");
@@ -234,7 +235,7 @@ impl<'a> Fetch<'a> {
             due.extend(pieces.map(|piece| (descriptor.id, piece)));
         }
         for pieces in due.chunks(PIECES_AT_ONCE) {
-            (self.proceed)()?;
+            self.cancel.check()?;
             let names: Vec<&str> =
                 pieces.iter().map(|(_, piece)| piece.object.name.as_str()).collect();
             for ((id, piece), content) in pieces.iter().zip(self.bucket.get(&names)?) {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use crate::disk::simulated::{Fault, SimDisk};
 use crate::host::Host;
-use crate::host::cancel::Cancel;
+use crate::host::cancel::CancelFlag;
 use crate::host::simulated::SimClock;
 use crate::proof::{Erasure, Erasures, Positions};
 use crate::shard::background::jobs::{Next, Thread, run_round};
@@ -79,7 +79,7 @@ fn a_disk_that_is_full_at_any_step_contains_only_tables_in_use() {
         fill(&db, "events", 2);
         let (shard, collection) = (&db.database().shard, collection(&db, "events"));
         let work = || -> Result<()> {
-            while run_round(shard, Thread::Tables, &Cancel::default())? == Next::Again {}
+            while run_round(shard, Thread::Tables, &CancelFlag::default())? == Next::Again {}
             Ok(())
         };
 
@@ -104,7 +104,7 @@ fn a_disk_that_is_full_at_any_step_contains_only_tables_in_use() {
 fn a_merge_that_needs_too_much_space_writes_nothing_and_does_not_delay_a_smaller_one() {
     let disk = Arc::new(SimDisk::new());
     let db = with_tables(&disk, [("large", 3), ("small", 2)]);
-    let (shard, cancel) = (&db.database().shard, Cancel::default());
+    let (shard, cancel) = (&db.database().shard, CancelFlag::default());
     let small = collection(&db, "small").tables.load_full();
     let small_bytes = small.tables().map(|table| table.meta().file_bytes).sum();
     disk.set_free_bytes(Some(small_bytes));
@@ -129,7 +129,7 @@ fn the_collection_with_the_most_tables_is_compacted_first() {
             db.database()
                 .shard
                 .tables
-                .compact_one(&db.database().shard, &Cancel::default())
+                .compact_one(&db.database().shard, &CancelFlag::default())
                 .unwrap()
         );
         let left = counts.map(|(name, _)| level0(&db, name));

@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use crate::disk::simulated::SimDisk;
 use crate::host::Host;
-use crate::host::cancel::Cancel;
+use crate::host::cancel::CancelFlag;
 use crate::host::simulated::SimClock;
 use crate::shard::background::jobs::{Next, Thread, run_round};
 use crate::shard::replica::agreement::Agreement;
@@ -78,7 +78,7 @@ fn a_worker_flushes_while_another_one_syncs_a_ledger() {
     let collection = shard.snapshot().by_name("c").unwrap().collection.clone();
     shard.sealer.unsynced.lock().insert(collection.id);
     let syncing = shard.sealer.syncing.lock();
-    assert_eq!(run_round(shard, Thread::Tables, &Cancel::default()).unwrap(), Next::Again);
+    assert_eq!(run_round(shard, Thread::Tables, &CancelFlag::default()).unwrap(), Next::Again);
     assert_eq!(collection.tables.load().level(0).len(), 1, "the memtable was flushed");
     drop(syncing);
     assert!(

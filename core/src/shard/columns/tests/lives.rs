@@ -5,7 +5,7 @@ use std::ops::Range;
 use super::{ROWS, column_files, erase, open, options, used, verify};
 use crate::disk::header::{HEADER_BYTES, with_body};
 use crate::disk::simulated::{CrashMode, SimDisk};
-use crate::host::cancel::Cancel;
+use crate::host::cancel::CancelFlag;
 use crate::host::simulated::SimClock;
 use crate::shard::background::scope::Scope;
 use crate::{Aggregate, Code, Collection, CollectionOptions, Db, MasterKey, Result, doc};
@@ -104,7 +104,7 @@ fn a_worker_that_runs_before_a_setting_is_published_does_not_miss_it() {
     for (columns, files) in [("-*", 0), ("kind", 3)] {
         let worker = shard.clone();
         let look = move || {
-            while crate::shard::derived::make_one(&worker, Scope::All, &Cancel::default()) {}
+            while crate::shard::derived::make_one(&worker, Scope::All, &CancelFlag::default()) {}
         };
         *shard.committer.before_publish.lock() = Some(Box::new(look));
         events.configure(&[("columns".into(), columns.into())]).unwrap();
