@@ -70,7 +70,9 @@ fn choose_role(get: &dyn Fn(&str) -> Option<String>) -> Result<(&'static str, Am
     if let Some(url) = get(POD_URI) {
         let file = companion(POD_URI, "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE")?;
         // The SDKs refuse such a token too. object_store would panic. It reports itself if the file cannot be read.
-        if std::fs::read(&file).is_ok_and(|token| token.iter().any(u8::is_ascii_control)) {
+        #[allow(clippy::disallowed_methods, reason = "object_store reads the real file")]
+        let token = std::fs::read(&file);
+        if token.is_ok_and(|token| token.iter().any(u8::is_ascii_control)) {
             let detail = format!("the token in {file} has a line end or another control character");
             return Err(Error::invalid(detail));
         }
@@ -143,8 +145,8 @@ mod tests {
     fn a_token_that_cannot_be_a_header_is_refused() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let token = ("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE", file.path().to_str().unwrap());
-        for (text, expected) in [("a.b", "the role of the pod"), ("a.b\n", "has a line end")] {
-            std::fs::write(&file, text).unwrap();
+        for (text, expected) in [("a.b", "the role of the pod"), ("\n", "has a line end")] {
+            std::io::Write::write_all(&mut file.as_file(), text.as_bytes()).unwrap();
             assert!(chosen(&[token, (POD_URI, "http://127.0.0.1:1")]).contains(expected));
         }
     }
