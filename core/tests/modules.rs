@@ -1,5 +1,6 @@
 //! The layout of the sources. Each module of the engine and of the server uses only modules that are listed before it,
 //! so that it can be understood and tested without the later ones. No folder has more files than a reader can survey.
+//! Other crates use the engine only through its public API and the module `hosting`.
 
 #![allow(clippy::disallowed_methods)] // The test reads the project's own sources.
 
@@ -161,4 +162,71 @@ fn no_folder_of_rust_sources_has_more_than_25_files() {
         }
     }
     assert!(crowded.is_empty(), "group these files into subfolders:\n{}", crowded.join("\n"));
+}
+
+/// The lines of a source that name the engine's insides. Comments and the unit tests at its end are left out.
+fn uses_of_internals(text: &str) -> Vec<&str> {
+    let names = |code: &str, start: &str| {
+        let mut rests = code.split(start).skip(1);
+        rests.any(|rest| !rest.starts_with(|c: char| c.is_alphanumeric() || c == '_'))
+    };
+    let lines = text.lines().take_while(|line| *line != "mod tests {");
+    let code = lines.map(|line| line.split("//").next().unwrap_or_default());
+    code.filter(|code| {
+        code.contains("internals::") || names(code, "::internals") || names(code, ".shard")
+    })
+    .collect()
+}
+
+/// The lines of a manifest that enable the engine's insides for more than its tests.
+fn features_with_internals(manifest: &str) -> Vec<&str> {
+    let mut is_for_tests = false;
+    let mut found = Vec::new();
+    for line in manifest.lines().filter(|line| !line.starts_with('#')) {
+        if line.starts_with('[') {
+            is_for_tests = line.contains("dev-dependencies");
+        }
+        if !is_for_tests && (line.contains("internals\"") || line.contains("tested\"")) {
+            found.push(line);
+        }
+    }
+    found
+}
+
+/// A build of the workspace has the feature `internals` in all crates, so the compiler would accept these uses there.
+#[test]
+fn no_product_code_outside_the_engine_reaches_its_internals() {
+    let project = project();
+    let mut sources = sources_of_crates(&project);
+    sources.retain(|it| {
+        !["core", "tests", "xtask"].iter().any(|own| it.starts_with(project.join(own)))
+    });
+    assert!(sources.contains(&project.join("server/src")), "the server was not found");
+    let mut faults = Vec::new();
+    let mut check = |file: &Path, find: fn(&str) -> Vec<&str>| {
+        let text = std::fs::read_to_string(file).expect("a source file can be read");
+        faults.extend(find(&text).iter().map(|line| format!("{}: {line}", file.display())));
+    };
+    check(&project.join("Cargo.toml"), features_with_internals);
+    for source in &sources {
+        check(&source.with_file_name("Cargo.toml"), features_with_internals);
+        for file in folders_from(source).iter().flat_map(|folder| entries(folder).0) {
+            let inner = file.strip_prefix(source).expect("the file is below the folder");
+            let is_test = inner.iter().any(|name| name == "tests" || name == "tests.rs");
+            if name_of(&file).ends_with(".rs") && !is_test {
+                check(&file, uses_of_internals);
+            }
+        }
+    }
+    assert!(faults.is_empty(), "use the public API or `blockdb::hosting`:\n{}", faults.join("\n"));
+}
+
+#[test]
+fn internals_are_found_in_product_code_and_its_dependencies_but_not_in_tests() {
+    let source =
+        "use blockdb::internals;\nit.shards; // it.shard\n    .shard\nmod tests {\nit.shard.env";
+    assert_eq!(uses_of_internals(source), ["use blockdb::internals;", "    .shard"]);
+    let manifest =
+        "[features]\na = [\"blockdb/internals\"]\n[dev-dependencies]\nb.features = [\"tested\"]";
+    assert_eq!(features_with_internals(manifest), ["a = [\"blockdb/internals\"]"]);
 }

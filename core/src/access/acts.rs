@@ -256,7 +256,7 @@ pub fn carry_out(database: &Database, act: &AccessRequest, actor: &Actor) -> Res
         AccessRequest::RemoveTenant { name } => manager()?.remove_tenant(name)?,
         AccessRequest::Tokens {} | AccessRequest::Roles {} | AccessRequest::Tenants {} => {}
     }
-    let table = Registry::new(&database.shard).table()?;
+    let table = Registry::new(database).table()?;
     Ok(match act {
         AccessRequest::SetRole { .. }
         | AccessRequest::Roles {}
@@ -323,7 +323,7 @@ impl<'a> Manager<'a> {
     }
 
     pub fn table(&self) -> Result<std::sync::Arc<Table>> {
-        Registry::new(&self.database.shard).table()
+        Registry::new(self.database).table()
     }
 
     pub fn store(&self, prefix: &str, name: &str, value: &impl Serialize) -> Result<()> {

@@ -14,6 +14,7 @@ use super::principal::{Principal, Right};
 use super::role::{Grant, built_in};
 use super::tenant::Tenant;
 use super::token::{self, TokenId};
+use crate::database::Database;
 use crate::document::{Document, Timestamp};
 use crate::error::{Code, Error, Result};
 use crate::host::bugs::bug;
@@ -232,9 +233,9 @@ fn refused(detail: &str) -> Error {
 }
 
 impl Registry {
-    /// The registry of the database of `shard`.
-    pub fn new(shard: &Arc<Shard>) -> Self {
-        Registry { shard: shard.clone(), table: ArcSwap::default() }
+    /// The registry of `database`.
+    pub fn new(database: &Database) -> Self {
+        Registry { shard: database.shard.clone(), table: ArcSwap::default() }
     }
 
     /// Returns the current table. Reads it again if the system collection has grown.

@@ -35,7 +35,7 @@ impl Served {
     }
 
     fn of(dir: Option<tempfile::TempDir>, db: Db) -> Served {
-        let registry = Arc::new(Registry::new(&db.database().shard));
+        let registry = Arc::new(Registry::new(db.database()));
         let audit = Arc::new(AuditLog::new(db.database()));
         Served { dir, db, registry, audit }
     }

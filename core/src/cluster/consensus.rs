@@ -25,6 +25,7 @@ use super::log::store::LogStore;
 use super::piggyback::{Announced, Piggybacking};
 use super::replica::Replica;
 use super::types::{Command, GroupTypes, NodeId};
+use crate::database::Database;
 use crate::error::{Code, Error, Result};
 use crate::host::sync::Mutex;
 use crate::shard::Shard;
@@ -293,14 +294,15 @@ pub struct Start<C: GroupTypes, N, W> {
     pub patience: Duration,
 }
 
-/// Starts a node and makes its shard write through the group. Runs on the runtime of the caller.
-pub async fn start<C, N, W>(shard: &Arc<Shard>, start: Start<C, N, W>) -> Result<Node<C>>
+/// Starts a node and makes `database` write through the group. Runs on the runtime of the caller.
+pub async fn start<C, N, W>(database: &Database, start: Start<C, N, W>) -> Result<Node<C>>
 where
     C: GroupTypes,
     N: RaftNetworkFactory<C>,
     N::Network: NetAppend<C> + NetSnapshot<C, SnapshotData = ()>,
     W: Waiting,
 {
+    let shard = &database.shard;
     let Start { number, config, network, log, log_bytes_max, behind_bytes_max, .. } = start;
     let Start { announced, leases, waiting, patience, .. } = start;
     let blocking = waiting.clone();

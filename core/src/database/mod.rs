@@ -71,10 +71,16 @@ const CLOSING_STEP_US_MAX: u64 = 250_000;
 /// An open database.
 #[derive(Debug, blockdb_derive::ThreadSafe)]
 pub struct Database {
-    /// The database has exactly one shard.
+    /// The database has exactly one shard. Outside the engine, only tests can reach it.
+    #[cfg(feature = "internals")]
     pub shard: Arc<Shard>,
+    #[cfg(not(feature = "internals"))]
+    pub(crate) shard: Arc<Shard>,
     /// Locks on keys and predicates.
+    #[cfg(feature = "internals")]
     pub locks: LockManager,
+    #[cfg(not(feature = "internals"))]
+    pub(crate) locks: LockManager,
     /// The result of opening.
     pub recovery: RecoveryReport,
     pub(crate) workers: Arc<Mutex<Workers>>,

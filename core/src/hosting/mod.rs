@@ -3,26 +3,35 @@
 //!
 //! The other modules of the engine are private, so this module lists everything that those crates can name. Prefer the
 //! public API. Before you add an item, check whether the code that needs it belongs in the engine.
+//!
+//! An open [`Database`] does not show its shard. [`Hosted`] returns what a host needs to know about it, as values.
 
+mod hosted;
+mod metrics;
 #[cfg(all(feature = "cluster", feature = "client"))]
 pub mod node;
+mod removals;
+#[cfg(all(feature = "cluster", feature = "client"))]
+mod replica;
+mod sampling;
+mod snapshot;
 
 pub use blockdb_verifier::text;
+pub use hosted::{CommitSignal, FolderVersion, Hosted, HostedStatus};
+pub use metrics::largest_collections;
+pub use removals::removals_of;
+pub use sampling::{OldestCheck, Passes, Sample, Sampling};
+pub use snapshot::CollectionSnapshot;
 
 pub use crate::collection::CollectionId;
 pub use crate::database::Database;
 pub use crate::database::memory::{IN_MEMORY, is_in_memory};
 pub use crate::database::opening::{clock_doubt, span, times_apart};
 pub use crate::disk::damage::Damage;
-pub use crate::ledger::{Ledger, Slot};
-pub use crate::shard::background::restart::RestartPoint;
-pub use crate::shard::environment::Environment;
 pub use crate::shard::erasure::unremoved::WaitingRemovals;
-pub use crate::shard::operations::{Counted, EffortStats, Pass};
-pub use crate::shard::placement::carried::advance_to;
+pub use crate::shard::operations::EffortStats;
 pub use crate::shard::repair::rebuild::Lost;
 pub use crate::shard::signing::signed::Signed;
-pub use crate::shard::state::View;
 
 /// Tokens, roles, tenants and the audit log.
 pub mod access {

@@ -1,8 +1,8 @@
 //! The inclusion path of a leaf with the ranges and hashes that a drawing needs (RFC 9162, section 2.1.3). It is a claim
 //! of the database. Only a receipt that is checked with the auditor's key proves a record.
 
-use blockdb::hosting::Database;
 use blockdb::hosting::text::hex;
+use blockdb::hosting::{Database, Hosted};
 use blockdb::proof::{HashSource, hash_node, inclusion_path};
 use blockdb::{Code, Error, Result};
 use serde::Serialize;
@@ -49,9 +49,9 @@ pub fn of(database: &Database, name: &str, seq: u64) -> Result<Inclusion> {
     // The note comes first, so that the tiles contain its tree.
     let signed = database.prover().last_checkpoint(name)?.map(|note| note.signed);
     let signed = signed.filter(|signed| signed.size > seq);
-    let view = database.shard.snapshot().by_name(name)?.clone();
-    let tiles = view.collection.ledger.tiles();
-    let size = signed.map_or(tiles.size(), |signed| signed.size);
+    let view = Hosted(database).collection(name)?;
+    let (tiles, closed) = view.tree();
+    let size = signed.map_or(closed, |signed| signed.size);
     if seq >= size {
         let detail = match seq < view.end_seq {
             true => format!("position {seq} is not in a closed block yet; try again in a moment"),
@@ -73,7 +73,7 @@ pub fn of(database: &Database, name: &str, seq: u64) -> Result<Inclusion> {
         );
         return Err(Error::new(Code::IntegrityViolation, detail));
     }
-    let (origin, signed) = (database.keys().origin(&view)?, signed.is_some());
+    let (origin, signed) = (view.origin(database)?, signed.is_some());
     Ok(Inclusion { seq, origin, size, signed, leaf_hash: hex(&leaf_hash), root: hex(&node), path })
 }
 

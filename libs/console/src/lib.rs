@@ -5,13 +5,11 @@
 //! | [`pages`] | the built files of `console/`, and the rules under which browsers run them |
 //! | [`tickets`] | how `blockdb ui` gives one browser access, without a token in an address |
 //! | [`trust`] | what protects a collection and what is missing, in plain words |
-//! | [`removals`] | who has erased how many records, and when |
 //! | [`inclusion`] | the path from a record to the root of its tree, for drawing |
 //! | [`demo`] | the made-up company of `blockdb demo --ui` |
 
 pub mod demo;
 pub mod inclusion;
 pub mod pages;
-pub mod removals;
 pub mod tickets;
 pub mod trust;

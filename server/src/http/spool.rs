@@ -5,7 +5,7 @@
 use std::io::{self, Read, Seek, Write};
 use std::path::{Path, PathBuf};
 
-use blockdb::hosting::Environment;
+use blockdb::hosting::Hosted;
 use blockdb::hosting::limits::BATCH_BYTES_MAX;
 use blockdb::{Error, Result};
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
@@ -31,10 +31,10 @@ pub struct Spool {
 
 impl Spool {
     /// Creates an empty text. Its file is in the folder of the database. Without a folder, the text remains in memory.
-    pub fn new(env: &Environment) -> Self {
-        let bytes_max = if env.is_in_memory { usize::MAX } else { BATCH_BYTES_MAX };
-        let secret = env.host.vfs.encryption().map(|_| env.host.random.array());
-        Spool::with_memory(bytes_max, &env.dir, secret)
+    pub fn new(database: Hosted<'_>) -> Self {
+        let bytes_max = if database.status().is_in_memory { usize::MAX } else { BATCH_BYTES_MAX };
+        let secret = database.host().vfs.encryption().map(|_| database.host().random.array());
+        Spool::with_memory(bytes_max, database.dir(), secret)
     }
 
     fn with_memory(bytes_max: usize, folder: &Path, secret: Option<[u8; 32]>) -> Self {

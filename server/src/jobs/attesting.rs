@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use blockdb::Db;
+use blockdb::hosting::Hosted;
 use tokio::time::Instant;
 
 use super::cosigning::{Cosigning, Roster};
@@ -47,7 +48,7 @@ impl Attesting {
 
     /// Whether this node leads the group.
     pub fn leads(&self) -> bool {
-        self.db.database().shard.leads()
+        Hosted(self.db.database()).leads()
     }
 
     /// The witnesses that have cosigned another history of a log, with the reasons.

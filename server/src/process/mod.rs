@@ -12,6 +12,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use blockdb::api::remote::Credentials;
+use blockdb::hosting::Hosted;
 use blockdb::hosting::node::founding;
 use blockdb::hosting::node::members::{self, Member};
 use blockdb::hosting::node::peers::Wanted;
@@ -216,7 +217,7 @@ async fn serve(
     let mut text = sources.text()?;
     // A node of a cluster finishes opening its database, and logs the warnings, when it starts.
     let opened = db.clone();
-    if !db.database().shard.is_replica() {
+    if !Hosted(db.database()).is_replica() {
         tell_opening(&opened);
     }
     // A node waits until a majority of the nodes runs. It can be stopped during that time.

@@ -9,10 +9,10 @@ use axum::Router;
 use axum::body::Body;
 use axum::http::header::{CONTENT_TYPE, ETAG, LOCATION};
 use axum::http::{Method, Request, Response};
-use blockdb::hosting::Database;
 use blockdb::hosting::backups::BackupSchedule;
 use blockdb::hosting::node::peers::Wanted;
 use blockdb::hosting::node::recovering::MissingEntries;
+use blockdb::hosting::{Database, Hosted};
 use blockdb::{Code, Db, Error, Result, Tuning};
 use bytes::Bytes;
 use tokio::net::TcpListener;
@@ -116,7 +116,7 @@ fn router(running: &Arc<Running>, identity: Identity, groups: Option<Arc<Groups>
 async fn stopping(running: &Running, groups: &Groups) -> Error {
     running.reached(Phase::Ending).await;
     sleep(LEADER_WITHIN).await;
-    if running.database().shard.leads() || groups.exist() {
+    if Hosted(running.database()).leads() || groups.exist() {
         // The request may run here, and ends with the others.
         std::future::pending::<()>().await;
     }
@@ -170,7 +170,7 @@ impl Server {
     ) -> Result<Result<Server, MissingEntries>> {
         let tls = Arc::new(Tls::new(&config.tls)?);
         let access = Arc::new(Access::new(&db, &config.auth)?);
-        let is_node = db.database().shard.is_replica();
+        let is_node = Hosted(db.database()).is_replica();
         let listen =
             if is_node { config.node_listen_address()? } else { config.listen_address()? };
         let cluster = match is_node {
@@ -265,13 +265,13 @@ impl Server {
         self.running.app.set_limits(&config.limits);
         let cache_bytes = Tuning::for_memory(u64::from(memory_mb) << 20).cache_bytes();
         if memory_mb != before.server.memory_mb {
-            self.running.database().shard.env.cache.set_capacity(cache_bytes);
+            Hosted(self.running.database()).set_cache_bytes(cache_bytes);
         }
         let differing = before.differing(&config);
         let waiting = differing.into_iter().filter(|setting| setting.changes != "live");
         let waiting = waiting.map(|setting| format!("{}.{}", setting.section, setting.name));
         let waiting = waiting.collect();
-        let now_us = self.running.database().shard.env.host.clock.wall_us();
+        let now_us = Hosted(self.running.database()).wall_us();
         self.running.app.backups.configure(&config.backup, now_us);
         self.running.config.store(Arc::new(config));
         Ok(waiting)
@@ -326,9 +326,9 @@ impl Server {
 
 /// Logs a warning if other users of the machine can read the folder of a database. Tokens would not keep them out.
 fn warn_of_open_folder(database: &Database) {
-    let env = &database.shard.env;
-    if env.host.vfs.is_open_to_others(&env.dir).unwrap_or(false) {
-        let dir = env.dir.display();
+    let hosted = Hosted(database);
+    if hosted.host().vfs.is_open_to_others(hosted.dir()).unwrap_or(false) {
+        let dir = hosted.dir().display();
         let command = match cfg!(windows) {
             true => format!(r#"icacls "{dir}" /inheritance:r /grant:r "%USERNAME%:(OI)(CI)F""#),
             false => format!("chmod o-rwx {dir}"),

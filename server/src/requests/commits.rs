@@ -4,7 +4,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use blockdb::hosting::Environment;
+use blockdb::hosting::CommitSignal;
 use blockdb::{Code, Error, Result};
 use tokio::sync::watch;
 
@@ -18,20 +18,20 @@ const ASK_AGAIN: Duration = Duration::from_millis(50);
 #[derive(Clone, Debug)]
 pub struct Commits {
     /// `None` if the commits happen on other nodes.
-    env: Option<Arc<Environment>>,
+    signal: Option<CommitSignal>,
     news: watch::Sender<u64>,
     is_running: Arc<Mutex<bool>>,
 }
 
 impl Commits {
-    /// For the database that uses `env`.
-    pub fn new(env: Arc<Environment>) -> Self {
-        Commits { env: Some(env), ..Commits::of_other_nodes() }
+    /// For the database of `signal`.
+    pub fn new(signal: CommitSignal) -> Self {
+        Commits { signal: Some(signal), ..Commits::of_other_nodes() }
     }
 
     /// For feeds over several groups. No signal reports their commits, so the feeds are woken regularly.
     pub fn of_other_nodes() -> Self {
-        Commits { env: None, news: watch::Sender::new(0), is_running: Arc::default() }
+        Commits { signal: None, news: watch::Sender::new(0), is_running: Arc::default() }
     }
 
     /// Returns a receiver that changes after every commit from now on.
@@ -40,7 +40,7 @@ impl Commits {
         let mut is_running = self.is_running.lock().unwrap_or_else(PoisonError::into_inner);
         if !*is_running {
             let (commits, seen) =
-                (self.clone(), self.env.as_ref().map_or(0, |env| env.published.seen()));
+                (self.clone(), self.signal.as_ref().map_or(0, CommitSignal::seen));
             let thread = std::thread::Builder::new().name("feeds".to_owned());
             thread.spawn(move || commits.run(seen)).map_err(|error| {
                 Error::new(Code::Unavailable, format!("cannot start a thread for feeds: {error}"))
@@ -53,12 +53,12 @@ impl Commits {
     /// Waits for a commit after the one with the number `seen`, for a limited time. Returns the number of the newest one.
     #[allow(clippy::disallowed_methods)] // Servers use the real clock.
     fn next(&self, seen: u64) -> u64 {
-        let Some(env) = &self.env else {
+        let Some(signal) = &self.signal else {
             std::thread::sleep(ASK_AGAIN);
             return seen + 1;
         };
-        env.published.wait(seen, Some(LOOK_AROUND));
-        env.published.seen()
+        signal.wait(seen, LOOK_AROUND);
+        signal.seen()
     }
 
     fn run(&self, mut seen: u64) {

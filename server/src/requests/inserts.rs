@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use blockdb::api::each::{Each, Insert, insert_each};
 use blockdb::hosting::access::{Needs, Permission};
 use blockdb::hosting::node::raft;
-use blockdb::hosting::{Database, supervision};
+use blockdb::hosting::{Database, Hosted, supervision};
 use blockdb::{Record, Result};
 use tokio::sync::oneshot;
 
@@ -100,7 +100,7 @@ impl Inserts {
         let mut last_batch = 0;
         loop {
             // The clients of the last batch have just been answered.
-            let now_us = || database.shard.env.host.clock.monotonic_us();
+            let now_us = || Hosted(database).host().clock.monotonic_us();
             supervision::gather(last_batch, last_batch, now_us, || self.queue().waiting.len());
             let together = self.next();
             if together.is_empty() {

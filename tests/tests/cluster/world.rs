@@ -223,11 +223,11 @@ impl World {
                 .patience
                 .unwrap_or_else(|| Duration::from_millis(100 + self.dice.below(3000))),
         };
-        let shard = &database.shard;
-        self.shards.push(Arc::downgrade(shard));
-        let started = self.runtime.handle().wait(consensus::start::<Types, _, _>(shard, start))?;
+        self.shards.push(Arc::downgrade(&database.shard));
+        let started =
+            self.runtime.handle().wait(consensus::start::<Types, _, _>(database, start))?;
         let (wires, of_log) = (self.network.of(node), log.clone());
-        let rounds = Rounds::new(started.clone(), of_log, shard.clone(), announced, leases, wires);
+        let rounds = Rounds::new(started.clone(), of_log, database, announced, leases, wires);
         let begun = Returning::begin(started.clone(), log.clone());
         let returning = self.runtime.handle().wait(begun)?;
         let mut weather = self.network.weather();

@@ -138,7 +138,7 @@ impl Cluster {
             waiting: waiting.clone(),
             patience: Duration::from_secs(10),
         };
-        let node = waiting.wait(consensus::start::<Types, _, _>(&db.database().shard, start))?;
+        let node = waiting.wait(consensus::start::<Types, _, _>(db.database(), start))?;
         let returning = waiting.wait(Returning::begin(node.clone(), log.clone()))?;
         let mut weather = self.network.weather();
         weather.nodes.insert(id, node.clone());

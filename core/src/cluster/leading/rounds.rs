@@ -47,6 +47,7 @@ use crate::cluster::log::raft_log::RaftLog;
 use crate::cluster::peer::Peers;
 use crate::cluster::piggyback::Announced;
 use crate::cluster::types::{GroupTypes, NodeId, TypeConfig, Vote};
+use crate::database::Database;
 use crate::error::{Code, Error, Result};
 use crate::shard::Shard;
 use crate::shard::replica::epoch::Permit;
@@ -96,7 +97,7 @@ where
     pub fn new(
         node: Node<C>,
         log: RaftLog,
-        shard: Arc<Shard>,
+        database: &Database,
         announced: Announced,
         leases: Option<Arc<Leases<C>>>,
         network: N,
@@ -107,7 +108,7 @@ where
         Rounds {
             node,
             log,
-            shard,
+            shard: database.shard.clone(),
             announced,
             leases,
             within,

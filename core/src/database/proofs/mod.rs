@@ -69,7 +69,7 @@ pub struct Proven {
     /// The checkpoint with that root.
     pub note: Arc<SignedNote>,
     /// The collection at the time of the proof.
-    pub view: View,
+    pub(crate) view: View,
 }
 
 impl Proven {

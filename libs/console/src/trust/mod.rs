@@ -14,7 +14,7 @@
 mod verifications;
 mod wording;
 
-use blockdb::hosting::{Database, View};
+use blockdb::hosting::{CollectionSnapshot, Database, Hosted};
 use blockdb::proof::{Assessment, Note, NoteSignature, Standing, timestamp};
 use blockdb::{Error, Result, Timestamp};
 use serde::Serialize;
@@ -131,30 +131,30 @@ struct Known {
 pub fn of(database: &Database, name: &str, jobs: Jobs, verified: &Verifications) -> Result<Trust> {
     let (signed, cosigned) =
         (database.prover().last_checkpoint(name)?, database.prover().last_cosigned(name)?);
-    let view = database.shard.snapshot().by_name(name)?.clone();
-    let env = &database.shard.env;
-    let mut damages = env.pool.damages().list().into_iter();
-    let damage = damages.find(|it| !it.is_repaired && it.file.starts_with(&view.collection.dir));
-    let closed = view.collection.ledger.position().end_seq;
+    let hosted = Hosted(database);
+    let (view, status) = (hosted.collection(name)?, hosted.status());
+    let mut damages = hosted.damages().into_iter();
+    let damage = damages.find(|it| !it.is_repaired && it.file.starts_with(view.dir()));
     let known = Known {
         name: name.to_owned(),
         size: view.end_seq,
-        changed_us: match closed >= view.end_seq {
+        changed_us: match view.is_sealed() {
             true => closed_at(&view, view.end_seq)?.map_or(i64::MAX, |mark| mark.at_us),
-            false => database.shard.snapshot().last_time_us,
+            false => status.last_time_us,
         },
-        is_folder: env.read_only,
-        is_node: database.shard.is_replica(),
+        is_folder: status.is_read_only,
+        is_node: hosted.is_replica(),
         signed: signed.map(|note| closed_at(&view, note.signed.size)).transpose()?.flatten(),
         witnessed: cosigned.map(|it| witnessed(&it.text, it.signed.size)).transpose()?.flatten(),
-        verification: verified.of(view.collection.id),
+        verification: verified.of(view.id),
         damage: damage.map(|damage| damage.what),
         jobs,
     };
     // The user can run the commands in any directory.
-    let dir = std::path::absolute(&env.dir);
-    let dir = dir.map_err(|error| Error::storage("find the absolute path of", &env.dir, error))?;
-    let folder = env.read_only.then(|| dir.display().to_string());
+    let dir = std::path::absolute(hosted.dir());
+    let dir =
+        dir.map_err(|error| Error::storage("find the absolute path of", hosted.dir(), error))?;
+    let folder = status.is_read_only.then(|| dir.display().to_string());
     let facts = wording::facts(&known);
     let assessment = assess(&facts);
     Ok(Trust { collection: known.name, size: known.size, folder, facts, assessment })
@@ -176,9 +176,8 @@ fn assess(facts: &[Fact; 5]) -> Assessment {
 }
 
 /// When the block that ends at `size` was closed.
-fn closed_at(view: &View, size: u64) -> Result<Option<Mark>> {
-    let header = view.collection.ledger.header_of_seq(size.saturating_sub(1))?;
-    Ok(header.map(|(header, _)| Mark { at_us: header.timestamp, size }))
+fn closed_at(view: &CollectionSnapshot, size: u64) -> Result<Option<Mark>> {
+    Ok(view.closed_at_us(size)?.map(|at_us| Mark { at_us, size }))
 }
 
 /// The time of the newest cosignature in `note`, and the names of the witnesses.

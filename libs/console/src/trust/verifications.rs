@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use blockdb::VerifyReport;
-use blockdb::hosting::{CollectionId, Database};
+use blockdb::hosting::{CollectionId, Database, Hosted};
 
 use super::Mark;
 
@@ -41,16 +41,15 @@ impl Verifications {
         if report.interrupted.is_some() {
             return;
         }
-        let (state, env) = (database.shard.snapshot(), &database.shard.env);
-        let at_us = env.host.clock.wall_us();
+        let at_us = Hosted(database).wall_us();
         // A dropped collection can have the name of a live one.
         for verified in report.collections.iter().filter(|it| it.status == "live") {
-            let Ok(view) = state.by_name(&verified.name) else { continue };
+            let Ok(view) = Hosted(database).collection(&verified.name) else { continue };
             let mut faults = report.faults.iter();
             let fault = faults.find(|fault| fault.collection.as_ref() == Some(&verified.name));
             let fault = fault.map(|fault| fault.what.clone());
             let mark = Mark { at_us, size: verified.leaves };
-            self.lock().insert(view.collection.id, Verification { mark, fault });
+            self.lock().insert(view.id, Verification { mark, fault });
         }
     }
 }

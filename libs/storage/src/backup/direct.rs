@@ -7,8 +7,8 @@ use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use blockdb::hosting::Database;
 use blockdb::hosting::backups::{self, Attempt, Bucket, Head, Sent};
+use blockdb::hosting::{Database, Hosted};
 use blockdb::{BackupReport, Code, Error, Keep, Result};
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -63,7 +63,7 @@ impl BlockingBucket {
         keep: &Keep,
         without: &[u32],
     ) -> Result<(BackupReport, i64)> {
-        let (place, id) = (&self.place, database.shard.env.database_id.to_string());
+        let (place, id) = (&self.place, Hosted(database).status().id.to_string());
         let last = self.runtime.wait(|| newest_of(place, &id))?;
         last.iter().try_for_each(|(_, list)| list.check_kind(place, true))?;
         let (number, incarnation) =

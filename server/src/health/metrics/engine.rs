@@ -2,15 +2,13 @@
 //! for monitoring systems. So only the largest collections have metrics of their own. The others are summed under a
 //! name that no collection can have.
 
-use std::cmp::Reverse;
-use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use blockdb::hosting::access::Usage;
 use blockdb::hosting::node::groups::add_stats;
-use blockdb::hosting::{Counted, EffortStats, View};
+use blockdb::hosting::{EffortStats, Hosted, largest_collections};
 use blockdb::{CollectionStats, DatabaseStats, Db};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeCounterValue, NoLabelSet};
@@ -21,9 +19,6 @@ use crate::config::Config;
 use crate::health::monitor::removals;
 use crate::node::groups::{self, Replicas};
 use crate::requests::access::{Access, Counts};
-
-/// The label for the sum of the smaller collections.
-const OTHERS: &str = "(others)";
 
 /// Reads the metrics from the engine.
 #[derive(Debug)]
@@ -41,60 +36,6 @@ impl Figures {
         let (db, access, panics) = (app.db.clone(), app.access.clone(), app.panics.clone());
         Figures { db, replicas: replicas.clone(), access, panics, config: config.clone() }
     }
-
-    /// The statistics of each of the largest collections, and the sum of the others.
-    fn collections(&self, databases: &[Db]) -> Vec<CollectionStats> {
-        let states: Vec<_> = databases.iter().map(|db| db.database().shard.snapshot()).collect();
-        // While a collection moves, two replicas can show it for a moment.
-        let mut by_name = BTreeMap::new();
-        for (db, state) in databases.iter().zip(&states) {
-            let live = state
-                .names
-                .iter()
-                .filter_map(|(name, id)| Some((name, (db, state.collections.get(id)?))));
-            by_name.extend(live);
-        }
-        let mut views: Vec<(&Db, &View)> = by_name.into_values().collect();
-        views.sort_by_key(|(_, view)| Reverse(view.records));
-        let own = (self.config.load().metrics.collections_max as usize).min(views.len());
-        let (largest, others) = views.split_at(own);
-        // Skips collections that were dropped in the meantime.
-        let mut stats: Vec<CollectionStats> = largest
-            .iter()
-            .filter_map(|(db, view)| db.collection(&view.descriptor.name).stats().ok())
-            .collect();
-        if !others.is_empty() {
-            stats.push(others.iter().fold(
-                CollectionStats { collection: OTHERS.to_owned(), ..Default::default() },
-                |sum, (_, view)| add(sum, view),
-            ));
-        }
-        stats
-    }
-}
-
-/// Adds the statistics of a collection that are known without reading files.
-fn add(mut sum: CollectionStats, view: &View) -> CollectionStats {
-    let (accepted, rejected) = view.collection.operations.validation();
-    sum.keys += view.keys;
-    sum.records += view.records;
-    sum.document_bytes += view.body_bytes;
-    sum.ledger_bytes += view.collection.ledger.bytes_on_disk();
-    for table in view.collection.tables.load().tables() {
-        sum.tables += 1;
-        sum.table_bytes += table.meta().file_bytes;
-    }
-    sum.validation_accepted += accepted;
-    sum.validation_rejected += rejected;
-    for operation in Counted::ALL {
-        let (all, own) = (
-            sum.operations.entry(operation.as_str().to_owned()).or_default(),
-            view.collection.operations.of(operation),
-        );
-        all.count += own.count;
-        all.total_us += own.total_us;
-    }
-    sum
 }
 
 impl Collector for Figures {
@@ -109,7 +50,7 @@ impl Collector for Figures {
         for db in &databases[1..] {
             let Ok(part) = db.database().stats() else { continue };
             add_stats(&mut whole, &part);
-            of_groups.push((db.database().shard.env.group.to_string(), part));
+            of_groups.push((Hosted(db.database()).status().group.to_string(), part));
         }
         self.database(&mut page, &whole)?;
         let waiting = removals::waiting(&databases);
@@ -119,7 +60,8 @@ impl Collector for Figures {
         page.gauge("removal_wait_seconds", about, waiting.oldest_ms / 1000)?;
         counters(&mut page, &of_groups, databases.len() > 1)?;
         self.tenants(&mut page)?;
-        collections(&mut page, &self.collections(&databases))
+        let count_max = self.config.load().metrics.collections_max as usize;
+        collections(&mut page, &largest_collections(&databases, count_max))
     }
 }
 
@@ -146,8 +88,7 @@ impl Figures {
         let about = "Dropped collections that were purged after their retention time";
         page.count("purged_collections", about, stats.purged_collections)?;
         page.gauge("transactions_open", "Open transactions", stats.transactions.active)?;
-        let env = &self.db.database().shard.env;
-        if let Ok(Some(free)) = env.host.vfs.free_bytes(&env.dir) {
+        if let Ok(Some(free)) = Hosted(self.db.database()).free_bytes() {
             page.gauge("disk_free_bytes", "Free disk space for the database", free)?;
         }
         Ok(())

@@ -13,6 +13,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use blockdb::hosting::{OldestCheck, Sample};
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -22,7 +23,7 @@ use prometheus_client::registry::Registry;
 
 use crate::app::App;
 use crate::config::Config;
-use crate::health::monitor::{Alert, Check, OldestCheck, Sample};
+use crate::health::monitor::{Alert, Check};
 use crate::jobs::cosigning::Roster;
 use crate::jobs::following::Followed;
 use crate::jobs::publishing;

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use blockdb::hosting::node::groups::stats_of_node;
-use blockdb::hosting::{clock_doubt, times_apart};
+use blockdb::hosting::{Hosted, clock_doubt, times_apart};
 use blockdb_proto::cluster::{NodeStatus, StatusResponse};
 use serde::Serialize;
 use tokio::time::Instant;
@@ -232,7 +232,7 @@ pub struct Figures {
 impl Figures {
     /// Measures a running server. `before` and `now` are the counts at the beginning and the end of the window.
     pub fn of(running: &Running, report: &Report, before: &Counts, now: &Counts) -> Self {
-        let now_us = running.database().shard.env.host.clock.wall_us();
+        let now_us = Hosted(running.database()).wall_us();
         let now_s = now_us / 1_000_000;
         let backup_minutes_max = running.config.load().alerts.backup_minutes_max;
         let days_min = running.config.load().alerts.certificate_days_min;
@@ -250,7 +250,7 @@ impl Figures {
             is_silent && node.behind.is_some() && node.role == "voter"
         };
         let lost = status.nodes.iter().filter(is_lost).map(|node| node.node.to_string());
-        let tuning = &running.database().shard.env.tuning;
+        let tuning = Hosted(running.database()).tuning();
         let mut figures = Figures {
             node: complaint("read").or_else(|| complaint("write")),
             integrity: complaint("verification"),
@@ -271,7 +271,7 @@ impl Figures {
                 .state()
                 .and_then(|state| state.complaint(now_us, backup_minutes_max)),
             archive: running.databases().iter().find_map(|db| {
-                let (since_ms, error) = db.database().shard.archive_problem()?;
+                let (since_ms, error) = Hosted(db.database()).archive_problem()?;
                 (since_ms > SILENT_MS_MAX).then_some(error)
             }),
             source: running

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use blockdb::hosting::Database;
+use blockdb::hosting::{Database, Hosted};
 use blockdb::{Code, Db, Error, Result};
 use tokio::time::{Instant, timeout};
 
@@ -79,8 +79,7 @@ fn read(db: &Db) -> Result<String> {
 
 /// Runs an empty commit and syncs the log. This fails whenever a write would fail.
 fn write(database: &Database) -> Result<String> {
-    database.check_writable()?;
-    database.shard.probe_write()?;
+    Hosted(database).probe_write()?;
     Ok("the log accepts writes and syncs them".to_owned())
 }
 
@@ -97,10 +96,7 @@ fn leader(contact: &Contact) -> Check {
 }
 
 fn space(database: &Database, free_bytes_min: u64) -> Result<String> {
-    let env = &database.shard.env;
-    let free = env.host.vfs.free_bytes(&env.dir);
-    let free = free.map_err(|error| Error::storage("ask for the free space", &env.dir, error))?;
-    match free {
+    match Hosted(database).free_bytes()? {
         None => Ok("this system does not report the free space".to_owned()),
         Some(free) if free >= free_bytes_min => Ok(format!("{free} bytes free")),
         Some(free) => Err(Error::new(

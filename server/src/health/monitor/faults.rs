@@ -7,22 +7,11 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 
 use blockdb::hosting::backups::is_object;
-use blockdb::hosting::{CollectionId, Damage, Database};
+use blockdb::hosting::{Damage, Database, Hosted, Passes};
 use blockdb::{Db, Fault};
 
 /// Faults that are kept for health reports. `blockdb verify` lists all.
 const FAULTS_MAX: usize = 10;
-
-/// The passes over collections that began or ended in one sample. No pass begins after an earlier one of the same sample.
-#[derive(Clone, Debug, Default)]
-pub struct Passes {
-    /// The name and the folder of each collection whose pass began.
-    pub begun: Vec<(String, PathBuf)>,
-    /// The folders of the collections that were read to their end.
-    pub ended: Vec<PathBuf>,
-    /// The same collections, and the number of leaves that their passes have covered.
-    pub covered: Vec<(CollectionId, u64)>,
-}
 
 /// The open faults of a server.
 #[derive(Debug, Default)]
@@ -81,10 +70,10 @@ impl Faults {
     /// Forgets the faults of a file that is right now. A file that was repaired stays in the list of these.
     fn end(&mut self, file: &Path, databases: &[Db]) {
         self.faults.retain(|fault| fault.file != *file);
-        for damages in databases.iter().map(|db| db.database().shard.env.pool.damages()) {
-            if damages.list().iter().any(|damage| damage.file == *file && !damage.is_repaired) {
+        for hosted in databases.iter().map(|db| Hosted(db.database())) {
+            if hosted.damages().iter().any(|damage| damage.file == *file && !damage.is_repaired) {
                 tracing::info!(file = %file.display(), "a complete verification finds no fault any more");
-                damages.forget(|damaged| damaged == file);
+                hosted.forget_damage(file);
             }
         }
     }
@@ -92,20 +81,18 @@ impl Faults {
     /// Logs newly damaged and newly repaired files of `databases`, and keeps the list. Forgets the faults of replicas that have
     /// ended: their files are gone, or are verified again.
     pub fn follow(&mut self, databases: &[Db]) {
-        let envs = || databases.iter().map(|db| (db.database(), &db.database().shard.env));
-        let replicas =
-            envs().skip(1).map(|(database, env)| (env.dir.clone(), Arc::downgrade(database)));
+        let each = || databases.iter().map(Db::database);
+        let replicas = each().skip(1).map(|it| (Hosted(it).dir().to_owned(), Arc::downgrade(it)));
         for (dir, before) in std::mem::replace(&mut self.replicas, replicas.collect()) {
             if !self.replicas.get(&dir).is_some_and(|now| now.ptr_eq(&before)) {
                 self.faults.retain(|fault| !fault.file.starts_with(&dir));
             }
         }
-        for (database, env) in envs() {
+        for database in each() {
             // The files of a collection that has moved to another group are deleted.
-            let state = database.shard.snapshot();
-            self.faults.retain(|fault| !state.is_discarded(&env.dir, &fault.file));
+            self.faults.retain(|fault| !Hosted(database).is_discarded(&fault.file));
         }
-        let damages: Vec<Damage> = envs().flat_map(|(_, env)| env.pool.damages().list()).collect();
+        let damages: Vec<Damage> = each().flat_map(|it| Hosted(it).damages()).collect();
         for damage in damages.iter().filter(|damage| !self.damages.contains(damage)) {
             let (file, what) = (damage.file.display(), &damage.what);
             match damage.is_repaired {

@@ -19,6 +19,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use blockdb::Error;
+use blockdb::hosting::Hosted;
 use tokio::time::{Instant, sleep};
 
 use crate::health::metrics::Counts;
@@ -30,7 +31,7 @@ use checks::Checks;
 pub use alerts::{Alert, Raised, Severity};
 use report::VERIFICATION;
 pub use report::{Check, Report};
-pub use sample::{OldestCheck, Sample, Sampler};
+pub use sample::Sampler;
 
 /// Alerts about requests and connections count what happened in this time.
 const WINDOW: Duration = Duration::from_secs(60);
@@ -130,7 +131,7 @@ impl Monitor {
 /// Logs what has expired since the last call.
 fn log_destroyed(running: &Running) {
     for db in running.databases() {
-        for (collection, destroyed) in db.database().shard.trace.take_new() {
+        for (collection, destroyed) in Hosted(db.database()).take_destroyed() {
             if destroyed.records > 0 {
                 tracing::info!(
                     collection,
@@ -162,7 +163,7 @@ pub async fn end_abandoned(running: Arc<Running>) {
 /// Waits until the engine or the node of the cluster has failed. The process must exit then.
 pub async fn broken(running: &Running) -> Error {
     loop {
-        if let Err(error) = running.database().shard.env.check_healthy() {
+        if let Err(error) = Hosted(running.database()).check_healthy() {
             return error;
         }
         if let Some(error) = running.cluster.as_ref().and_then(|cluster| cluster.failure()) {

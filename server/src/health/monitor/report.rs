@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use blockdb::hosting::OldestCheck;
 use serde::Serialize;
 use tokio::time::Instant;
 
-use super::{OldestCheck, Raised};
+use super::Raised;
 
 /// The check that fails if data is damaged.
 pub const VERIFICATION: &str = "verification";

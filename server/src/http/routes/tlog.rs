@@ -8,9 +8,9 @@
 
 use axum::http::Method;
 use axum::http::header::CACHE_CONTROL;
-use blockdb::hosting::Ledger;
+use blockdb::hosting::Hosted;
 use blockdb::proof::tile::TILE_WIDTH;
-use blockdb::proof::tlog_tiles::{TileContent, TilePath, push_entry};
+use blockdb::proof::tlog_tiles::{TileContent, TilePath};
 use blockdb::{Code, Error, Result};
 use serde_json::json;
 
@@ -97,7 +97,7 @@ async fn file(call: Call, folder: &str) -> Answer {
 fn named_log<'a>(app: &App, path: &'a str) -> Result<(&'a str, bool)> {
     let Some((name, number)) = path.split_once('~') else { return Ok((path, false)) };
     app.reach("export_tlog", name)?;
-    let newest = app.engine.shard.snapshot().by_name(name)?.descriptor.incarnation();
+    let newest = Hosted(&app.engine).collection(name)?.descriptor.incarnation();
     match number.parse() == Ok(newest) {
         true => Ok((name, true)),
         false => Err(Error::new(
@@ -121,27 +121,5 @@ fn read(app: &App, name: &str, file: TilePath) -> Result<Vec<u8>> {
         let detail = format!("the signed log has {size} leaves, too few for {file}");
         return Err(Error::new(Code::NotFound, detail));
     };
-    let view = database.shard.snapshot().by_name(name)?.clone();
-    match file.content {
-        TileContent::Hashes { level } => {
-            view.collection.ledger.tiles().tile(level, first, file.width.into())
-        }
-        TileContent::Entries => bundle(&view.collection.ledger, first, file.width.into()),
-    }
-}
-
-/// `count` leaves from `first` on, each after its length.
-fn bundle(ledger: &Ledger, first: u64, count: usize) -> Result<Vec<u8>> {
-    let (mut bundle, mut leaf_bytes) = (Vec::new(), Vec::new());
-    let mut found = 0;
-    for leaf in ledger.iter(first, true).take(count) {
-        leaf_bytes.clear();
-        leaf?.encode(ledger.collection(), &mut leaf_bytes)?;
-        push_entry(&mut bundle, &leaf_bytes)?;
-        found += 1;
-    }
-    match found == count {
-        true => Ok(bundle),
-        false => Err(Error::new(Code::Corrupt, "the ledger is shorter than the signed log")),
-    }
+    Hosted(database).collection(name)?.tile(file.content, first, file.width.into())
 }

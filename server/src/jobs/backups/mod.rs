@@ -18,9 +18,9 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
-use blockdb::hosting::Database;
 use blockdb::hosting::backups::{BackupSchedule, group_names};
 use blockdb::hosting::system::Backoff;
+use blockdb::hosting::{Database, Hosted};
 use blockdb::{BackupReport, Code, Error, Result, ScheduledBackups, Timestamp};
 use blockdb_proto::cluster::StatusResponse;
 use serde::Serialize;
@@ -205,7 +205,7 @@ impl Backups {
         database: &Arc<Database>,
         stored: &mut Stored,
     ) -> Result<BackupReport> {
-        let clock = &database.shard.env.host.clock;
+        let clock = &Hosted(database).host().clock;
         let began_us = clock.wall_us();
         self.lock().is_running = true;
         let mut is_stopping = self.is_stopping.subscribe();
@@ -233,7 +233,7 @@ impl Backups {
     async fn run_if_due(&self, database: &Arc<Database>, rank: i64) {
         let Some(plan) = self.plan.load_full() else { return };
         let Ok(mut stored) = self.turn.try_lock() else { return };
-        let now_us = database.shard.env.host.clock.wall_us();
+        let now_us = Hosted(database).wall_us();
         if !self.lock().is_turn(now_us, rank) {
             return;
         }

@@ -18,9 +18,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use blockdb::hosting::Database;
 use blockdb::hosting::backups::taken_over;
+use blockdb::hosting::node::LocalReplica;
 use blockdb::hosting::system::{RealVfs, Vfs};
+use blockdb::hosting::{Database, Hosted};
 use blockdb::{BackupReport, Code, Error, Keep, Result, Timestamp};
 use blockdb_storage::backup::{self, BlockingBucket, List, Source, Sums};
 use blockdb_storage::runtime::blocking;
@@ -169,8 +170,7 @@ impl Plan {
             Target::Direct(place) => {
                 self.own_list(database, place).await?;
                 // A node that was killed need not wait for the end of its own claim.
-                let reader = database.clone();
-                let member = blocking(move || Ok(reader.shard.restart_point().member)).await?;
+                let member = LocalReplica(database).restart_member();
                 let id = format!("node-{}", member.map_or(0, |member| member.identity.node));
                 claimed(place, &id, database, self.send(database, place)).await
             }
@@ -327,11 +327,11 @@ fn target(settings: &BackupSettings) -> Result<Target> {
 }
 
 fn database_id(database: &Database) -> String {
-    database.shard.env.database_id.to_string()
+    Hosted(database).status().id.to_string()
 }
 
 fn wall_us(database: &Database) -> i64 {
-    database.shard.env.host.clock.wall_us()
+    Hosted(database).wall_us()
 }
 
 /// Runs `work` while this node, whose id is `id`, has the claim.

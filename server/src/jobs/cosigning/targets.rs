@@ -1,10 +1,10 @@
 //! The newest checkpoint of each collection, for the witnesses.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use blockdb::hosting::system::Mutex;
-use blockdb::hosting::{CollectionId, Signed};
+use blockdb::hosting::{CollectionId, Hosted, Signed};
 use blockdb::proof::{Checkpoint, Note};
 use blockdb::{Db, Result};
 
@@ -33,16 +33,16 @@ pub struct Targets {
 impl Targets {
     /// Adds the checkpoints that were signed since the last call. This may read files.
     pub fn refresh(&mut self, db: &Db, witnesses: &[Arc<Asked>]) {
-        let state = db.database().shard.snapshot();
-        if self.applied == Some(state.applied) {
+        let hosted = Hosted(db.database());
+        let applied = hosted.status().applied;
+        if self.applied == Some(applied) {
             return;
         }
-        self.applied = Some(state.applied);
-        let live: BTreeSet<CollectionId> = state.names.values().copied().collect();
-        self.all.retain(|id, _| live.contains(id));
-        witnesses.iter().for_each(|witness| witness.retain(|id| live.contains(&id)));
-        for id in &live {
-            let Some(view) = state.collections.get(id) else { continue };
+        self.applied = Some(applied);
+        let live: BTreeMap<_, _> = hosted.collections().into_iter().map(|it| (it.id, it)).collect();
+        self.all.retain(|id, _| live.contains_key(id));
+        witnesses.iter().for_each(|witness| witness.retain(|id| live.contains_key(&id)));
+        for (id, view) in &live {
             let Some(signed) = view.signed else { continue };
             if self.all.get(id).is_some_and(|target| target.signed == signed) {
                 continue;

@@ -9,8 +9,8 @@ mod findings;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use blockdb::hosting::{CollectionId, Signed, advance_to};
-use blockdb::proof::{Checkpoint, Note, root_at};
+use blockdb::hosting::{CollectionId, Hosted, Signed};
+use blockdb::proof::{Checkpoint, Note};
 use blockdb::{Code, Db, Error, Result};
 use blockdb_storage::{Place, PlaceOptions, latest, publish, publish_copy};
 use futures_util::{StreamExt, stream};
@@ -111,7 +111,7 @@ async fn round(group: &Attesting, place: &Place, sent: &mut Sent) {
         match outcome {
             Ok(true) => {
                 sent.insert(id, signed);
-                let clock = &group.db.database().shard.env.host.clock;
+                let clock = &Hosted(group.db.database()).host().clock;
                 group.published.note_stored(clock.wall_us());
                 group.published.note_copy(id, signed.size, clock.wall_us());
             }
@@ -130,20 +130,13 @@ async fn round(group: &Attesting, place: &Place, sent: &mut Sent) {
 }
 
 async fn sign(db: Db) -> Result<()> {
-    let signed = blocking("signing the logs", move || {
-        let shard = &db.database().shard;
-        shard.signing.sign_unsigned(shard, u64::MAX)
-    });
-    signed.await
+    blocking("signing the logs", move || Hosted(db.database()).sign_waiting()).await
 }
 
 /// The collections whose newest checkpoint is not in `sent`. Forgets dropped collections.
 fn changed(db: &Db, sent: &mut Sent) -> Vec<(CollectionId, Signed, String)> {
-    let state = db.database().shard.snapshot();
-    let live = state.names.values().filter_map(|id| {
-        let view = state.collections.get(id)?;
-        Some((*id, view.signed?, view.descriptor.name.clone()))
-    });
+    let live = Hosted(db.database()).collections().into_iter();
+    let live = live.filter_map(|view| Some((view.id, view.signed?, view.descriptor.name.clone())));
     let live: BTreeMap<_, _> = live.map(|(id, signed, name)| (id, (signed, name))).collect();
     sent.retain(|id, _| live.contains_key(id));
     let all = live.into_iter().map(|(id, (signed, name))| (id, signed, name));
@@ -178,30 +171,6 @@ async fn send(db: Db, place: &Place, name: &str, signed: Signed) -> Result<bool>
 /// How the log of the collection `name` differs from a checkpoint that was published; `None` if it contains it.
 async fn contradiction(db: Db, name: &str, published: &Checkpoint) -> Result<Option<String>> {
     let (name, published) = (name.to_owned(), published.clone());
-    let compared = blocking("comparing a checkpoint", move || {
-        let (database, shard) = (db.database(), &db.database().shard);
-        let compare = || -> Result<Option<String>> {
-            let view = shard.snapshot().by_name(&name)?.clone();
-            if database.keys().origin(&view)? != published.origin {
-                return Err(Error::new(Code::Unavailable, "the collection was replaced meanwhile"));
-            }
-            let tiles = view.collection.ledger.tiles();
-            Ok(if published.size > tiles.size() {
-                Some(format!("this log has only {}, so it was rolled back", tiles.size()))
-            } else {
-                let is_contained = root_at(&tiles, published.size)? == published.root;
-                (!is_contained).then(|| "this log has another history".to_owned())
-            })
-        };
-        if compare()?.is_none() {
-            return Ok(None);
-        }
-        if shard.is_replica() {
-            // A later leader may have published it. Only a node that still leads can commit this empty entry.
-            advance_to(shard, shard.snapshot().last_time_us.saturating_add(1))?;
-        }
-        shard.write_blocks()?;
-        compare()
-    });
-    compared.await
+    let compare = move || Hosted(db.database()).contradiction(&name, &published);
+    blocking("comparing a checkpoint", compare).await
 }

@@ -15,7 +15,7 @@ use std::time::Duration;
 use arc_swap::ArcSwapOption;
 use blockdb::Result;
 use blockdb::hosting::system::{Readers, Replacement, read_found};
-use blockdb::hosting::{CollectionId, Counted, Database};
+use blockdb::hosting::{CollectionId, Database, Hosted};
 use blockdb_unusual::{Activity, STEP_S, SUBJECTS_MAX, Subject, Watch};
 
 use self::tokens::Tokens;
@@ -65,7 +65,7 @@ struct Totals {
 
 /// Ends a step every five minutes, until the future is dropped.
 pub async fn run(running: Arc<Running>) {
-    let now_s = || running.database().shard.env.host.clock.wall_us().div_euclid(1_000_000);
+    let now_s = || Hosted(running.database()).wall_us().div_euclid(1_000_000);
     loop {
         let (server, at_s) = (running.clone(), now_s());
         // This fails only by a panic, which is logged.
@@ -138,13 +138,13 @@ impl Unusual {
 impl Learner {
     /// After a failure, the next hour tries again.
     fn save(&mut self, database: &Database) {
-        let env = &database.shard.env;
-        let Some(watch) = self.watch.as_ref().filter(|_| self.is_changed && !env.read_only) else {
+        let is_due = self.is_changed && !Hosted(database).status().is_read_only;
+        let Some(watch) = self.watch.as_ref().filter(|_| is_due) else {
             return;
         };
         let path = path(database);
         let replacement = Replacement::of(&path).readers(Readers::Owner);
-        match replacement.write(&*env.host.vfs, &watch.to_bytes()) {
+        match replacement.write(&*Hosted(database).host().vfs, &watch.to_bytes()) {
             Ok(()) => self.is_changed = false,
             Err(error) => tracing::warn!(%error, "the usual activity was not saved"),
         }
@@ -153,13 +153,13 @@ impl Learner {
 
 /// An encrypted database encrypts the files of this folder. Backups and new nodes do not get this one.
 fn path(database: &Database) -> PathBuf {
-    database.shard.env.dir.join("global_metadata").join("activity")
+    Hosted(database).dir().join("global_metadata").join("activity")
 }
 
 fn load(database: &Database) -> Watch {
     let path = path(database);
     let read = || -> Result<Watch> {
-        let bytes = read_found(&*database.shard.env.host.vfs, &path, Watch::BYTES_MAX)?;
+        let bytes = read_found(&*Hosted(database).host().vfs, &path, Watch::BYTES_MAX)?;
         bytes.map_or_else(|| Ok(Watch::default()), |bytes| Watch::from_bytes(&bytes))
     };
     read().unwrap_or_else(|error| {
@@ -174,22 +174,19 @@ impl Reading {
         let at_s = (now_s + STEP_S / 2).div_euclid(STEP_S) * STEP_S;
         let (databases, mut collections) = (running.databases(), BTreeMap::new());
         for db in &databases {
-            let state = db.database().shard.snapshot();
-            // The database's own collections begin with `_`. They only reflect the activity of tokens.
-            for (name, id) in state.names.iter().filter(|(name, _)| !name.starts_with('_')) {
-                let view = state.collections.get(id).filter(|it| it.descriptor.status.is_own());
-                let Some(view) = view else { continue };
-                let calls = [Counted::Get, Counted::Scan, Counted::Find];
-                let reads =
-                    calls.iter().map(|call| view.collection.operations.of(*call).count).sum();
-                collections
-                    .insert(name.to_string(), Totals { id: *id, records: view.records, reads });
+            for view in Hosted(db.database()).collections() {
+                let name = &view.descriptor.name;
+                // The database's own collections begin with `_`. They only reflect the activity of tokens.
+                if !name.starts_with('_') && view.descriptor.status.is_own() {
+                    let totals = Totals { id: view.id, records: view.records, reads: view.reads() };
+                    collections.insert(name.clone(), totals);
+                }
             }
         }
         let cluster = running.cluster.as_ref();
         let is_current = cluster.is_none_or(|cluster| cluster.contact().lost().is_zero());
-        let shard = &running.database().shard;
-        let leads_all = || shard.leads() && shard.current().groups().is_none();
+        let hosted = Hosted(running.database());
+        let leads_all = || hosted.leads() && !hosted.status().has_groups;
         Reading {
             at_s,
             is_valid: is_current && (now_s - at_s).abs() <= LATE_S_MAX,

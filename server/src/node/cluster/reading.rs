@@ -6,10 +6,11 @@ use std::sync::PoisonError;
 use axum::body::{Body, to_bytes};
 use axum::http::{Request, Response};
 use blockdb::api::remote::reads::{READS, SEEN};
+use blockdb::hosting::Hosted;
 use blockdb::hosting::limits::MESSAGE_BYTES_MAX;
-use blockdb::hosting::node::members;
 use blockdb::hosting::node::peers::Peer;
 use blockdb::hosting::node::raft::SharedRound;
+use blockdb::hosting::node::{LocalReplica, members};
 use blockdb::{Code, Error, Reads, Result};
 use tokio::sync::Mutex;
 use tokio::time::{Duration, Instant, timeout};
@@ -129,11 +130,11 @@ pub async fn serve<F: Future<Output = Response<Body>>>(
         if !cluster.leads() {
             own.extensions_mut().insert(Forwardable);
         }
-        let shard = &cluster.database.shard;
-        let (permit, reads_before) = (shard.permit(), shard.epoch().reads_as_leader());
+        let replica = LocalReplica(&cluster.database);
+        let (permit, reads_before) = (replica.permit(), replica.reads_as_leader());
         let response = answer(own).await;
         // The answer may be for a moment that only the leader knows completely.
-        if shard.epoch().reads_as_leader() != reads_before
+        if replica.reads_as_leader() != reads_before
             && let Err(error) = async { cluster.confirm(permit?).await }.await
         {
             return refuse(protocol, &error);
@@ -150,12 +151,12 @@ pub async fn serve<F: Future<Output = Response<Body>>>(
 impl Cluster {
     /// The newest entry that this node has applied.
     pub fn applied(&self) -> u64 {
-        self.database.shard.snapshot().applied
+        Hosted(&self.database).status().applied
     }
 
     /// Whether this node leads.
     pub fn leads(&self) -> bool {
-        self.database.shard.leads()
+        Hosted(&self.database).leads()
     }
 
     /// Whether this node has a lease, with which it answers linearizable reads without a message.

@@ -3,7 +3,8 @@
 
 use std::time::Duration;
 
-use blockdb::hosting::node::members;
+use blockdb::hosting::Hosted;
+use blockdb::hosting::node::{LocalReplica, members};
 use blockdb::{Code, Error, Result};
 use tokio::time::{sleep, timeout};
 
@@ -21,7 +22,7 @@ impl Cluster {
     /// Signs all logs if a majority of the nodes runs, and stores the signatures in the folder of this node.
     pub async fn sign_logs(&self) {
         let agreed = within(WITHIN, self.agree()).await;
-        if self.database.shard.leads()
+        if Hosted(&self.database).leads()
             && let Err(error) =
                 within(ANNOUNCED_WITHIN, members::announce_committed(&self.node)).await
         {
@@ -42,8 +43,8 @@ impl Cluster {
     /// Lets the leader sign all logs, and waits until this node has applied the entry with the signatures.
     async fn agree(&self) -> Result<()> {
         let database = self.database.clone();
-        if database.shard.leads() {
-            let signed = spawn_blocking(move || database.shard.signing.sign_all(&database.shard));
+        if Hosted(&database).leads() {
+            let signed = spawn_blocking(move || LocalReplica(&database).sign_all());
             return signed.await.map_err(panicked)?.map(drop);
         }
         let (_, leader) = self.way.leader()?;
@@ -57,11 +58,10 @@ impl Cluster {
     /// Returns the number of logs whose signatures this node has not stored.
     async fn store_notes(&self) -> Result<usize> {
         let database = self.database.clone();
-        let deadline_us = database.shard.env.host.clock.monotonic_us() + WITHIN.as_micros() as u64;
+        let deadline_us = Hosted(&database).host().clock.monotonic_us() + WITHIN.as_micros() as u64;
         members::apply_committed(&self.node).await;
-        let stored = spawn_blocking(move || {
-            database.shard.signing.store_agreed_notes(&database.shard, deadline_us)
-        });
+        let stored =
+            spawn_blocking(move || LocalReplica(&database).store_agreed_notes(deadline_us));
         stored.await.map_err(panicked)?
     }
 }

@@ -5,15 +5,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use blockdb::hosting::Database;
 use blockdb::hosting::limits::PROPOSAL_MS_MAX;
-use blockdb::hosting::node::founding;
-use blockdb::hosting::node::members::{self, Ended, Identity, Returning, WITHOUT_MAJORITY};
+use blockdb::hosting::node::members::{self, Returning, WITHOUT_MAJORITY};
 use blockdb::hosting::node::peers::{Channels, Notes, PeerService, Peers, Services, Wanted};
 use blockdb::hosting::node::raft::{
     self, Announced, GROUP, Leases, Rounds, Start, Timing, TypeConfig,
 };
 use blockdb::hosting::node::recovering::MissingEntries;
+use blockdb::hosting::node::{LocalReplica, founding};
+use blockdb::hosting::{Database, Hosted};
 use blockdb::{Code, Error, Result};
 use futures_util::FutureExt;
 use rustls::ClientConfig;
@@ -55,18 +55,6 @@ pub(super) struct Common {
     pub forwarding: Arc<ArcSwap<(Arc<ClientConfig>, Forwarding)>>,
 }
 
-/// Returns the identity of a replica. Fails if it must not run any more.
-fn identity_of(database: &Database) -> Result<Identity> {
-    let env = &database.shard.env;
-    let identity = match database.shard.applied_member().filter(|_| env.group != GROUP) {
-        // The directory names the replicas of a further group. After a recovery, only the end of the log has the new id.
-        Some((_, member)) => member.identity,
-        None => members::own(database)?.0,
-    };
-    Ended::load(&*env.host.vfs, &env.dir)?
-        .map_or(Ok(identity), |ended| Err(ended.error(identity.node, &env.dir)))
-}
-
 impl Cluster {
     /// Starts the node of `database`. Without certificates in `tls` it listens on loopback addresses only, unless the
     /// server is insecure. Returns when all entries that were applied before the restart are applied again. If the other
@@ -78,7 +66,7 @@ impl Cluster {
         access: Arc<Access>,
         config: &Config,
     ) -> Result<Result<Cluster, MissingEntries>> {
-        let (identity, (_, own)) = (identity_of(&database)?, members::own(&database)?);
+        let (identity, (_, own)) = (LocalReplica(&database).identity()?, members::own(&database)?);
         let is_safe = config.insecure || tls.nodes.load().is_some();
         let common = Common {
             raft: RaftThread::start()?,
@@ -158,20 +146,20 @@ impl Cluster {
         common: Common,
         settings: &ClusterSettings,
     ) -> Result<Cluster> {
-        let (identity, log) = (identity_of(&database)?, founding::open_log(&database)?);
+        let (identity, log) = (LocalReplica(&database).identity()?, founding::open_log(&database)?);
         let timing = Timing {
             heartbeat_ms: settings.heartbeat_ms.into(),
             election_ms: settings.election_ms.into(),
         };
 
         // Start Raft on the log of the database.
-        let (announced, shard) = (Announced::default(), database.shard.clone());
+        let (announced, own) = (Announced::default(), database.clone());
         let network = |channels: &Channels| {
             let peers = Peers::new(identity, tls.node.clone()).of_group(log.group());
             if log.group() == GROUP { peers } else { peers.sharing(channels.clone()) }
         };
         let peers = network(&common.other_channels);
-        shard.set_erasure_wait_s(settings.erasure_wait_s);
+        LocalReplica(&database).set_erasure_wait_s(settings.erasure_wait_s);
         let leases = settings.read_leases.then(|| Arc::new(Leases::new(log.clone(), &timing)));
         let start = Start {
             number: identity.node,
@@ -180,21 +168,21 @@ impl Cluster {
             announced: announced.clone(),
             leases: leases.clone(),
             log: log.clone(),
-            log_bytes_max: shard.env.tuning.log_bytes_max,
+            log_bytes_max: Hosted(&database).tuning().log_bytes_max,
             behind_bytes_max: u64::from(settings.log_mb) << 20,
             waiting: common.raft.clone(),
             patience: Duration::from_millis(PROPOSAL_MS_MAX),
         };
         let node = common
             .raft
-            .run(async move || raft::start::<TypeConfig, _, _>(&shard, start).await)
+            .run(async move || raft::start::<TypeConfig, _, _>(&own, start).await)
             .await?;
         // The node asks the others what it has promised to them, before it takes part in their decisions.
         let returning = Returning::begin(node.clone(), log.clone()).await?;
         let rounds = Arc::new(Rounds::new(
             node.clone(),
             log.clone(),
-            database.shard.clone(),
+            &database,
             announced,
             leases,
             peers.clone(),
@@ -232,7 +220,7 @@ impl Cluster {
                 .raft
                 .spawn(&mut tasks, raft::pause_while_led(node.clone(), heard, common.raft.clone()));
         }
-        if database.shard.current().light.is_some() {
+        if Hosted(&database).status().is_light {
             tasks.spawn(
                 light::fill_when_chosen(database.clone(), identity.node, give.clone()).boxed(),
             );
@@ -282,8 +270,8 @@ impl Cluster {
     pub(crate) async fn catch_up(&self) -> Result<Option<MissingEntries>> {
         // A node that was removed must not offer its old data.
         self.standing.ask_all().await;
-        let shard = &self.database.shard;
-        let seen = shard.restart_member().map_or(0, |(_, member)| member.seen);
+        let hosted = Hosted(&self.database);
+        let seen = LocalReplica(&self.database).restart_member().map_or(0, |member| member.seen);
         let mut told = Instant::now();
         loop {
             if let Ok(Wanted::Copy(missing)) = timeout(LOOK, self.wanted()).await {
@@ -293,13 +281,13 @@ impl Cluster {
                 return Err(ended);
             }
             // The folder may be an older copy, from before the other nodes have joined.
-            shard.env.check_healthy()?;
-            if shard.snapshot().applied >= seen {
+            hosted.check_healthy()?;
+            if hosted.status().applied >= seen {
                 break;
             }
             if told.elapsed() > TELL {
                 told = Instant::now();
-                let applied = shard.snapshot().applied;
+                let applied = hosted.status().applied;
                 tracing::warn!(applied, seen, "waiting for the other nodes: {WITHOUT_MAJORITY}");
             }
         }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use blockdb::hosting::Database;
+use blockdb::hosting::node::LocalReplica;
 use blockdb::hosting::node::groups::node_of;
 use blockdb::hosting::node::members::{self, Level, NodeId};
 use blockdb::hosting::node::peers::{Peer, Peers};
@@ -20,7 +21,7 @@ const EVERY: Duration = Duration::from_millis(500);
 
 /// Messages for operators about the nodes in `status` that are refused, or for which an upgrade waits.
 pub fn problems(database: &Database, status: &StatusResponse) -> Vec<String> {
-    database.shard.env.levels.problems(&status.nodes.iter().map(|it| node_of(it.node)).collect())
+    LocalReplica(database).level_problems(&status.nodes.iter().map(|it| node_of(it.node)).collect())
 }
 
 /// The questions of a node in group 0.
@@ -39,10 +40,9 @@ impl Upgrading {
 
     /// Asks each member once, and raises the level if that is due. Returns false if the upgrade was already complete.
     pub async fn round(&mut self) -> bool {
-        let shard = self.database.shard.clone();
-        let (false, Some((_, own))) =
-            (shard.env.levels.all_read(Level::OWN), shard.applied_member())
-        else {
+        let database = self.database.clone();
+        let replica = LocalReplica(&database);
+        let (false, Some(own)) = (replica.is_upgraded(), replica.applied_member()) else {
             return false;
         };
         let others = members::others_of(&self.node, self.own);
@@ -59,8 +59,7 @@ impl Upgrading {
             answers.entry(number).or_default();
         }
         answers.insert(self.own, Some(Level::OWN.number()));
-        shard.env.levels.note_answers(&answers);
-        match spawn_blocking(move || shard.env.levels.raise(&shard, &answers)).await {
+        match spawn_blocking(move || LocalReplica(&database).raise_level(&answers)).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => tracing::warn!(%error, "the end of the upgrade is not recorded yet"),
             Err(error) => tracing::error!(%error, "recording the end of the upgrade panicked"),

@@ -1,4 +1,4 @@
-//! Runs the further groups of a node of a cluster. `blockdb::groups` has their logic. This module gives it a network and threads, and
+//! Runs the further groups of a node of a cluster. `core/src/groups` has their logic. This module gives it a network and threads, and
 //! sends each request of a client to the right group.
 //!
 //! ```text
@@ -23,6 +23,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use blockdb::hosting::Hosted;
 use blockdb::hosting::node::groups::Hub;
 use blockdb::{Code, Db, Error, Result};
 use tokio::sync::{Notify, watch};
@@ -133,7 +134,7 @@ impl Groups {
 
     /// Whether the cluster has further groups, as far as this node knows.
     pub fn exist(&self) -> bool {
-        self.app.engine.shard.current().groups().is_some()
+        Hosted(&self.app.engine).status().has_groups
     }
 
     /// The collections of all groups, if the cluster has further groups.

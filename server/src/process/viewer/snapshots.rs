@@ -4,8 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use blockdb::hosting::{CollectionId, RestartPoint};
-use blockdb::{Db, Error, Result};
+use blockdb::hosting::{FolderVersion, Hosted};
+use blockdb::{Db, Result};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
@@ -36,11 +36,11 @@ impl Snapshots {
 
     /// Replaces the snapshot whenever the folder may have changed, until the future is dropped.
     pub async fn follow(self: Arc<Self>) {
-        let (mut restart, mut failure) = (None, None);
+        let (mut version, mut failure) = (None, None);
         loop {
-            let (begun, own, before) = (Instant::now(), self.clone(), restart.take());
+            let (begun, own, before) = (Instant::now(), self.clone(), version.take());
             match spawn_blocking(move || own.renew(before)).await {
-                Ok(Ok(now)) => (restart, failure) = (now, None),
+                Ok(Ok(now)) => (version, failure) = (now, None),
                 Ok(Err(error)) => {
                     // A writer can replace a file while it is read, so only a repeated failure is reported.
                     let count = failure.map_or(1, |count: u32| count.saturating_add(1));
@@ -55,33 +55,19 @@ impl Snapshots {
         }
     }
 
-    /// Opens the folder again, unless no process writes and the restart point is still `before`. Each writer that ends
-    /// stores a new one. Returns the restart point.
-    fn renew(&self, before: Option<RestartPoint>) -> Result<Option<RestartPoint>> {
+    /// Opens the folder again, unless no process writes and its version is still `before`. Returns the version.
+    fn renew(&self, before: Option<FolderVersion>) -> Result<Option<FolderVersion>> {
         let old = self.0.borrow().clone();
-        let env = &old.engine.shard.env;
-        let (vfs, lock) = (&*env.host.vfs, env.dir.join("LOCK"));
-        let has_writer = vfs
-            .is_locked(&lock)
-            .map_err(|error| Error::storage("look at the lock", &lock, error))?;
-        let now = RestartPoint::load(vfs, &env.dir, env.shard_number)?.map(|(_, point)| point);
-        if has_writer || old.engine.is_beside_writer() || now != before {
+        let (has_changed, now) = Hosted(&old.engine).has_changed(before)?;
+        if has_changed {
             let new = old.of_snapshot(old.db.refreshed()?);
             // Also without new records, the writer may have deleted tables that the old snapshot needs.
             self.0.send_if_modified(|current| {
-                let has_news = ends(current) != ends(&new);
+                let has_news = Hosted(&current.engine).sizes() != Hosted(&new.engine).sizes();
                 *current = new;
                 has_news
             });
         }
         Ok(now)
     }
-}
-
-/// The size of each collection.
-fn ends(app: &App) -> Vec<(CollectionId, u64)> {
-    let state = app.engine.shard.snapshot();
-    let mut ends: Vec<_> = state.collections.iter().map(|(id, view)| (*id, view.end_seq)).collect();
-    ends.sort_unstable();
-    ends
 }

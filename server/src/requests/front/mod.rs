@@ -22,6 +22,7 @@ use axum::http::header::{CONTENT_LENGTH, CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTI
 use axum::http::{Extensions, HeaderMap, HeaderName, HeaderValue, Request, Response};
 use axum::response::IntoResponse;
 use blockdb::api::remote::status::status_of;
+use blockdb::hosting::Hosted;
 use blockdb::{Code, Error};
 use futures_util::FutureExt;
 use futures_util::future::{self, Either};
@@ -163,7 +164,7 @@ impl Handler for Front {
 impl Front {
     /// Passes requests to `router`.
     pub fn new(router: Router, running: Arc<Running>) -> Self {
-        let start = running.database().shard.env.host.clock.wall_us() as u64;
+        let start = Hosted(running.database()).wall_us() as u64;
         Front { router, running, start, next: AtomicU64::new(1), bodies: Arc::default() }
     }
 

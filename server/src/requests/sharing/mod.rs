@@ -284,7 +284,7 @@ mod tests {
             db.manage_access(&AccessRequest::SetTenant(NewTenant { name, ..NewTenant::default() }))
                 .unwrap();
         }
-        let table = Registry::new(&db.database().shard).table().unwrap();
+        let table = Registry::new(db.database()).table().unwrap();
         let tenants: Vec<_> = table.tenants().collect();
         let limits = Limits { calls_max: 6, queue_max: 4, ..Limits::default() };
         let shares = Shares::new(&limits);

@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use blockdb::hosting::access::Guard;
+use blockdb::hosting::node::LocalReplica;
 use blockdb::hosting::node::raft::Permit;
 use blockdb::{Code, CommitInfo, Db, Error, RequestId, Result, Transaction, TransactionState};
 use tokio::time::Instant;
@@ -83,7 +84,7 @@ impl Transactions {
 
     /// The permit to write now, if this node leads its cluster. A single server always has the same one.
     fn permit(&self) -> Option<Permit> {
-        self.all.db.database().shard.permit().ok().filter(|_| !self.is_over_groups)
+        LocalReplica(self.all.db.database()).permit().ok().filter(|_| !self.is_over_groups)
     }
 
     /// The request id under which the commit is stored. It contains the caller, so that no other caller finds the

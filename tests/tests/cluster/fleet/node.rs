@@ -67,8 +67,8 @@ pub struct Replica {
 impl Replica {
     /// `root` is the Raft node of group 0 on the same node.
     fn start(switch: &Switch, db: Db, id: ReplicaId, root: Option<&Raft>) -> Result<Replica> {
-        let (waiting, shard) = (switch.waiting.clone(), db.database().shard.clone());
-        let network = switch.state().networks[&shard.env.group].clone();
+        let (waiting, database) = (switch.waiting.clone(), db.database());
+        let network = switch.state().networks[&database.shard.env.group].clone();
         let (log, announced) = (founding::open_log(db.database())?, Announced::default());
         let start = Start {
             number: id,
@@ -82,11 +82,11 @@ impl Replica {
             waiting: waiting.clone(),
             patience: Duration::from_secs(2),
         };
-        let raft = waiting.wait(consensus::start::<Types, _, _>(&shard, start))?;
+        let raft = waiting.wait(consensus::start::<Types, _, _>(database, start))?;
         let rounds = Arc::new(Rounds::new(
             raft.clone(),
             log.clone(),
-            shard,
+            database,
             announced,
             None,
             network.of(id),

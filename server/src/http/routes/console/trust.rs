@@ -2,10 +2,11 @@
 
 use axum::http::Method;
 use blockdb::hosting::access::{Needs, Permission};
+use blockdb::hosting::{Hosted, removals_of};
 use blockdb::proof::{Assessment, Removals};
 use blockdb::{Code, Error, Result};
+use blockdb_console::inclusion;
 use blockdb_console::trust::{self, Job, Jobs, Mark, Trust};
-use blockdb_console::{inclusion, removals};
 use schemars::schema_for;
 use serde_json::json;
 use tokio::time::Instant;
@@ -97,7 +98,7 @@ async fn make_auditor_file(call: Call) -> Answer {
 async fn list_removals(call: Call) -> Answer {
     let (name, key) = (call.path("collection"), call.query("key"));
     call.answer(move |app| {
-        let removals = removals::of(app.reach("find", &name)?, &name, key.as_deref())?;
+        let removals = removals_of(app.reach("find", &name)?, &name, key.as_deref())?;
         Ok(json!({ "removals": removals }))
     })
     .await
@@ -116,14 +117,14 @@ async fn describe(call: Call) -> Answer {
 
 fn trust_of(app: &App, name: &str) -> Result<Trust> {
     app.check("trust", Needs::Sight, name, None)?;
-    let id = app.engine.shard.snapshot().by_name(name)?.collection.id;
+    let id = Hosted(&app.engine).collection(name)?.id;
     // Failures name places and the collections of others.
     let principal = app.caller.as_ref().map(|caller| &caller.guard.principal);
     let is_operator = principal.is_none_or(|it| it.may_everywhere(Permission::Operate));
     let shown = |failure: Option<String>| {
         failure.map(|why| if is_operator { why } else { "an operator can see the reason".into() })
     };
-    let is_local = |place: &str| is_next_to(place, &app.engine.shard.env.dir);
+    let is_local = |place: &str| is_next_to(place, Hosted(&app.engine).dir());
     let backups = app.backups.state().map(|state| Job {
         last: state.last_us,
         failure: shown(state.problem()),

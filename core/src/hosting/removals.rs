@@ -1,15 +1,18 @@
 //! Who has erased how many records of a collection, and when. An erased record is missing in all results, so without this an
 //! empty result would look as if it had never existed.
 
-use blockdb::hosting::collections::Descriptor;
-use blockdb::hosting::{Database, Slot, supervision};
-use blockdb::proof::Removals;
-use blockdb::proof::assessment::removals::expiry_days;
-use blockdb::{Document, Result};
+use crate::collection::Descriptor;
+use crate::database::Database;
+use crate::document::Document;
+use crate::error::Result;
+use crate::host::supervision;
+use crate::ledger::Slot;
+use crate::proof::Removals;
+use crate::proof::assessment::removals::expiry_days;
 
 /// Sums up the erasures in the collection `name`, or only those of the revisions of `key`. Reasons are left out, because they
 /// can name a person.
-pub fn of(database: &Database, name: &str, key: Option<&str>) -> Result<Removals> {
+pub fn removals_of(database: &Database, name: &str, key: Option<&str>) -> Result<Removals> {
     let state = database.shard.snapshot();
     let view = state.by_name(name)?.clone();
     // An operator can write any reason, so an expiry must match the setting of its time.
@@ -52,14 +55,15 @@ pub fn of(database: &Database, name: &str, key: Option<&str>) -> Result<Removals
 }
 
 #[cfg(test)]
+#[cfg(not(explored))]
 mod tests {
     use std::sync::Arc;
 
-    use blockdb::internals::host::simulated::SimClock;
-    use blockdb::internals::host::{Background, Host};
-    use blockdb::internals::transaction::{Caller, Chosen, erase};
-    use blockdb::proof::RemovalKind;
-    use blockdb::{CollectionOptions, ErasedRevisions, Options, doc};
+    use crate::host::simulated::SimClock;
+    use crate::host::{Background, Host};
+    use crate::proof::RemovalKind;
+    use crate::transaction::{Caller, Chosen, erase};
+    use crate::{CollectionOptions, ErasedRevisions, Options, doc};
 
     const DAY_US: i64 = 86_400_000_000;
 
@@ -81,7 +85,7 @@ mod tests {
         erase(&database.shard, &database.locks, &view, &["a"], all, reason, Caller::default())
             .unwrap();
 
-        let kind = |name| super::of(database, name, None).unwrap().0[0].kind;
+        let kind = |name| super::removals_of(database, name, None).unwrap().0[0].kind;
         assert_eq!([kind("kept"), kind("aging")], [RemovalKind::Erased, RemovalKind::Expired]);
     }
 }

@@ -1,0 +1,67 @@
+//! The statistics of collections for a monitoring system, in which each name is expensive.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use crate::api::Db;
+use crate::database::stats::CollectionStats;
+use crate::shard::operations::Counted;
+use crate::shard::state::View;
+use crate::sorting::ColdSort;
+
+/// The name for the sum of the smaller collections. No collection can have it.
+const OTHERS: &str = "(others)";
+
+/// The statistics of each of the largest collections, and the sum of the others.
+pub fn largest_collections(databases: &[Db], count_max: usize) -> Vec<CollectionStats> {
+    let states: Vec<_> = databases.iter().map(|db| db.database().shard.snapshot()).collect();
+    // While a collection moves, two replicas can show it for a moment.
+    let mut by_name = BTreeMap::new();
+    for (db, state) in databases.iter().zip(&states) {
+        let live = state
+            .names
+            .iter()
+            .filter_map(|(name, id)| Some((name, (db, state.collections.get(id)?))));
+        by_name.extend(live);
+    }
+    let mut views: Vec<(&Db, &View)> = by_name.into_values().collect();
+    views.cold_sort_by_key(|(_, view)| Reverse(view.records));
+    let own = count_max.min(views.len());
+    let (largest, others) = views.split_at(own);
+    // Skips collections that were dropped in the meantime.
+    let mut stats: Vec<CollectionStats> = largest
+        .iter()
+        .filter_map(|(db, view)| db.collection(&view.descriptor.name).stats().ok())
+        .collect();
+    if !others.is_empty() {
+        stats.push(others.iter().fold(
+            CollectionStats { collection: OTHERS.to_owned(), ..Default::default() },
+            |sum, (_, view)| add(sum, view),
+        ));
+    }
+    stats
+}
+
+/// Adds the statistics of a collection that are known without reading files.
+fn add(mut sum: CollectionStats, view: &View) -> CollectionStats {
+    let (accepted, rejected) = view.collection.operations.validation();
+    sum.keys += view.keys;
+    sum.records += view.records;
+    sum.document_bytes += view.body_bytes;
+    sum.ledger_bytes += view.collection.ledger.bytes_on_disk();
+    for table in view.collection.tables.load().tables() {
+        sum.tables += 1;
+        sum.table_bytes += table.meta().file_bytes;
+    }
+    sum.validation_accepted += accepted;
+    sum.validation_rejected += rejected;
+    for operation in Counted::ALL {
+        let (all, own) = (
+            sum.operations.entry(operation.as_str().to_owned()).or_default(),
+            view.collection.operations.of(operation),
+        );
+        all.count += own.count;
+        all.total_us += own.total_us;
+    }
+    sum
+}
