@@ -89,10 +89,9 @@ impl OldestCheck {
         let is_old = days_max > 0 && Duration::from_millis(self.age_ms) > age_max;
         is_old.then(|| {
             format!(
-                "{} was not verified completely for {} days; raise health.sample_records, or run blockdb verify {}",
+                "{} was not verified completely for {} days; raise health.sample_records",
                 self.collection,
-                self.age_ms / 86_400_000,
-                self.collection
+                self.age_ms / 86_400_000
             )
         })
     }
