@@ -25,9 +25,8 @@
 //! The exports of this page and of [`api`], [`document`], [`error`] and [`proof`] stay compatible in later releases.
 //! [`hosting`] is for BlockDB's own server, command and bindings, and can change at any time.
 
-// The build that explores thread schedules leaves out the other unit tests, so their helpers are unused there.
-#![cfg_attr(explored, allow(dead_code, unused_imports))]
-// Some items are only for the tests of other crates. The build with the feature reports those that nothing uses.
+// Some items are only for the tests of other crates, or for unit tests that the build of thread schedules leaves out. The
+// build with the feature reports those that nothing uses.
 #![cfg_attr(
     not(feature = "internals"),
     allow(dead_code, unused_imports, rustdoc::private_intra_doc_links)
