@@ -46,21 +46,23 @@ impl Shelf {
         })
     }
 
-    /// Whether it has the objects of `stub` or later generations, as far as their lengths and one chunk show.
-    pub(super) fn has_copies(&self, stub: &Stub) -> Result<bool> {
+    /// How many objects of `stub` it has, as far as their lengths and one chunk show, and of how many it has a later generation.
+    pub(super) fn count_copies(&self, stub: &Stub) -> Result<(usize, usize)> {
         let lengths: BTreeMap<String, u64> = self.place.list(&self.folder)?.into_iter().collect();
-        let (listing, name) =
-            (self.list()?, |it: &Object| self.object_name(&it.seqs(), it.generation));
-        let is_current = |it: &&Object| newest(&listing, &it.seqs()) <= Some(it.generation);
-        let mut current = stub.objects.iter().filter(is_current);
-        if current.clone().any(|it| lengths.get(&name(it)) != Some(&it.bytes())) {
-            return Ok(false);
-        }
+        let name = |it: &Object| self.object_name(&it.seqs(), it.generation);
+        let (listing, objects) = (self.list()?, stub.objects.iter());
+        let (later, mut same): (Vec<_>, Vec<_>) =
+            objects.partition(|it| newest(&listing, &it.seqs()) > Some(it.generation));
+        same.retain(|it| lengths.get(&name(it)) == Some(&it.bytes()));
         // Objects with another key have the same lengths.
-        let first = current.find_map(|it| Some((it, it.chunks.first()?)));
-        let Some((object, chunk)) = first else { return Ok(true) };
-        let read = self.place.read(&name(object), Some(0..chunk.stored_bytes.into()))?;
-        Ok(read.is_none_or(|(bytes, _)| object.blocks_of(chunk, &bytes).is_some()))
+        if let Some((object, chunk)) = same.iter().find_map(|it| Some((it, it.chunks.first()?)))
+            && let Some((bytes, _)) =
+                self.place.read(&name(object), Some(0..chunk.stored_bytes.into()))?
+            && object.blocks_of(chunk, &bytes).is_none()
+        {
+            return Ok((0, later.len()));
+        }
+        Ok((same.len(), later.len()))
     }
 
     fn check_content(&self, object: &Object) -> Result<()> {

@@ -149,9 +149,15 @@ impl ArchivedSegments<'_> {
         let (mut listing, mut objects) = (shelf.list()?, stub.objects.clone());
         let (mut lost, mut is_changed) = (Positions::default(), false);
         for object in &mut objects {
+            // The objects of an earlier move can have a later generation, and yet documents that were erased since.
+            let due = &Positions::from_runs(object.missing.iter().copied());
             if newest(&listing, &object.seqs()) > Some(object.generation)
-                && let Some(next) =
-                    self.settle_stubbed(&shelf, &mut listing, object, &Demand::of(object))?
+                && let Some(next) = self.settle_stubbed(
+                    &shelf,
+                    &mut listing,
+                    object,
+                    &Demand { due, ..Demand::of(object) },
+                )?
             {
                 lost.add(&next.erased);
                 (*object, is_changed) = (next.object, true);

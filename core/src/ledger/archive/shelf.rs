@@ -142,15 +142,24 @@ impl Shelf {
     pub fn of_stub(archive: &Archive, stub: &Stub) -> Result<Shelf> {
         let (address, folder) = (&stub.outline.place, &stub.outline.shelf);
         let found = Shelf { place: archive.place_of(address, folder)?, folder: folder.clone() };
-        if found.place.address() == address || found.has_copies(stub)? {
+        if found.place.address() == address {
+            return Ok(found);
+        }
+        let ((same, later), all) = (found.count_copies(stub)?, stub.objects.len());
+        if same == all {
             return Ok(found);
         }
         let named = Shelf { place: archive.place(address), folder: folder.clone() };
+        let has =
+            |listing: &Listing, it: &Object| newest(listing, &it.seqs()) == Some(it.generation);
         match named.list() {
+            Ok(listing) if stub.objects.iter().all(|it| has(&listing, it)) => Ok(named),
+            // An erasure has reached both places.
+            _ if same + later == all => Ok(found),
             Ok(listing) if !listing.is_empty() => Ok(named),
-            Err(error) if archive.has_claim(&named.place)? => Err(error),
-            // Only the damaged copy is left, and reads report what it lacks.
-            _ => Ok(found),
+            // Only a damaged copy is left, and reads report what it lacks.
+            _ if same > 0 || !archive.has_claim(&named.place)? => Ok(found),
+            listed => listed.map(|_| named),
         }
     }
 

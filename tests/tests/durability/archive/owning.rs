@@ -358,7 +358,9 @@ fn objects_of_an_earlier_move_do_not_pass_for_copies() {
         archive(&db);
         erase(&db, "k17");
         db.close().unwrap();
-        let db = site.open_with(ArchiveSettings { place: "s3://new".into(), ..at_once() });
+        let second = || site.open_with(ArchiveSettings { place: "s3://new".into(), ..at_once() });
+        let db = second();
+        add(&db, 100..150);
         archive(&db);
         let before = records(&db).unwrap();
         db.close().unwrap();
@@ -366,10 +368,13 @@ fn objects_of_an_earlier_move_do_not_pass_for_copies() {
         let db = site.open();
         assert_eq!(records(&db).unwrap(), before);
         archive(&db);
-        erase(&db, "k33");
-        assert_eq!(site.traces_of(&text_of(33)), [""; 0]);
-        clean(&db, true).unwrap();
+        for number in [16, 18, 33] {
+            erase(&db, &format!("k{number}"));
+            assert_eq!(site.traces_of(&text_of(number)), [""; 0]);
+        }
         assert_clean(&db);
+        db.close().unwrap();
+        assert_clean(&second());
     }
 }
 
