@@ -51,7 +51,7 @@ impl Room {
             self.next_number += 1;
             self.next_number - 1
         };
-        let cancel = Default::default();
+        let cancel = crate::host::cancel::CancelFlag::default();
         let metas =
             write_tables(&self.files, &mut take_number, 0, entries, options, &cancel).unwrap();
         self.open(metas)

@@ -36,7 +36,7 @@ fn the_files_of_a_collection_that_has_moved_away_are_not_listed_as_damaged() {
         assert_eq!(listed(), files[..1]);
         // Other readers note every damaged file, and a worker removes this one from the list.
         damages.note(&Error::corrupt(&files[1], 0, "the file is missing"));
-        run_round(shard, Thread::Tables, &Default::default()).unwrap();
+        run_round(shard, Thread::Tables, &crate::host::cancel::CancelFlag::default()).unwrap();
         assert_eq!(listed(), files[..1]);
     };
     // At first the collection has the status `moved`. After its deletion, the shard does not know it.

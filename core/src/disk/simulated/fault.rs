@@ -23,7 +23,7 @@ pub enum Fault {
 
 /// The kinds of operations. All except `Open`, `Read` and `List` change something.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[expect(missing_docs, reason = "each is named like the call it counts")]
+#[allow(missing_docs, reason = "each is named like the call it counts")]
 pub enum OpKind {
     CreateDir,
     Create,
