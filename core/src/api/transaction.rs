@@ -101,7 +101,7 @@ impl Db {
 
     /// Returns the result of the commit with the request id `id` ([`Transaction::commit_once`],
     /// [`Db::run_once`]), as long as it is stored. A server's client always gets `None`; it repeats the
-    /// commit instead.
+    /// commit instead. The records are grouped by collection.
     pub fn committed(&self, id: &RequestId) -> Result<Option<CommitInfo>> {
         self.engine.outcome(id)
     }

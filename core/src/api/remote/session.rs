@@ -1,5 +1,6 @@
 //! A transaction that a server keeps open for this client.
 
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
@@ -22,7 +23,7 @@ use crate::api::remote::transport::{Client, Repeat, Transport, ask, calling};
 use crate::api::remote::{inside, parts, wire};
 use crate::api::request::RequestId;
 use crate::api::retries::Pace;
-use crate::api::transaction::CommitInfo;
+use crate::api::transaction::{CommitInfo, WrittenInfo};
 use crate::document::{Document, Timestamp};
 use crate::error::{Code, Error, Result};
 use crate::host::suspension;
@@ -45,6 +46,8 @@ pub struct RemoteSession {
     /// Whether the commit has begun.
     is_committing: Arc<AtomicBool>,
     writes: Arc<Writes>,
+    /// The collection of each write.
+    written: Mutex<Vec<String>>,
     /// Renews the lease while the transaction is open.
     renewing: Option<JoinHandle<()>>,
 }
@@ -104,6 +107,7 @@ impl RemoteSession {
             state: Mutex::new(TransactionState::Active),
             is_committing: Arc::default(),
             writes: Arc::default(),
+            written: Mutex::default(),
             renewing,
         }))
     }
@@ -158,8 +162,12 @@ impl RemoteSession {
         ))
     }
 
-    /// Makes a write, and returns its key.
-    fn write<F>(&self, ask: impl Fn(Client) -> F + Send + Sync + 'static) -> Result<String>
+    /// Makes a write to the collection `name`, and returns its key.
+    fn write<F>(
+        &self,
+        name: &str,
+        ask: impl Fn(Client) -> F + Send + Sync + 'static,
+    ) -> Result<String>
     where
         F: Future<Output = Result<Response<v1::Record>, Status>> + Send + 'static,
     {
@@ -177,8 +185,25 @@ impl RemoteSession {
                 record
             }
         });
-        self.noted_before_commit(record).map(|record| record.key)
+        let key = self.noted_before_commit(record)?.key;
+        self.written.lock().unwrap_or_else(PoisonError::into_inner).push(name.to_owned());
+        Ok(key)
     }
+}
+
+/// Restores the order of the writes to the collections `names`. The stored result of a repeated commit is grouped by collection.
+fn as_written(records: Vec<WrittenInfo>, names: &[String]) -> Vec<WrittenInfo> {
+    if records.len() != names.len() {
+        return records;
+    }
+    let mut queues = BTreeMap::<String, VecDeque<WrittenInfo>>::new();
+    records
+        .into_iter()
+        .for_each(|it| queues.entry(it.collection.clone()).or_default().push_back(it));
+    let mut ordered: Vec<_> =
+        names.iter().filter_map(|name| queues.get_mut(name)?.pop_front()).collect();
+    ordered.extend(queues.into_values().flatten());
+    ordered
 }
 
 impl Session for RemoteSession {
@@ -201,7 +226,7 @@ impl Session for RemoteSession {
             transaction: Some(self.id.clone()),
             request: None,
         };
-        self.write(calling!(insert, request))
+        self.write(name, calling!(insert, request))
     }
 
     fn put(
@@ -219,7 +244,7 @@ impl Session for RemoteSession {
             transaction: Some(self.id.clone()),
             request: None,
         };
-        self.write(calling!(put, request))
+        self.write(name, calling!(put, request))
     }
 
     fn get(&self, name: &str, key: &str, for_update: bool) -> Result<Option<Record>> {
@@ -284,10 +309,13 @@ impl Session for RemoteSession {
         };
         let committed = self.noted(committed)?;
         self.set(TransactionState::Committed);
+        let records = committed.records.into_iter().map(wire::read_written).collect();
+        let records =
+            as_written(records, &self.written.lock().unwrap_or_else(PoisonError::into_inner));
         Ok(told.then(|| CommitInfo {
             transaction: self.id.clone(),
             timestamp: committed.timestamp,
-            records: committed.records.into_iter().map(wire::read_written).collect(),
+            records,
         }))
     }
 
@@ -332,5 +360,23 @@ impl Session for RemoteSession {
 impl Drop for RemoteSession {
     fn drop(&mut self) {
         self.rollback();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_result_of_a_repeated_commit_gets_the_order_of_the_writes() {
+        let written = |(name, seq): (&str, u64)| WrittenInfo {
+            collection: name.into(),
+            key: "k".into(),
+            seq,
+            revision: 1,
+        };
+        let records = [("a", 1), ("a", 2), ("b", 7), ("b", 8)].map(written);
+        let records = as_written(records.into(), &["b", "a", "b", "a"].map(String::from));
+        assert!(records.iter().map(|it| it.seq).eq([7, 1, 8, 2]), "{records:?}");
     }
 }
