@@ -72,7 +72,7 @@ fn relay(port: u16, gate: Arc<RwLock<()>>) -> Address {
 
 #[test]
 #[ignore = "needs PostgreSQL"]
-fn a_suspended_comparison_gives_way_to_a_migration() {
+fn a_suspended_comparison_is_aborted_for_a_migration() {
     let pair =
         Pair::with("CREATE TABLE a (id int PRIMARY KEY); CREATE TABLE z (id int PRIMARY KEY)");
     let _running = pair.follow("a,z");
