@@ -77,7 +77,7 @@ impl Running {
             metrics: Metrics::new(
                 &app,
                 &config,
-                (&attesting.witnesses, &attesting.published),
+                &attesting,
                 cluster.as_ref(),
                 &replicas,
                 &followed,

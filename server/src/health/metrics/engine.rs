@@ -9,7 +9,7 @@ use arc_swap::ArcSwap;
 use blockdb::hosting::access::Usage;
 use blockdb::hosting::node::groups::add_stats;
 use blockdb::hosting::{EffortStats, Hosted, largest_collections};
-use blockdb::{CollectionStats, DatabaseStats, Db};
+use blockdb::{CollectionStats, DatabaseStats};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeCounterValue, NoLabelSet};
 use prometheus_client::metrics::MetricType;
@@ -18,34 +18,24 @@ use crate::app::App;
 use crate::config::Config;
 use crate::health::monitor::removals;
 use crate::node::groups::{self, Replicas};
-use crate::requests::access::{Access, Counts};
+use crate::requests::access::Counts;
 
 /// Reads the metrics from the engine.
 #[derive(Debug)]
 pub struct Figures {
-    db: Db,
-    replicas: Replicas,
-    access: Arc<Access>,
-    panics: Arc<std::sync::atomic::AtomicU64>,
-    config: Arc<ArcSwap<Config>>,
-}
-
-impl Figures {
-    /// Reads from the engine behind `app`, and from the `replicas` of further groups.
-    pub fn new(app: &App, config: &Arc<ArcSwap<Config>>, replicas: &Replicas) -> Self {
-        let (db, access, panics) = (app.db.clone(), app.access.clone(), app.panics.clone());
-        Figures { db, replicas: replicas.clone(), access, panics, config: config.clone() }
-    }
+    pub app: App,
+    pub config: Arc<ArcSwap<Config>>,
+    pub replicas: Replicas,
 }
 
 impl Collector for Figures {
     fn encode(&self, encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let mut page = Page(encoder);
-        let panics = self.panics.load(std::sync::atomic::Ordering::Relaxed);
+        let panics = self.app.panics.load(std::sync::atomic::Ordering::Relaxed);
         page.count("panics", "Requests that ended in a panic", panics)?;
         // A closed database has no statistics.
-        let Ok(mut whole) = self.db.database().stats() else { return Ok(()) };
-        let databases = groups::databases(&self.db, &self.replicas);
+        let Ok(mut whole) = self.app.engine.stats() else { return Ok(()) };
+        let databases = groups::databases(&self.app.db, &self.replicas);
         let mut of_groups = vec![("0".to_owned(), whole.clone())];
         for db in &databases[1..] {
             let Ok(part) = db.database().stats() else { continue };
@@ -88,21 +78,19 @@ impl Figures {
         let about = "Dropped collections that were purged after their retention time";
         page.count("purged_collections", about, stats.purged_collections)?;
         page.gauge("transactions_open", "Open transactions", stats.transactions.active)?;
-        if let Ok(Some(free)) = Hosted(self.db.database()).free_bytes() {
+        if let Ok(Some(free)) = Hosted(&self.app.engine).free_bytes() {
             page.gauge("disk_free_bytes", "Free disk space for the database", free)?;
         }
         Ok(())
     }
-}
 
-impl Figures {
     fn tenants(&self, page: &mut Page<'_>) -> fmt::Result {
+        let (access, database) = (&self.app.access, &self.app.engine);
         // If the registry cannot be read, every request fails with that error.
-        let Ok(table) = self.access.registry().table() else { return Ok(()) };
-        let database = self.db.database();
+        let Ok(table) = access.registry().table() else { return Ok(()) };
         let all: Vec<_> = table
             .tenants()
-            .map(|tenant| (tenant, tenant.usage(database), self.access.limits.counts(&tenant.name)))
+            .map(|tenant| (tenant, tenant.usage(database), access.limits.counts(&tenant.name)))
             .collect();
         if all.is_empty() {
             return Ok(());

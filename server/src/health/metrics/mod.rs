@@ -1,12 +1,9 @@
-//! Metrics for `/metrics`, in the OpenMetrics text format. This module counts the server's own metrics. `engine.rs`
-//! reads those of the engine at each scrape.
+//! Metrics for `/metrics`, in the OpenMetrics text format. This module counts the server's own metrics. `engine.rs`,
+//! `jobs.rs` and `cluster.rs` read the others at each scrape.
 
-mod backups;
 mod cluster;
 mod engine;
-mod published;
-mod sources;
-mod witnesses;
+mod jobs;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,7 +11,6 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use blockdb::hosting::{OldestCheck, Sample};
-use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
@@ -24,10 +20,8 @@ use prometheus_client::registry::Registry;
 use crate::app::App;
 use crate::config::Config;
 use crate::health::monitor::{Alert, Check};
-use crate::jobs::cosigning::Roster;
+use crate::jobs::attesting::Attesting;
 use crate::jobs::following::Followed;
-use crate::jobs::publishing;
-use crate::jobs::standing::Standing;
 use crate::node::cluster::Cluster;
 use crate::node::groups::Replicas;
 use crate::requests::front::{Call, Kind, Outcome};
@@ -35,48 +29,21 @@ use crate::requests::front::{Call, Kind, Outcome};
 /// The content type of [`Metrics::to_text`].
 pub const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
-#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct ByOutcome {
-    kind: &'static str,
-    protocol: &'static str,
-    outcome: &'static str,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct ByCall {
-    kind: &'static str,
-    protocol: &'static str,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct ByReason {
-    reason: &'static str,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct ByCheck {
-    check: &'static str,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct ByAlert {
-    alert: &'static str,
-    severity: &'static str,
-}
-
-type Seconds = Family<ByCall, Histogram, fn() -> Histogram>;
+/// The names and values of the `N` labels of a metric.
+type Labels<const N: usize> = [(&'static str, &'static str); N];
+type Seconds = Family<Labels<2>, Histogram, fn() -> Histogram>;
 
 /// The server's own counters, and the registry of all metrics.
 #[derive(Debug)]
 pub struct Metrics {
     registry: Registry,
-    requests: Family<ByOutcome, Counter>,
+    requests: Family<Labels<3>, Counter>,
     seconds: Seconds,
     /// Open connections.
     pub connections: Gauge,
-    connections_lost: Family<ByReason, Counter>,
-    checks: Family<ByCheck, Gauge>,
-    alerts: Family<ByAlert, Gauge>,
+    connections_lost: Family<Labels<1>, Counter>,
+    checks: Family<Labels<1>, Gauge>,
+    alerts: Family<Labels<2>, Gauge>,
     verified_records: Counter,
     verification_faults: Counter,
     verification_seconds: Histogram,
@@ -121,7 +88,7 @@ impl Metrics {
     pub fn new(
         app: &App,
         config: &Arc<ArcSwap<Config>>,
-        (witnesses, published): (&Arc<Roster>, &Arc<Standing<publishing::Findings>>),
+        attesting: &Arc<Attesting>,
         cluster: Option<&Arc<Cluster>>,
         replicas: &Replicas,
         followed: &Arc<Followed>,
@@ -162,11 +129,12 @@ impl Metrics {
         let about = "Time since the oldest complete verification of a collection";
         let age = metrics.verification_age.clone();
         registry.register("verification_age_seconds", about, age);
-        registry.register_collector(Box::new(engine::Figures::new(app, config, replicas)));
-        registry.register_collector(Box::new(witnesses::Figures(witnesses.clone())));
-        registry.register_collector(Box::new(published::Figures(published.clone())));
-        registry.register_collector(Box::new(backups::Figures(app.backups.clone())));
-        registry.register_collector(Box::new(sources::Figures(followed.clone())));
+        let (app, config) = (app.clone(), config.clone());
+        let (attesting, backups, followed) =
+            (attesting.clone(), app.backups.clone(), followed.clone());
+        let engine = engine::Figures { app, config, replicas: replicas.clone() };
+        registry.register_collector(Box::new(engine));
+        registry.register_collector(Box::new(jobs::Figures { attesting, backups, followed }));
         if let Some(cluster) = cluster {
             registry
                 .register_collector(Box::new(cluster::Figures(cluster.clone(), replicas.clone())));
@@ -183,10 +151,10 @@ impl Metrics {
 
     /// Counts a request that was answered.
     pub fn request(&self, call: &Call, outcome: Outcome, took: Duration, slow: bool) {
-        let (kind, protocol) = (call.kind.as_str(), call.protocol.as_str());
-        self.requests.get_or_create(&ByOutcome { kind, protocol, outcome: outcome.as_str() }).inc();
+        let (kind, protocol) = (("kind", call.kind.as_str()), ("protocol", call.protocol.as_str()));
+        self.requests.get_or_create(&[kind, protocol, ("outcome", outcome.as_str())]).inc();
         if call.kind != Kind::Feed {
-            self.seconds.get_or_create(&ByCall { kind, protocol }).observe(took.as_secs_f64());
+            self.seconds.get_or_create(&[kind, protocol]).observe(took.as_secs_f64());
         }
         self.totals.requests.fetch_add(1, Ordering::Relaxed);
         self.totals.failed.fetch_add(u64::from(outcome == Outcome::Failed), Ordering::Relaxed);
@@ -195,19 +163,19 @@ impl Metrics {
 
     /// Counts a connection that was refused, or closed after a timeout.
     pub fn connection_lost(&self, reason: &'static str) {
-        self.connections_lost.get_or_create(&ByReason { reason }).inc();
+        self.connections_lost.get_or_create(&[("reason", reason)]).inc();
         self.totals.connections_lost.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Sets the metric of a health check.
     pub fn check(&self, name: &'static str, check: &Check) {
-        self.checks.get_or_create(&ByCheck { check: name }).set(i64::from(check.ok));
+        self.checks.get_or_create(&[("check", name)]).set(i64::from(check.ok));
     }
 
     /// Sets the metric of an alert.
     pub fn alert(&self, alert: Alert, raised: bool) {
-        let (alert, severity) = (alert.as_str(), alert.severity().as_str());
-        self.alerts.get_or_create(&ByAlert { alert, severity }).set(i64::from(raised));
+        let labels = [("alert", alert.as_str()), ("severity", alert.severity().as_str())];
+        self.alerts.get_or_create(&labels).set(i64::from(raised));
     }
 
     /// Counts a sample that was verified. `oldest` is the collection that waits longest for a complete verification.

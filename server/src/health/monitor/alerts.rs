@@ -234,9 +234,9 @@ impl Figures {
     pub fn of(running: &Running, report: &Report, before: &Counts, now: &Counts) -> Self {
         let now_us = Hosted(running.database()).wall_us();
         let now_s = now_us / 1_000_000;
-        let backup_minutes_max = running.config.load().alerts.backup_minutes_max;
-        let days_min = running.config.load().alerts.certificate_days_min;
-        let unverified_days_max = running.config.load().health.verified_days_max;
+        let config = running.config.load();
+        let (limits, oldest) = (&config.alerts, report.oldest_check.as_ref());
+        let backups = running.app.backups.state();
         let complaint = |name: &str| {
             let check = report.checks.get(name).filter(|check| !check.ok);
             check.map(|check| format!("{name}: {}", check.detail))
@@ -255,29 +255,19 @@ impl Figures {
             node: complaint("read").or_else(|| complaint("write")),
             integrity: complaint("verification"),
             repaired: report.repaired.clone(),
-            unverified: report
-                .oldest_check
-                .as_ref()
-                .and_then(|oldest| oldest.complaint(unverified_days_max)),
+            unverified: oldest.and_then(|it| it.complaint(config.health.verified_days_max)),
             disk: complaint("disk_space"),
-            is_insecure: running.config.load().insecure,
-            certificate: running.tls.warning(now_s.unsigned_abs(), days_min),
+            is_insecure: config.insecure,
+            certificate: running.tls.warning(now_s.unsigned_abs(), limits.certificate_days_min),
             witnesses: running.attesting.complaints(),
             other_histories: running.other_histories(),
             unpublished: running.attesting.published.complaint(Instant::now()),
-            backup: running
-                .app
-                .backups
-                .state()
-                .and_then(|state| state.complaint(now_us, backup_minutes_max)),
+            backup: backups.and_then(|state| state.complaint(now_us, limits.backup_minutes_max)),
             archive: running.databases().iter().find_map(|db| {
                 let (since_ms, error) = Hosted(db.database()).archive_problem()?;
                 (since_ms > SILENT_MS_MAX).then_some(error)
             }),
-            source: running
-                .followed
-                .load_full()
-                .and_then(|source| source.complaint(&running.config.load().alerts)),
+            source: running.followed.load_full().and_then(|source| source.complaint(limits)),
             leaderless: cluster.map_or(Duration::ZERO, |cluster| cluster.contact().lost()),
             lost: lost.collect(),
             cluster: lasting_problems(status),

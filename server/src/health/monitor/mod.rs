@@ -29,7 +29,6 @@ use alerts::{Figures, judge};
 use checks::Checks;
 
 pub use alerts::{Alert, Raised, Severity};
-use report::VERIFICATION;
 pub use report::{Check, Report};
 pub use sample::Sampler;
 
@@ -73,11 +72,7 @@ impl Monitor {
             self.sampler.take(running).await;
         }
         let mut report = self.checks.run(running).await;
-        self.sampler.follow(&running.databases());
-        report.bears_damage = running.cluster.is_none() || self.sampler.has_only_archived_faults();
-        report.add(VERIFICATION, self.sampler.check());
-        report.repaired = self.sampler.repaired();
-        report.oldest_check = self.sampler.oldest().cloned();
+        self.sampler.add_to(&mut report, running);
         if let Some(cluster) = &running.cluster {
             let mut problems = report.problems();
             problems.extend(removals::problem(&running.databases(), &config));

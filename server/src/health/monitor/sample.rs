@@ -7,12 +7,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use blockdb::Result;
 use blockdb::hosting::{Hosted, OldestCheck, Sample, Sampling, span};
-use blockdb::{Db, Result};
 use tokio::time::timeout;
 
 use super::faults::Faults;
-use super::report::Check;
+use super::report::{Check, Report, VERIFICATION};
 use crate::running::Running;
 use crate::tasks::{Task, spawn_blocking};
 
@@ -86,23 +86,18 @@ impl Sampler {
         };
     }
 
-    /// Updates the list of damaged and repaired files of `databases`.
-    pub fn follow(&mut self, databases: &[Db]) {
-        self.faults.follow(databases);
-    }
-
-    /// The text of the alert about repaired files.
-    pub fn repaired(&self) -> Option<String> {
-        self.faults.repaired()
-    }
-
-    /// Whether the check of the samples fails for nothing but objects in the archive.
-    pub fn has_only_archived_faults(&self) -> bool {
-        self.failure.is_none() && self.faults.are_archived()
+    /// Updates the list of damaged and repaired files, and adds the results of all samples so far to `report`.
+    pub fn add_to(&mut self, report: &mut Report, running: &Running) {
+        self.faults.follow(&running.databases());
+        let has_only_archived_faults = self.failure.is_none() && self.faults.are_archived();
+        report.bears_damage = running.cluster.is_none() || has_only_archived_faults;
+        report.add(VERIFICATION, self.check());
+        report.repaired = self.faults.repaired();
+        report.oldest_check = self.oldest.clone();
     }
 
     /// The result of all samples so far.
-    pub fn check(&self) -> Check {
+    fn check(&self) -> Check {
         let Sample { collection, records, seconds, waiting, .. } = &self.last;
         let complaint = self.faults.complaint();
         let ok = complaint.is_none() && self.failure.is_none();
@@ -133,11 +128,6 @@ impl Sampler {
         };
         Check { ok, detail, took_ms: seconds * 1000.0 }
     }
-
-    /// The collection whose last complete verification is the oldest.
-    pub fn oldest(&self) -> Option<&OldestCheck> {
-        self.oldest.as_ref()
-    }
 }
 
 #[cfg(test)]
@@ -146,7 +136,7 @@ mod tests {
 
     use blockdb::internals::disk::archive::memory::MemoryStores;
     use blockdb::internals::shard::operations::Pass;
-    use blockdb::{ArchiveSettings, Collection, Durability, Options, Tuning, doc};
+    use blockdb::{ArchiveSettings, Collection, Db, Durability, Options, Tuning, doc};
 
     use super::*;
 
