@@ -1,8 +1,6 @@
 //! The HTML page at `/`, which lists the routes and the error codes. It is one document without scripts, and loads
 //! nothing else.
 
-use std::fmt::Write;
-
 use blockdb::Code;
 
 use super::openapi::template;
@@ -40,15 +38,15 @@ pub fn render(routes: &[Route]) -> String {
     page.push_str("<h2>Routes</h2>\n");
     for route in routes {
         let (method, path) = (&route.method, template(&route.path));
-        part(&mut page, format_args!("<details id=\"{}\"><summary><b>{method}</b>", route.name));
-        part(&mut page, format_args!(" {path}</summary><p>{}</p><table>", escaped(&route.summary)));
+        page += &format!("<details id=\"{}\"><summary><b>{method}</b>", route.name);
+        page += &format!(" {path}</summary><p>{}</p><table>", escaped(&route.summary));
         for param in &route.params {
             let (name, about) = (&param.name, escaped(&param.about));
-            part(&mut page, format_args!("<tr><td><code>{name}</code><td>{about}"));
+            page += &format!("<tr><td><code>{name}</code><td>{about}");
         }
         for reply in &route.replies {
             let (status, about) = (reply.status, escaped(&reply.about));
-            part(&mut page, format_args!("<tr><td>{status}<td>{about}"));
+            page += &format!("<tr><td>{status}<td>{about}");
         }
         page.push_str("</table></details>\n");
     }
@@ -56,15 +54,11 @@ pub fn render(routes: &[Route]) -> String {
     for code in Code::ALL.iter().filter(|code| code.http_status() > 0) {
         let (status, again) = (code.http_status(), if code.retryable() { "try again" } else { "" });
         let title = title(*code);
-        part(&mut page, format_args!("<tr id=\"{code}\"><td>{status}<td><code>{code}</code>"));
-        part(&mut page, format_args!("<td>{title}<td>{again}\n"));
+        page += &format!("<tr id=\"{code}\"><td>{status}<td><code>{code}</code>");
+        page += &format!("<td>{title}<td>{again}\n");
     }
     page.push_str("</table>\n</html>\n");
     page
-}
-
-fn part(page: &mut String, text: std::fmt::Arguments<'_>) {
-    page.write_fmt(text).expect("writing to a string never fails");
 }
 
 fn escaped(text: &str) -> String {

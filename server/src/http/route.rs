@@ -163,28 +163,17 @@ impl Route {
     }
 
     /// Adds an optional query parameter.
-    pub fn query(mut self, name: &'static str, schema: Value, about: &'static str) -> Route {
-        let place = Place::Query;
-        self.params.push(Param {
-            place,
-            name: name.into(),
-            schema,
-            required: false,
-            about: about.into(),
-        });
-        self
+    pub fn query(self, name: &'static str, schema: Value, about: &'static str) -> Route {
+        self.param(Place::Query, name.into(), schema, about.into())
     }
 
     /// Adds an optional header.
-    pub fn header(mut self, name: &'static str, schema: Value, about: &'static str) -> Route {
-        let place = Place::Header;
-        self.params.push(Param {
-            place,
-            name: name.into(),
-            schema,
-            required: false,
-            about: about.into(),
-        });
+    pub fn header(self, name: &'static str, schema: Value, about: &'static str) -> Route {
+        self.param(Place::Header, name.into(), schema, about.into())
+    }
+
+    fn param(mut self, place: Place, name: Text, schema: Value, about: Text) -> Route {
+        self.params.push(Param { place, name, schema, required: false, about });
         self
     }
 

@@ -13,23 +13,24 @@ use crate::http::call::Call;
 use crate::http::lists::Part;
 use crate::http::route::{Answer, Route};
 use crate::http::schema::{
-    closed, flag, list, list_or_page, named, object, optional_count, optional_text, page_limit,
-    text,
+    closed, count, flag, list, list_or_page, named, object, optional_count, optional_text,
+    page_limit, text, time,
 };
 use crate::requests::cursors;
 
 /// The routes of this module.
 pub fn routes() -> Vec<Route> {
-    let managed = |route: Route| route.writes().fails(&[Code::NotFound]);
     let listed = |route: Route| {
-        managed(route)
-            .query("limit", page_limit(), "Maximum number of items. Returns pages.")
-            .query("cursor", text(), "The `next_cursor` of the previous page.")
+        route.query("limit", page_limit(), "Maximum number of items. Returns pages.").query(
+            "cursor",
+            text(),
+            "The `next_cursor` of the previous page.",
+        )
     };
     let tokens = || object(json!({ "tokens": list(named("Token")) }));
     let roles = || object(json!({ "roles": list(named("Role")) }));
     let tenants = || object(json!({ "tenants": list(named("Tenant")) }));
-    vec![
+    let routes = [
         listed(
             Route::new(Method::GET, "/v1/access/tokens", "listTokens", "Lists tokens.", all_tokens)
                 .gives(
@@ -38,37 +39,33 @@ pub fn routes() -> Vec<Route> {
                     list_or_page("tokens", named("Token")),
                 ),
         ),
-        managed(
-            Route::new(
-                Method::POST,
-                "/v1/access/tokens",
-                "createToken",
-                "Creates a token.",
-                create_token,
-            )
-            .takes(closed(json!({
-                "name": text(),
-                "roles": list(text()),
-                "on?": list(text()),
-                "tenant?": optional_text(),
-                "expires_in_seconds?": optional_count(),
-            })))
-            .gives(
-                201,
-                "The token. It is stored nowhere and never returned again.",
-                object(json!({ "token": text(), "info": named("Token") })),
-            ),
+        Route::new(
+            Method::POST,
+            "/v1/access/tokens",
+            "createToken",
+            "Creates a token.",
+            create_token,
+        )
+        .takes(closed(json!({
+            "name": text(),
+            "roles": list(text()),
+            "on?": list(text()),
+            "tenant?": optional_text(),
+            "expires_in_seconds?": optional_count(),
+        })))
+        .gives(
+            201,
+            "The token. It is stored nowhere and never returned again.",
+            object(json!({ "token": text(), "info": named("Token") })),
         ),
-        managed(
-            Route::new(
-                Method::DELETE,
-                "/v1/access/tokens/{name}",
-                "revokeToken",
-                "Revokes a token.",
-                revoke_token,
-            )
-            .gives(200, "All tokens.", tokens()),
-        ),
+        Route::new(
+            Method::DELETE,
+            "/v1/access/tokens/{name}",
+            "revokeToken",
+            "Revokes a token.",
+            revoke_token,
+        )
+        .gives(200, "All tokens.", tokens()),
         listed(
             Route::new(Method::GET, "/v1/access/roles", "listRoles", "Lists roles.", all_roles)
                 .gives(
@@ -77,27 +74,23 @@ pub fn routes() -> Vec<Route> {
                     list_or_page("roles", named("Role")),
                 ),
         ),
-        managed(
-            Route::new(
-                Method::PUT,
-                "/v1/access/roles/{name}",
-                "setRole",
-                "Creates or replaces a role.",
-                set_role,
-            )
-            .takes(closed(json!({ "grants": list(named("Grant")) })))
-            .gives(200, "All roles.", roles()),
-        ),
-        managed(
-            Route::new(
-                Method::DELETE,
-                "/v1/access/roles/{name}",
-                "removeRole",
-                "Removes a role.",
-                remove_role,
-            )
-            .gives(200, "All roles.", roles()),
-        ),
+        Route::new(
+            Method::PUT,
+            "/v1/access/roles/{name}",
+            "setRole",
+            "Creates or replaces a role.",
+            set_role,
+        )
+        .takes(closed(json!({ "grants": list(named("Grant")) })))
+        .gives(200, "All roles.", roles()),
+        Route::new(
+            Method::DELETE,
+            "/v1/access/roles/{name}",
+            "removeRole",
+            "Removes a role.",
+            remove_role,
+        )
+        .gives(200, "All roles.", roles()),
         listed(
             Route::new(
                 Method::GET,
@@ -108,34 +101,31 @@ pub fn routes() -> Vec<Route> {
             )
             .gives(200, "Tenants by name.", list_or_page("tenants", named("Tenant"))),
         ),
-        managed(
-            Route::new(
-                Method::PUT,
-                "/v1/access/tenants/{name}",
-                "setTenant",
-                "Creates a tenant, or changes its limits.",
-                set_tenant,
-            )
-            .takes(closed(json!({
-                "prefix?": optional_text(),
-                "records_max?": optional_count(),
-                "bytes_max?": optional_count(),
-                "requests_per_second?": optional_count(),
-                "feeds_max?": optional_count(),
-            })))
-            .gives(200, "All tenants.", tenants()),
-        ),
-        managed(
-            Route::new(
-                Method::DELETE,
-                "/v1/access/tenants/{name}",
-                "removeTenant",
-                "Removes a tenant. Its collections stay.",
-                remove_tenant,
-            )
-            .gives(200, "All tenants.", tenants()),
-        ),
-    ]
+        Route::new(
+            Method::PUT,
+            "/v1/access/tenants/{name}",
+            "setTenant",
+            "Creates a tenant, or changes its limits.",
+            set_tenant,
+        )
+        .takes(closed(json!({
+            "prefix?": optional_text(),
+            "records_max?": optional_count(),
+            "bytes_max?": optional_count(),
+            "requests_per_second?": optional_count(),
+            "feeds_max?": optional_count(),
+        })))
+        .gives(200, "All tenants.", tenants()),
+        Route::new(
+            Method::DELETE,
+            "/v1/access/tenants/{name}",
+            "removeTenant",
+            "Removes a tenant. Its collections stay.",
+            remove_tenant,
+        )
+        .gives(200, "All tenants.", tenants()),
+    ];
+    routes.into_iter().map(|route| route.writes().fails(&[Code::NotFound])).collect()
 }
 
 /// The schemas of this module.
@@ -148,7 +138,7 @@ pub fn components() -> Value {
             "roles": list(text()),
             "on": list(text()),
             "tenant": optional_text(),
-            "created_at": crate::http::schema::time(),
+            "created_at": time(),
             "expires_at": { "type": ["string", "null"], "format": "date-time" },
             "state": { "enum": ["valid", "expired", "revoked"] },
         })),
@@ -156,10 +146,10 @@ pub fn components() -> Value {
         "Tenant": object(json!({
             "name": text(),
             "prefix": text(),
-            "collections": crate::http::schema::count(),
-            "records": crate::http::schema::count(),
+            "collections": count(),
+            "records": count(),
             "records_max": optional_count(),
-            "bytes": crate::http::schema::count(),
+            "bytes": count(),
             "bytes_max": optional_count(),
             "requests_per_second": optional_count(),
             "feeds_max": optional_count(),

@@ -55,7 +55,7 @@ pub fn routes() -> Vec<Route> {
 
 /// Reads the body of `find`. Its fields for parts of a result are refused, because the file would contain more.
 fn selection(body: &str) -> Result<Selection> {
-    let query: Query<'_> = parse(body)?;
+    let query: Query = parse(body)?;
     let has_fields = query.fields.is_some_and(|fields| !fields.is_empty());
     for (name, is_given) in
         [("fields", has_fields), ("cursor", query.cursor.is_some()), ("explain", query.explain)]
@@ -67,7 +67,7 @@ fn selection(body: &str) -> Result<Selection> {
         }
     }
     Ok(Selection {
-        filter: filter(query.filter)?,
+        filter: filter(query.filter.as_deref())?,
         sort: query.sort.map(Fields::into_list).unwrap_or_default(),
         limit: query.limit,
         as_of: query.as_of,

@@ -185,7 +185,7 @@ impl Iterator for Items {
             if self.faults.len() < FAULTS_MAX {
                 self.faults.push((index, fault));
             }
-            Keyed { key: Some(String::new()), document: empty() }
+            Keyed { key: Some(String::new()), document: doc! {} }
         })))
     }
 }
@@ -200,10 +200,6 @@ fn item(line: &[u8]) -> Result<Keyed> {
     // The key is checked here, so that the engine reports an empty key only for unreadable lines.
     item.key.as_deref().map_or(Ok(()), validate_key)?;
     Ok(item)
-}
-
-fn empty() -> Document {
-    doc! {}
 }
 
 /// Splits pieces into lines, without their newlines.

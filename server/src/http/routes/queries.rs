@@ -63,9 +63,8 @@ pub fn routes() -> Vec<Route> {
 /// The body of `find`.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Query<'a> {
-    #[serde(borrow)]
-    pub filter: Option<&'a RawValue>,
+pub(super) struct Query {
+    pub filter: Option<Box<RawValue>>,
     pub sort: Option<Fields>,
     pub fields: Option<Vec<String>>,
     pub limit: Option<u64>,
@@ -76,38 +75,6 @@ pub(super) struct Query<'a> {
     pub as_of_seq: Option<u64>,
     #[serde(default)]
     pub all_revisions: bool,
-}
-
-/// A query with its filter in the form of the engine.
-struct Asked {
-    filter: Object,
-    sort: Vec<String>,
-    fields: Vec<String>,
-    limit: Option<u64>,
-    cursor: Option<String>,
-    explain: bool,
-    as_of: LogBound,
-    all_revisions: bool,
-}
-
-impl Asked {
-    fn read(body: &str) -> Result<Asked> {
-        let Query {
-            filter: raw,
-            sort,
-            fields,
-            limit,
-            cursor,
-            explain,
-            as_of,
-            as_of_seq,
-            all_revisions,
-        } = parse(body)?;
-        let as_of = LogBound::moment(as_of.as_deref(), as_of_seq)?;
-        let (sort, fields) = (sort.map(Fields::into_list), fields.unwrap_or_default());
-        let (filter, sort) = (filter(raw)?, sort.unwrap_or_default());
-        Ok(Asked { filter, sort, fields, limit, cursor, explain, as_of, all_revisions })
-    }
 }
 
 /// Fields as a list, or in one string separated by commas.
@@ -139,10 +106,18 @@ pub fn filter(raw: Option<&RawValue>) -> Result<Object> {
 
 async fn find_records(mut call: Call) -> Answer {
     let body = call.text().await?;
-    let asked = call.convert(body.len(), move || Asked::read(&body)).await?;
-    let Asked { filter, sort, fields, limit, cursor, explain, as_of, all_revisions } = asked;
+    let length = body.len();
+    let read = move || {
+        let mut query: Query = parse(&body)?;
+        let as_of = LogBound::moment(query.as_of.as_deref(), query.as_of_seq)?;
+        Ok::<_, Error>((filter(query.filter.take().as_deref())?, as_of, query))
+    };
+    let (filter, as_of, query) = call.convert(length, read).await?;
+    let Query { sort, fields, limit, cursor, explain, all_revisions, .. } = query;
     let name = call.path("collection");
     let ask = move |app: &App| {
+        let sort = sort.map(Fields::into_list).unwrap_or_default();
+        let fields = fields.unwrap_or_default();
         let find = app.db.collection(&name).find(filter)?.sort_by(&sort)?.fields(&fields)?;
         Ok::<_, Error>(find.as_of(as_of).all_revisions(all_revisions))
     };

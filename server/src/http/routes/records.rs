@@ -13,6 +13,7 @@ use serde::Deserialize;
 use serde_json::json;
 use serde_json::value::RawValue;
 
+use super::proofs::receipt;
 use super::{import, keys, tags};
 use crate::app::App;
 use crate::http::answer::{CBOR, NDJSON, created, json as json_text, page_of, place_of, with};
@@ -251,10 +252,6 @@ async fn history(call: Call) -> Answer {
         }))
     };
     part.send(&call, "records", history).await
-}
-
-async fn receipt(call: Call) -> Answer {
-    super::proofs::receipt(call).await
 }
 
 async fn scan(call: Call) -> Answer {
