@@ -4,8 +4,11 @@
 use std::any::Any;
 use std::marker::PhantomData;
 use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 
+use blockdb::{Code, Error, Result};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use tokio::runtime::Handle;
@@ -66,6 +69,24 @@ pub fn spawn_on<T: Send + 'static>(
 pub fn spawn_blocking<T: Send + 'static>(act: impl FnOnce() -> T + Send + 'static) -> Task<T> {
     let act: Box<dyn FnOnce() -> Erased + Send> = Box::new(|| erase(act()));
     Task(tokio::task::spawn_blocking(act), PhantomData)
+}
+
+/// Runs `work` on a thread that may wait for the disk. `act` names it in the error after a panic.
+pub async fn blocking<T: Send + 'static>(
+    act: &'static str,
+    work: impl FnOnce() -> Result<T> + Send + 'static,
+) -> Result<T> {
+    spawn_blocking(work).await.map_err(|_| Error::new(Code::Internal, format!("{act} panicked")))?
+}
+
+/// A flag that stops blocking work. It is set when its owner is dropped, because a blocking task cannot be aborted.
+#[derive(Default)]
+pub struct StopWhenDropped(pub Arc<AtomicBool>);
+
+impl Drop for StopWhenDropped {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
 }
 
 #[cfg(test)]

@@ -2,13 +2,11 @@
 
 use std::time::Duration;
 
-use blockdb::{Code, Error, Result};
 use tokio::time::sleep;
 
 use super::attesting::Attesting;
 use crate::beat;
 use crate::config::Config;
-use crate::tasks::spawn_blocking;
 
 /// How often the settings are read, and new checkpoints are looked for.
 pub const LOOK: Duration = Duration::from_secs(1);
@@ -61,12 +59,4 @@ pub async fn drive<J: Job>(group: &Attesting) {
             false => job.stand_by(group),
         }
     }
-}
-
-/// Runs `work` on a thread that may wait for the disk. `act` names it in the error after a panic.
-pub async fn blocking<T: Send + 'static>(
-    act: &'static str,
-    work: impl FnOnce() -> Result<T> + Send + 'static,
-) -> Result<T> {
-    spawn_blocking(work).await.map_err(|_| Error::new(Code::Internal, format!("{act} panicked")))?
 }

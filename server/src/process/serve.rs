@@ -31,7 +31,7 @@ use crate::requests::console;
 use crate::requests::front::{self, Front, Protocol, refuse};
 use crate::requests::identity::{self, Identity, Meant};
 use crate::running::{Phase, Running, ms};
-use crate::tasks::{Task, spawn, spawn_blocking};
+use crate::tasks::{Task, blocking, spawn};
 use crate::transport::connections;
 use crate::transport::socket::Listener;
 use crate::transport::tls::Tls;
@@ -340,6 +340,5 @@ fn warn_of_open_folder(database: &Database) {
 }
 
 async fn close(db: Db) -> Result<()> {
-    let closed = spawn_blocking(move || db.close()).await;
-    closed.unwrap_or_else(|_| Err(Error::new(Code::Internal, "closing the database panicked")))
+    blocking("closing the database", move || db.close()).await
 }

@@ -1,7 +1,6 @@
 //! Routes for verifier keys, verification and backups.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use axum::http::Method;
 use base64::Engine;
@@ -17,6 +16,7 @@ use crate::http::call::{Call, parse};
 use crate::http::progress::{self, Progress};
 use crate::http::route::{Answer, Route};
 use crate::http::schema::{closed, named, optional_count, text};
+use crate::tasks::StopWhenDropped;
 
 /// The routes of this module.
 pub fn routes() -> Vec<Route> {
@@ -106,19 +106,10 @@ async fn backup(mut call: Call) -> Answer {
     told(&call.app.backup(folder).await?)
 }
 
-/// Stops a verification when its request is dropped.
-struct StopWhenDropped(Arc<AtomicBool>);
-
-impl Drop for StopWhenDropped {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
-    }
-}
-
 /// Verifies the data that `options` select, with the options in the body.
 pub async fn verify(mut call: Call, options: VerifyOptions) -> Answer {
     let body = call.text().await?;
-    let stop = StopWhenDropped(Arc::default());
+    let stop = StopWhenDropped::default();
     let progress = Arc::new(Progress::default());
     let (stopped, shown) = (stop.0.clone(), progress.clone());
     let verify = move |app: &App| {

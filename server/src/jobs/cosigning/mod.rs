@@ -27,10 +27,10 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::attesting::Attesting;
-use super::driver::{Job, blocking};
+use super::driver::Job;
 use crate::config::{Config, WitnessSettings};
 use crate::running::ms;
-use crate::tasks::spawn_blocking;
+use crate::tasks::{blocking, spawn_blocking};
 pub use findings::Asked;
 use findings::Request;
 use targets::Targets;

@@ -1,7 +1,6 @@
 //! Starts and stops the follower when the settings or the leader change.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use blockdb::hosting::Hosted;
@@ -13,7 +12,7 @@ use tokio::time::{Instant, sleep};
 use super::SourceState;
 use crate::config::FollowSettings;
 use crate::running::{self, Running};
-use crate::tasks::spawn_blocking;
+use crate::tasks::{StopWhenDropped, spawn_blocking};
 
 /// How often the settings and the lead are checked, and the state is renewed.
 const LOOK: Duration = Duration::from_millis(250);
@@ -83,16 +82,6 @@ struct Job<'a> {
     stalled_since: Option<Instant>,
 }
 
-/// Stops a follower when it is dropped, also if its task is aborted.
-#[derive(Default)]
-struct Stop(Arc<AtomicBool>);
-
-impl Drop for Stop {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
-    }
-}
-
 impl<'a> Job<'a> {
     fn new(running: &'a Running, settings: Settings) -> Self {
         let source = settings.slot();
@@ -134,7 +123,7 @@ impl<'a> Job<'a> {
 
     /// Runs the follower until it fails or is not wanted any more.
     async fn attempt(&mut self, db: Db, is_wanted: impl Fn() -> bool) -> Result<()> {
-        let stop = Stop::default();
+        let stop = StopWhenDropped::default();
         let (settings, progress) = (self.settings.clone(), self.progress.clone());
         let flag = stop.0.clone();
         let follower = spawn_blocking(move || follow(&db, &settings, &progress, &flag));

@@ -17,9 +17,10 @@ use futures_util::{StreamExt, stream};
 use tokio::time::Instant;
 
 use super::attesting::Attesting;
-use super::driver::{Job, LOOK, blocking};
+use super::driver::{Job, LOOK};
 use crate::config::{Config, PublishSettings};
 use crate::running::ms;
+use crate::tasks::blocking;
 pub use findings::Findings;
 
 /// Checkpoints that are sent at the same time.

@@ -25,9 +25,10 @@ use tokio::time::Instant;
 
 use super::attesting::Attesting;
 use super::cosigning;
-use super::driver::{Job, blocking};
+use super::driver::Job;
 use crate::config::{Config, TimestampSettings, read_file};
 use crate::running::ms;
+use crate::tasks::blocking;
 pub use findings::Findings;
 
 /// A new time stamp whose time differs more from the clock of this machine raises the alert.

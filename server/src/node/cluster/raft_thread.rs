@@ -21,7 +21,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::beat;
-use crate::tasks::spawn_blocking;
+use crate::tasks::blocking;
 
 /// After a longer sync, the disk counts as slow. This is a fraction of the shortest time until an election.
 const SYNC_MAX: Duration = Duration::from_millis(20);
@@ -78,8 +78,7 @@ impl RaftThread {
         act: impl AsyncFnOnce() -> Result<T> + Send + 'static,
     ) -> Result<T> {
         let handle = self.handle.clone();
-        let done = spawn_blocking(move || handle.block_on(act())).await;
-        done.map_err(|_| Error::new(Code::Internal, "starting the cluster panicked"))?
+        blocking("starting the cluster", move || handle.block_on(act())).await
     }
 
     /// Runs `future` on this thread until it ends or `tasks` is dropped.

@@ -9,7 +9,7 @@ use blockdb::{Code, Error, Result};
 use tokio::time::{sleep, timeout};
 
 use super::{Cluster, LOOK};
-use crate::tasks::spawn_blocking;
+use crate::tasks::blocking;
 
 /// Time limit for the agreement, and for storing the signatures. All nodes may be stopping at the same time, and then too few
 /// are left for an agreement.
@@ -44,8 +44,8 @@ impl Cluster {
     async fn agree(&self) -> Result<()> {
         let database = self.database.clone();
         if Hosted(&database).leads() {
-            let signed = spawn_blocking(move || LocalReplica(&database).sign_all());
-            return signed.await.map_err(panicked)?.map(drop);
+            let sign = move || LocalReplica(&database).sign_all();
+            return blocking("signing the logs", sign).await.map(drop);
         }
         let (_, leader) = self.way.leader()?;
         let applied = leader.sign_logs().await?;
@@ -60,17 +60,12 @@ impl Cluster {
         let database = self.database.clone();
         let deadline_us = Hosted(&database).host().clock.monotonic_us() + WITHIN.as_micros() as u64;
         members::apply_committed(&self.node).await;
-        let stored =
-            spawn_blocking(move || LocalReplica(&database).store_agreed_notes(deadline_us));
-        stored.await.map_err(panicked)?
+        let store = move || LocalReplica(&database).store_agreed_notes(deadline_us);
+        blocking("signing the logs", store).await
     }
 }
 
 async fn within<T>(limit: Duration, step: impl Future<Output = Result<T>>) -> Result<T> {
     let late = |_| Error::new(Code::Unavailable, format!("no result within {limit:?}"));
     timeout(limit, step).await.map_err(late)?
-}
-
-fn panicked(_: tokio::task::JoinError) -> Error {
-    Error::new(Code::Internal, "signing the logs panicked")
 }

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use blockdb::Result;
 use blockdb::hosting::limits::PROPOSAL_MS_MAX;
 use blockdb::hosting::node::members::{self, Returning, WITHOUT_MAJORITY};
 use blockdb::hosting::node::peers::{Channels, Notes, PeerService, Peers, Services, Wanted};
@@ -14,7 +15,6 @@ use blockdb::hosting::node::raft::{
 use blockdb::hosting::node::recovering::MissingEntries;
 use blockdb::hosting::node::{LocalReplica, founding};
 use blockdb::hosting::{Database, Hosted};
-use blockdb::{Code, Error, Result};
 use futures_util::FutureExt;
 use rustls::ClientConfig;
 use tokio::sync::{Mutex, mpsc};
@@ -35,7 +35,7 @@ use super::{Cluster, LOOK, changes, forwarding_with, listening, reading};
 use crate::config::{ClusterSettings, Config};
 use crate::node::groups::Answering;
 use crate::requests::access::Access;
-use crate::tasks::spawn_blocking;
+use crate::tasks::blocking;
 use crate::transport::tls::Tls;
 
 /// Interval of the log message while a starting node waits for a quorum.
@@ -292,9 +292,8 @@ impl Cluster {
             }
         }
         let database = self.database.clone();
-        let opened = spawn_blocking(move || database.finish_opening()).await;
-        let report = opened
-            .map_err(|_| Error::new(Code::Internal, "the opening of the database panicked"))??;
+        let open = move || database.finish_opening();
+        let report = blocking("the opening of the database", open).await?;
         report.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
         Ok(None)
     }

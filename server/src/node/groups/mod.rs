@@ -25,7 +25,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use blockdb::hosting::Hosted;
 use blockdb::hosting::node::groups::Hub;
-use blockdb::{Code, Db, Error, Result};
+use blockdb::{Code, Db, Result};
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -35,7 +35,7 @@ use crate::config::Config;
 use crate::jobs::attesting::Attesting;
 use crate::node::cluster::Cluster;
 use crate::running::Running;
-use crate::tasks::spawn_blocking;
+use crate::tasks::blocking;
 use links::Network;
 
 pub use links::Answering;
@@ -209,8 +209,7 @@ impl Groups {
         act: impl FnOnce(&Arc<Hub>) -> Result<T> + Send + 'static,
     ) -> Result<T> {
         let hub = self.hub.clone();
-        let done = spawn_blocking(move || act(&hub)).await;
-        done.map_err(|_| Error::new(Code::Internal, "a task of the groups panicked"))?
+        blocking("a task of the groups", move || act(&hub)).await
     }
 
     /// What is wrong with the replicas of this node.
