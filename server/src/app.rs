@@ -255,8 +255,7 @@ impl App {
         collection: &str,
     ) -> Result<&Arc<Database>> {
         self.check(operation, needs, collection, None)?;
-        let tenant = self.caller.as_ref().and_then(|caller| caller.guard.principal.tenant.as_ref());
-        tenant.map_or(Ok(Room::ALL), |tenant| tenant.room(&self.engine))?;
+        self.tenant().map_or(Ok(Room::ALL), |tenant| tenant.room(&self.engine))?;
         Ok(&self.engine)
     }
 
@@ -286,15 +285,13 @@ impl App {
     /// Counts `count` more requests of the caller's tenant, for a call that contains several. Fails with `rate_limited`
     /// if the tenant sends too many.
     pub fn count_requests(&self, count: u32) -> Result<()> {
-        let tenant = self.caller.as_ref().and_then(|caller| caller.guard.principal.tenant.as_ref());
-        tenant.map_or(Ok(()), |tenant| self.access.limits.take_requests(tenant, count))
+        self.tenant().map_or(Ok(()), |tenant| self.access.limits.take_requests(tenant, count))
     }
 
     /// Counts a feed of the caller's tenant until the returned value is dropped. Fails with `rate_limited` if the
     /// tenant has too many.
     pub fn place_for_feed(&self) -> Result<Option<FeedPlace>> {
-        let tenant = self.caller.as_ref().and_then(|caller| caller.guard.principal.tenant.as_ref());
-        tenant.map(|tenant| self.access.limits.take_feed(tenant)).transpose()
+        self.tenant().map(|tenant| self.access.limits.take_feed(tenant)).transpose()
     }
 
     /// Changes the limits for new calls. Running and waiting calls keep their permits.
@@ -355,7 +352,7 @@ impl App {
 
     /// Whether reading from `collection` records nothing in the audit log.
     pub fn reads_quietly(&self, collection: &str) -> bool {
-        self.caller.as_ref().is_none_or(|caller| caller.reads_quietly(collection))
+        self.caller.as_ref().is_none_or(|caller| caller.uses_quietly(Permission::Read, collection))
     }
 
     /// Like [`App::reads_quietly`], for receipts.

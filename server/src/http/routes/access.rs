@@ -21,11 +21,8 @@ use crate::requests::cursors;
 /// The routes of this module.
 pub fn routes() -> Vec<Route> {
     let listed = |route: Route| {
-        route.query("limit", page_limit(), "Maximum number of items. Returns pages.").query(
-            "cursor",
-            text(),
-            "The `next_cursor` of the previous page.",
-        )
+        let route = route.query("limit", page_limit(), "Maximum number of items. Returns pages.");
+        route.query("cursor", text(), "The `next_cursor` of the previous page.")
     };
     let tokens = || object(json!({ "tokens": list(named("Token")) }));
     let roles = || object(json!({ "roles": list(named("Role")) }));

@@ -19,8 +19,7 @@ use blockdb::hosting::supervision;
 use blockdb::hosting::system::RealClock;
 use blockdb::hosting::text::without_mark;
 use blockdb::{
-    BulkError, BulkResult, BulkStop, Code, Document, Error, InsertMany, Keyed, OnError, Reason,
-    Result, doc,
+    BulkError, BulkResult, BulkStop, Code, Error, InsertMany, Keyed, OnError, Reason, Result, doc,
 };
 use bytes::{Buf, Bytes};
 use serde_json::{Value, json};

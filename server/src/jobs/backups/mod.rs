@@ -41,7 +41,7 @@ const TURN_US: i64 = 120 * 1_000_000;
 const AHEAD_US_MAX: i64 = 600 * 1_000_000;
 
 /// The backups of a running server.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Backups {
     plan: ArcSwapOption<Plan>,
     /// Held while a backup is made.
@@ -88,18 +88,6 @@ pub struct Summary {
     due: String,
     is_running: bool,
     failure: Option<String>,
-}
-
-impl Default for Backups {
-    fn default() -> Self {
-        Backups {
-            plan: ArcSwapOption::empty(),
-            turn: TurnMutex::default(),
-            state: Mutex::default(),
-            is_stopping: watch::Sender::new(false),
-            looks: OnceLock::new(),
-        }
-    }
 }
 
 /// Refuses settings with which no backup can be made.

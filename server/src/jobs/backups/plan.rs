@@ -330,10 +330,6 @@ fn database_id(database: &Database) -> String {
     Hosted(database).status().id.to_string()
 }
 
-fn wall_us(database: &Database) -> i64 {
-    Hosted(database).wall_us()
-}
-
 /// Runs `work` while this node, whose id is `id`, has the claim.
 async fn claimed<T>(
     place: &Place,
@@ -341,8 +337,8 @@ async fn claimed<T>(
     database: &Database,
     work: impl Future<Output = Result<T>>,
 ) -> Result<T> {
-    check_claim(place, id, wall_us(database)).await?;
-    put_claim(place, id, wall_us(database)).await?;
+    check_claim(place, id, Hosted(database).wall_us()).await?;
+    put_claim(place, id, Hosted(database).wall_us()).await?;
     let done = tokio::select! {
         done = work => done,
         never = repeat_claim(place, id, database) => match never {},
@@ -365,7 +361,7 @@ async fn put_claim(place: &Place, id: &str, now_us: i64) -> Result<()> {
 async fn repeat_claim(place: &Place, id: &str, database: &Database) -> Infallible {
     loop {
         sleep(CLAIM_AGAIN).await;
-        if let Err(error) = put_claim(place, id, wall_us(database)).await {
+        if let Err(error) = put_claim(place, id, Hosted(database).wall_us()).await {
             tracing::warn!(%error, "other nodes may begin a backup, too");
         }
     }

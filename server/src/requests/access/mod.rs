@@ -47,11 +47,6 @@ pub struct Caller {
 }
 
 impl Caller {
-    /// Whether reading from the collection `name` records nothing in the audit log.
-    pub fn reads_quietly(&self, name: &str) -> bool {
-        self.uses_quietly(Permission::Read, name)
-    }
-
     /// Whether a read that needs `permission` records nothing in the audit log.
     pub fn uses_quietly(&self, permission: Permission, name: &str) -> bool {
         let is_audited = self.guard.audited_reads.iter().any(|on| on.covers(name));
