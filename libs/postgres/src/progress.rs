@@ -1,9 +1,8 @@
 //! What a follower is doing. It writes a [`Progress`], and any other thread reads a [`Status`] from it.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use blockdb::hosting::system::{Clock, RealClock};
+use blockdb::hosting::system::{Clock, Mutex, RealClock};
 use serde::Serialize;
 
 use crate::lsn::Lsn;
@@ -90,7 +89,7 @@ impl Progress {
 
     /// The current state. This call does no I/O.
     pub fn status(&self) -> Status {
-        let (measures, now_us) = (self.lock(), self.now_us());
+        let (measures, now_us) = (self.measures.lock(), self.now_us());
         let waiting_us = measures.ahead.front().map_or(0, |(_, seen_us)| now_us - seen_us);
         let (delay_us, end_us) = measures.commit_us;
         let recent_us = if now_us - end_us < RECENT_US { delay_us } else { 0 };
@@ -112,18 +111,20 @@ impl Progress {
     }
 
     pub(crate) fn update(&self, change: impl FnOnce(&mut Status)) {
-        change(&mut self.lock().status);
+        change(&mut self.measures.lock().status);
     }
 
     /// Replaces the problems of all tables.
     pub(crate) fn set_problems(&self, problems: &BTreeMap<String, String>) {
-        self.lock().problems.clone_from(problems);
+        self.measures.lock().problems.clone_from(problems);
     }
 
     /// Sets or ends the problem of one table. A new one is noted.
     pub(crate) fn set_problem(&self, table: String, problem: Option<String>) {
-        let Some(problem) = problem else { return drop(self.lock().problems.remove(&table)) };
-        let earlier = self.lock().problems.insert(table, problem.clone());
+        let Some(problem) = problem else {
+            return drop(self.measures.lock().problems.remove(&table));
+        };
+        let earlier = self.measures.lock().problems.insert(table, problem.clone());
         if earlier.as_ref() != Some(&problem) {
             self.note(&problem);
         }
@@ -137,7 +138,7 @@ impl Progress {
     /// Begins a phase in which nothing is stored. The reason is noted once, however often it is repeated.
     pub(crate) fn hold(&self, phase: Phase, reason: &str) {
         let is_new = {
-            let mut measures = self.lock();
+            let mut measures = self.measures.lock();
             if phase == Phase::Standby {
                 (measures.reached, measures.status.retained_bytes) = (None, None);
                 measures.ahead.clear();
@@ -154,7 +155,7 @@ impl Progress {
 
     /// Notes the end of the server's WAL.
     pub(crate) fn server_is_at(&self, lsn: Lsn) {
-        let mut measures = self.lock();
+        let mut measures = self.measures.lock();
         let newest = measures.ahead.back().map(|(lsn, _)| *lsn).max(measures.reached);
         if Some(lsn) > newest && measures.ahead.len() < SAMPLES_MAX {
             measures.ahead.push_back((lsn, self.now_us()));
@@ -164,16 +165,12 @@ impl Progress {
     /// Notes that all changes before `lsn` are stored. `oldest_us` is the commit time of the oldest new one, on the
     /// clock of [`Progress::now_us`].
     pub(crate) fn reach(&self, lsn: Lsn, oldest_us: Option<i64>) {
-        let (mut measures, now_us) = (self.lock(), self.now_us());
+        let (mut measures, now_us) = (self.measures.lock(), self.now_us());
         measures.reached = Some(lsn);
         while measures.ahead.pop_front_if(|(ahead, _)| *ahead <= lsn).is_some() {}
         if let Some(oldest_us) = oldest_us {
             measures.commit_us = (now_us.saturating_add_signed(-oldest_us), now_us);
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Measures> {
-        self.measures.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

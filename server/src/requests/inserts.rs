@@ -3,11 +3,12 @@
 //! as the number of clients grows. `docs/internals/decisions/server.md` says why the queue of the committer is not enough.
 
 use std::panic::AssertUnwindSafe;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use blockdb::api::each::{Each, Insert, insert_each};
 use blockdb::hosting::access::{Needs, Permission};
 use blockdb::hosting::node::raft;
+use blockdb::hosting::system::Mutex;
 use blockdb::hosting::{Database, Hosted, supervision};
 use blockdb::{Record, Result};
 use tokio::sync::oneshot;
@@ -57,19 +58,15 @@ pub struct Inserts(Mutex<Queue>);
 
 impl std::fmt::Debug for Inserts {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Inserts({})", self.queue().waiting.len())
+        write!(f, "Inserts({})", self.0.lock().waiting.len())
     }
 }
 
 impl Inserts {
-    fn queue(&self) -> MutexGuard<'_, Queue> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Adds the inserts of a call to the queue. Returns true if no thread is working on the queue. The caller must
     /// start one then.
     fn enqueue(&self, waiting: Waiting) -> bool {
-        let mut queue = self.queue();
+        let mut queue = self.0.lock();
         queue.waiting.push(waiting);
         !std::mem::replace(&mut queue.served, true)
     }
@@ -77,7 +74,7 @@ impl Inserts {
     /// Removes the next batch from the queue: the oldest call and others into the same collection. If the queue is
     /// empty, this returns nothing, and the next [`Inserts::enqueue`] returns true.
     fn next(&self) -> Vec<Waiting> {
-        let mut queue = self.queue();
+        let mut queue = self.0.lock();
         let Some(first) = queue.waiting.first() else {
             queue.served = false;
             return Vec::new();
@@ -101,7 +98,7 @@ impl Inserts {
         loop {
             // The clients of the last batch have just been answered.
             let now_us = || Hosted(database).host().clock.monotonic_us();
-            supervision::gather(last_batch, last_batch, now_us, || self.queue().waiting.len());
+            supervision::gather(last_batch, last_batch, now_us, || self.0.lock().waiting.len());
             let together = self.next();
             if together.is_empty() {
                 return;

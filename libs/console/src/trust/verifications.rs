@@ -1,9 +1,9 @@
 //! The last complete verification of each collection by this process.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use blockdb::VerifyReport;
+use blockdb::hosting::system::Mutex;
 use blockdb::hosting::{CollectionId, Database, Hosted};
 
 use super::Mark;
@@ -22,18 +22,14 @@ pub struct Verification {
 pub struct Verifications(Mutex<BTreeMap<CollectionId, Verification>>);
 
 impl Verifications {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<CollectionId, Verification>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// The last verification of a collection.
     pub fn of(&self, id: CollectionId) -> Option<Verification> {
-        self.lock().get(&id).cloned()
+        self.0.lock().get(&id).cloned()
     }
 
     /// Notes a pass of the regular verification. Its faults are in the engine's list of damaged files.
     pub fn note(&self, id: CollectionId, mark: Mark) {
-        self.lock().insert(id, Verification { mark, fault: None });
+        self.0.lock().insert(id, Verification { mark, fault: None });
     }
 
     /// Notes the collections of `database` in the report of a run that began with their first blocks.
@@ -49,7 +45,7 @@ impl Verifications {
             let fault = faults.find(|fault| fault.collection.as_ref() == Some(&verified.name));
             let fault = fault.map(|fault| fault.what.clone());
             let mark = Mark { at_us, size: verified.leaves };
-            self.lock().insert(view.id, Verification { mark, fault });
+            self.0.lock().insert(view.id, Verification { mark, fault });
         }
     }
 }

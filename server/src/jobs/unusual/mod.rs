@@ -9,12 +9,12 @@ mod tokens;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
 use blockdb::Result;
-use blockdb::hosting::system::{Readers, Replacement, read_found};
+use blockdb::hosting::system::{Mutex, Readers, Replacement, read_found};
 use blockdb::hosting::{CollectionId, Database, Hosted};
 use blockdb_unusual::{Activity, STEP_S, SUBJECTS_MAX, Subject, Watch};
 
@@ -77,7 +77,7 @@ pub async fn run(running: Arc<Running>) {
 
 /// Saves what was learned since the last full hour. Call it before the database is closed.
 pub async fn finish(running: Arc<Running>) {
-    let save = move || running.unusual.learner().save(running.database());
+    let save = move || running.unusual.learner.lock().save(running.database());
     // This fails only by a panic, which is logged.
     let _ = spawn_blocking(save).await;
 }
@@ -88,13 +88,9 @@ impl Unusual {
         self.complaint.load().as_deref().cloned()
     }
 
-    fn learner(&self) -> MutexGuard<'_, Learner> {
-        self.learner.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Ends the current step at `now_s`, and begins the next one.
     fn step(&self, running: &Running, now_s: i64) {
-        let (mut learner, end) = (self.learner(), Reading::of(running, now_s));
+        let (mut learner, end) = (self.learner.lock(), Reading::of(running, now_s));
         let Learner { watch, start, is_changed, has_logged_limit } = &mut *learner;
         let watch = watch.get_or_insert_with(|| load(running.database()));
         if start.as_ref().is_some_and(|start| start.is_valid && start.at_s == end.at_s) {

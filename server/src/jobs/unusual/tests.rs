@@ -49,7 +49,7 @@ impl Served {
         (config.server.listen, config.auth.required) = ("127.0.0.1:0".to_owned(), true);
         config.health.interval_ms = 20;
         let server = runtime.block_on(Server::start(db.clone(), config)).unwrap();
-        wait_until(|| server.running().unusual.learner().start.is_some());
+        wait_until(|| server.running().unusual.learner.lock().start.is_some());
         Served { server, db, runtime }
     }
 
@@ -81,7 +81,7 @@ impl Served {
     }
 
     fn watched(&self) -> Vec<Subject> {
-        let learner = self.server.running().unusual.learner();
+        let learner = self.server.running().unusual.learner.lock();
         let subjects = learner.watch.as_ref().unwrap().subjects();
         subjects.filter(|subject| **subject != Subject::Anonymous).cloned().collect()
     }

@@ -2,13 +2,14 @@
 //! still belongs to the cluster. A removed node gets no log entry about this, and other nodes reject its messages.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use blockdb::hosting::node::LocalReplica;
 use blockdb::hosting::node::members::{self, Ended, Identity, Known, NodeId};
 use blockdb::hosting::node::peers::{Peer, Peers, read_known};
 use blockdb::hosting::node::raft::{GROUP, Node, TypeConfig};
+use blockdb::hosting::system::Mutex;
 use blockdb::hosting::{Database, Hosted};
 use blockdb_proto::cluster::recall_response::Standing as Found;
 use tokio::task::JoinSet;
@@ -49,18 +50,14 @@ impl Standing {
         Standing { identity, node, database, peers, contact, foreign, ending }
     }
 
-    fn foreign(&self) -> MutexGuard<'_, BTreeMap<NodeId, String>> {
-        self.foreign.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// A message for operators about each member whose address another cluster uses.
     pub fn problems(&self) -> Vec<String> {
-        self.foreign().values().cloned().collect()
+        self.foreign.lock().values().cloned().collect()
     }
 
     /// Notes that another cluster uses the address of the member `number`. Logs `problem` if it is new.
     fn note_foreign(&self, number: NodeId, problem: String) {
-        let before = self.foreign().insert(number, problem.clone());
+        let before = self.foreign.lock().insert(number, problem.clone());
         // All groups of a node find the same problem, so only the first group logs it.
         if before.as_ref() != Some(&problem) && Hosted(&self.database).status().group == GROUP {
             tracing::warn!("{problem}");
@@ -82,7 +79,7 @@ impl Standing {
         let is_led = found == Found::Continued && self.is_led().await;
         match found {
             Found::Member => {
-                self.foreign().remove(&number);
+                self.foreign.lock().remove(&number);
                 return read_known(&answer).ok();
             }
             Found::Removed => self.end(Ended::Removed).await,
@@ -130,7 +127,7 @@ impl Standing {
             sleep(EVERY).await;
             let others = members::others_of(&self.node, self.identity.node);
             peers.retain(|number, _| others.contains_key(number));
-            self.foreign().retain(|number, _| others.contains_key(number));
+            self.foreign.lock().retain(|number, _| others.contains_key(number));
             let next = others.range(last + 1..).next().or_else(|| others.first_key_value());
             let Some((number, member)) = next else { continue };
             last = *number;

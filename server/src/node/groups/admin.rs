@@ -10,7 +10,7 @@ use blockdb_proto::cluster::{
     AddGroupsRequest, GroupStatus, GroupsResponse, MoveRequest, PlaceStatus, PlannedStep,
 };
 
-use super::{Groups, locked};
+use super::Groups;
 
 /// The most steps of a plan that are shown.
 const STEPS_MAX: usize = 1_000;
@@ -18,7 +18,7 @@ const STEPS_MAX: usize = 1_000;
 impl Groups {
     /// Returns the state of all groups, with the place of `collection`.
     pub async fn status(&self, collection: Option<String>) -> Result<GroupsResponse> {
-        let obstacles = locked(&self.obstacles).clone();
+        let obstacles = self.obstacles.lock().clone();
         self.blocking(move |hub| {
             collection.iter().try_for_each(|name| hub.check_exists(name))?;
             let survey = hub.survey()?;

@@ -9,7 +9,7 @@ use blockdb::Result;
 use blockdb::hosting::node::groups::{Healer, Mover, ReplicaAllocator, Settler};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{Groups, locked, replica};
+use super::{Groups, replica};
 use crate::beat;
 use crate::tasks::{Task, spawn, spawn_blocking};
 
@@ -185,7 +185,7 @@ async fn arrange(groups: &Groups) {
             });
             (is_busy, problems) = passing("survey", round.await).unwrap_or_default();
         }
-        let obstacles = locked(&groups.obstacles).clone().into_iter();
+        let obstacles = groups.obstacles.lock().clone().into_iter();
         problems.extend(
             obstacles.map(|(name, obstacle)| {
                 format!("the move of collection {name:?} waits: {obstacle}")
@@ -226,7 +226,7 @@ async fn move_collections(groups: &Groups) {
             let is_busy;
             (is_busy, mover) =
                 spawn_blocking(move || (mover.advance(&hub), mover)).await.unwrap_or_default();
-            locked(&groups.obstacles).clone_from(&mover.obstacles);
+            groups.obstacles.lock().clone_from(&mover.obstacles);
             pause = if is_busy { Duration::ZERO } else { OFTEN };
         }
         if !pause.is_zero() {
@@ -255,7 +255,7 @@ async fn follow_tokens(groups: &Groups) {
     loop {
         let begun = Instant::now();
         if groups.root.catch_up_with_leader().await.is_ok() {
-            *locked(&groups.tokens_at) = Some(begun);
+            *groups.tokens_at.lock() = Some(begun);
         }
         sleep(REGULARLY * 2).await;
     }

@@ -1,7 +1,7 @@
 //! Carries the calls of `core/src/groups` between nodes, on the port for nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, OnceLock, Weak, mpsc};
+use std::sync::{Arc, OnceLock, Weak, mpsc};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -11,6 +11,7 @@ use blockdb::hosting::limits::MESSAGE_BYTES_MAX;
 use blockdb::hosting::node::groups::{Hub, Links, Message, NodeFacts, may_wait};
 use blockdb::hosting::node::members::{self, Identity};
 use blockdb::hosting::node::peers::{NodeCertificate, Recipient, channel, identity_target};
+use blockdb::hosting::system::Mutex;
 use blockdb::{Code, Error, Result};
 use blockdb_proto::cluster::calls_client::CallsClient;
 use blockdb_proto::cluster::calls_server::Calls;
@@ -25,7 +26,7 @@ use tokio::time::timeout;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
-use super::{Groups, locked};
+use super::Groups;
 use crate::node::cluster::Cluster;
 use crate::requests::sharing::{Running, Shares};
 use crate::tasks::spawn_on;
@@ -124,7 +125,7 @@ impl Network {
     }
 
     fn client(&self, node: u64) -> Result<CallsClient<Channel>> {
-        let (mut clients, newest) = (locked(&self.clients), self.root.certificate());
+        let (mut clients, newest) = (self.clients.lock(), self.root.certificate());
         let Some(member) = members::member(self.root.node(), node) else {
             clients.remove(&node);
             return Err(Error::new(Code::NotLeader, format!("the cluster has no node {node}")));

@@ -19,12 +19,13 @@ mod routing;
 mod subject;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use blockdb::hosting::Hosted;
 use blockdb::hosting::node::groups::Hub;
+use blockdb::hosting::system::Mutex;
 use blockdb::{Code, Db, Result};
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
@@ -95,10 +96,6 @@ pub struct Groups {
     ordered: Notify,
     is_stopping: watch::Sender<bool>,
     tasks: tokio::sync::Mutex<JoinSet<()>>,
-}
-
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Groups {
@@ -214,7 +211,7 @@ impl Groups {
 
     /// What is wrong with the replicas of this node.
     fn own_problems(&self) -> Vec<String> {
-        let failures = locked(&self.failures).clone().into_iter();
+        let failures = self.failures.lock().clone().into_iter();
         let mut problems: Vec<String> = failures
             .map(|(group, failure)| format!("its replica of group {group} does not run: {failure}"))
             .collect();

@@ -15,7 +15,7 @@ use blockdb::{AppliedErasures, Code, Db, Error, RestoreReport, RestoredCollectio
 use blockdb_proto::cluster::Target;
 use tokio::time::sleep;
 
-use super::{ByGroup, Groups, Replica, chores, locked};
+use super::{ByGroup, Groups, Replica, chores};
 use crate::beat;
 use crate::jobs::attesting::Attesting;
 use crate::node::cluster::{self, Cluster};
@@ -35,12 +35,12 @@ pub async fn run(groups: Arc<Groups>, group: u32, id: ReplicaId) {
         }
         // The detail alone would lack the name of a damaged file or object.
         let failure = error.to_string();
-        if locked(&life.groups.failures).insert(group, failure.clone()) != Some(failure) {
+        if life.groups.failures.lock().insert(group, failure.clone()) != Some(failure) {
             tracing::error!(group, %error, "a replica has failed, and starts again");
         }
         life.unless_ended(sleep(START_AGAIN)).await;
     }
-    locked(&life.groups.failures).remove(&group);
+    life.groups.failures.lock().remove(&group);
 }
 
 struct Life {
@@ -179,7 +179,7 @@ impl Life {
         };
         groups.hub.add_replica(group, self.id, db.database().clone(), cluster.lead(&groups.root));
         change(&|replicas| drop(replicas.insert(group, replica.clone())));
-        locked(&groups.failures).remove(&group);
+        groups.failures.lock().remove(&group);
         tracing::info!(group, "a replica runs");
 
         let working = async {

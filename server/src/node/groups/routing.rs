@@ -15,8 +15,8 @@ use blockdb::hosting::node::members;
 use blockdb::{Code, Error, Result};
 use tokio::time::{Instant, sleep};
 
+use super::Groups;
 use super::subject::{Held, Subject};
-use super::{Groups, locked};
 use crate::app::{App, Chosen};
 use crate::node::cluster::{self, Cluster, Wish};
 use crate::requests::forwarded::Forwarded;
@@ -129,8 +129,7 @@ impl<A: Fn(Request<Body>) -> F, F: Future<Output = Response<Body>>> Router<'_, A
 
     /// Fails if tokens may have been revoked long ago without this node knowing it.
     async fn check_tokens(&self) -> Result<()> {
-        let is_recent =
-            locked(&self.groups.tokens_at).is_some_and(|at| at.elapsed() < TOKENS_WITHIN);
+        let is_recent = self.groups.tokens_at.lock().is_some_and(|at| at.elapsed() < TOKENS_WITHIN);
         if is_recent || !self.groups.app.access.is_required() {
             return Ok(());
         }

@@ -1,9 +1,10 @@
 //! Limits of tenants that the server enforces: requests per second, and open feeds. The engine enforces the others.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use blockdb::hosting::access::Tenant;
+use blockdb::hosting::system::Mutex;
 use blockdb::{Code, Error, Result};
 use tokio::time::Instant;
 
@@ -38,12 +39,8 @@ pub struct FeedPlace {
 }
 
 impl Limits {
-    fn states(&self) -> MutexGuard<'_, HashMap<String, State>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn with<T>(&self, tenant: &Tenant, act: impl FnOnce(&mut State) -> T) -> T {
-        let mut states = self.states();
+        let mut states = self.0.lock();
         let full = f64::from(tenant.requests_per_second.unwrap_or_default());
         let new = || State { credit: full, counted: Instant::now(), counts: Counts::default() };
         act(states.entry(tenant.name.clone()).or_insert_with(new))
@@ -85,13 +82,13 @@ impl Limits {
 
     /// The metrics of a tenant.
     pub fn counts(&self, tenant: &str) -> Counts {
-        self.states().get(tenant).map(|state| state.counts).unwrap_or_default()
+        self.0.lock().get(tenant).map(|state| state.counts).unwrap_or_default()
     }
 }
 
 impl Drop for FeedPlace {
     fn drop(&mut self) {
-        if let Some(state) = self.limits.states().get_mut(&self.tenant) {
+        if let Some(state) = self.limits.0.lock().get_mut(&self.tenant) {
             state.counts.feeds -= 1;
         }
     }

@@ -2,8 +2,9 @@
 //! that a quick query does not wait for all slow ones.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use blockdb::hosting::system::Mutex;
 use tokio::sync::oneshot;
 
 /// After this number of first turns, an operation that has waited for a later turn continues.
@@ -34,14 +35,10 @@ impl Turns {
         Turns(Arc::new(Mutex::new(State { free: count, first, later, firsts: 0 })))
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Waits for a turn. `is_first` means that the operation has had none yet.
     pub async fn take(&self, is_first: bool) -> Turn {
         let passed_on = {
-            let mut state = self.state();
+            let mut state = self.0.lock();
             if state.free > 0 {
                 state.free -= 1;
                 return Turn(Some(self.clone()));
@@ -72,7 +69,7 @@ impl Drop for Turn {
         let Some(turns) = self.0.take() else { return };
         loop {
             let next = {
-                let mut state = turns.state();
+                let mut state = turns.0.lock();
                 let next = state.next();
                 state.free += usize::from(next.is_none());
                 next
@@ -120,6 +117,6 @@ mod tests {
         }
         assert_eq!(order, [2, 4, 5, 0, 6, 7, 1]);
         drop(turn);
-        assert_eq!(turns.state().free, 1);
+        assert_eq!(turns.0.lock().free, 1);
     }
 }

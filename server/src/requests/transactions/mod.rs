@@ -4,12 +4,13 @@
 mod endings;
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use blockdb::hosting::access::Guard;
 use blockdb::hosting::node::LocalReplica;
 use blockdb::hosting::node::raft::Permit;
+use blockdb::hosting::system::Mutex;
 use blockdb::{Code, CommitInfo, Db, Error, RequestId, Result, Transaction, TransactionState};
 use tokio::time::Instant;
 
@@ -78,10 +79,6 @@ impl Transactions {
         Transactions { caller: Some(name), guard: Some(guard), ..self.clone() }
     }
 
-    fn open(&self) -> MutexGuard<'_, HashMap<String, Held>> {
-        self.all.open.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// The permit to write now, if this node leads its cluster. A single server always has the same one.
     fn permit(&self) -> Option<Permit> {
         LocalReplica(self.all.db.database()).permit().ok().filter(|_| !self.is_over_groups)
@@ -103,7 +100,7 @@ impl Transactions {
     /// Registers a transaction and returns its id. `rate_limited` if too many are open.
     pub fn hold(&self, transaction: Transaction) -> Result<String> {
         self.end_abandoned();
-        let mut open = self.open();
+        let mut open = self.all.open.lock();
         if open.len() >= OPEN_MAX {
             let detail = format!("{OPEN_MAX} transactions are open; end some or try again later");
             return Err(Error::new(Code::RateLimited, detail));
@@ -140,7 +137,7 @@ impl Transactions {
 
     /// Returns the transaction `id` for one call, if it is open.
     fn find(&self, id: &str) -> Option<Using> {
-        let mut open = self.open();
+        let mut open = self.all.open.lock();
         let held = open.get_mut(id).filter(|held| held.caller == self.caller)?;
         held.busy += 1;
         let transaction = held.transaction.clone();
@@ -201,7 +198,7 @@ impl Transactions {
             // The transaction stays until its lease runs out, so that the client can call `again`.
             Err(Code::Conflict | Code::Deadlock) => {}
             // Only the log knows the outcome.
-            Err(Code::Unavailable | Code::Timeout) => drop(self.open().remove(id)),
+            Err(Code::Unavailable | Code::Timeout) => drop(self.all.open.lock().remove(id)),
             _ => self.end(id, using.state()),
         }
         committed
@@ -210,7 +207,7 @@ impl Transactions {
     fn end(&self, id: &str, state: TransactionState) {
         if state != TransactionState::Active {
             self.note(id, &self.caller, state);
-            self.open().remove(id);
+            self.all.open.lock().remove(id);
         }
     }
 
@@ -226,14 +223,14 @@ impl Transactions {
     /// has priority now.
     pub fn again(&self, id: &str) -> Result<Transaction> {
         let next = self.using(id)?.again()?;
-        self.open().remove(id);
+        self.all.open.lock().remove(id);
         Ok(next)
     }
 
     /// Returns `active`, `committed` or `rolled_back`. `not_found` if the outcome is not known any more.
     pub fn outcome(&self, id: &str) -> Result<&'static str> {
         let own = {
-            let open = self.open();
+            let open = self.all.open.lock();
             let own = open.get(id).filter(|held| held.caller == self.caller);
             own.map(|held| held.transaction.clone())
         };
@@ -255,14 +252,14 @@ impl Transactions {
 
     /// The number of open transactions of all callers.
     pub fn count(&self) -> usize {
-        self.open().len()
+        self.all.open.lock().len()
     }
 
     /// Rolls back transactions whose lease has run out, those whose caller has lost its token, and those from before this
     /// node lost the lead. Their locks would block writers if the node leads again. Must be called about once a second.
     pub fn end_abandoned(&self) {
         let abandoned: Vec<Held> = {
-            let mut open = self.open();
+            let mut open = self.all.open.lock();
             let permit = self.permit();
             let is_refused = |held: &Held| {
                 let refusal = held.guard.as_ref().and_then(|caller| caller.now().err());
@@ -309,7 +306,7 @@ impl std::ops::Deref for Using {
 
 impl Drop for Using {
     fn drop(&mut self) {
-        if let Some(held) = self.transactions.open().get_mut(&self.transaction.id()) {
+        if let Some(held) = self.transactions.all.open.lock().get_mut(&self.transaction.id()) {
             held.busy -= 1;
             held.heard = Instant::now();
         }

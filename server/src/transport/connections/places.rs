@@ -2,8 +2,9 @@
 
 use std::collections::HashMap;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use blockdb::hosting::system::Mutex;
 use blockdb::{Code, Error};
 
 use crate::config::Limits;
@@ -63,13 +64,9 @@ impl Full {
 }
 
 impl Places {
-    fn taken(&self) -> MutexGuard<'_, Taken> {
-        self.taken.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Counts a connection from `address`, unless a limit is reached.
     pub fn take(self: &Arc<Self>, address: IpAddr, limits: &Limits) -> Result<Place, Full> {
-        let mut taken = self.taken();
+        let mut taken = self.taken.lock();
         if taken.all >= limits.connections_max {
             return Err(Full::All);
         }
@@ -85,7 +82,7 @@ impl Places {
 
 impl Drop for Place {
     fn drop(&mut self) {
-        let mut taken = self.places.taken();
+        let mut taken = self.places.taken.lock();
         taken.all -= 1;
         if let Some(count) = taken.by_address.get_mut(&self.address) {
             *count -= 1;
@@ -113,6 +110,6 @@ mod tests {
         assert_eq!(places.take(three, &limits).unwrap_err(), Full::All);
         drop((first, third));
         let _fourth = places.take(one, &limits).unwrap();
-        assert_eq!(places.taken().by_address.len(), 1);
+        assert_eq!(places.taken.lock().by_address.len(), 1);
     }
 }
