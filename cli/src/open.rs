@@ -102,7 +102,17 @@ impl Cli {
     /// Opens the existing database for writing, runs `act` and closes it. If another process shares the folder, `act` uses
     /// the database there.
     pub fn write<T>(&self, act: impl FnOnce(&Db) -> Outcome<T>) -> Outcome<T> {
-        self.join_or_act(self.writing()?.create(false), act)
+        self.write_with(self.writing()?.create(false), act)
+    }
+
+    /// Like [`Cli::write`], with options that begin with [`Cli::writing`]. They can create the database.
+    pub fn write_with<T>(
+        &self,
+        options: Options,
+        act: impl FnOnce(&Db) -> Outcome<T>,
+    ) -> Outcome<T> {
+        let options = self.sharing(options)?;
+        self.act(options.clone(), |db| self.while_sharing(&options, db, act))
     }
 
     /// Like [`Cli::write`], but waits for a shared folder. So `act` can use [`Db::database`] unless `--db` is a URL.
@@ -113,31 +123,6 @@ impl Cli {
     /// Like [`Cli::write`], for a single call that writes. This needs fewer syncs, and never serves other processes.
     pub fn write_once<T>(&self, act: impl FnOnce(&Db) -> Outcome<T>) -> Outcome<T> {
         self.act(self.sharing(self.writing()?.create(false).for_one_write())?, act)
-    }
-
-    /// Like [`Cli::write`], but creates the database if it does not exist.
-    pub fn write_or_create<T>(&self, act: impl FnOnce(&Db) -> Outcome<T>) -> Outcome<T> {
-        self.join_or_act(self.writing()?.create(true), act)
-    }
-
-    /// Like [`Cli::write_or_create`], with another budget for caches and buffers.
-    #[cfg(feature = "server")]
-    pub fn write_with_memory<T>(
-        &self,
-        memory_mb: u64,
-        act: impl FnOnce(&Db) -> Outcome<T>,
-    ) -> Outcome<T> {
-        self.join_or_act(self.writing()?.create(true).memory_mb(memory_mb), act)
-    }
-
-    /// Like [`Cli::write_or_create`]. A new database gets `log_name` as the prefix of its log names.
-    pub fn write_or_name<T>(
-        &self,
-        log_name: Option<&str>,
-        act: impl FnOnce(&Db) -> Outcome<T>,
-    ) -> Outcome<T> {
-        let options = self.writing()?.create(true);
-        self.join_or_act(log_name.map_or(options.clone(), |name| options.log_name(name)), act)
     }
 
     /// Opens the database with the options of a server, and creates it if it does not exist. The server itself logs
@@ -298,11 +283,6 @@ impl Cli {
             return blockdb_server::shared(options);
         }
         Ok(options)
-    }
-
-    fn join_or_act<T>(&self, options: Options, act: impl FnOnce(&Db) -> Outcome<T>) -> Outcome<T> {
-        let options = self.sharing(options)?;
-        self.act(options.clone(), |db| self.while_sharing(&options, db, act))
     }
 
     /// Runs `act`. If it takes a while, other processes can use `db` meanwhile.

@@ -87,7 +87,11 @@ impl Create {
         options.settings()?;
         #[cfg(feature = "server")]
         self.group.map(|group| groups::check_exists(cli, group)).transpose()?;
-        let info = cli.write_or_name(self.log_name.as_deref(), |db| {
+        let mut opening = cli.writing()?.create(true);
+        if let Some(name) = &self.log_name {
+            opening = opening.log_name(name);
+        }
+        let info = cli.write_with(opening, |db| {
             Ok(db.create_collection(&self.name, options)?.describe()?)
         })?;
         #[cfg(feature = "server")]

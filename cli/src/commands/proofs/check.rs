@@ -12,8 +12,8 @@ use blockdb::api::proofs::progress_word;
 use blockdb::hosting::system::Host;
 use blockdb::proof::assessment::relation;
 use blockdb::proof::{
-    Assessment, CheckOptions, Checkpoint, ConsistencyProof, LogName, Note, Progress, Reader,
-    Receipt, Replacement, Standing, TlogProof, VerifierKeys,
+    Assessment, CheckOptions, Checkpoint, ConsistencyProof, LogName, Progress, Reader, Receipt,
+    Replacement, Standing, TlogProof, VerifierKeys,
 };
 use blockdb::{Checked, Code, Error, Reason, Timestamp, Trust};
 #[cfg(feature = "server")]
@@ -24,7 +24,7 @@ use clap::Args;
 use crate::args::quoted;
 use crate::commands::proofs::prove::read_checkpoint;
 use crate::commands::proofs::verifier_key::trust;
-use crate::commands::proofs::{receipt, verdict};
+use crate::commands::proofs::{checkpoint, receipt, verdict};
 use crate::exit::{Failure, Outcome};
 use crate::input;
 use crate::output::{Output, note};
@@ -275,7 +275,7 @@ struct State {
 impl State {
     /// Whether it has a checkpoint of the log of `note`.
     fn knows(&self, note: &str) -> bool {
-        stated(note).is_ok_and(|shown| self.trust.held(&shown.origin).is_some())
+        checkpoint::read(note).is_ok_and(|shown| self.trust.held(&shown.origin).is_some())
     }
 
     /// Compares the checkpoint `note` of a proven file with the stored one of its name, and stores the larger. Only the file can
@@ -287,7 +287,7 @@ impl State {
         replaces: Option<&Replacement>,
         assessment: &mut Assessment,
     ) -> Outcome<Option<Progress>> {
-        let (Checkpoint { origin, size, .. }, mut missing) = (stated(note)?, None);
+        let (Checkpoint { origin, size, .. }, mut missing) = (checkpoint::read(note)?, None);
         let is_first = self.trust.held(&origin).is_none();
         let observed = self.trust.observe(&origin, note, |held, shown| match proof {
             Some(proof) if proof.held_size == held => Ok(proof.path.clone()),
@@ -327,8 +327,4 @@ impl State {
             (Err(error), None) => Err(Failure::of_receipt(error)),
         }
     }
-}
-
-fn stated(note: &str) -> blockdb::Result<Checkpoint> {
-    Checkpoint::parse_text(Note::parse(note)?.text())
 }

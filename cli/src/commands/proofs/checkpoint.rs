@@ -49,7 +49,8 @@ impl Checkpoint {
     }
 }
 
-fn read(note: &str) -> Result<Signed> {
+/// The checkpoint that a signed note states. Its signatures are not verified.
+pub fn read(note: &str) -> Result<Signed> {
     Signed::parse_text(Note::parse(note)?.text())
 }
 

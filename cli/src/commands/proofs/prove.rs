@@ -5,7 +5,7 @@ mod answer;
 use std::path::{Path, PathBuf};
 
 use blockdb::api::trust::{held_in_state, is_state};
-use blockdb::proof::{Checkpoint, Note, Receipt, VerifierKeys};
+use blockdb::proof::{Receipt, VerifierKeys};
 use blockdb::{Code, Error, ProveOptions};
 use blockdb_transfer::steps::source_name;
 use clap::{ArgGroup, Args};
@@ -134,8 +134,7 @@ fn read_note_text(path: &Path) -> blockdb::Result<String> {
 }
 
 fn checked_checkpoint(text: String, path: &Path) -> blockdb::Result<String> {
-    let parsed = Note::parse(&text).and_then(|note| Checkpoint::parse_text(note.text()));
-    match parsed {
+    match super::checkpoint::read(&text) {
         Ok(_) => Ok(text),
         Err(error) => Err(Error::invalid(format!(
             "{} is not a checkpoint, or it is damaged: {}",

@@ -4,9 +4,7 @@ use std::path::Path;
 
 use blockdb::{Db, Error, Result, VerifyOptions};
 
-use crate::output::Output;
-#[cfg(feature = "server")]
-use crate::output::printable;
+use crate::output::{Output, printable};
 
 /// Whether `--against` names a place with many checkpoints, and no file with one.
 pub fn is_place(against: &Path) -> bool {
@@ -41,19 +39,7 @@ impl Published {
     }
 }
 
-/// Sentences about what was not compared.
-#[cfg(feature = "server")]
-pub fn not_checked(found: &Compared) -> &[String] {
-    &found.not_checked
-}
-
-#[cfg(not(feature = "server"))]
-pub fn not_checked(found: &Compared) -> &[String] {
-    match *found {}
-}
-
 /// Prints the result below the report of `verify`.
-#[cfg(feature = "server")]
 pub fn print(output: &mut Output, found: &Compared) -> std::io::Result<()> {
     for what in &found.not_checked {
         output.line(&format!("not checked: {}", printable(what)))?;
@@ -64,7 +50,11 @@ pub fn print(output: &mut Output, found: &Compared) -> std::io::Result<()> {
 /// A build without the server has no client for places.
 #[cfg(not(feature = "server"))]
 #[derive(serde::Serialize)]
-pub enum Compared {}
+#[allow(dead_code, reason = "only a client for places creates it")]
+pub struct Compared {
+    pub checkpoints: u64,
+    pub not_checked: Vec<String>,
+}
 
 #[cfg(not(feature = "server"))]
 pub enum Published {}
@@ -79,9 +69,4 @@ impl Published {
     pub fn check(&self, _: &Db, _: &VerifyOptions) -> Result<Compared> {
         match *self {}
     }
-}
-
-#[cfg(not(feature = "server"))]
-pub fn print(_: &mut Output, found: &Compared) -> std::io::Result<()> {
-    match *found {}
 }

@@ -100,9 +100,7 @@ impl Verify {
         }
         let published = compared.as_ref().ok().and_then(Option::as_ref);
         if let Some(found) = published {
-            for what in
-                published::not_checked(found).iter().filter(|_| options.verifier_keys.is_some())
-            {
+            for what in found.not_checked.iter().filter(|_| options.verifier_keys.is_some()) {
                 report.assessment.mention(
                     "history",
                     Standing::Open,

@@ -110,7 +110,7 @@ impl Follow {
         if !has_database {
             check()?;
         }
-        cli.write_with_memory(MEMORY_MB, |db| {
+        cli.write_with(cli.writing()?.create(true).memory_mb(MEMORY_MB), |db| {
             if has_database && is_first_run(db, &settings)? {
                 check()?;
             }

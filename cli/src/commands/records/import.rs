@@ -185,7 +185,7 @@ impl Import {
         if !cli.has_database() {
             import = import.read_ahead()?;
         }
-        let (report, offer) = cli.write_or_create(|db| {
+        let (report, offer) = cli.write_with(cli.writing()?.create(true), |db| {
             let is_new = db
                 .collection(&self.name)
                 .describe()

@@ -48,12 +48,6 @@ pub struct Dev {
     port: u16,
 }
 
-/// A line of a node's output, or a message about the node.
-struct Said {
-    node: u16,
-    text: String,
-}
-
 impl Dev {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
         let dir = cli.folder()?;
@@ -82,7 +76,7 @@ impl Dev {
         ctrlc::set_handler(move || asked.store(true, Ordering::Release)).map_err(|error| {
             Error::new(Code::Unavailable, format!("cannot install the handler for Ctrl-C: {error}"))
         })?;
-        let (say, said) = mpsc::channel();
+        let (say, said) = mpsc::channel::<String>();
         let nodes: Vec<_> = nodes
             .into_iter()
             .map(|node| {
@@ -92,10 +86,10 @@ impl Dev {
             })
             .collect();
         drop(say);
-        let mut printed: Outcome = Ok(());
-        for Said { node, text } in said {
+        let mut printed = Ok(());
+        for line in said {
             if printed.is_ok() {
-                printed = print(output, &format!("node {node} | {text}"));
+                printed = output.line(&line).and_then(|()| output.flush());
             }
             // The reader of the output may have ended. No node must outlive this process.
             if printed.is_err() {
@@ -105,14 +99,8 @@ impl Dev {
         for node in nodes {
             node.join().map_err(|_| Error::new(Code::Internal, "a thread panicked"))??;
         }
-        printed
+        Ok(printed?)
     }
-}
-
-fn print(output: &mut Output, line: &str) -> Outcome {
-    output.line(line)?;
-    output.flush()?;
-    Ok(())
 }
 
 /// Whether the folder contains a node. In any other folder, `serve` would create a separate database at the address of
@@ -126,10 +114,10 @@ fn keep_running(
     node: u16,
     folder: &PathBuf,
     options: &Options,
-    say: &mpsc::Sender<Said>,
+    say: &mpsc::Sender<String>,
     ending: &AtomicBool,
 ) -> Result<()> {
-    let tell = |text: String| drop(say.send(Said { node, text }));
+    let tell = |text: String| drop(say.send(format!("node {node} | {text}")));
     while !ending.load(Ordering::Acquire) {
         if !is_node(options, folder) {
             tell(format!(
@@ -207,10 +195,10 @@ fn end(child: &mut Child) {
 }
 
 /// Forwards the output of a node until it ends.
-fn pass_on(node: u16, from: Option<impl Read>, say: &mpsc::Sender<Said>) {
+fn pass_on(node: u16, from: Option<impl Read>, say: &mpsc::Sender<String>) {
     let Some(from) = from else { return };
     for text in BufReader::new(from).lines().map_while(std::result::Result::ok) {
-        if say.send(Said { node, text }).is_err() {
+        if say.send(format!("node {node} | {text}")).is_err() {
             return;
         }
     }

@@ -115,7 +115,6 @@ impl Restore {
     }
 }
 
-#[cfg(feature = "server")]
 fn restore(
     options: &Options,
     backup: &Path,
@@ -123,21 +122,18 @@ fn restore(
     blocks: &[(&str, u64)],
     at: Option<Timestamp>,
 ) -> blockdb::Result<RestoreReport> {
-    let chosen = blockdb_storage::RestoreOptions { blocks, at, ..Default::default() };
-    blockdb_storage::restore(options, backup, to, &chosen)
-}
-
-#[cfg(not(feature = "server"))]
-fn restore(
-    options: &Options,
-    backup: &Path,
-    to: &Path,
-    blocks: &[(&str, u64)],
-    at: Option<Timestamp>,
-) -> blockdb::Result<RestoreReport> {
-    if backup.to_str().is_some_and(|address| address.contains("://")) {
-        let detail = "this build of blockdb restores only from folders";
-        return Err(blockdb::Error::new(blockdb::Code::Unsupported, detail));
+    #[cfg(feature = "server")]
+    {
+        let chosen = blockdb_storage::RestoreOptions { blocks, at, ..Default::default() };
+        blockdb_storage::restore(options, backup, to, &chosen)
     }
-    options.restore_given(backup, to, blocks, at)
+
+    #[cfg(not(feature = "server"))]
+    {
+        if backup.to_str().is_some_and(|address| address.contains("://")) {
+            let detail = "this build of blockdb restores only from folders";
+            return Err(blockdb::Error::new(blockdb::Code::Unsupported, detail));
+        }
+        options.restore_given(backup, to, blocks, at)
+    }
 }
