@@ -2,8 +2,8 @@
 //! credentials from the error messages of a service.
 
 use std::error::Error as StdError;
-use std::fmt;
 use std::time::Duration;
+use std::{fmt, io};
 
 use async_trait::async_trait;
 use blockdb::hosting::text::unhex;
@@ -65,18 +65,6 @@ struct Service {
     signer: Option<Signer>,
 }
 
-/// Why there is no answer, in one sentence.
-#[derive(Debug)]
-struct Failure(String);
-
-impl fmt::Display for Failure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-
-impl StdError for Failure {}
-
 /// The answer of a bucket that refuses the credentials, or this request with them. The request is not repeated.
 #[derive(Debug)]
 struct Denial(String);
@@ -118,13 +106,13 @@ pub fn role_failure(role: &str, error: &object_store::Error) -> object_store::Er
     // The type that has the status is private. STS refuses a token with 400, and a machine without a role answers 404.
     let is_refused = [400, 401, 403, 404].iter().any(|it| why.contains(&format!("code: {it} ")));
     let source: Box<dyn StdError + Send + Sync> =
-        if is_refused { Box::new(Denial(why)) } else { Box::new(Failure(why)) };
+        if is_refused { Box::new(Denial(why)) } else { why.into() };
     object_store::Error::Generic { store: "S3", source }
 }
 
 /// A failure after which object_store repeats the request. Each request of this crate can be repeated.
 fn failure(why: String) -> HttpError {
-    HttpError::new(HttpErrorKind::Request, Failure(why))
+    HttpError::new(HttpErrorKind::Request, io::Error::other(why))
 }
 
 fn unreached(why: String) -> HttpError {
@@ -284,7 +272,7 @@ fn until(days: u32) -> Result<HeaderValue, HttpError> {
 
 /// An error after which the request is not repeated.
 fn refuse(why: String) -> HttpError {
-    HttpError::new(HttpErrorKind::Unknown, Failure(why))
+    HttpError::new(HttpErrorKind::Unknown, io::Error::other(why))
 }
 
 #[cfg(test)]
