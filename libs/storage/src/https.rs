@@ -80,11 +80,12 @@ pub(crate) fn client(timeout: Duration) -> Result<Client> {
     Ok(Client { pool: builder.build(https), roots_problem: roots_problem.map(Arc::from) })
 }
 
+/// The cryptography of TLS, for this client and for the server.
 #[allow(
     deprecated,
     reason = "the other provider has post-quantum key exchange, but it needs CMake and minutes to build"
 )]
-fn provider() -> Arc<CryptoProvider> {
+pub fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 

@@ -106,7 +106,7 @@ pub fn role_failure(role: &str, error: &object_store::Error) -> object_store::Er
     // The type that has the status is private. STS refuses a token with 400, and a machine without a role answers 404.
     let is_refused = [400, 401, 403, 404].iter().any(|it| why.contains(&format!("code: {it} ")));
     let source: Box<dyn StdError + Send + Sync> =
-        if is_refused { Box::new(Denial(why)) } else { why.into() };
+        if is_refused { Box::new(Denial(why)) } else { Box::new(io::Error::other(why)) };
     object_store::Error::Generic { store: "S3", source }
 }
 

@@ -13,8 +13,8 @@ use std::sync::Arc;
 use arc_swap::{ArcSwap, ArcSwapOption};
 use blockdb::hosting::node::peers::{NODE_NAME, NodeCertificate};
 use blockdb::{Error, Result};
+use blockdb_storage::https::provider;
 use rustls::client::verify_server_name;
-use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::server::{NoServerSessionStorage, ParsedCertificate, WebPkiClientVerifier};
@@ -84,14 +84,6 @@ impl Files {
             demands_certificates: settings.client_certificates,
         })
     }
-}
-
-#[allow(
-    deprecated,
-    reason = "the other provider has post-quantum key exchange, but it needs CMake and minutes to build"
-)]
-fn provider() -> Arc<CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
 }
 
 fn unusable(name: &str, cause: impl fmt::Display) -> Error {
