@@ -7,12 +7,20 @@ use std::sync::Arc;
 
 use serde::Serialize;
 
-use crate::error::{Code, Error};
+use crate::error::{Code, Error, Result};
 use crate::host::sync::Mutex;
 use crate::host::sync::atomic::{AtomicBool, Ordering};
 
 /// Damaged files that are remembered. A damaged disk may have many more.
 const FILES_MAX: usize = 100;
+
+/// Returns `None` instead of an error with the code `corrupt`.
+pub(crate) fn unless_corrupt<T>(result: Result<T>) -> Result<Option<T>> {
+    match result {
+        Err(error) if error.code() == Code::Corrupt => Ok(None),
+        result => result.map(Some),
+    }
+}
 
 /// A damaged file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]

@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use super::content::{Content, check_len};
 use super::{Access, DirEntry, LockHolder, Vfs, VfsFile, VfsLock};
+use crate::disk::found::found;
 use crate::error::{Code, Error};
 use crate::host::sync::atomic::{AtomicBool, Ordering};
 use crate::host::sync::{Mutex, RwLock};
@@ -241,11 +242,8 @@ impl Vfs for MemoryVfs {
         if let Some(other) = self.other(path) {
             return other.is_locked(path);
         }
-        match self.with(|folders| find_file(folders, path)) {
-            Ok(node) => Ok(node.is_locked.load(Ordering::Acquire)),
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
-            Err(error) => Err(error),
-        }
+        let node = found(self.with(|folders| find_file(folders, path)))?;
+        Ok(node.is_some_and(|node| node.is_locked.load(Ordering::Acquire)))
     }
 
     fn identity(&self, folder: &Path) -> Option<PathBuf> {

@@ -18,6 +18,7 @@ use super::read::window::{HOP_BYTES, STREAM_BYTES, Window};
 use super::store::Store;
 use super::write::recover::segment_number;
 use crate::disk::Access;
+use crate::disk::damage::unless_corrupt;
 use crate::disk::found::found;
 use crate::disk::header::HEADER_BYTES;
 use crate::error::{Code, Error, Result, Storage};
@@ -226,10 +227,7 @@ impl Mending<'_> {
             let mut tree = self.store.tree().frontier(head.first_seq())?;
             self.store.tree().grow_if_right(&mut tree, &head, hashes)
         };
-        match check() {
-            Err(error) if error.code() == Code::Corrupt => Ok(false),
-            confirmed => confirmed,
-        }
+        Ok(unless_corrupt(check())?.unwrap_or(false))
     }
 
     /// Writes the footer again if it differs from the one that follows from the blocks.

@@ -52,6 +52,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use crate::disk::compression::Compression;
+use crate::disk::damage::unless_corrupt;
 use crate::disk::pool::FilePool;
 use crate::error::{Code, Error, Result};
 use crate::host::sync::Mutex;
@@ -344,10 +345,7 @@ impl Ledger {
     pub fn mend(&self, error: &Error) -> Result<bool> {
         let Some((path, _)) = error.place() else { return Ok(false) };
         if path.starts_with(self.store.tiles_dir()) {
-            return match self.rebuild_tiles() {
-                Err(error) if error.code() == Code::Corrupt => Ok(false),
-                rebuilt => rebuilt.map(|()| true),
-            };
+            return Ok(unless_corrupt(self.rebuild_tiles())?.is_some());
         }
         let segments = match path == self.store.dir() {
             true => (1..=self.position().segment)
@@ -357,11 +355,9 @@ impl Ledger {
         };
         let mut is_corrected = false;
         for segment in segments {
-            match self.store.mend(&segment) {
-                // The file is missing, or cannot be opened. This concerns only its collection.
-                Err(error) if error.code() == Code::Corrupt => {}
-                corrected => is_corrected |= !corrected?.is_empty(),
-            }
+            // The file can be missing, or fail to open. This concerns only its collection.
+            let corrected = unless_corrupt(self.store.mend(&segment))?.unwrap_or_default();
+            is_corrected |= !corrected.is_empty();
         }
         Ok(is_corrected)
     }

@@ -10,6 +10,8 @@ use bytes::Bytes;
 use crate::collection::query::words::WordFields;
 use crate::collection::{CollectionId, Descriptor, IndexDescriptor};
 use crate::disk::DirEntry;
+use crate::disk::damage::unless_corrupt;
+use crate::disk::found::found;
 use crate::error::{Code, Error, Result, Storage};
 use crate::host::sync::atomic::Ordering;
 use crate::ledger::{LedgerPosition, Slot, StoredLeaf};
@@ -45,11 +47,9 @@ impl Opening {
             return Ok(durable);
         }
         let collection = OpenCollection::new(env, id, &descriptor.settings, durable);
-        match collection.ledger.extend_from_disk() {
-            // The log restores the blocks that cannot be read, and the damage concerns only this collection.
-            Err(error) if error.code() == Code::Corrupt => Ok(durable),
-            extended => extended.map(|_| collection.ledger.position()),
-        }
+        // The log restores the blocks that cannot be read, and the damage concerns only this collection.
+        let extended = unless_corrupt(collection.ledger.extend_from_disk())?;
+        Ok(extended.map_or(durable, |_| collection.ledger.position()))
     }
 
     /// Loads a collection. If one of its files is damaged, a writer first corrects or rebuilds this file. If that is not
@@ -118,7 +118,9 @@ impl Opening {
         let Some((file, _)) = error.place() else { return Ok(false) };
         match Tables.owns(collection, file) {
             true if is_behind_tables(&shard.env, collection) => Ok(false),
-            true => Ok(!is_damaged(self.rebuild_tables(shard, collection, descriptor))?),
+            true => {
+                Ok(unless_corrupt(self.rebuild_tables(shard, collection, descriptor))?.is_some())
+            }
             false => collection.ledger.mend(error),
         }
     }
@@ -252,7 +254,7 @@ impl Opening {
             _ => Ok(()),
         };
         let read = collection.ledger.iter(from_seq, true).try_for_each(|leaf| put(&leaf?));
-        index.damaged.store(is_damaged(read)?, Ordering::Release);
+        index.damaged.store(unless_corrupt(read)?.is_none(), Ordering::Release);
         for part in collection.pending.from(from_seq) {
             for leaf in pending::stored(&part).filter(|leaf| leaf.seq >= from_seq) {
                 put(&leaf)?;
@@ -312,15 +314,6 @@ fn check_watermark(collection: &OpenCollection, manifest: &Manifest) -> Result<(
                 format!("the manifest covers leaf {covered_seq}, but the ledger ends at {end_seq}");
             Err(Error::corrupt(&path, 0, detail))
         }
-    }
-}
-
-/// Whether data is damaged. Other errors are returned.
-fn is_damaged(read: Result<()>) -> Result<bool> {
-    match read {
-        Ok(()) => Ok(false),
-        Err(error) if error.code() == Code::Corrupt => Ok(true),
-        Err(error) => Err(error),
     }
 }
 
@@ -430,15 +423,12 @@ fn rebuild_memtables(
 
 /// Cuts the ledger at its durable end. Returns the entries of the collection's folder.
 fn cut(env: &Environment, collection: &OpenCollection) -> Result<Vec<DirEntry>> {
-    let entries = match env.host.vfs.list(&collection.dir) {
-        Ok(entries) => entries,
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-            return match collection.ledger.position().end_seq {
-                0 => Ok(Vec::new()),
-                _ => Err(Error::corrupt(&collection.dir, 0, "the collection's folder is missing")),
-            };
-        }
-        Err(error) => return Err(Error::storage("list", &collection.dir, error)),
+    let entries = found(env.host.vfs.list(&collection.dir)).during("list", &collection.dir)?;
+    let Some(entries) = entries else {
+        return match collection.ledger.position().end_seq {
+            0 => Ok(Vec::new()),
+            _ => Err(Error::corrupt(&collection.dir, 0, "the collection's folder is missing")),
+        };
     };
     collection.folder_made.store(true, Ordering::Relaxed);
     if entries.iter().any(|entry| entry.is_dir && entry.name == columns::FOLDER) {

@@ -8,6 +8,7 @@ use crate::collection::query::{FieldPath, Filter};
 use crate::database::admin::refuse_system;
 use crate::database::confirmation::check_harmless;
 use crate::database::erasure::Eraser;
+use crate::disk::damage::unless_corrupt;
 use crate::document::Document;
 use crate::error::{Code, Error, Result, check_limit};
 use crate::limits::{HOLD_KEYS_MAX, HOLDS_MAX};
@@ -68,10 +69,8 @@ impl Eraser<'_> {
     /// because the holds must still be listed then.
     pub fn protected_records(&self, name: &str) -> Result<BTreeMap<String, u64>> {
         let view = self.shard.snapshot().by_name(name)?.clone();
-        let counts = match Retention::now(&view, self.shard)?.count_protected() {
-            Err(error) if error.code() == Code::Corrupt => Vec::new(),
-            counts => counts?,
-        };
+        let counts = Retention::now(&view, self.shard)?.count_protected();
+        let counts = unless_corrupt(counts)?.unwrap_or_default();
         Ok(view.descriptor.holds.iter().map(|hold| hold.name.clone()).zip(counts).collect())
     }
 

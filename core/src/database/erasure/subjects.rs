@@ -14,8 +14,9 @@ use std::cell::{Cell, RefCell};
 
 use crate::database::erasure::Eraser;
 use crate::database::erasure::records::check_reason;
+use crate::disk::damage::unless_corrupt;
 use crate::document::Timestamp;
-use crate::error::{Code, Result};
+use crate::error::Result;
 use crate::proof::Positions;
 use crate::proof::assessment::removals::requested_reason;
 use crate::shard::commit::acts::Act;
@@ -61,12 +62,9 @@ impl Eraser<'_> {
                     .check_not_returned(&view.collection.erasures.load_full().positions)
             };
             let removed = finish_erasures(self.shard, view.collection.id);
-            let is_removed =
-                match removed.and_then(|it| it.then(not_returned).transpose().map(|_| it)) {
-                    // The damaged file is reported by `verify`.
-                    Err(error) if error.code() == Code::Corrupt => false,
-                    removed => removed?,
-                };
+            let removed = removed.and_then(|it| it.then(not_returned).transpose().map(|_| it));
+            // A damaged file is reported by `verify`.
+            let is_removed = unless_corrupt(removed)?.unwrap_or(false);
             Ok((Positions::default(), is_removed))
         };
         let mut report = self.report_subject(query, reason, false, erase)?;

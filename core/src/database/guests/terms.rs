@@ -8,6 +8,7 @@ use crate::database::folder_lock::{OF_COMMAND, SHARES, WITH_DURABILITY, is_locke
 use crate::database::guests::Participant;
 use crate::database::proofs::keyring::key_folder;
 use crate::database::{KeySource, Options};
+use crate::disk::found::list_found;
 use crate::disk::{Access, Vfs};
 use crate::error::{Code, Error, Result, Storage};
 
@@ -57,10 +58,7 @@ pub fn check_takeover(options: &Options, dir: &Path) -> Result<()> {
         return Ok(());
     }
     let (files, folder) = (plain_files(options), key_folder(dir));
-    let keys = match files.list(&folder) {
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
-        listed => listed.during("list", &folder)?,
-    };
+    let keys = list_found(files, &folder)?;
     for key in keys.iter().filter(|key| key.name.ends_with(".key")) {
         let path = folder.join(&key.name);
         match files.open(&path, Access::Read) {

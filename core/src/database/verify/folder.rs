@@ -1,7 +1,6 @@
 //! Verifies the files outside the collections' ledgers and tables: rendered texts, statistics and
 //! key files. Unknown files in the database folder are reported.
 
-use std::io::ErrorKind;
 use std::path::Path;
 
 use crate::collection::render::metadata_toml;
@@ -10,8 +9,9 @@ use crate::database::groups::GROUPS;
 use crate::database::verify::Verification;
 use crate::database::verify::signatures::KnownKeys;
 use crate::database::verify::{Fault, VerifyReport, add_error, of_error};
+use crate::disk::found::found;
 use crate::document::Document;
-use crate::error::{Error, Result};
+use crate::error::{Result, Storage};
 use crate::ledger::Slot;
 use crate::shard::background::{rendering, statistics};
 use crate::shard::state::{ShardState, View};
@@ -132,13 +132,9 @@ impl Verification<'_> {
             crate::disk::archive::SETTINGS_FILE,
             crate::disk::archive::SPARE_FILE,
         ];
-        let entries = match self.shard.env.host.vfs.list(dir) {
-            Ok(entries) => entries,
-            Err(error) if error.kind() == ErrorKind::NotFound => {
-                report.faults.push(Fault::new(dir, "the folder is missing"));
-                return Ok(());
-            }
-            Err(error) => return Err(Error::storage("list", dir, error)),
+        let Some(entries) = found(self.shard.env.host.vfs.list(dir)).during("list", dir)? else {
+            report.faults.push(Fault::new(dir, "the folder is missing"));
+            return Ok(());
         };
         for entry in entries {
             let is_collection = state.collections.keys().any(|id| id.folder() == entry.name);

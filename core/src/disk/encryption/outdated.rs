@@ -7,11 +7,11 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::folder::FolderKeys;
-use super::rewrite::{ENDING, is_gone};
+use super::rewrite::ENDING;
 use super::{EncryptedVfs, Folder, LOGS, holds_data, preamble, read_preamble, relative};
 use crate::disk::Access;
-use crate::disk::found::list_found;
-use crate::error::{Code, Error, Result};
+use crate::disk::found::{found, list_found};
+use crate::error::{Code, Error, Result, Storage};
 use crate::sorting::ColdSort;
 
 /// How much of a folder is encrypted.
@@ -88,10 +88,10 @@ impl EncryptedVfs {
             self.encrypt_files(&folder.dir, &mut |_| Ok(()))?;
         }
         // Files that were replaced or deleted must not return.
-        dirs.iter().try_for_each(|dir| match self.shared.files.sync_dir(dir) {
-            Err(error) if !is_gone(&error) => Err(Error::storage("sync folder", dir, error)),
-            _ => Ok(()),
-        })
+        for dir in &dirs {
+            found(self.shared.files.sync_dir(dir)).during("sync folder", dir)?;
+        }
+        Ok(())
     }
 
     /// The outdated segments of the logs of all groups. A log deletes them when they are not needed any more.
@@ -113,13 +113,8 @@ impl EncryptedVfs {
                     let number = preamble::key_number(&read_preamble(&*file, 0)?);
                     Ok((number < newest).then_some(file.size()?))
                 };
-                match size() {
-                    Err(error) if is_gone(&error) => {}
-                    size => {
-                        let bytes = size.map_err(|error| Error::storage("read", &path, error))?;
-                        outdated.extend(bytes.map(|bytes| (path, bytes)));
-                    }
-                }
+                let bytes = found(size()).during("read", &path)?.flatten();
+                outdated.extend(bytes.map(|bytes| (path, bytes)));
             }
         }
         Ok(outdated)
@@ -165,10 +160,7 @@ impl EncryptedVfs {
                 let is_outdated = content.key_number() < Some(keys.newest().0);
                 Ok(is_outdated.then_some(content.size()?))
             });
-            match bytes {
-                Err(error) if is_gone(&error) => Ok(None),
-                bytes => bytes.map_err(|error| Error::storage("read", path, error)),
-            }
+            found(bytes).map(Option::flatten).during("read", path)
         };
         let is_damaged = |found: &Result<_>| {
             found.as_ref().is_err_and(|error: &Error| error.code() == Code::Corrupt)
@@ -176,7 +168,7 @@ impl EncryptedVfs {
         let mut found = look();
         if is_damaged(&found) && keys.has_earlier_keys() && self.is_owned(path) {
             // Without its key, the beginning of the file cannot be corrected later.
-            self.correct_preambles(path).map_err(|error| Error::storage("correct", path, error))?;
+            self.correct_preambles(path).during("correct", path)?;
             found = look();
         }
         // The readers of a damaged file report it, and the others can be encrypted.

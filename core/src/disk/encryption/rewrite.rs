@@ -12,7 +12,8 @@ use super::file::{Damage, EncryptedFile};
 use super::node::{Content, Node};
 use super::{CHUNK_BYTES, EncryptedVfs, Folder, Progress};
 use crate::disk::Access;
-use crate::error::{Error, Result};
+use crate::disk::found::found;
+use crate::error::{Result, Storage};
 use crate::host::sync::atomic::Ordering;
 
 const COPIED_AT_ONCE: usize = 1 << 20;
@@ -42,12 +43,7 @@ impl EncryptedVfs {
                 proceed(progress)?;
                 let node = self.open_node(&path, Access::Read);
                 let encrypted = node.and_then(|node| self.rewrite(&folder, &path, &node, None));
-                match encrypted {
-                    Err(error) if is_gone(&error) => {}
-                    encrypted => {
-                        encrypted.map_err(|error| Error::storage("encrypt", &path, error))?
-                    }
-                }
+                found(encrypted).during("encrypt", &path)?;
                 progress.files_left -= 1;
                 progress.bytes_left -= bytes;
             }
@@ -64,11 +60,8 @@ impl EncryptedVfs {
         let Some(folder) = folder.filter(|folder| is_due(folder) && self.is_owned(&path)) else {
             return Ok(());
         };
-        match self.rewrite(&folder, &path, node, None) {
-            // The file has no name any more.
-            Err(error) if is_gone(&error) => Ok(()),
-            rewritten => rewritten,
-        }
+        // The file may have no name any more.
+        found(self.rewrite(&folder, &path, node, None)).map(drop)
     }
 
     /// Changes bytes in the middle of an encrypted file.
@@ -106,10 +99,7 @@ impl EncryptedVfs {
         let mut temporary = path.as_os_str().to_owned();
         temporary.push(ENDING);
         let temporary = PathBuf::from(temporary);
-        match files.unlink(&temporary) {
-            Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
-            _ => {}
-        }
+        found(files.unlink(&temporary))?;
         let file = files.create(&temporary, false)?;
         let copied = || {
             let (keys, random) = (folder.keys.load(), self.shared.random.clone());
@@ -203,9 +193,4 @@ fn read_near_damage(content: &Content, bytes: &mut [u8], offset: u64) -> io::Res
 
 fn is_damage(error: &io::Error) -> bool {
     error.get_ref().is_some_and(|source| source.is::<Damage>())
-}
-
-/// Whether a file was removed after it had been listed.
-pub(super) fn is_gone(error: &io::Error) -> bool {
-    error.kind() == ErrorKind::NotFound
 }

@@ -42,6 +42,7 @@ use super::format::footer::{Trailer, Wanted};
 use super::store::Store;
 use super::view::{Segment, View};
 use crate::disk::archive::{Archive, Place};
+use crate::disk::damage::unless_corrupt;
 use crate::error::{Code, Error, Result};
 use crate::host::sync::Mutex;
 use crate::host::sync::atomic::AtomicBool;
@@ -159,11 +160,9 @@ impl Ledger {
         let (store, archived) = (&*self.store, self.store.archived());
         for number in 1..self.position().segment {
             let is_archived = archived.contains(&store.current(), number);
-            match is_archived.and_then(|it| it.then(|| archived.mend_stub(number)).transpose()) {
-                Err(error) if error.code() != Code::Corrupt => return Err(error),
-                // If both halves are damaged, the reads of this segment report it.
-                _ => {}
-            }
+            let mend = |it: bool| it.then(|| archived.mend_stub(number)).transpose();
+            // If both halves are damaged, the reads of this segment report it.
+            unless_corrupt(is_archived.and_then(mend))?;
         }
         Ok(())
     }
@@ -260,11 +259,9 @@ impl<'a> ArchivedSegments<'a> {
             return Ok(None);
         }
         let count = view.finished.len();
-        let place = match self.count_segments(view, count, |it| it.trailer.end_seq <= seq) {
-            // The search for the block reports it.
-            Err(error) if error.code() == Code::Corrupt => count,
-            place => place?,
-        };
+        let place = self.count_segments(view, count, |it| it.trailer.end_seq <= seq);
+        // The search for the block reports a damaged segment.
+        let place = unless_corrupt(place)?.unwrap_or(count);
         let segment = (place < count).then(|| self.store.segment(view, place)).transpose()?;
         Ok(segment.filter(|segment| segment.archived.is_some()))
     }

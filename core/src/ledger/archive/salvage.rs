@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use super::stub::Stub;
 use crate::disk::VfsFile;
+use crate::disk::damage::unless_corrupt;
 use crate::disk::found::list_found;
 use crate::disk::header::HEADER_BYTES;
 use crate::error::{Code, Error, Result, Storage};
@@ -54,9 +55,8 @@ impl Ledger {
     /// Lets this handle end with its last finished segment, if the unfinished one cannot be read. No file changes.
     pub fn drop_lost_tail(&self) -> Result<()> {
         let store = &*self.store;
-        match store.loaded() {
-            Err(error) if error.code() == Code::Corrupt => {}
-            loaded => return loaded.map(drop),
+        if unless_corrupt(store.loaded())?.is_some() {
+            return Ok(());
         }
         let (appender, mut view) = (&mut *store.lock(), View::clone(&store.current()));
         let sound = (0..view.finished.len())
@@ -119,7 +119,7 @@ impl LedgerSalvage<'_> {
                 last = Some(head);
             }
         };
-        walk().or_else(|error| (error.code() == Code::Corrupt).then_some(()).ok_or(error))?;
+        unless_corrupt(walk())?;
         let trailer =
             last.and_then(|it| index.trailer(offset, it.id() + 1, it.end_seq(), it.hash()));
         match trailer {
@@ -134,11 +134,8 @@ impl LedgerSalvage<'_> {
 
     /// Copies a file. With `footer`, its bytes take the place of all from this offset on.
     fn copy_file(&self, from: &Path, to: &Path, footer: Option<(u64, Vec<u8>)>) -> Result<()> {
-        let old = match self.source.existing(from) {
-            // The copy lacks it too.
-            Err(error) if error.code() == Code::Corrupt => return Ok(()),
-            old => old?,
-        };
+        // If the file is missing, the copy lacks it too.
+        let Some(old) = unless_corrupt(self.source.existing(from))? else { return Ok(()) };
         let (new, length) = (self.target.new_file(to, &[])?, old.size().during("size", from)?);
         let (length, footer) = footer.unwrap_or((length, Vec::new()));
         let mut bytes = Vec::new();

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use super::ArchivedSegments;
 use super::object::Object;
+use crate::disk::damage::unless_corrupt;
 use crate::disk::fields::{Field, fields};
 use crate::disk::header::HEADER_BYTES;
 use crate::disk::{Access, VfsFile};
@@ -188,10 +189,7 @@ fn from_either_half<T>(
     read: impl Fn(u64) -> Result<T>,
 ) -> Result<T> {
     let [first, second] = halves(file, path)?;
-    match read(first) {
-        Err(error) if error.code() == Code::Corrupt => read(second),
-        read => read,
-    }
+    unless_corrupt(read(first))?.map_or_else(|| read(second), Ok)
 }
 
 impl ArchivedSegments<'_> {

@@ -11,6 +11,7 @@
 use std::path::Path;
 
 use super::block::BlockEraser;
+use crate::disk::damage::unless_corrupt;
 use crate::disk::encryption::CHUNK_BYTES;
 use crate::disk::header::HEADER_BYTES;
 use crate::error::{Code, Result};
@@ -93,7 +94,7 @@ impl<'a> SegmentRewrite<'a> {
                 }
                 tree => Some(tree?),
             };
-            if tree.is_none() || !window.has_sound_frames(offset, head)? {
+            if tree.is_none() || unless_corrupt(window.check_frames(offset, head))?.is_none() {
                 return self.salvaged(window, offset, head);
             }
         }
@@ -204,14 +205,6 @@ impl Window {
         Ok(bytes)
     }
 
-    /// Whether all frames of the block at `offset` match their checksums.
-    fn has_sound_frames(&mut self, offset: u64, head: &BlockHead) -> Result<bool> {
-        match self.check_frames(offset, head) {
-            Err(error) if error.code() == Code::Corrupt => Ok(false),
-            checked => checked.map(|()| true),
-        }
-    }
-
     fn check_frames(&mut self, offset: u64, head: &BlockHead) -> Result<()> {
         for kind in [FrameKind::Leaves, FrameKind::Bodies] {
             for index in 0..head.frame_count(kind) {
@@ -223,10 +216,7 @@ impl Window {
 
     /// The slots of a body frame of the block at `offset`; `None` if it is damaged.
     fn sound_slots(&mut self, offset: u64, frame: &FrameRef) -> Result<Option<Vec<Slot>>> {
-        let raw = match self.frame(offset, frame) {
-            Err(error) if error.code() == Code::Corrupt => return Ok(None),
-            raw => raw?,
-        };
+        let Some(raw) = unless_corrupt(self.frame(offset, frame))? else { return Ok(None) };
         Ok((0..frame.count).map(|index| read_slot(&raw, frame.count, index)).collect())
     }
 }

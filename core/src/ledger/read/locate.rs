@@ -8,6 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::window::{HOP_BYTES, Window};
+use crate::disk::damage::unless_corrupt;
 use crate::disk::header::HEADER_BYTES;
 use crate::error::{Code, Error, Result};
 use crate::ledger::format::block::BlockHead;
@@ -208,10 +209,7 @@ impl Store {
             start.map_or((1, HEADER_BYTES as u64), |place| (place.number, place.offset));
         for number in first..=view.segment_count() {
             let path = self.segment_path(number);
-            let file = match self.existing(&path) {
-                Err(error) if error.code() == Code::Corrupt => continue,
-                file => file?,
-            };
+            let Some(file) = unless_corrupt(self.existing(&path))? else { continue };
             let mut window = Window::new(file, path, HOP_BYTES)?;
             let mut limit = match number as usize > view.finished.len() {
                 true => view.end.offset,

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::disk::VfsFile;
+use crate::disk::damage::unless_corrupt;
 use crate::disk::encryption::CHUNK_BYTES;
 use crate::disk::header::{FileHeader, HEADER_BYTES};
 use crate::error::{Code, Error, Result, Storage};
@@ -145,10 +146,7 @@ impl Window {
 
     /// Like [`Window::get`], but `None` also if the bytes are damaged in an encrypted file, which reports this as an error.
     pub fn readable(&mut self, offset: u64, size: usize) -> Result<Option<&[u8]>> {
-        match self.get(offset, size) {
-            Err(error) if error.code() == Code::Corrupt => Ok(None),
-            found => found,
-        }
+        Ok(unless_corrupt(self.get(offset, size))?.flatten())
     }
 
     /// Reads the block head at `offset`. The block must end at or before `limit`.

@@ -9,6 +9,7 @@ use bytes::Bytes;
 
 use crate::collection::descriptor::Hold;
 use crate::collection::query::Filter;
+use crate::disk::damage::unless_corrupt;
 use crate::document::{Document, Timestamp};
 use crate::error::{Code, Error, Result};
 use crate::host::bugs::bug;
@@ -63,10 +64,7 @@ impl View {
             if *seq >= self.end_seq {
                 return Ok(None);
             }
-            let leaf = match self.collection.read(*seq) {
-                Err(error) if error.code() == Code::Corrupt => return Ok(None),
-                leaf => leaf?,
-            };
+            let Some(leaf) = unless_corrupt(self.collection.read(*seq))? else { return Ok(None) };
             // After a restore, another record can have this number. It is newer than the hold.
             let key = leaf.key.filter(|_| leaf.time_us <= hold.set_us);
             let Some(key) = key else { return Ok(None) };

@@ -16,6 +16,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use crate::collection::CollectionId;
+use crate::disk::damage::unless_corrupt;
 use crate::disk::found::list_found;
 use crate::error::{Code, Error, Result};
 use crate::host::cancel::Cancel;
@@ -178,11 +179,8 @@ impl OpenCollection {
     /// The statement at `seq`, if it is local and `runs` has all of its runs.
     fn stated_at(&self, seq: u64, runs: &[Arc<Run>]) -> Result<Option<Stated>> {
         let is_local = (self.ledger.archived_end()?..self.ledger.position().end_seq).contains(&seq);
-        let leaf = match is_local.then(|| self.ledger.read(seq)) {
-            // A new statement does not need it.
-            Some(Err(error)) if error.code() == Code::Corrupt => None,
-            read => read.transpose()?.flatten(),
-        };
+        // A new statement does not need a damaged leaf.
+        let leaf = if is_local { unless_corrupt(self.ledger.read(seq))?.flatten() } else { None };
         let time_us = leaf.as_ref().map_or(0, |leaf| leaf.time_us);
         let read = leaf.and_then(|leaf| Statement::of_leaf(leaf.kind, seq, &leaf.body()?).ok()?);
         let Some(statement) = read else { return Ok(None) };
@@ -194,9 +192,8 @@ impl OpenCollection {
         });
         let runs: Option<Vec<_>> = of_maps.collect();
         let Some(runs) = runs else { return Ok(None) };
-        let facts = match self.facts_before(statement.end) {
-            Err(error) if error.code() == Code::Corrupt => return Ok(None),
-            facts => facts?,
+        let Some(facts) = unless_corrupt(self.facts_before(statement.end))? else {
+            return Ok(None);
         };
         Ok(Some(Stated { seq, statement, time_us, facts, runs, used_us: AtomicU64::new(0) }))
     }
@@ -226,11 +223,9 @@ impl OpenCollection {
     /// Deletes the files that neither the maps `wanted` nor a kept statement need. The newest statement is kept, and so are the newest
     /// one that witnesses have cosigned, and those that were used a moment ago.
     fn sweep_maps(&self, env: &Environment, wanted: &[Definition]) -> Result<()> {
-        let cosigned_size = match self.cosigned.note(env, &self.dir) {
-            // The next cosignature replaces the file.
-            Err(error) if error.code() == Code::Corrupt => 0,
-            note => note?.map_or(0, |note| note.signed.size),
-        };
+        // The next cosignature replaces a damaged file.
+        let cosigned = unless_corrupt(self.cosigned.note(env, &self.dir))?.flatten();
+        let cosigned_size = cosigned.map_or(0, |note| note.signed.size);
         let (now_us, erasures) = (env.host.clock.monotonic_us(), self.erasures.load_full());
         self.with_maps(|held| {
             let newest =

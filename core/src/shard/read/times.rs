@@ -3,7 +3,8 @@
 
 use std::ops::Range;
 
-use crate::error::{Code, Result};
+use crate::disk::damage::unless_corrupt;
+use crate::error::Result;
 use crate::proof::LeafKind;
 use crate::proof::answer::{LogFacts, Statement};
 use crate::shard::state::View;
@@ -37,11 +38,8 @@ impl View {
     }
 
     fn seqs_around(&self, time_us: i64) -> Result<Range<u64>> {
-        match self.collection.ledger.seqs_around(time_us) {
-            // The search may not need the damaged segment.
-            Err(error) if error.code() == Code::Corrupt => Ok(0..u64::MAX),
-            around => around,
-        }
+        // The search may not need a damaged segment.
+        Ok(unless_corrupt(self.collection.ledger.seqs_around(time_us))?.unwrap_or(0..u64::MAX))
     }
 
     /// Returns the first end at or after `end_seq` that does not divide a transaction or a batch. Their records have

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::collection::{Descriptor, IndexState, Status};
+use crate::disk::damage::unless_corrupt;
 use crate::error::{Code, Error, Result};
 use crate::host::cancel::{Cancel, CancelFlag};
 use crate::ledger::{Slot, StoredLeaf};
@@ -204,10 +205,7 @@ impl Opening {
                 rebuilt = collection.ledger.rebuild_tiles();
             }
             // The tree cannot be computed from a ledger with unreadable leaves. The old tiles contain their hashes.
-            match rebuilt {
-                Err(error) if error.code() == Code::Corrupt => {}
-                rebuilt => rebuilt?,
-            }
+            unless_corrupt(rebuilt)?;
         }
         self.rebuild_tables(shard, collection, descriptor)
     }
@@ -220,11 +218,8 @@ impl Opening {
         collection: &OpenCollection,
         descriptor: &Descriptor,
     ) -> Result<()> {
-        let old = match Manifest::load(&shard.env.pool, &collection.dir, collection.id.0) {
-            Err(error) if error.code() == Code::Corrupt => None,
-            old => old?,
-        };
-        let old = old.unwrap_or_default();
+        let old = Manifest::load(&shard.env.pool, &collection.dir, collection.id.0);
+        let old = unless_corrupt(old)?.flatten().unwrap_or_default();
         shard.sealer.cover_at_opening(&shard.env, collection)?;
         let end_seq = collection.ledger.position().end_seq;
         if descriptor.status.is_emptied() {
@@ -458,10 +453,7 @@ fn add_unreadable(
                     }
                     Ok(())
                 });
-                match copied {
-                    Err(error) if error.code() == Code::Corrupt => is_complete = false,
-                    copied => copied.map(drop)?,
-                }
+                is_complete &= unless_corrupt(copied)?.is_some();
             }
             Ok::<(), Error>(())
         };

@@ -11,9 +11,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::disk::Access;
+use crate::disk::damage::unless_corrupt;
 use crate::disk::found::{found, read_found};
 use crate::disk::replace::{Replacement, Synced};
-use crate::error::{Code, Error, Result, Storage};
+use crate::error::{Error, Result, Storage};
 use crate::host::sync::Mutex;
 use crate::host::sync::atomic::{AtomicBool, Ordering};
 use crate::limits::NOTE_BYTES_MAX;
@@ -113,10 +114,7 @@ fn current(known: &mut Known, env: &Environment, dir: &Path) -> Result<Option<Ar
     {
         return Ok(note.clone());
     }
-    let note = match read(env, dir) {
-        Err(error) if error.code() == Code::Corrupt => None,
-        read => read?.map(Arc::new),
-    };
+    let note = unless_corrupt(read(env, dir))?.flatten().map(Arc::new);
     *known = Known::Read(note.clone());
     Ok(note)
 }

@@ -11,7 +11,8 @@ use super::catalog::{Form, Piece, SentLog};
 use super::objects::{Packer, Unpacker};
 use crate::collection::CollectionId;
 use crate::database::backup::copy::Copy;
-use crate::error::{Code, Result};
+use crate::disk::damage::unless_corrupt;
+use crate::error::Result;
 use crate::host::{Host, supervision};
 use crate::ledger::LedgerPosition;
 use crate::proof::Positions;
@@ -70,11 +71,9 @@ impl Outdated<'_> {
                 }
                 supervision::check_rights()?;
                 let content = bucket.get(&[&piece.object.name])?.pop().flatten();
-                let mut leaves = match leaves_of(host, &self.unpacker, *id, piece, content) {
-                    // The gap stays, and its leader reports it.
-                    Err(error) if error.code() == Code::Corrupt => continue,
-                    leaves => leaves?,
-                };
+                let leaves = leaves_of(host, &self.unpacker, *id, piece, content);
+                // After damage the gap stays, and its leader reports it.
+                let Some(mut leaves) = unless_corrupt(leaves)? else { continue };
                 for (seq, leaf) in (*first_seq..).zip(&mut leaves) {
                     leaf.opening.take_if(|_| erased.contains(seq));
                 }

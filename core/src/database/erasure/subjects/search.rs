@@ -10,6 +10,7 @@ use crate::collection::name::is_reserved;
 use crate::collection::schema::SubjectMarks;
 use crate::collection::{Descriptor, Status};
 use crate::database::erasure::Eraser;
+use crate::disk::damage::unless_corrupt;
 use crate::document::{Document, Object, Value};
 use crate::error::{Code, Error, Result};
 use crate::host::supervision;
@@ -149,11 +150,9 @@ impl Eraser<'_> {
                 break;
             }
             supervision::check()?;
-            let leaf = match view.collection.look_with(&mut reader, seq) {
-                // The caller reports the missing version.
-                Err(error) if error.code() == Code::Corrupt => None,
-                leaf => leaf?.filter(|leaf| leaf.kind == LeafKind::Settings),
-            };
+            // If the leaf is damaged, the caller reports the missing version.
+            let leaf = unless_corrupt(view.collection.look_with(&mut reader, seq))?.flatten();
+            let leaf = leaf.filter(|leaf| leaf.kind == LeafKind::Settings);
             let Some(Slot::Live { body, .. }) = leaf.map(|leaf| leaf.slot) else { continue };
             let mut body = Document::from_trusted(body).try_to_object()?;
             let version = body.get("version").and_then(Value::as_i64);

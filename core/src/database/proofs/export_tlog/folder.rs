@@ -11,7 +11,7 @@ use std::collections::HashMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::disk::found::{read_found, remove_found};
+use crate::disk::found::{found, read_found, remove_found};
 use crate::disk::replace::{Replacement, Synced};
 use crate::disk::{Access, DirEntry, Vfs, VfsFile, VfsLock};
 use crate::error::{Code, Error, Result, Storage};
@@ -86,10 +86,8 @@ impl<'a> Folder<'a> {
     pub fn put(&mut self, file: TilePath, bytes: &[u8]) -> Result<bool> {
         let name = file.to_string();
         let path = self.dir.join(&name);
-        match self.vfs.open(&path, Access::Read) {
-            Ok(found) => return check_equal(&*found, &path, bytes).map(|()| false),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            Err(error) => return Err(Error::storage("open", &path, error)),
+        if let Some(old) = found(self.vfs.open(&path, Access::Read)).during("open", &path)? {
+            return check_equal(&*old, &path, bytes).map(|()| false);
         }
         self.make_folder_of(file.content, &name)?;
         self.write(&path, bytes)?;
@@ -167,9 +165,8 @@ impl<'a> Folder<'a> {
     /// first. It follows only names that tiles can have, which limits the depth.
     fn visit(&self, name: &str, act: &dyn Fn(&str, &[DirEntry]) -> Result<()>) -> Result<()> {
         let path = self.dir.join(name);
-        let entries = match self.vfs.list(&path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-            listed => listed.during("list", &path)?,
+        let Some(entries) = found(self.vfs.list(&path)).during("list", &path)? else {
+            return Ok(());
         };
         for entry in entries.iter().filter(|entry| entry.is_dir) {
             let inner = format!("{name}/{}", entry.name);
