@@ -296,9 +296,7 @@ impl OperationList {
             results: results.collect(),
         })
     }
-}
 
-impl OperationList {
     /// Executes the operations that are left, and commits.
     fn carry_on(
         &self,

@@ -146,11 +146,6 @@ impl Pending {
     pub fn first_index(&self) -> Option<u64> {
         self.parts.read().front().map(|(_, part)| part.index)
     }
-
-    /// Whether nothing is pending.
-    pub fn is_empty(&self) -> bool {
-        self.parts.read().is_empty()
-    }
 }
 
 /// The place of the first part that begins at `seq` or later.

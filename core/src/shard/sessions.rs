@@ -80,9 +80,7 @@ impl Sessions {
             failed: count(Ending::Failed),
         }
     }
-}
 
-impl Sessions {
     /// Registers a transaction that times out at `deadline_us`, in monotonic microseconds.
     pub fn open(
         &self,

@@ -242,22 +242,7 @@ impl Feed {
         let Some(filter) = &self.filter else { return Ok(true) };
         filter.check(&record.encoded())
     }
-}
 
-/// The end of a wait for news, in monotonic microseconds.
-struct WaitsUntil(u64);
-
-impl Follow for Feed {
-    fn next(&mut self, timeout: Duration) -> Result<Option<Event>> {
-        repeatable(|| self.wait(timeout))
-    }
-
-    fn stopper(&self) -> Stopper {
-        self.stopper.clone()
-    }
-}
-
-impl Feed {
     fn wait(&mut self, timeout: Duration) -> Result<Option<Event>> {
         let env = &self.database.shard.env.clone();
         let clock = &*env.host.clock;
@@ -296,6 +281,19 @@ impl Feed {
     }
 }
 
+/// The end of a wait for news, in monotonic microseconds.
+struct WaitsUntil(u64);
+
+impl Follow for Feed {
+    fn next(&mut self, timeout: Duration) -> Result<Option<Event>> {
+        repeatable(|| self.wait(timeout))
+    }
+
+    fn stopper(&self) -> Stopper {
+        self.stopper.clone()
+    }
+}
+
 /// The changes of several collections in one snapshot, merged in the order of their marks.
 #[derive(Default)]
 struct Batch {
@@ -318,17 +316,7 @@ impl Batch {
         }
         Ok(())
     }
-}
 
-impl Iterator for Batch {
-    type Item = Result<Event>;
-
-    fn next(&mut self) -> Option<Self::Item> {
-        Some(self.pop()?.map(|(mark, record)| Event { record, cursor: mark.encode() }))
-    }
-}
-
-impl Batch {
     fn pop(&mut self) -> Option<Result<(Mark, Record)>> {
         let (mark, (record, index)) = self.heads.pop_first()?;
         if let Err(error) = self.advance(index) {
@@ -336,5 +324,13 @@ impl Batch {
             return Some(Err(error));
         }
         Some(Ok((mark, record)))
+    }
+}
+
+impl Iterator for Batch {
+    type Item = Result<Event>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        Some(self.pop()?.map(|(mark, record)| Event { record, cursor: mark.encode() }))
     }
 }

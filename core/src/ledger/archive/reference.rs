@@ -68,11 +68,6 @@ impl Reference {
         self.stub.outline.trailer.end_seq
     }
 
-    /// The number of its blocks.
-    pub fn blocks(&self) -> u64 {
-        self.stub.outline.trailer.blocks
-    }
-
     /// The number of its records.
     pub fn records(&self) -> u64 {
         self.stub.outline.tally.records

@@ -80,6 +80,11 @@ impl Outline {
             last_time_us: self.tally.last_time_us,
         }
     }
+
+    /// Reads only the outline of the stub in `file`.
+    pub fn read(file: &dyn VfsFile, path: &Path) -> Result<Outline> {
+        from_either_half(file, path, |mut offset| read_part(file, path, &mut offset))
+    }
 }
 
 impl Stub {
@@ -133,13 +138,6 @@ impl Stub {
     fn read_half(file: &dyn VfsFile, path: &Path, mut offset: u64) -> Result<Stub> {
         let outline = read_part(file, path, &mut offset)?;
         Ok(Stub { outline, objects: read_part(file, path, &mut offset)? })
-    }
-}
-
-impl Outline {
-    /// Reads only the outline of the stub in `file`.
-    pub fn read(file: &dyn VfsFile, path: &Path) -> Result<Outline> {
-        from_either_half(file, path, |mut offset| read_part(file, path, &mut offset))
     }
 }
 

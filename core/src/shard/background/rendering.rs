@@ -39,9 +39,7 @@ impl Rendering {
     pub fn stale_count(&self) -> usize {
         self.stale.lock().len()
     }
-}
 
-impl Rendering {
     /// Writes the files if the first change is old enough. Otherwise returns when to call this again, in monotonic
     /// microseconds.
     pub fn render_due(&self, cx: Context<'_>) -> Result<Option<u64>> {

@@ -158,9 +158,7 @@ impl Sealer {
     pub fn take_dirty(&self) -> BTreeSet<CollectionId> {
         std::mem::take(&mut *self.dirty.lock())
     }
-}
 
-impl Sealer {
     /// Writes all blocks that are sealed at the time of the call to their ledgers. Returns their number.
     pub fn write_blocks(&self, cx: Context<'_>) -> Result<usize> {
         self.write_blocks_locked(cx, &mut self.lock())

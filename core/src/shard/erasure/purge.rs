@@ -58,9 +58,7 @@ impl Purges {
             _ => {}
         }
     }
-}
 
-impl Purges {
     /// Notes that the replicas have agreed to purge a collection. Each replica deletes its own files.
     pub(in crate::shard) fn note_agreed(&self, shard: &Shard, id: CollectionId) {
         if shard.is_replica() && !shard.opening.is_running() {

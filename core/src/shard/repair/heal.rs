@@ -43,9 +43,7 @@ impl Heals {
     pub fn is_idle(&self) -> bool {
         self.waiting.lock().is_empty()
     }
-}
 
-impl Heals {
     /// Notes that the tables of a collection have to be rebuilt. Compactions of the collection wait for this.
     pub(in crate::shard) fn note_tables(&self, env: &Environment, collection: &OpenCollection) {
         collection.table_work.lock().are_damaged = true;

@@ -92,9 +92,7 @@ impl Signing {
     pub fn signer(&self) -> Option<Arc<dyn CheckpointSigner>> {
         self.signer.lock().clone()
     }
-}
 
-impl Signing {
     /// Called after opening. Notes all collections with blocks after the last signed checkpoint. After a crash, a note may
     /// be missing or damaged, and is signed again then. If the log was closed, this concerns only the notes that were
     /// written after the last restart point.
