@@ -50,9 +50,12 @@ impl Shelf {
     pub(super) fn count_copies(&self, stub: &Stub) -> Result<(usize, usize)> {
         let lengths: BTreeMap<String, u64> = self.place.list(&self.folder)?.into_iter().collect();
         let name = |it: &Object| self.object_name(&it.seqs(), it.generation);
-        let (listing, objects) = (self.list()?, stub.objects.iter());
-        let (later, mut same): (Vec<_>, Vec<_>) =
-            objects.partition(|it| newest(&listing, &it.seqs()) > Some(it.generation));
+        let stored: Vec<_> = lengths.keys().filter_map(|name| self.parse(name)).collect();
+        let (later, mut same): (Vec<&Object>, Vec<&Object>) = stub.objects.iter().partition(|it| {
+            stored
+                .iter()
+                .any(|(seqs, generation)| *seqs == it.seqs() && *generation > it.generation)
+        });
         same.retain(|it| lengths.get(&name(it)) == Some(&it.bytes()));
         // Objects with another key have the same lengths.
         if let Some((object, chunk)) = same.iter().find_map(|it| Some((it, it.chunks.first()?)))

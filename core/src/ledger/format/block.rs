@@ -361,10 +361,7 @@ impl BlockBuilder {
         if self.body_frame.count() > 0 && self.body_frame.raw_bytes() + added > frame_bytes {
             self.close_bodies(compression);
         }
-        match slot {
-            SlotRef::Live(salt, body) => self.body_frame.push_live(salt, body),
-            SlotRef::Erased(commitment) => self.body_frame.push_erased(commitment),
-        }
+        self.body_frame.push(slot);
         self.body_count += 1;
     }
 

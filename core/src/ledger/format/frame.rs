@@ -13,6 +13,7 @@ use bytes::Bytes;
 
 use super::leaf::{BorrowedBody, BorrowedLeaf, Slot, StoredLeaf, is_encodable};
 use crate::disk::varint;
+use crate::ledger::format::block::SlotRef;
 use crate::proof::{Hash, LeafKind, LeafRef};
 
 const HAS_KEY: u8 = 1 << 3;
@@ -246,17 +247,12 @@ impl BodyFrame {
         self.raw.len() + self.payload.len()
     }
 
-    /// Adds a live slot.
-    pub fn push_live(&mut self, salt: &[u8; 16], body: &[u8]) {
-        self.push(salt, body, false);
-    }
-
-    /// Adds an erased slot.
-    pub fn push_erased(&mut self, commitment: &Hash) {
-        self.push(&[0; SALT_BYTES], commitment, true);
-    }
-
-    fn push(&mut self, salt: &[u8; 16], payload: &[u8], erased: bool) {
+    /// Appends a body with its salt, or the commitment of an erased one.
+    pub fn push(&mut self, slot: SlotRef<'_>) {
+        let (salt, payload, erased) = match slot {
+            SlotRef::Live(salt, body) => (salt, body, false),
+            SlotRef::Erased(commitment) => (&[0; SALT_BYTES], &commitment[..], true),
+        };
         let index = self.offsets.len();
         if index.is_multiple_of(8) {
             self.states.push(0);

@@ -350,8 +350,7 @@ impl Store {
     fn head(&self, place: BlockAddress) -> Result<BlockHead> {
         let head = self.cached(place.file_id, place.offset, || {
             let path = self.segment_path(place.number);
-            let file = self.existing(&path)?;
-            let mut window = Window::new(file, path, HOP_BYTES)?;
+            let mut window = Window::new(self.existing(&path)?, path, HOP_BYTES)?;
             Ok(window.head(place.offset, place.limit)?.bytes().clone())
         })?;
         Ok(BlockHead::cached(head))
