@@ -13,7 +13,6 @@ use crate::database::admin::refuse_system;
 use crate::document::{Document, Object, Value};
 use crate::error::{Code, Error, Reason, Result, Violation};
 use crate::host::supervision;
-use crate::ledger::Slot;
 use crate::limits::INDEXES_MAX;
 use crate::proof::LeafKind;
 use crate::shard::commit::acts::Act;
@@ -283,12 +282,8 @@ fn check_documents(view: &View, schema: &Schema, from_seq: u64) -> Result<Vec<Vi
     let mut broken = Vec::new();
     for leaf in view.leaves(from_seq) {
         let leaf = leaf?;
-        let (LeafKind::Record, Some(key), Slot::Live { body, .. }) =
-            (leaf.kind, &leaf.key, &leaf.slot)
-        else {
-            continue;
-        };
-        if let Err(error) = schema.check(Document::from_trusted(body.clone())) {
+        let (Some(key), Some(document)) = (&leaf.key, leaf.record_document()) else { continue };
+        if let Err(error) = schema.check(document) {
             // Earlier revisions cannot be changed, so only the newest revision of a key must match.
             if view.get(key, None)?.is_some_and(|newest| newest.seq != leaf.seq) {
                 continue;

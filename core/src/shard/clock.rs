@@ -84,10 +84,7 @@ impl ClockGuard<'_> {
         let clock = env.clock_mark(self.state.load().last_time_us);
         let mut restart = self.sealer.lock();
         if restart.clock != clock {
-            let mut next = restart.clone();
-            next.clock = clock;
-            next.store(&*env.host.vfs, &env.dir, env.database_id, env.shard_number)?;
-            *restart = next;
+            restart.update(env, |next| next.clock = clock)?;
         }
         Ok(())
     }

@@ -127,15 +127,11 @@ pub fn begin_incarnation(shard: &Shard) -> Result<()> {
         _ => return Ok(()),
     }
     shard.make_restart_point()?;
-    let mut restart = shard.sealer.lock();
-    let mut next = restart.clone();
-    next.copied = None;
-    next.lost_erasures.clear();
-    next.described.clear();
-    let env = &shard.env;
-    next.store(&*env.host.vfs, &env.dir, env.database_id, env.shard_number)?;
-    *restart = next;
-    Ok(())
+    shard.sealer.lock().update(&shard.env, |next| {
+        next.copied = None;
+        next.lost_erasures.clear();
+        next.described.clear();
+    })
 }
 
 fn record_all_incarnations(shard: &Shard, incarnation: u64) -> Result<()> {

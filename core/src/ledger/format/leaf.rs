@@ -10,6 +10,7 @@
 
 use bytes::Bytes;
 
+use crate::document::Document;
 use crate::error::{Code, Error, Result};
 use crate::limits::LEAF_BYTES_MAX;
 use crate::proof::header::HEADER_SALT;
@@ -262,6 +263,14 @@ impl StoredLeaf {
     /// Whether the document was erased.
     pub fn is_erased(&self) -> bool {
         matches!(self.slot, Slot::Erased(_))
+    }
+
+    /// Returns the document of a record. `None` for other leaves, and if the document is erased or was not read.
+    pub fn record_document(&self) -> Option<Document> {
+        let (LeafKind::Record, Slot::Live { body, .. }) = (self.kind, &self.slot) else {
+            return None;
+        };
+        Some(Document::from_trusted(body.clone()))
     }
 
     /// The leaf without salt and document. If the key was in the body, it is removed too.

@@ -15,12 +15,9 @@ use std::sync::Arc;
 use crate::collection::index::IndexState;
 use crate::collection::query::index_key::OVERFLOW_KEY;
 use crate::collection::{CollectionId, Descriptor, Status};
-use crate::document::Document;
 use crate::error::{Code, Error, Result, Violation};
 use crate::host::cancel::Cancel;
 use crate::host::sync::atomic::Ordering;
-use crate::ledger::{Slot, StoredLeaf};
-use crate::proof::LeafKind;
 use crate::shard::Shard;
 use crate::shard::background::flusher::{open_tables, write_index_memtable};
 use crate::shard::background::scope::Scope;
@@ -194,7 +191,7 @@ impl TableWorkers {
             if count.is_multiple_of(CANCEL_RECORDS) {
                 go_on_building(&shard.env, cancel)?;
             }
-            let Some(document) = document_of(&leaf) else { continue };
+            let Some(document) = leaf.record_document() else { continue };
             let keys =
                 record_keys(indexes, &document, leaf.actor.as_deref()).and_then(
                     |keys| match is_new {
@@ -362,17 +359,9 @@ fn was_ready(view: &View, index: &Index) -> bool {
 
 /// Whether the record at `seq` has indexed values that earlier versions did not reach.
 fn has_new_values(view: &View, index: &Index, seq: u64) -> Result<bool> {
-    let Some(document) = document_of(&view.collection.read(seq)?) else { return Ok(false) };
+    let Some(document) = view.collection.read(seq)?.record_document() else { return Ok(false) };
     let object = document.try_to_object()?;
     Ok(index.fields.keys(&object)?.from_elements || index.fields.has_new_values(&object))
-}
-
-/// Returns the document of a leaf, if it is a record that is not erased.
-fn document_of(leaf: &StoredLeaf) -> Option<Document> {
-    match (leaf.kind, &leaf.slot) {
-        (LeafKind::Record, Slot::Live { body, .. }) => Some(Document::from_trusted(body.clone())),
-        _ => None,
-    }
 }
 
 /// The reason why an index failed. The system collection stores it for ever.

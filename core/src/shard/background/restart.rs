@@ -37,10 +37,7 @@ impl Sealer {
     pub(crate) fn add_group(&self, env: &Environment, group: u32) -> Result<()> {
         let mut restart = self.lock();
         if let Err(at) = restart.groups.binary_search(&group) {
-            let mut next = restart.clone();
-            next.groups.insert(at, group);
-            next.store(&*env.host.vfs, &env.dir, env.database_id, env.shard_number)?;
-            *restart = next;
+            restart.update(env, |next| next.groups.insert(at, group))?;
         }
         Ok(())
     }

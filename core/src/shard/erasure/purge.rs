@@ -200,15 +200,9 @@ impl Purges {
         if erased.as_ref().is_err_and(|error| error.code() != Code::Corrupt) {
             return erased;
         }
-        let mut next = restart.clone();
-        next.collections.insert(id, collection.ledger.position());
-        next.store(
-            &*shard.env.host.vfs,
-            &shard.env.dir,
-            shard.env.database_id,
-            shard.env.shard_number,
-        )?;
-        *restart = next;
+        restart.update(&shard.env, |next| {
+            next.collections.insert(id, collection.ledger.position());
+        })?;
         drop(restart);
         derived::clear(shard, &collection)?;
         erased.map_err(|error| {

@@ -99,20 +99,18 @@ fn remove_departed(shard: &Shard, id: CollectionId, index: u64) -> Result<bool> 
     if restart.applied < index {
         return Ok(false);
     }
-    let mut next = restart.clone();
-    next.collections.remove(&id);
-    next.signed.remove(&id);
-    next.removed.remove(&id);
-    let env = &shard.env;
-    next.store(&*env.host.vfs, &env.dir, env.database_id, env.shard_number)?;
-    *restart = next;
+    restart.update(&shard.env, |next| {
+        next.collections.remove(&id);
+        next.signed.remove(&id);
+        next.removed.remove(&id);
+    })?;
     let mut commit_state = shard.committer.lock_state();
     let mut state = ShardState::clone(&commit_state.state);
     state.collections.remove(&id);
     shard.publish(&mut commit_state, state);
     // If the collection comes back, its next removal must not skip the local files.
     shard.archiver.forget_awaited_removal(id);
-    shard.rendering.note_stale(env, id);
+    shard.rendering.note_stale(&shard.env, id);
     shard.erasure.note_due();
     Ok(true)
 }

@@ -2,10 +2,9 @@
 //! order. So a binary search over the documents finds the state that the table had at a time.
 
 use crate::collection::query::LeftOut;
-use crate::document::{Document, Timestamp};
+use crate::document::Timestamp;
 use crate::error::Result;
-use crate::ledger::{Slot, StoredLeaf};
-use crate::proof::LeafKind;
+use crate::ledger::StoredLeaf;
 use crate::proof::answer::followed::{GAPS, GAPS_KEY, Gap, committed};
 use crate::shard::state::View;
 
@@ -64,7 +63,8 @@ impl View {
     pub fn gaps(&self) -> Result<Option<(StoredLeaf, Vec<Gap>)>> {
         let is_followed = self.descriptor.settings.is_followed();
         let leaf = if is_followed { self.get(GAPS_KEY.as_bytes(), None)? } else { None };
-        let Some((record, leaf)) = leaf.and_then(|leaf| Some((document(&leaf)?, leaf))) else {
+        let Some((record, leaf)) = leaf.and_then(|leaf| Some((leaf.record_document()?, leaf)))
+        else {
             return Ok(None);
         };
         Ok(Some((leaf, Gap::of_record(&record)?)))
@@ -73,22 +73,13 @@ impl View {
     fn first_committed(&self, seqs: impl Iterator<Item = u64>) -> Result<Option<(u64, Timestamp)>> {
         let mut reader = self.collection.ledger.reader();
         for seq in seqs {
-            if let Some(record) =
-                self.collection.look_with(&mut reader, seq)?.as_ref().and_then(document)
+            let leaf = self.collection.look_with(&mut reader, seq)?;
+            if let Some(record) = leaf.and_then(|leaf| leaf.record_document())
                 && let Some(time) = committed(&record)?
             {
                 return Ok(Some((seq, time)));
             }
         }
         Ok(None)
-    }
-}
-
-fn document(leaf: &StoredLeaf) -> Option<Document> {
-    match &leaf.slot {
-        Slot::Live { body, .. } if leaf.kind == LeafKind::Record => {
-            Some(Document::from_trusted(body.clone()))
-        }
-        _ => None,
     }
 }

@@ -82,14 +82,6 @@ fn after_prefix(prefix: &[u8]) -> Option<Vec<u8>> {
     None
 }
 
-fn as_slice(bound: &Bound<Vec<u8>>) -> Bound<&[u8]> {
-    match bound {
-        Bound::Included(key) => Bound::Included(key),
-        Bound::Excluded(key) => Bound::Excluded(key),
-        Bound::Unbounded => Bound::Unbounded,
-    }
-}
-
 impl View {
     /// Returns the newest revision of `key`, or the given one. An erased record has no document. A personal key does not
     /// exist any more when its newest revision is erased (`keys.rs`).
@@ -167,7 +159,7 @@ impl View {
     /// Iterates over the newest revision of every key in `range`, in key order.
     pub fn scan(&self, range: &KeyRange) -> Records {
         let tables = self.collection.tables.load_full();
-        let (lower, upper) = (as_slice(&range.lower), as_slice(&range.upper));
+        let [lower, upper] = [&range.lower, &range.upper].map(|it| it.as_ref().map(Vec::as_slice));
         let entries =
             tables.scan(lower, upper, self.end_seq, range.reverse).newest_only(self.end_seq);
         Records {

@@ -34,6 +34,7 @@ use crate::ledger::LedgerPosition;
 use crate::log::Position;
 use crate::proof::Positions;
 use crate::shard::commit::requests::Requests;
+use crate::shard::environment::Environment;
 use crate::shard::replica::member::Member;
 use crate::shard::signing::signed::Signed;
 use crate::shard::two_phase::TwoPhase;
@@ -289,6 +290,19 @@ impl RestartPoint {
             Some(_) => Replacement::of(&path).readers(Readers::Group).write(vfs, &bytes),
             None => replace_file(vfs, &path, &bytes),
         }
+    }
+
+    /// Stores a changed copy as the restart point of an open shard. After a failure, this one is unchanged.
+    pub(in crate::shard) fn update(
+        &mut self,
+        env: &Environment,
+        change: impl FnOnce(&mut RestartPoint),
+    ) -> Result<()> {
+        let mut next = self.clone();
+        change(&mut next);
+        next.store(&*env.host.vfs, &env.dir, env.database_id, env.shard_number)?;
+        *self = next;
+        Ok(())
     }
 }
 
