@@ -11,7 +11,7 @@ use crate::collection::{CollectionId, Descriptor};
 use crate::database::Database;
 use crate::database::admin::refuse_system;
 use crate::document::{Document, Object, Value};
-use crate::error::{Code, Error, Reason, Result, Violation};
+use crate::error::{Code, Error, Reason, Result, Violation, check_limit};
 use crate::host::supervision;
 use crate::limits::INDEXES_MAX;
 use crate::proof::LeafKind;
@@ -165,11 +165,8 @@ impl Database {
                 ))),
             };
         }
-        if view.descriptor.indexes.len() >= INDEXES_MAX {
-            let found = view.descriptor.indexes.len() as u64 + 1;
-            let limit = "the number of indexes of a collection";
-            return Err(Error::too_large(limit, found, INDEXES_MAX as u64));
-        }
+        let indexes = view.descriptor.indexes.len() + 1;
+        check_limit("the number of indexes of a collection", indexes, INDEXES_MAX)?;
         // The collection lock ensures that no write is in progress. Every record from here on is
         // indexed when it is written.
         let _gate = view.collection.gate.write();

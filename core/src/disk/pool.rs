@@ -138,11 +138,6 @@ impl FilePool {
         self.state.lock().open_count()
     }
 
-    /// The target number of open handles.
-    pub fn capacity(&self) -> usize {
-        self.capacity
-    }
-
     /// The file system on which the pool opens files.
     pub fn vfs(&self) -> &Arc<dyn Vfs> {
         &self.vfs

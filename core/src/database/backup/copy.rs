@@ -210,11 +210,6 @@ impl Copy {
         replace_file(&*self.vfs, &self.folder(id).join("checkpoint"), note)
     }
 
-    /// The folder that holds a collection's checkpoint, for use as `from` in `take_note`.
-    pub fn note_folder(&self, id: CollectionId) -> PathBuf {
-        self.folder(id)
-    }
-
     /// Stores the restart point, which makes all copied blocks valid at once.
     pub fn store(&self, restart: &RestartPoint, database_id: CollectionId) -> Result<()> {
         let folder = self.dir.join("collections");

@@ -37,14 +37,7 @@ impl Eraser<'_> {
                         format!("collection {name:?} already has the legal hold {:?}", hold.name);
                     return Err(Error::new(Code::PreconditionFailed, detail));
                 }
-                if descriptor.holds.len() >= HOLDS_MAX {
-                    let found = descriptor.holds.len() as u64 + 1;
-                    return Err(Error::too_large(
-                        "the number of legal holds",
-                        found,
-                        HOLDS_MAX as u64,
-                    ));
-                }
+                check_limit("the number of legal holds", descriptor.holds.len() + 1, HOLDS_MAX)?;
                 let hold = Hold { set_us: now_us, ..hold };
                 descriptor.holds.push(match view.collection.has_personal_keys {
                     true => by_records(view, hold)?,

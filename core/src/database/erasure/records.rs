@@ -4,7 +4,7 @@ use crate::collection::CollectionId;
 use crate::database::admin::refuse_system;
 use crate::database::erasure::Eraser;
 use crate::database::erasure::subjects::{Subject, plain};
-use crate::error::{Code, Error, Result};
+use crate::error::{Code, Error, Result, check_limit};
 use crate::limits::ERASURE_REASON_BYTES_MAX;
 use crate::proof::Positions;
 use crate::proof::answer::followed::GAPS_KEY;
@@ -135,11 +135,7 @@ pub(in crate::database) fn check_reason(reason: &str) -> Result<()> {
         0 => Err(Error::invalid(
             "an erasure needs a reason, for example the number of the request; it stays in the log for ever",
         )),
-        found if found > ERASURE_REASON_BYTES_MAX => {
-            let (found, max) = (found as u64, ERASURE_REASON_BYTES_MAX as u64);
-            Err(Error::too_large("the length of a reason in bytes", found, max))
-        }
-        _ => Ok(()),
+        found => check_limit("the length of a reason in bytes", found, ERASURE_REASON_BYTES_MAX),
     }
 }
 

@@ -404,10 +404,8 @@ fn publish_step(
     entry.built_seq = built_seq;
     entry.tables.extend(metas);
     collection.make_folder(&shard.env)?;
-    collection.store_manifest(&shard.env, &manifest).inspect_err(|_| {
-        if !collection.may_be_named(&shard.env, &manifest) {
-            tables.iter().for_each(|table| table.mark_obsolete());
-        }
+    collection.store_manifest_or(&shard.env, &manifest, || {
+        tables.iter().for_each(|table| table.mark_obsolete());
     })?;
     work.manifest = manifest;
     collection.replace_tables(&index.tables, |set| Ok(set.with_built(tables)))?;

@@ -58,13 +58,21 @@ impl OpenCollection {
         manifest.store(&env.host.vfs, &self.dir, self.id.0)
     }
 
-    /// Whether `manifest` may be on disk although storing it failed. This is possible because the file is renamed
-    /// before its folder is synced. The tables it names must then be kept.
-    pub(in crate::shard) fn may_be_named(&self, env: &Environment, manifest: &Manifest) -> bool {
-        match Manifest::load(&env.pool, &self.dir, self.id.0) {
-            Ok(found) => found.as_ref() == Some(manifest),
-            Err(_) => true,
-        }
+    /// Stores a manifest that names new tables, and calls `discard` if they are not needed after a failure. The manifest
+    /// may be on disk although storing it failed, because the file is renamed before its folder is synced. The tables it
+    /// names must then be kept.
+    pub(in crate::shard) fn store_manifest_or(
+        &self,
+        env: &Environment,
+        manifest: &Manifest,
+        discard: impl FnOnce(),
+    ) -> Result<()> {
+        self.store_manifest(env, manifest).inspect_err(|_| {
+            let found = Manifest::load(&env.pool, &self.dir, self.id.0);
+            if found.is_ok_and(|found| found.as_ref() != Some(manifest)) {
+                discard();
+            }
+        })
     }
 
     pub(in crate::shard) fn make_index_folder(
@@ -153,11 +161,8 @@ impl TableWorkers {
         for (index, _, metas) in &indexes {
             index.entry_in(&mut manifest).tables.extend(metas.iter().cloned());
         }
-        collection.store_manifest(&shard.env, &manifest).inspect_err(|_| {
-            if !collection.may_be_named(&shard.env, &manifest) {
-                discard(collection, &primary, &indexes);
-            }
-        })?;
+        collection
+            .store_manifest_or(&shard.env, &manifest, || discard(collection, &primary, &indexes))?;
         work.manifest = manifest;
         let tables = open_tables(&shard.env, &collection.files, &primary);
         collection.replace_tables(&collection.tables, |set| {
@@ -415,11 +420,9 @@ pub(in crate::shard) fn compact(
         false => metas.retain(|meta| !job.takes(meta.number)),
     }
     metas.extend(added);
-    collection.store_manifest(env, &manifest).inspect_err(|_| {
+    collection.store_manifest_or(env, &manifest, || {
         // The retry writes these tables again.
-        if !collection.may_be_named(env, &manifest) {
-            opened.iter().for_each(|table| table.mark_obsolete());
-        }
+        opened.iter().for_each(|table| table.mark_obsolete());
     })?;
     work.manifest = manifest;
     collection.replace_tables(tables, |set| set.with_compacted(job, opened))?;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::Stated;
 use super::schedule::{RunBuilder, unbroken};
 use crate::document::Document;
-use crate::error::{Code, Error, Reason, Result, Storage, Violation};
+use crate::error::{Code, Error, Reason, Result, Storage, Violation, check_limit};
 use crate::host::bugs::bug;
 use crate::host::cancel::Cancel;
 use crate::host::sync::atomic::AtomicU64;
@@ -187,13 +187,7 @@ impl<'a> StatementWriter<'a> {
                 })?;
                 runs.push(tail);
             }
-            if runs.len() > RUNS_MAX {
-                return Err(Error::too_large(
-                    "the number of runs of a map",
-                    runs.len() as u64,
-                    RUNS_MAX as u64,
-                ));
-            }
+            check_limit("the number of runs of a map", runs.len(), RUNS_MAX)?;
             statement.maps.push(stated(&definition, &runs));
             all.push(runs);
         }

@@ -35,10 +35,12 @@ impl OpenCollection {
 
     /// Returns the leaf at `seq`. If it comes from the ledger, its body is not read.
     pub fn read_leaf(&self, seq: u64) -> Result<StoredLeaf> {
-        match self.pending.get(seq) {
-            Some(leaf) => Ok(leaf),
-            None => self.ledger.read_leaf(seq)?.ok_or_else(|| self.missing(seq)),
-        }
+        self.look_at_leaf(seq)?.ok_or_else(|| self.missing(seq))
+    }
+
+    /// Like [`OpenCollection::read_leaf`], but returns `None` for the header of a block that is not in the ledger yet.
+    pub fn look_at_leaf(&self, seq: u64) -> Result<Option<StoredLeaf>> {
+        self.pending.get(seq).map_or_else(|| self.ledger.read_leaf(seq), |leaf| Ok(Some(leaf)))
     }
 
     /// Returns the leaf at any `seq` below the end. `reader` keeps its position between calls, which makes neighbouring

@@ -49,10 +49,7 @@ impl View {
             return Ok(end_seq);
         };
         let record_time = |seq: u64| -> Result<Option<i64>> {
-            let leaf = match self.collection.pending.get(seq) {
-                Some(leaf) => Some(leaf),
-                None => self.collection.ledger.read_leaf(seq)?,
-            };
+            let leaf = self.collection.look_at_leaf(seq)?;
             Ok(leaf.filter(|leaf| leaf.kind == LeafKind::Record).map(|leaf| leaf.time_us))
         };
         match (record_time(last_seq)?, record_time(end_seq)?) {
@@ -67,10 +64,7 @@ impl View {
     /// was written since the collection was created. Statements and their facts are not changes. Reads no documents of records.
     pub fn last_changed_us(&self) -> Result<Option<i64>> {
         for seq in (0..self.end_seq).rev() {
-            let leaf = match self.collection.pending.get(seq) {
-                Some(leaf) => Some(leaf),
-                None => self.collection.ledger.read_leaf(seq)?,
-            };
+            let leaf = self.collection.look_at_leaf(seq)?;
             // The header of a block that is not in the ledger yet cannot be read.
             let Some(leaf) = leaf else { continue };
             match leaf.kind {

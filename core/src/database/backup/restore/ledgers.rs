@@ -247,7 +247,7 @@ impl Options {
             if promised.signed.contains_key(id)
                 || next.lost_erasures.get(id).is_some_and(Positions::is_all)
             {
-                target.take_note(*id, &source.note_folder(*id))?;
+                target.take_note(*id, &source.folder(*id))?;
                 next.signed.insert(*id, *signed);
             }
         }
