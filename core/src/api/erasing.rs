@@ -2,12 +2,12 @@
 
 use crate::api::collection::Collection;
 use crate::api::db::Db;
+use crate::api::operation;
 use crate::api::operation::erased::{ErasureInfo, ListErased};
 use crate::api::operation::erasure::{
     Due, DueRecords, Erase, Erased, HoldInfo, Holds, ReleaseHold, SetHold,
 };
 use crate::api::operation::expiry::Expire;
-use crate::api::operation::{self, Control};
 use crate::api::place::LogBound;
 use crate::database::archive::unused::{ArchiveOptions, ArchiveReport};
 use crate::database::erasure::expire::ExpiryReport;
@@ -112,24 +112,19 @@ impl Db {
     /// Returns the file of erasures: the collections and positions of erased records, without keys and reasons. With
     /// [`Options::apply_erasures`](crate::Options::apply_erasures), the restore of an older backup erases them again.
     pub fn erasures(&self) -> Result<String> {
-        let erasures = operation::erasure::Erasures {};
-        operation::perform(&*self.engine, &erasures, &Control::default()).map(|file| file.text)
+        self.perform(&operation::erasure::Erasures {}).map(|file| file.text)
     }
 
     /// Counts the records that are older than `retain_max_days`, and the dropped collections whose retention time is over.
     /// With `confirm`, the caller states that the clock is right. This ends the database's doubt about it, and they are
     /// erased now.
     pub fn expire(&self, confirm: bool) -> Result<ExpiryReport> {
-        operation::perform(&*self.engine, &Expire { confirm }, &Control::default())
+        self.perform(&Expire { confirm })
     }
 
     /// Takes the ownership of the archive, or finds the objects that nothing uses and deletes them after a confirmation. In a cluster,
     /// all nodes must run.
     pub fn archive(&self, options: &ArchiveOptions) -> Result<ArchiveReport> {
-        operation::perform(
-            &*self.engine,
-            &operation::archive::Archive(options.clone()),
-            &Control::default(),
-        )
+        self.perform(&operation::archive::Archive(options.clone()))
     }
 }

@@ -137,7 +137,7 @@ impl Db {
         Options::new().open(path)
     }
 
-    fn perform<O: Operation>(&self, operation: &O) -> Result<O::Answer> {
+    pub(super) fn perform<O: Operation>(&self, operation: &O) -> Result<O::Answer> {
         operation::perform(&*self.engine, operation, &Control::default())
     }
 

@@ -2,7 +2,6 @@
 
 use crate::api::db::Db;
 use crate::api::operation::subjects::{EraseSubject, ExportSubject};
-use crate::api::operation::{self, Control};
 use crate::database::erasure::subjects::{SubjectExport, SubjectReport};
 use crate::error::Result;
 
@@ -40,8 +39,7 @@ impl Db {
     ) -> Result<SubjectReport> {
         let SubjectOptions { tenant, on, all_revisions, dry_run, .. } = options.clone();
         let (subject, reason) = (subject.to_owned(), reason.to_owned());
-        let erase = EraseSubject { subject, reason, tenant, on, all_revisions, dry_run };
-        operation::perform(&*self.engine, &erase, &Control::default())
+        self.perform(&EraseSubject { subject, reason, tenant, on, all_revisions, dry_run })
     }
 
     /// Returns the records about one person, which [`Db::erase_subject`] would find. If the result has a cursor, call it
@@ -59,8 +57,7 @@ impl Db {
     /// ```
     pub fn export_subject(&self, subject: &str, options: &SubjectOptions) -> Result<SubjectExport> {
         let SubjectOptions { tenant, on, all_revisions, cursor, .. } = options.clone();
-        let export =
-            ExportSubject { subject: subject.to_owned(), tenant, on, all_revisions, cursor };
-        operation::perform(&*self.engine, &export, &Control::default())
+        let subject = subject.to_owned();
+        self.perform(&ExportSubject { subject, tenant, on, all_revisions, cursor })
     }
 }

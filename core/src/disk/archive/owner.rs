@@ -433,9 +433,7 @@ impl Archive {
     }
 
     fn new_token(&self) -> String {
-        let mut bytes = [0; 12];
-        self.random.fill(&mut bytes);
-        hex(&bytes)
+        hex(&self.random.array::<12>())
     }
 }
 

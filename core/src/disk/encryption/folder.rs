@@ -65,8 +65,7 @@ pub struct FolderKeys {
 impl FolderKeys {
     /// New keys.
     pub fn new(random: &dyn Random, has_plain_files: bool) -> Self {
-        let mut id = [0; 16];
-        random.fill(&mut id);
+        let id = random.array();
         let keys = BTreeMap::from([(1, FolderKey::new(Secret::random(random)))]);
         FolderKeys { id, has_plain_files, master: String::new(), former: Vec::new(), keys }
     }

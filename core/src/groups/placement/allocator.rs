@@ -109,9 +109,7 @@ impl<'a> ReplicaAllocator<'a> {
     /// Chooses a node for each awaited group that has none, or whose node is gone.
     pub fn assign_restores(&self) -> Result<()> {
         let Self { hub, survey } = self;
-        let usable =
-            survey.layout().nodes.into_iter().filter(|(_, it)| it.keeps_replicas && it.answers);
-        let usable: Vec<u64> = usable.map(|(node, _)| node).collect();
+        let usable: Vec<u64> = survey.layout().usable_nodes().map(|(node, _)| node).collect();
         for (number, group) in &survey.directory.groups {
             let Some(awaited) = group.awaited() else { continue };
             let is_due = match group.replicas.first() {
@@ -234,12 +232,9 @@ fn noted(survey: &Survey, number: u32, group: &Group) -> Group {
     } else if !next.is_founded && !next.replicas.iter().any(is_member) {
         // It has no data yet, so another node can begin it.
         next.replicas.clear();
-        let mut usable = survey
-            .layout()
-            .nodes
-            .into_iter()
-            .filter(|(_, node)| node.keeps_replicas && node.answers);
-        usable.next().into_iter().for_each(|(node, _)| next.add_replica(node));
+        if let Some((node, _)) = survey.layout().usable_nodes().next() {
+            next.add_replica(node);
+        }
     } else if let Some(leader) = leader.filter(|_| !next.replicas.iter().any(is_member)) {
         // A node has recovered the cluster alone while its replica was leaving.
         next.leaving.retain(|id| *id != leader.id);

@@ -109,6 +109,12 @@ impl Group {
 }
 
 impl Layout {
+    /// The nodes that keep replicas and answer, with their numbers.
+    pub(in crate::groups) fn usable_nodes(&self) -> impl Iterator<Item = (u64, &Node)> {
+        let nodes = self.nodes.iter().map(|(number, node)| (*number, node));
+        nodes.filter(|(_, node)| node.keeps_replicas && node.answers)
+    }
+
     /// Returns the steps that reach all aims, each with its group. Aim 3 only counts if it `balances`.
     pub fn plan(mut self, balances: bool) -> impl Iterator<Item = (u32, Step)> {
         std::iter::from_fn(move || {
@@ -190,11 +196,7 @@ impl Layout {
         from: Option<u64>,
         accepts: impl Fn(u64) -> bool,
     ) -> Option<u64> {
-        let usable = self
-            .nodes
-            .iter()
-            .filter(|(_, node)| node.keeps_replicas && node.answers)
-            .map(|(number, _)| *number);
+        let usable = self.usable_nodes().map(|(number, _)| number);
         let free = usable.filter(|node| {
             !group.nodes.contains(node) && shares[node].replicas < REPLICAS_OF_NODE_MAX
         });

@@ -269,9 +269,9 @@ pub(super) fn is_moving_with(place: &Placement, group: u32) -> bool {
 }
 
 fn founder(survey: &Survey) -> Option<u64> {
-    let usable =
-        survey.layout().nodes.into_iter().filter(|(_, it)| it.keeps_replicas && it.answers);
-    usable.min_by_key(|(_, it)| (it.has_wrong_clock, it.is_drained)).map(|(node, _)| node)
+    let layout = survey.layout();
+    let best = layout.usable_nodes().min_by_key(|(_, it)| (it.has_wrong_clock, it.is_drained));
+    best.map(|(node, _)| node)
 }
 
 fn not_further(group: u32) -> Error {
