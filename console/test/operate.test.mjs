@@ -206,5 +206,5 @@ test('Operate offers each role only its parts, and keeps markup as text', async 
   assert.deepEqual([...operator.page.faults, ...auditor.page.faults], [])
 
   await server.stop()
-  await card(operator.page, 'Requests').getByText('The server does not answer').waitFor()
+  await card(operator.page, 'Requests').getByText('The server does not respond').waitFor()
 })

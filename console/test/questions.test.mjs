@@ -263,7 +263,7 @@ test('a filter that finds nothing names the cause', async () => {
   await create('causes', [['a', { status: 404, user: 'old' }]])
   await store('causes', [['a', { status: 404, user: 'ada' }]])
   for (const [filter, cause] of [
-    ['{"user": "old"}', 'An old revision or an ended record matches'],
+    ['{"user": "old"}', 'An old revision or a soft-deleted record matches'],
     ['{"usr": "ada"}', 'No record has the field “usr”. Did you mean “user”?'],
     ['{"status": "404"}', 'write the operand as 404'],
     ['{"user": "a", "user": "b"}', 'the same name twice'],
@@ -305,5 +305,5 @@ test('rows do not wait for counts, and Cancel aborts the requests', async () => 
 test('a server that has stopped is reported', async () => {
   await server.stop()
   await search(page, '')
-  await page.getByRole('alert').getByText('The server does not answer').waitFor()
+  await page.getByRole('alert').getByText('The server does not respond').waitFor()
 })

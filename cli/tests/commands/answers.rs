@@ -119,7 +119,7 @@ fn check_refuses_the_answer_to_another_question_and_a_changed_one() {
     let printed = shell.ok(&format!("blockdb {CHECK} {OF_17}"));
     assert!(printed.contains("operator's signed word") && printed.contains("p-2"), "{printed}");
     for other in [r#"--filter '{"customer":18}'"#, "--key p-1", "--as-of-seq 2"] {
-        fails(&shell, &format!("{CHECK} {other}"), 3, "another question");
+        fails(&shell, &format!("{CHECK} {other}"), 3, "another query");
     }
     fails(&shell, "verify payments --expect a.answer --from 1", 1, "comparison was not made");
     for same in [r#"{"$eq":17}"#, "17.0"] {
@@ -170,12 +170,12 @@ fn the_options_for_answers_apply_to_an_evidence_file() {
     shell.ok(&format!("blockdb evidence payments {OF_17} -o case.html"));
     let printed = shell.ok(&format!("blockdb {check} {OF_17}"));
     assert!(printed.contains("the result is complete up to"), "{printed}");
-    fails(&shell, &format!(r#"{check} --filter '{{"customer":18}}'"#), 3, "another question");
+    fails(&shell, &format!(r#"{check} --filter '{{"customer":18}}'"#), 3, "another query");
     shell.ok("blockdb verify --expect case.html");
     shell.ok("head -n 1 log.key > monitor.key && touch audits");
     fails(&shell, &format!("{check} --auditor monitor.key --audits audits"), 1, "has not signed");
     shell.ok(&format!("blockdb evidence payments {OF_17} --limit 1 -o case.html"));
-    fails(&shell, &format!("{check} {OF_17}"), 1, "has no answer");
+    fails(&shell, &format!("{check} {OF_17}"), 1, "has no completeness proof");
 }
 
 #[test]
@@ -236,7 +236,7 @@ fn an_erasure_shows_in_answers_and_does_not_make_earlier_ones_false() {
     prove(&shell, &format!("{OF_17} --totals"));
     fails(&shell, &with_receipt, 2, "totals show no records");
     prove(&shell, OF_17);
-    assert!(shell.ok(&format!("blockdb {with_receipt}")).contains("the answer has its record"));
+    assert!(shell.ok(&format!("blockdb {with_receipt}")).contains("the result has its record"));
 
     shell.ok("blockdb erase payments p-2 --reason 'request 17' --yes");
     let ran = shell.run("blockdb verify --expect a.answer");

@@ -151,7 +151,7 @@ fn clearing_the_ended_field_does_not_get_a_sum_of_ended_records_accepted() {
 
     shell.ok(&format!("blockdb prove pay {SUM} -o a.answer"));
     let ran = shell.run(&format!("blockdb check a.answer {KEY} {SUM}"));
-    assert!(ran.stderr.contains(r#""cancelled" has marked ended records"#), "{ran:?}");
+    assert!(ran.stderr.contains(r#""cancelled" has marked soft-deleted records"#), "{ran:?}");
     shell.ok("blockdb verify --expect a.answer && blockdb configure pay ended_field=cancelled");
     let ran = shell.run("blockdb verify --expect a.answer");
     assert!(

@@ -86,7 +86,7 @@ fn the_revision_that_has_replaced_the_record_of_a_receipt_is_named() {
     for (question, words) in [
         (OF_17, &replaced[..]),
         ("p-1 --newest", &replaced[..]),
-        ("p-1 --history", "the answer has its record"),
+        ("p-1 --history", "the result has its record"),
     ] {
         shell.ok(&format!("blockdb prove pay {question} -o answer"));
         check(&shell, "answer --verifier-key log.key --expect receipt", 0, words);

@@ -59,7 +59,7 @@ export class Client {
       signal: call.signal ?? null,
       // Documents must not remain in the browser's cache on disk.
       cache: 'no-store',
-    }).catch(failed(call, 'The server does not answer. Check that it runs, and try again.'))
+    }).catch(failed(call, 'The server does not respond. Check that it runs, and try again.'))
     if (response.ok || call.allow?.includes(response.status)) return response
     const problem = await problemOf(response)
     if (problem.status === 401) this.#onRefused(problem)
@@ -103,7 +103,7 @@ export class Client {
   }
 }
 
-const BROKEN_OFF = 'The answer of the server broke off. Try again.'
+const BROKEN_OFF = 'The response of the server broke off. Try again.'
 
 /** Replaces the browser's message for a network error, which names no cause. */
 function failed(call: Call, detail: string): (error: unknown) => never {
@@ -115,7 +115,7 @@ function failed(call: Call, detail: string): (error: unknown) => never {
 async function problemOf(response: Response): Promise<Problem> {
   // A proxy in front of the server answers in its own format.
   if (!response.headers.get('content-type')?.includes('json')) {
-    const detail = `The server answered with status ${response.status}. Try again.`
+    const detail = `The server responded with status ${response.status}. Try again.`
     return new Problem(response.status, 'unavailable', detail)
   }
   const { code, reason, detail, errors } = await response.json()

@@ -69,7 +69,7 @@ async function explain(
   const explained = await source.find<{ records_found: number }>(body, signal)
   if (explained.records_found > 0 && !selection.all_revisions && !selection.as_of) {
     notes.push(
-      'An old revision or an ended record matches. Choose “Include old revisions” in the time menu.',
+      'An old revision or a soft-deleted record matches. Choose “Include old revisions” in the time menu.',
     )
   }
   return notes

@@ -70,7 +70,7 @@ function Members({ cluster }: { cluster: Cluster }): JSX.Element {
             <th>Role</th>
             <th>Address</th>
             {hasLags && <th class="number">Entries behind</th>}
-            {hasLags && <th class="number">Last answer</th>}
+            {hasLags && <th class="number">Last response</th>}
           </tr>
         </thead>
         <tbody class="operate-lines">

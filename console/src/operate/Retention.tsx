@@ -28,7 +28,7 @@ export function Retention(): JSX.Element {
         {collections =>
           collections.length === 0 ? (
             <p class="card-body muted">
-              No collection that you may see has a legal hold or a time of retention.
+              No collection that you may see has a legal hold or a retention period.
             </p>
           ) : (
             <Table label="Table of holds and retention">

@@ -56,7 +56,7 @@ export function Sources(): JSX.Element | null {
                   <th>Tables</th>
                   <th class="number">Changes</th>
                   <th class="number">Delay</th>
-                  <th class="number">Log kept for it</th>
+                  <th class="number">WAL kept for it</th>
                 </tr>
               </thead>
               <tbody class="operate-lines">

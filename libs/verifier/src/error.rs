@@ -75,11 +75,11 @@ codes! {
     Unsupported "unsupported" 501 1 false "The collection or this build does not support the operation.";
     NotLeader "not_leader" 503 1 true "Another node of the cluster leads.";
     Unavailable "unavailable" 503 1 true "The operation is not possible at the moment.";
-    Timeout "timeout" 504 1 true "No answer in time; the operation may have been carried out.";
+    Timeout "timeout" 504 1 true "No response in time; the operation may have been carried out.";
     StorageFull "storage_full" 507 1 true "The disk is full; reads continue, and writes resume when there is space.";
     Locked "locked" 0 1 true "Another process has the database open.";
     Closed "closed" 0 1 false "The handle was closed.";
-    Unverified "unverified" 0 1 false "No verifier key is configured, so the answer cannot be verified.";
+    Unverified "unverified" 0 1 false "No verifier key is configured, so the result cannot be verified.";
 }
 
 impl Code {
@@ -147,17 +147,17 @@ reasons! {
     TimeAhead "time_ahead" PreconditionFailed "A group refuses a time that is ahead of its leader's clock.";
     SourceProblems "source_problems" PreconditionFailed "PostgreSQL has several problems; `errors` lists them.";
     OtherHistory "other_history" IntegrityViolation "After a restore or a drop, a log with another origin does not continue the known one.";
-    OtherQuestion "other_question" IntegrityViolation "The answer is valid, but for another question.";
+    OtherQuestion "other_question" IntegrityViolation "The completeness proof is valid, but for another query.";
     UnknownSigner "unknown_signer" IntegrityViolation "The verifier keys are of this database, but none has signed the checkpoint.";
-    InvalidCheckpoint "invalid_checkpoint" IntegrityViolation "The checkpoint of an answer is invalid, or is of another log.";
+    InvalidCheckpoint "invalid_checkpoint" IntegrityViolation "The checkpoint of a completeness proof is invalid, or is of another log.";
     InvalidSignature "invalid_signature" IntegrityViolation "The verifier keys do not accept a stored checkpoint.";
-    StubDamaged "stub_damaged" Corrupt "The file that stands for an archived segment is damaged.";
+    StubDamaged "stub_damaged" Corrupt "The file that refers to an archived segment is damaged.";
     OtherGroup "other_group" NotLeader "Another group of the cluster may have the collection.";
-    ArchiveUnavailable "archive_unavailable" Unavailable "The archive does not answer; other nodes would fail too.";
-    MapsBuilding "maps_building" Unavailable "The maps for an answer are being built; the next call continues.";
+    ArchiveUnavailable "archive_unavailable" Unavailable "The archive does not respond; other nodes would fail too.";
+    MapsBuilding "maps_building" Unavailable "The maps for a completeness proof are being built; the next call continues.";
     FolderShared "folder_shared" Locked "The process that has the folder open shares it, or is not known yet.";
     FolderNotShared "folder_not_shared" Locked "The process that has the folder open does not share it.";
-    NotCompared "not_compared" Unverified "`verify` could not compare the log with the caller's checkpoint, receipt or answer.";
+    NotCompared "not_compared" Unverified "`verify` could not compare the log with the caller's checkpoint, receipt or completeness proof.";
 }
 
 impl Reason {

@@ -17,9 +17,8 @@ function until({ time, earlierPosition }: Complete): string {
 /** The result as a sentence. `records` is the number of those that the page shows. */
 export function resultOf({ count, erased }: Complete, records: number): string {
   const others = erased === '0' ? '' : ', apart from erased ones'
-  if (count !== null)
-    return `The question has ${counted(Number(count), 'matching record')}${others}.`
-  return `No ${records > 0 ? 'other ' : ''}record matches the question${others}.`
+  if (count !== null) return `The query has ${counted(Number(count), 'matching record')}${others}.`
+  return `No ${records > 0 ? 'other ' : ''}record matches the query${others}.`
 }
 
 export function answerSection(
@@ -38,15 +37,8 @@ export function answerSection(
   const shown = records.length > 0 ? `The ${counted(records.length, 'record')} below. ` : ''
   return element(
     'section.answer',
-    element(
-      'h2',
-      'The question and its answer ',
-      !isSigned && element('span.tag.open', 'Not proven'),
-    ),
-    element(
-      'p.note',
-      'The sender has chosen this question. Other questions can have other records.',
-    ),
+    element('h2', 'The query and its result ', !isSigned && element('span.tag.open', 'Not proven')),
+    element('p.note', 'The sender has chosen this query. Other queries can return other records.'),
     terms(
       'facts',
       ['Collection', element('code', visible(log.collection))],

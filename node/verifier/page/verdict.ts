@@ -47,7 +47,7 @@ export function showVerdict(report: Report, isChecker: boolean): void {
         'Not proven yet: your key is needed',
         say(
           log === null
-            ? 'The file has the form of a receipt or an answer. Only your verifier key can show whether it is genuine.'
+            ? 'The file has the form of a receipt or a completeness proof. Only your verifier key can show whether it is genuine.'
             : 'The data matches the key that came with it. Anyone can make such a file with a key ' +
                 'of their own, so this proves nothing until you give the key that you trust.',
         ),
@@ -94,7 +94,7 @@ export function showVerdict(report: Report, isChecker: boolean): void {
       return announce(
         'bad',
         'Not proven: the file cannot be read',
-        say('It is not a receipt, an answer or an evidence file that this page can check.'),
+        say('It is not a receipt, a completeness proof or an evidence file that this page can check.'),
         reason,
       )
   }
@@ -111,7 +111,7 @@ function question({ complete, log, records }: Report): Child {
       : element('code', element('bdi', escapedJson(complete.filter)))
   const result = resultOf(complete, records.length)
   const sum = complete.sum !== null && ` Their sum is ${complete.sum[1]}.`
-  const parts = ['The sender has asked ', element('code', visible(log.collection)), ' for ', filter]
+  const parts = ['The sender has queried ', element('code', visible(log.collection)), ' for ', filter]
   return element('p', ...parts, `. According to the file: ${result}`, sum)
 }
 

@@ -11,7 +11,7 @@ import { filterJson } from './filter.js'
 import { requireBytes, verdictOf } from './native.js'
 import { type RecordFields, recordOf } from './record.js'
 
-/** Requirements for an answer. With `filter` or `key`, it must answer exactly the question that these options describe. */
+/** Requirements for a completeness proof. With `filter` or `key`, it must be for exactly the query that these options describe. */
 export interface CheckAnswerOptions extends CheckOptions {
   /** Required filter. */
   filter?: { [field: string]: unknown }
@@ -23,15 +23,15 @@ export interface CheckAnswerOptions extends CheckOptions {
   sum?: string
   /** It must ignore the leaves after the one with this sequence number. */
   asOfSeq?: number
-  /** The time up to which the answer must be complete, as a `Date` or in RFC 3339. */
+  /** The time up to which the result must be complete, as a `Date` or in RFC 3339. */
   completeUntil?: Date | string
-  /** The line with the public key of a monitor that must have audited the answer's statement. It needs `audits`. */
+  /** The line with the public key of a monitor that must have audited the proof's statement. It needs `audits`. */
   auditor?: string
   /** The text of this monitor's file `audits`. */
   audits?: string
 }
 
-/** A revision in an answer whose document was erased. */
+/** A revision in a result whose document was erased. */
 export interface ErasedRevision {
   key: string
   seq: number
@@ -41,13 +41,13 @@ export interface ErasedRevision {
   reason: string
 }
 
-/** The verified content of an answer. Without `auditor`, its completeness is the operator's signed word. */
+/** The verified content of a completeness proof. Without `auditor`, its completeness is the operator's signed word. */
 export interface CheckedAnswer<D extends object = Document> {
   /** Origin of the log. */
   origin: string
   /** The collection. Compare it with the requested one. */
   collection: string
-  /** The filter of the question. Compare it with yours, or give yours to the check. */
+  /** The filter of the query. Compare it with yours, or give yours to the check. */
   filter: Document
   form: 'records' | 'history' | 'totals'
   /** The leaves after this one were ignored. */
@@ -62,11 +62,11 @@ export interface CheckedAnswer<D extends object = Document> {
   sum: string | null
   /** The field of this sum. */
   sumField: string | null
-  /** The answer is complete for this many leaves of the log. */
+  /** The result is complete for this many leaves of the log. */
   covered: number
   /** The time of the last leaf that the statement covers. */
   time: Timestamp
-  /** Size of the signed checkpoint in leaves. If it equals `covered`, the answer is current for it. */
+  /** Size of the signed checkpoint in leaves. If it equals `covered`, the result is current for it. */
   size: number
   /** The position of the statement in the log. */
   statementSeq: number
@@ -76,7 +76,7 @@ export interface CheckedAnswer<D extends object = Document> {
   witnesses: number
   /** The name of the auditor who has signed the statement, if the check has required one. */
   auditor: string | null
-  /** Position of the answer's checkpoint relative to the one in `since`. */
+  /** Position of the proof's checkpoint relative to the one in `since`. */
   since: 'same' | 'ahead' | 'behind' | null
   /** Which earlier log of this name the log replaces, and whether it continues it, in words. */
   replaces: string | null
@@ -109,8 +109,8 @@ type Verdict<D> = [
 ]
 
 /**
- * Checks an answer offline against a trusted key, without a database or a network. It returns its result directly. An
- * invalid answer, or the answer to another question, throws `integrity_violation`. `unverified` means that something is
+ * Checks a completeness proof offline against a trusted key, without a database or a network. It returns its result directly. An
+ * invalid proof, or one for another query, throws `integrity_violation`. `unverified` means that something is
  * missing: the last pages, a signature of a witness or of the auditor, or leaves of the checkpoint in `since`.
  *
  * ```js
@@ -121,7 +121,7 @@ export function checkAnswer<D extends object = Document>(
   answer: Uint8Array,
   options: CheckAnswerOptions,
 ): CheckedAnswer<D> {
-  requireBytes('an answer', answer)
+  requireBytes('a completeness proof', answer)
   if (options === undefined) throw invalid('checkAnswer needs options with a verifierKey')
   const question = ['filter', 'history', 'totals', 'sum', 'asOfSeq', 'auditor', 'audits']
   const ofLog = ['verifierKey', 'since', 'origin', 'key', 'witnesses', 'collection']

@@ -76,7 +76,7 @@ test('the answer to another question is refused, and a filter or a key alone ask
     ['records', { totals: true }],
     ['records', { history: true }],
   ]) {
-    refused(name, options, 'integrity_violation', /another question/)
+    refused(name, options, 'integrity_violation', /another query/)
   }
   assert.equal(checked('totals').form, 'totals')
 })
@@ -90,7 +90,7 @@ test('each type of value in a filter is compared exactly', () => {
   }
   assert.deepEqual(checked('values', { filter }).filter, filter)
   const rounded = { ...filter, at: new Date(filter.at.getTime()) }
-  refused('values', { filter: rounded }, 'integrity_violation', /another question/)
+  refused('values', { filter: rounded }, 'integrity_violation', /another query/)
 })
 
 test('an auditor, witnesses and an origin can be required', () => {
@@ -105,7 +105,10 @@ test('a changed answer is refused, and invalid arguments are named', () => {
   changed[changed.indexOf('90071992')] ^= 1
   assert.throws(() => checkAnswer(changed, { verifierKey }), { code: 'integrity_violation' })
   assert.throws(() => check(bytes('records'), { verifierKey }), { code: 'invalid_argument' })
-  assert.throws(() => checkAnswer('x', { verifierKey }), /an answer must be a Uint8Array/)
+  assert.throws(
+    () => checkAnswer('x', { verifierKey }),
+    /a completeness proof must be a Uint8Array/,
+  )
   for (const [options, detail] of [
     [{ auditor }, /give both/],
     [{ history: true, totals: true }, /not both/],

@@ -66,7 +66,7 @@ export function Histogram({
             value={timeField(question) || '$time'}
             onChange={event => ask({ time: event.currentTarget.value, from: '', to: '' })}
           >
-            <option value="$time">by time of storing</option>
+            <option value="$time">by commit time</option>
             {[...times].map(path => (
               <option key={path} value={path}>
                 by {visible(labelOf(path))}

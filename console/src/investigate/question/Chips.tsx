@@ -84,7 +84,7 @@ export function Chips({ question, ask }: { question: Question; ask: Ask }): JSX.
         </Chip>
       )}
       {as_of && (
-        <Chip name="the earlier moment" remove={() => ask({ as_of: '' })}>
+        <Chip name="the point in time" remove={() => ask({ as_of: '' })}>
           As it was at{' '}
           <b>
             <Text text={shortMoment(as_of)} />

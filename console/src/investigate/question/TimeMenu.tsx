@@ -27,7 +27,7 @@ export function shortMoment(moment: string): string {
 
 export function TimeMenu({ inquiry, ask }: { inquiry: Inquiry; ask: Ask }): JSX.Element {
   const { from, to, as_of } = inquiry.question
-  const state = as_of ? 'Earlier moment' : from || to ? 'Time range' : 'All time'
+  const state = as_of ? 'Point in time' : from || to ? 'Time range' : 'All time'
   return (
     <Menu
       label={

@@ -135,7 +135,7 @@ function Revision({
           user == null && 'Written without a token. '
         )}
         <a href={linkTo({ collection: question.collection, as_of: time })}>
-          Show the collection at this moment
+          Show the collection at this point in time
         </a>
       </p>
       {missing > 0 && (

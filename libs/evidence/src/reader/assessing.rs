@@ -45,7 +45,7 @@ pub fn assess(
     let (mut assessment, _) = reader.assess_log(shown, signed.unwrap_or(0), log)?;
     assess_signers(&mut assessment, file, reader, &findings.completeness)?;
     if is_late {
-        let why = "the required witnesses have not cosigned its answer";
+        let why = "the required witnesses have not cosigned its completeness proof";
         findings.completeness = Completeness::Unverified(why.to_owned());
     }
     assessment.records(&findings.records);
@@ -58,7 +58,7 @@ pub fn assess(
         }
         (Completeness::NotClaimed, None) => assessment.incomplete(),
         (Completeness::NotClaimed, Some(_)) => {
-            let text = "the records are proven, but the file has no answer, so it does not show that they are all";
+            let text = "the records are proven, but the file has no completeness proof, so it does not show that they are all";
             assessment.require("completeness", Standing::Open, text);
         }
         (Completeness::Unverified(why), _) => {

@@ -80,7 +80,7 @@ fn read(
 ) -> Result<(Completeness, Head, BTreeSet<u64>)> {
     let options = AnswerOptions { log, ..AnswerOptions::default() };
     let refused = |error: Error| match error.code() {
-        Code::Unverified | Code::Unsupported => error.within("the answer"),
+        Code::Unverified | Code::Unsupported => error.within("the completeness proof"),
         _ => refusal(error.detail()),
     };
     if period::is_period(answer) {
@@ -102,5 +102,5 @@ fn left_out(seq: u64) -> Error {
 }
 
 pub(super) fn refusal(detail: &str) -> Error {
-    Error::new(Code::IntegrityViolation, format!("the answer: {detail}"))
+    Error::new(Code::IntegrityViolation, format!("the completeness proof: {detail}"))
 }

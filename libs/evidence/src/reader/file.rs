@@ -149,7 +149,7 @@ fn parse_block(block: &str, period: Option<Vec<u8>>, page_hash: String) -> Resul
     let answer = lines.next_if(|line| allows_answer && line.starts_with("answer "));
     let answer = answer.map(|line| value_of("answer", line)).transpose()?;
     if answer.is_some() && period.is_some() {
-        return Err(changed("it has an answer and the proof of a period"));
+        return Err(changed("it has both a completeness proof and the proof of a period"));
     }
     let answer = answer.or(period);
     match lines.clone().count() {

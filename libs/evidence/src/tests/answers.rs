@@ -137,7 +137,7 @@ fn other_records_than_those_of_the_answer_are_refused() {
         (&file.answer, vec![first.clone(), second, other], "which the file shows"),
         (&file.answer, vec![first, withheld], "lacks its document"),
         (&totals, vec![], "totals instead of records"),
-        (&Some(b"x".to_vec()), file.receipts.clone(), "not an answer"),
+        (&Some(b"x".to_vec()), file.receipts.clone(), "not a completeness proof"),
     ] {
         let error = shop.check(evidence_page(&file.remarks, answer.as_deref(), &receipts));
         let error = error.unwrap_err();

@@ -115,7 +115,7 @@ pub fn check(receipt: &[u8], keys: &VerifierKeys, options: CheckOptions<'_>) -> 
     Receipt::refuse_checkpoint(receipt)?;
     if super::answer::is_answer(receipt) {
         return Err(Error::invalid(
-            "this is an answer, and not a receipt of one record; use `check_answer`",
+            "this is a completeness proof, and not a receipt of one record; use `check_answer`",
         ));
     }
     refuse_file_name("the receipt", receipt)?;

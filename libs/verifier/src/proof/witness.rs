@@ -204,7 +204,7 @@ pub fn cosignature_in(answer: &str, text: &str, witness: &VerifierKey) -> Result
             Err(violation(format!("the cosignature of {} has no time", witness.name())))
         }
         (None, _) => Err(violation(format!(
-            "the answer of {} has no signature of the key {:08x}",
+            "the response of {} has no signature of the key {:08x}",
             witness.name(),
             witness.id()
         ))),
@@ -213,6 +213,6 @@ pub fn cosignature_in(answer: &str, text: &str, witness: &VerifierKey) -> Result
 
 /// Reads the answer of a witness with the status 409: the size of the last checkpoint that it has cosigned.
 pub fn size_in(answer: &str) -> Result<u64> {
-    decimal(answer.strip_suffix('\n').unwrap_or(answer), "the size in the answer of a witness")
+    decimal(answer.strip_suffix('\n').unwrap_or(answer), "the size in the response of a witness")
         .map_err(|error| Error::new(Code::Unavailable, error.detail()))
 }

@@ -87,7 +87,7 @@ impl<'a> Auditor<'a> {
             }
         }
         let detail = format!(
-            "the answer is valid, but {} has not signed its statement, leaf {}, in these audits; get them again after the \
+            "the completeness proof is valid, but {} has not signed its statement, leaf {}, in these audits; get them again after the \
              monitor's next round; if it is still missing, the monitor could not check it or has raised an alarm",
             key.name(),
             audited.seq

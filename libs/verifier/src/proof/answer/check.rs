@@ -23,7 +23,7 @@ use crate::text::refuse_file_name;
 const HEADERS_MAX: usize = 16;
 
 /// How the error about a valid answer to another question begins. To recognise it, use [`Reason::OtherQuestion`].
-pub const OTHER_QUESTION: &str = "it answers another question than the expected one";
+pub const OTHER_QUESTION: &str = "it is for another query than the expected one";
 
 /// Requirements of the caller in addition to a valid answer.
 #[derive(Clone, Copy, Debug, Default)]
@@ -103,9 +103,9 @@ pub fn check_answer(
     options: AnswerOptions<'_>,
 ) -> Result<AnswerVerdict> {
     if !is_answer(answer) {
-        refuse_file_name("the answer", answer)?;
+        refuse_file_name("the completeness proof", answer)?;
         return Err(Error::invalid(
-            "this is not an answer; `prove_find` makes answers, and `check` takes receipts",
+            "this is not a completeness proof; `prove_find` makes one, and `check` takes receipts",
         ));
     }
     let mut pieces = Pieces(answer);
@@ -209,7 +209,7 @@ impl Claim {
             return Ok(());
         }
         let detail = format!(
-            "the answer is complete only for {end} leaves, and you need it for {size}; request a new one"
+            "the result is complete only for {end} leaves, and you need it for {size}; request a new one"
         );
         Err(Error::new(Code::Unverified, detail))
     }
@@ -318,7 +318,7 @@ impl Checker {
     /// Leaves out the pages before `from`, for a server that checks one of its own. Fails if `from` is outside the window.
     pub fn skip_to(&mut self, from: Bound) -> Result<()> {
         if !self.rest.contains(&from) {
-            return Err(Error::invalid("the cursor belongs to another question"));
+            return Err(Error::invalid("the cursor belongs to another query"));
         }
         self.rest.start = from;
         Ok(())
@@ -347,7 +347,7 @@ impl Checker {
             let place = place.filter(|place| self.rest.contains(place));
             if place.is_some() && is_asked && leaf.seq >= self.claim.statement.end {
                 let detail = format!(
-                    "the answer is older than the record of the receipt, leaf {}, and so lacks it; request a new one",
+                    "the completeness proof is older than the record of the receipt, leaf {}, and so lacks it; request a new one",
                     leaf.seq
                 );
                 return Err(Error::new(Code::Unverified, detail));
@@ -356,7 +356,9 @@ impl Checker {
             self.expected = place.map(|place| (place, is_erasable));
             return Ok(());
         };
-        Err(Error::invalid(format!("the receipt cannot be compared with this answer: {why}")))
+        Err(Error::invalid(format!(
+            "the receipt cannot be compared with this completeness proof: {why}"
+        )))
     }
 
     /// Checks the next page, and returns its records.
@@ -396,7 +398,7 @@ impl Checker {
                 .first()
                 .is_some_and(|first| (first.value, first.seq) == (&from.bytes[..], from.seq));
         if from != start && !skips_older || from >= to || to > end {
-            return Err(violation("its bounds do not continue the window of the question"));
+            return Err(violation("its bounds do not continue the range of the query"));
         }
         if *form == Form::Totals && to != end {
             return Err(violation("totals have only one page"));
@@ -423,7 +425,7 @@ impl Checker {
             self.expected.as_ref().filter(|_| self.lacks_expected)
         {
             let found = format!(
-                "the record of the receipt, leaf {seq}, belongs into the answer and is missing"
+                "the record of the receipt, leaf {seq}, belongs in the result and is missing"
             );
             return Err(match *is_erasable && self.claim.erased > 0 {
                 true => Error::new(
@@ -438,7 +440,7 @@ impl Checker {
         if !self.is_complete() {
             return Err(Error::new(
                 Code::Unverified,
-                "the last pages of the answer are missing; request it again",
+                "the last pages of the completeness proof are missing; request it again",
             ));
         }
         if self.totals.count > self.claim.statement.end {

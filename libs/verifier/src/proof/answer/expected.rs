@@ -16,7 +16,7 @@ pub enum Fate {
     Erased(u64),
     /// The revision at this position has replaced it.
     Replaced(u64),
-    /// The record does not match the question.
+    /// The record does not match the query.
     Unrelated,
 }
 
@@ -24,9 +24,9 @@ impl Fate {
     /// Adds the sentence about the receipt.
     pub fn assess(self, assessment: &mut Assessment) {
         let text = match self {
-            Fate::Shown => "the answer has its record".to_owned(),
-            Fate::Unrelated => "its record does not match the question".to_owned(),
-            Fate::Erased(seq) => format!("the answer has its record, which leaf {seq} has erased"),
+            Fate::Shown => "the result has its record".to_owned(),
+            Fate::Unrelated => "its record does not match the query".to_owned(),
+            Fate::Erased(seq) => format!("the result has its record, which leaf {seq} has erased"),
             Fate::Replaced(seq) => {
                 let text = format!(
                     "the record of your receipt is not in the result: a later revision in leaf {seq} has replaced it, and only \
@@ -58,7 +58,7 @@ impl Expected<'_> {
         }
         if earlier.name == log.name && earlier.number > log.number {
             let detail = format!(
-                "the answer is of {log}, which {earlier}, the log of the receipt, has replaced; request a new one"
+                "the completeness proof is of {log}, which {earlier}, the log of the receipt, has replaced; request a new one"
             );
             return Err(Error::new(Code::Unverified, detail));
         }
@@ -89,7 +89,7 @@ impl Expected<'_> {
             let is_ordered = leaf.key.is_none() || seq.cmp(&leaf.seq) == other.cmp(&revision);
             if seq == leaf.seq || !is_ordered {
                 return Err(self.contradiction(&format!(
-                    "the receipt has revision {revision} of {key:?} in leaf {}, and the answer another record as revision {other} of \
+                    "the receipt has revision {revision} of {key:?} in leaf {}, and the result has another record as revision {other} of \
                      {:?} in leaf {seq}",
                     leaf.seq, found.key
                 )));
@@ -125,7 +125,7 @@ impl Expected<'_> {
         match self.is_replaced() {
             true => self.replaced(),
             false => violation(format!(
-                "the receipt and the answer are of two histories: {what}; keep both files, which prove this"
+                "the receipt and the completeness proof are of two histories: {what}; keep both files, which prove this"
             )),
         }
     }

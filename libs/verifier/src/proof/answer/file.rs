@@ -169,10 +169,13 @@ impl Pieces<'_> {
         if is_answer(self.0) && !self.0.starts_with(ANSWER_MARK) {
             return Err(Error::new(
                 Code::Unsupported,
-                "the answer has a version that this software does not support",
+                "the completeness proof has a version that this software does not support",
             ));
         }
-        self.0 = self.0.strip_prefix(ANSWER_MARK).ok_or_else(|| violation("not an answer"))?;
+        self.0 = self
+            .0
+            .strip_prefix(ANSWER_MARK)
+            .ok_or_else(|| violation("not a completeness proof"))?;
         self.head_without_mark()
     }
 

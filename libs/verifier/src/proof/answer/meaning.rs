@@ -15,7 +15,7 @@ impl Claim {
             Some(field) => Err(Error::new(
                 Code::Unverified,
                 format!(
-                    "the answer counts ended records, which queries leave out; request one whose filter has {{{field:?}: null}}"
+                    "the result counts soft-deleted records, which queries leave out; request a proof whose filter has {{{field:?}: null}}"
                 ),
             )),
         }
@@ -25,8 +25,8 @@ impl Claim {
     pub fn assess(&self, assessment: &mut Assessment) {
         for field in self.facts.ended_before.iter().filter(|it| self.question.counts_ended(it)) {
             let text = format!(
-                "the field {field:?} has marked ended records of this collection earlier, and the result counts such records; \
-                 to leave them out, request an answer whose filter has {{{field:?}: null}}"
+                "the field {field:?} has marked soft-deleted records of this collection earlier, and the result counts such records; \
+                 to leave them out, request a proof whose filter has {{{field:?}: null}}"
             );
             assessment.mention("completeness", Standing::Open, text);
         }

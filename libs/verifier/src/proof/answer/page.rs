@@ -168,7 +168,7 @@ fn add_entries<'p>(
         let entry = Entry { value, seq: *seq, by: *by };
         let is_own = if *by == 0 { seqs.contains(seq) } else { seqs.contains(by) && seq < by };
         if !is_own || entries[start..].last().is_some_and(|before| *before >= entry) {
-            return Err(violation(format!("the entry of leaf {seq} is not in its place")));
+            return Err(violation(format!("the entry of leaf {seq} is at the wrong position")));
         }
         entries.push(entry);
     }

@@ -29,7 +29,9 @@ impl Form {
     /// The form that a caller's two flags name.
     pub fn of(history: bool, totals: bool) -> Result<Form> {
         match (history, totals) {
-            (true, true) => Err(Error::invalid("an answer has a history or totals, but not both")),
+            (true, true) => {
+                Err(Error::invalid("a completeness proof has a history or totals, but not both"))
+            }
             (true, false) => Ok(Form::History),
             (false, true) => Ok(Form::Totals),
             (false, false) => Ok(Form::Records),
@@ -122,7 +124,7 @@ impl Question {
                 Err(Error::invalid(r#"a history needs one key: the filter {"$key": KEY}"#))
             }
             Form::Totals if self.as_of_seq.is_some() => Err(Error::invalid(
-                "totals cannot be proven for an earlier place in the log; leave out as_of_seq",
+                "totals cannot be proven for an earlier position in the log; leave out as_of_seq",
             )),
             _ => Ok(()),
         }
