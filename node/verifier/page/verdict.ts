@@ -37,7 +37,9 @@ export function showVerdict(report: Report, isChecker: boolean): void {
     case 'open':
       return announce(
         'open',
-        'Not proven: a required proof is missing',
+        points.some(it => it.topic === 'page' && it.standing !== 'proven')
+          ? 'Not proven: the page was changed, or is newer than this checker'
+          : 'Not proven: a required proof is missing',
         element('p.strong', visible(sentence(detail ?? ''))),
         ...(points.length > 0 ? findings() : []),
       )
@@ -94,7 +96,9 @@ export function showVerdict(report: Report, isChecker: boolean): void {
       return announce(
         'bad',
         'Not proven: the file cannot be read',
-        say('It is not a receipt, a completeness proof or an evidence file that this page can check.'),
+        say(
+          'It is not a receipt, a completeness proof or an evidence file that this page can check.',
+        ),
         reason,
       )
   }
@@ -111,7 +115,12 @@ function question({ complete, log, records }: Report): Child {
       : element('code', element('bdi', escapedJson(complete.filter)))
   const result = resultOf(complete, records.length)
   const sum = complete.sum !== null && ` Their sum is ${complete.sum[1]}.`
-  const parts = ['The sender has queried ', element('code', visible(log.collection)), ' for ', filter]
+  const parts = [
+    'The sender has queried ',
+    element('code', visible(log.collection)),
+    ' for ',
+    filter,
+  ]
   return element('p', ...parts, `. According to the file: ${result}`, sum)
 }
 

@@ -136,6 +136,7 @@ test('the checker takes dropped files, runs none of their code, and reports a ch
 
     write('page.html', html.replace('<main>', `<main><script>alert(1)</script>${MARKUP}`))
     assert.equal(await choose(page, 'file', 'page.html'), 'open')
+    assert.match(await page.locator('#verdict h2').innerText(), /^Not proven: the page was changed/)
     assert.match(await page.locator('#verdict').innerText(), /not a page that BlockDB writes/)
     assert.equal(await page.locator('article').count(), 2)
     await assertAccessible(page)

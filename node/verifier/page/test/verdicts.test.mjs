@@ -45,7 +45,7 @@ const CASES = [
   ['plain.html', 'auditor.key', 'open', 1, /It is not compared with your checkpoint/],
   ['fork.html', 'auditor.key', 'other-history', 3, /contradicts your checkpoint/],
   ['fork.html', 'named.key', 'warned', 0, /^The witness w1\.example has not signed/],
-  ['fork.html', 'required.key', 'open', 1, /but 1 are required/],
+  ['fork.html', 'required.key', 'open', 1, /proof is missing[^]*but 1 are required/],
 ]
 
 for (const [file, key, expected, status, words] of CASES) {
