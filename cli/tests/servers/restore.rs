@@ -302,6 +302,23 @@ fn a_backup_on_request_uses_the_settings_that_were_just_edited_and_names_its_pla
 }
 
 #[test]
+fn a_server_warns_of_backups_on_the_disk_of_its_database_but_not_of_those_in_a_bucket() {
+    const WARNING: &str = "they are on the disk of the database";
+    let (_bucket, variables) = bucket();
+    for is_local in [true, false] {
+        let shell = Shell::new();
+        let folder = shell.path("backup").display().to_string();
+        let place = if is_local { folder.as_str() } else { "s3://b/shop" };
+        let mut server = serve(&shell, place, &variables);
+        server.next_line_with("a backup was made");
+        let stats = shell.ok(&format!("blockdb --db {} stats", server.url));
+        assert_eq!(stats.contains(WARNING), is_local, "{stats}");
+        let log = server.beginning.clone() + &server.log();
+        assert_eq!(log.matches(WARNING).count(), usize::from(is_local), "{log}");
+    }
+}
+
+#[test]
 fn a_restore_names_a_damaged_object_and_does_not_advise_a_verification() {
     let ((bucket, variables), shell) = (bucket(), Shell::new());
     let server = serve(&shell, "s3://b/shop", &variables);

@@ -2,6 +2,9 @@
 
 use std::path::Path;
 
+/// The warning for backups that are next to their database.
+pub const LOCAL_BACKUPS: &str = "backups: they are on the disk of the database, and are lost with it. Set backup.place to a bucket or to another machine";
+
 /// Whether `place` is a folder on the file system of the database in `dir`. The folder need not exist yet.
 pub fn is_next_to(place: &str, dir: &Path) -> bool {
     !place.is_empty() && !place.contains("://") && device_of(Path::new(place)) == device_of(dir)

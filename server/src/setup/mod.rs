@@ -23,7 +23,7 @@ use serde::Serialize;
 
 use self::folder::NewFolder;
 use crate::config::Config;
-use crate::config::places::is_next_to;
+use crate::config::places::{LOCAL_BACKUPS, is_next_to};
 use crate::transport::tls::authority::{Authority, CERTIFICATE_DAYS, Holder, with_local_names};
 
 /// The name, the role and the file of each token.
@@ -204,8 +204,7 @@ fn local_risks(dir: &Path, config: &Config) -> Vec<String> {
         recovery.display()
     )];
     if is_next_to(&config.backup.place, dir) {
-        let risk = "backups: they are on the disk of the database, and are lost with it. Set backup.place to a bucket or to another machine";
-        risks.push(risk.to_owned());
+        risks.push(LOCAL_BACKUPS.to_owned());
     }
     if is_next_to(&config.publish.place, dir) {
         let risk = "checkpoints: the administrator of this machine can replace their copies. Set publish.place to a bucket with object lock";

@@ -193,5 +193,5 @@ pub const REPORTS: &[Row] = &[
     ]),
     ("EffortStats", "DatabaseStats.flushes", &[STATISTICS, Doc("Background work of the engine.")]),
     ("TransactionStats", "DatabaseStats.transactions", &[STATISTICS]),
-    ("ScheduledBackups", "DatabaseStats.backup", &[STATISTICS, Doc("The scheduled backups of a server."), Added("place")]),
+    ("ScheduledBackups", "DatabaseStats.backup", &[STATISTICS, Doc("The scheduled backups of a server."), Added("place"), Added("warning")]),
 ];

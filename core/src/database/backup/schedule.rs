@@ -25,6 +25,9 @@ pub struct ScheduledBackups {
     /// The folder or bucket, as in the setting `backup.place`.
     #[serde(default)]
     pub place: Option<String>,
+    /// A warning if the backups are on the disk of the database.
+    #[serde(default)]
+    pub warning: Option<String>,
 }
 
 /// The schedule of a server.

@@ -921,3 +921,5 @@ class ScheduledBackups:
     """Why the last attempt failed. `None` after a good backup."""
     place: str | None = None
     """The folder or bucket, as in the setting `backup.place`."""
+    warning: str | None = None
+    """A warning if the backups are on the disk of the database."""

@@ -28,7 +28,9 @@ use tokio::sync::{Mutex as TurnMutex, mpsc, oneshot, watch};
 use tokio::time::sleep;
 
 use crate::config::BackupSettings;
+use crate::config::places::{LOCAL_BACKUPS, is_next_to};
 use crate::running::Running;
+use crate::tasks::spawn_blocking;
 use plan::{Plan, Stored};
 
 /// How often the schedule is looked at.
@@ -60,6 +62,8 @@ pub struct State {
     since_us: i64,
     /// Whether the place was read since the start.
     has_looked: bool,
+    /// Whether the place is on the disk of the database. `None` until this is checked.
+    is_local: Option<bool>,
     /// The newest state in the place, by the clock of the log. Any node may have stored it.
     pub last_us: Option<i64>,
     /// The groups that this state lacks.
@@ -217,6 +221,18 @@ impl Backups {
         }
     }
 
+    /// Warns once after a start or a change of the settings. A mounted folder can hang, so the start does not wait for this.
+    async fn warn_if_local(&self, database: &Database) {
+        let Some(State { settings, is_local: None, .. }) = self.state() else { return };
+        let (place, dir) = (settings.place.clone(), Hosted(database).dir().to_owned());
+        let is_local = spawn_blocking(move || is_next_to(&place, &dir)).await.ok();
+        if is_local == Some(true) {
+            tracing::warn!(place = %settings.place, "{LOCAL_BACKUPS}");
+        }
+        let mut state = self.lock();
+        state.is_local = is_local.filter(|_| state.settings == settings);
+    }
+
     /// Makes a backup if it is the turn of this node, which is the one number `rank` to try, from 0.
     async fn run_if_due(&self, database: &Arc<Database>, rank: i64) {
         let Some(plan) = self.plan.load_full() else { return };
@@ -255,7 +271,8 @@ impl BackupSchedule for Backups {
     fn scheduled(&self) -> Option<ScheduledBackups> {
         let Summary { last, due, is_running, failure } = self.summary()?;
         let place = Some(self.lock().settings.place.clone());
-        Some(ScheduledBackups { last_at: last, next_at: due, is_running, failure, place })
+        let warning = (self.lock().is_local == Some(true)).then(|| LOCAL_BACKUPS.to_owned());
+        Some(ScheduledBackups { last_at: last, next_at: due, is_running, failure, place, warning })
     }
 }
 
@@ -369,6 +386,7 @@ pub async fn run(running: Arc<Running>) {
         sleep(LOOK).await;
         let database = running.database();
         let rank = running.cluster.as_ref().map_or(0, |cluster| rank(&cluster.status()));
+        running.app.backups.warn_if_local(database).await;
         running.app.backups.run_if_due(database, rank).await;
     }
 }
