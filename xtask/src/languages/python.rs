@@ -11,6 +11,9 @@ use crate::step::Step;
 use crate::workspace::word;
 use crate::{folders, packages, products, release, workspace};
 
+/// The name of the native library in the package.
+const NATIVE: &str = "_native.abi3.so";
+
 fn words<const N: usize>(words: [&str; N]) -> impl Iterator<Item = String> {
     words.into_iter().map(str::to_owned)
 }
@@ -43,6 +46,15 @@ fn module(name: &str, python: &Path, module: &str) -> Step {
 
 /// Copies the sources, the native library and the command to one folder, as an installation has them. Returns this folder.
 fn stage(library: &Path, command: &Path) -> anyhow::Result<PathBuf> {
+    let staged = stage_sources()?;
+    let package = staged.join("blockdb");
+    strip(library, &package.join(NATIVE))?;
+    strip(command, &command_in(&package, command)?)?;
+    Ok(staged)
+}
+
+/// The first half of [`stage`], which copies only the sources.
+fn stage_sources() -> anyhow::Result<PathBuf> {
     let staged = folder().join("staged");
     folders::fresh(&staged)?;
     folders::copy(&source().join("src"), &staged)?;
@@ -60,20 +72,23 @@ fn stage(library: &Path, command: &Path) -> anyhow::Result<PathBuf> {
             _ => {}
         }
     }
-    strip(library, &package.join("_native.abi3.so"))?;
-    strip(command, &command_in(&package, command)?)?;
     Ok(staged)
 }
 
 /// Packs a folder of [`stage`] as a wheel in `out`, with metadata from maturin. Maturin alone would compile the server
 /// again: it builds a single crate, for which cargo selects other features.
 fn wheel(python: &Path, staged: &Path, out: &Path) -> anyhow::Result<()> {
+    add_metadata(python, staged, &source())?;
+    close_wheel(python, staged, out)
+}
+
+/// Writes the metadata of the `pyproject.toml` in the folder `project` to `staged`.
+fn add_metadata(python: &Path, staged: &Path, project: &Path) -> anyhow::Result<()> {
     module("python metadata", python, "maturin")
         .args(words(["pep517", "write-dist-info", "--interpreter"]))
         .args([word(python), "--metadata-directory".to_owned(), word(staged)])
-        .within(&source())
-        .quietly()?;
-    close_wheel(python, staged, out)
+        .within(project)
+        .quietly()
 }
 
 /// The path of the command in the package, where `python -m blockdb` finds it. Creates its folder.
@@ -250,7 +265,8 @@ pub fn package_for(platforms: &[Target]) -> anyhow::Result<()> {
     let (python, out) = (packer()?, out());
     folders::fresh(&out)?;
     for platform in platforms {
-        platform_wheel(&python, *platform, &out)?;
+        let build = if platform.is_linux() { linux_wheel } else { platform_wheel };
+        build(&python, *platform, &out)?;
     }
     if platforms.iter().any(|platform| platform.runs_here()) {
         try_out(&python, &out)?;
@@ -259,15 +275,32 @@ pub fn package_for(platforms: &[Target]) -> anyhow::Result<()> {
     release::describe(&out, &CRATES, &triples)
 }
 
-/// Builds the wheel for a platform, and adds the command.
+/// Builds the wheel for Linux from the build of the command. The linker has removed the symbols.
+fn linux_wheel(python: &Path, platform: Target, out: &Path) -> anyhow::Result<()> {
+    let (command, library) = (platform.command()?, platform.python_library()?);
+    let staged = stage_sources()?;
+    let package = staged.join("blockdb");
+    std::fs::copy(library, package.join(NATIVE))?;
+    std::fs::copy(&command, command_in(&package, &command)?)?;
+    add_metadata(python, &staged, &workspace::root())?;
+    // Maturin has described a wheel for this machine.
+    let tag = format!("cp310-abi3-{}", platform.wheel_tag());
+    let text =
+        format!("Wheel-Version: 1.0\nGenerator: xtask\nRoot-Is-Purelib: false\nTag: {tag}\n");
+    let file = staged.join(concat!("blockdb-", env!("CARGO_PKG_VERSION"), ".dist-info/WHEEL"));
+    std::fs::write(file, text)?;
+    close_wheel(python, &staged, out)
+}
+
+/// Builds the wheel for Windows or macOS with maturin, which knows how to link with their Python, and adds the command.
 fn platform_wheel(python: &Path, platform: Target, out: &Path) -> anyhow::Result<()> {
     let built = folder().join("built");
     folders::fresh(&built)?;
     let build = module(&format!("{} wheel", platform.name()), python, "maturin")
         .args(words(["build", "--profile", workspace::PACKAGES, "--locked", "--out"]))
         .arg(word(&built))
-        .args(platform.wheel_options())
-        .env("CARGO_TARGET_DIR", word(&platform.wheel_folder()))
+        .args(words(["--target", platform.triple()]))
+        .env("CARGO_TARGET_DIR", word(&workspace::target()))
         // In the folder `python`, LICENSE is a symbolic link, which Git for Windows may replace by a text file.
         .within(&workspace::root());
     platform.prepare(build)?.run()?;

@@ -14,7 +14,8 @@ const PROGRAM: &str = r#"fn main() -> blockdb::Result<()> {
     let db = blockdb::Db::open("data")?;
     let events = db.create_collection("events", Default::default())?;
     events.insert(("e-1", blockdb::doc! { "hello": "world" }))?;
-    assert!(events.get("e-1")?.is_some());
+    let keys = blockdb::proof::VerifierKeys::parse(&db.verifier_key()?)?;
+    assert!(blockdb::check(&events.prove("e-1")?, &keys)?.body_matches);
     db.close()
 }
 "#;
@@ -37,7 +38,7 @@ fn pip(address: &str, folder: &Path) -> anyhow::Result<(Step, Step)> {
     packages::python_step("git venv", ["-m", "venv", "venv"])?.within(folder).run()?;
     let python = packages::interpreter(&folder.join("venv"));
     let words = ["-m", "pip", "install", "--quiet", "--disable-pip-version-check"];
-    let install = Step::cargo("git pip", words).arg(format!("git+{address}#subdirectory=python"));
+    let install = Step::cargo("git pip", words).arg(format!("git+{address}"));
     let smoke = Step::cargo("git Python", ["-c", python::SMOKE, "python-data"]);
     Ok((install.program(&python), smoke.program(python).within(folder)))
 }
@@ -45,7 +46,8 @@ fn pip(address: &str, folder: &Path) -> anyhow::Result<(Step, Step)> {
 /// Returns the installation with npm, and a program that uses the package.
 fn npm(address: &str, project: &Path) -> anyhow::Result<(Step, Step)> {
     let program = node::smoke_project(project)?;
-    let words = ["install", "--no-audit", "--no-fund", &format!("git+{address}")];
+    let words =
+        ["install", "--no-audit", "--no-fund", "--allow-git=root", &format!("git+{address}")];
     let install = Step::cargo("git npm", words).program("npm").within(project);
     let smoke = Step::cargo("git Node", [&word(&program), "data"]).program("node").within(project);
     Ok((install, smoke))

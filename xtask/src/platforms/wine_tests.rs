@@ -17,8 +17,9 @@ const REPLACING: [&str; 6] = [
     "the_copy_of_a_monitor_is_a_backup_with_the_same_logs",
 ];
 
-/// Tests that start so many servers that they take too long under wine.
-const SLOW: &str = "(binary(cluster) and not test(dev::)) or test(/^server_kill::/)";
+/// Tests that start so many servers, or simulate so many years, that they take too long under wine.
+const SLOW: &str =
+    "binary(lives) or (binary(cluster) and not test(dev::)) or test(/^server_kill::/)";
 
 pub fn run(folder: &Path) -> anyhow::Result<()> {
     let wine = Emulator::wine(folder)?;

@@ -55,7 +55,7 @@ pub fn package(platforms: &[Target], program: Option<&Path>) -> anyhow::Result<(
     for platform in platforms {
         match program {
             Some(program) => pack(*platform, program, &local_tag(*platform), &out)?,
-            None => pack(*platform, &platform.sql_program()?, tag(*platform), &out)?,
+            None => pack(*platform, &platform.sql_program()?, platform.wheel_tag(), &out)?,
         }
     }
     if platforms.iter().any(|platform| platform.runs_here()) {
@@ -65,20 +65,9 @@ pub fn package(platforms: &[Target], program: Option<&Path>) -> anyhow::Result<(
     release::describe_sql(&out, &triples)
 }
 
-/// The systems on which a release build runs, as pip names them.
-fn tag(platform: Target) -> &'static str {
-    match platform {
-        Target::LinuxX64 => "manylinux_2_17_x86_64",
-        Target::LinuxArm64 => "manylinux_2_17_aarch64",
-        Target::WindowsX64 => "win_amd64",
-        Target::MacosX64 => "macosx_10_12_x86_64",
-        Target::MacosArm64 => "macosx_11_0_arm64",
-    }
-}
-
 /// Another build can need a newer glibc, so its tag promises no version.
 fn local_tag(platform: Target) -> String {
-    tag(platform).replace("manylinux_2_17", "linux")
+    platform.wheel_tag().replace("manylinux_2_17", "linux")
 }
 
 fn pack(platform: Target, program: &Path, tag: &str, out: &Path) -> anyhow::Result<()> {
@@ -132,7 +121,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let program = folder.path().join(PROGRAM);
         std::fs::write(&program, "built").unwrap();
-        pack(Target::LinuxArm64, &program, tag(Target::LinuxArm64), folder.path()).unwrap();
+        pack(Target::LinuxArm64, &program, Target::LinuxArm64.wheel_tag(), folder.path()).unwrap();
         let list = "import sys, tarfile, zipfile; v = sys.argv[1]; n = f'blockdb-sql-{v}-linux-arm64'; \
             w = zipfile.ZipFile(f'blockdb_sql-{v}-py3-none-manylinux_2_17_aarch64.whl'); \
             s = w.getinfo(f'blockdb_sql-{v}.data/scripts/blockdb-sql'); \

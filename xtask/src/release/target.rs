@@ -74,7 +74,7 @@ impl Target {
     }
 
     /// Whether this is Linux, whose packages depend on glibc.
-    fn is_linux(self) -> bool {
+    pub fn is_linux(self) -> bool {
         self.machine().0 == "linux"
     }
 
@@ -147,6 +147,15 @@ impl Target {
         Ok(self.results().join(self.library_name("blockdb-node")))
     }
 
+    /// Builds the native library of the Python package for Linux with the engine of the command, and returns its path.
+    pub fn python_library(self) -> anyhow::Result<PathBuf> {
+        let selection = ["--lib", "-p", "blockdb-cli", "-p", "blockdb-python"].map(str::to_owned);
+        let build = self.release_build("Python library")?.args(selection);
+        // Otherwise the library would need a libpython.
+        build.env("PYO3_BUILD_EXTENSION_MODULE", "1").run()?;
+        Ok(self.results().join(self.library_name("blockdb-python")))
+    }
+
     fn library_name(self, package: &str) -> String {
         let name = package.replace('-', "_");
         match self.machine().0 {
@@ -181,20 +190,15 @@ impl Target {
         Ok(step.args(["--profile", workspace::PACKAGES, "--locked"].map(str::to_owned)))
     }
 
-    /// The options with which maturin builds a wheel for the platform.
-    pub fn wheel_options(self) -> Vec<String> {
-        let mut options = vec!["--target".to_owned(), self.triple().to_owned()];
-        if self.is_linux() {
-            let oldest = format!("manylinux_{}", GLIBC.replace('.', "_"));
-            options.extend(["--zig".to_owned(), "--compatibility".to_owned(), oldest]);
+    /// The systems on which a release build runs, as pip names them.
+    pub fn wheel_tag(self) -> &'static str {
+        match self {
+            Target::LinuxX64 => "manylinux_2_17_x86_64",
+            Target::LinuxArm64 => "manylinux_2_17_aarch64",
+            Target::WindowsX64 => "win_amd64",
+            Target::MacosX64 => "macosx_10_12_x86_64",
+            Target::MacosArm64 => "macosx_11_0_arm64",
         }
-        options
-    }
-
-    /// The build folder of maturin. For Linux it calls zig through another script than cargo-zigbuild does. In a common
-    /// folder, cargo would take that for another linker, and compile everything again each time.
-    pub fn wheel_folder(self) -> PathBuf {
-        if self.is_linux() { workspace::target().join("maturin") } else { workspace::target() }
     }
 
     /// Sets the variables that every release build for the platform needs, also that of maturin.
@@ -241,13 +245,11 @@ mod tests {
     }
 
     #[test]
-    fn only_wheels_for_linux_name_a_version_of_glibc() {
-        let options = |target: Target| target.wheel_options().join(" ");
-        assert_eq!(
-            options(Target::LinuxArm64),
-            "--target aarch64-unknown-linux-gnu --zig --compatibility manylinux_2_17"
-        );
-        assert_eq!(options(Target::MacosArm64), "--target aarch64-apple-darwin");
+    fn wheels_for_linux_name_the_glibc_that_they_are_linked_with() {
+        for target in [Target::LinuxX64, Target::LinuxArm64] {
+            let tag = format!("manylinux_{}_{}", GLIBC.replace('.', "_"), target.machine().1);
+            assert_eq!(target.wheel_tag(), tag);
+        }
     }
 
     #[test]
