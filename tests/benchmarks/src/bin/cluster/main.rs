@@ -13,11 +13,13 @@
 //!
 //! A workload is named as in the table, for example `"writes, 256 clients"`. By default, all of them run.
 //!
+//! With the first argument `running`, the program measures servers that run on other machines (`running.rs`).
 //! With the first argument `groups`, the program measures clusters with several Raft groups instead (`groups/mod.rs`).
 
 mod etcd;
 mod groups;
 mod process;
+mod running;
 mod separate;
 mod workload;
 
@@ -47,6 +49,8 @@ const VALUE_BYTES: usize = 256;
 /// Positions of the cluster and of the single server among the measured systems.
 const CLUSTER: usize = 0;
 const SINGLE: usize = 1;
+/// The collection of all workloads.
+const COLLECTION: &str = "values";
 /// Number of keys that are read.
 const READ: usize = 1000;
 /// The variable that gives a node the setting `read_leases`.
@@ -90,6 +94,7 @@ type ReadCall = Box<dyn Fn(usize, &str) -> Result<()> + Sync>;
 /// A measured system: its processes, and the calls of its clients.
 struct Peer {
     name: &'static str,
+    /// Empty if this program has not started them.
     nodes: Vec<Process>,
     write: WriteCall,
     read: ReadCall,
@@ -117,12 +122,12 @@ fn connections(urls: &str, clients: usize, reads: Reads) -> Result<Vec<Db>> {
 
 fn reading(readers: Vec<Db>) -> ReadCall {
     Box::new(move |client, key| {
-        let found = readers[client / SHARING].collection("values").get(key)?;
+        let found = readers[client / SHARING].collection(COLLECTION).get(key)?;
         found.map(drop).context("the key is there")
     })
 }
 
-fn blockdb(name: &'static str, nodes: Vec<Process>, urls: &str) -> Result<Peer> {
+fn connected(name: &'static str, nodes: Vec<Process>, urls: &str) -> Result<Peer> {
     let clients = connections(urls, CLIENTS_MAX, Reads::Linearizable)?;
     let recent = connections(urls, CLIENTS_MAX, Reads::Within(Duration::from_secs(1)))?;
     Ok(Peer {
@@ -132,16 +137,16 @@ fn blockdb(name: &'static str, nodes: Vec<Process>, urls: &str) -> Result<Peer> 
         read_recent: Some(reading(recent)),
         urls: urls.split(',').map(str::to_owned).collect(),
         write: Box::new(move |client, key, value| {
-            let values = clients[client / SHARING].collection("values");
+            let values = clients[client / SHARING].collection(COLLECTION);
             Ok(values.insert((key, doc! { "v": value })).map(drop)?)
         }),
     })
 }
 
-/// Creates a database with the collection `values`.
+/// Creates a database with the collection [`COLLECTION`].
 fn create(dir: &Path) -> Result<()> {
     let db = Db::open(dir)?;
-    db.create_collection("values", Default::default())?;
+    db.create_collection(COLLECTION, Default::default())?;
     Ok(db.close()?)
 }
 
@@ -177,8 +182,8 @@ fn cluster_and_single(
     create(&dir)?;
     let single = vec![start(&dir, &ports[6], program, false)?];
     Ok(vec![
-        blockdb(names[CLUSTER], nodes, &urls.join(","))?,
-        blockdb(names[SINGLE], single, &format!("http://{}", ports[6]))?,
+        connected(names[CLUSTER], nodes, &urls.join(","))?,
+        connected(names[SINGLE], single, &format!("http://{}", ports[6]))?,
     ])
 }
 
@@ -186,16 +191,22 @@ fn cluster_and_single(
 fn cluster_with_leases(folder: &Path) -> Result<Peer> {
     std::fs::create_dir(folder)?;
     let (nodes, urls) = start_cluster(folder, &free_ports(6)?, &std::env::current_exe()?, true)?;
-    blockdb("BlockDB", nodes, &urls.join(","))
+    connected("BlockDB", nodes, &urls.join(","))
 }
 
-/// Returns the workloads with these names, or all if `names` is empty.
-fn chosen(names: &[String]) -> Result<Vec<Workload>> {
+/// Reads the arguments `[SECONDS [WORKLOAD…]]`. Returns the length of a round, and the named workloads, or all of `offered`.
+fn chosen(arguments: &[String], offered: &[Workload]) -> Result<(Duration, Vec<Workload>)> {
+    let seconds: f64 = arguments.first().map_or(Ok(4.0), |word| word.parse())?;
     let find = |name: &String| {
-        let found = WORKLOADS.into_iter().find(|workload| workload.name() == *name);
-        found.with_context(|| format!("unknown workload {name:?}; see workload.rs"))
+        let found = offered.iter().copied().find(|workload| workload.name() == *name);
+        let names: Vec<String> = offered.iter().map(Workload::name).collect();
+        found.with_context(|| format!("unknown workload {name:?}; use one of {names:?}"))
     };
-    if names.is_empty() { Ok(WORKLOADS.to_vec()) } else { names.iter().map(find).collect() }
+    let workloads = match arguments.get(1..).unwrap_or_default() {
+        [] => offered.to_vec(),
+        names => names.iter().map(find).collect::<Result<Vec<_>>>()?,
+    };
+    Ok((Duration::try_from_secs_f64(seconds)?, workloads))
 }
 
 fn peers(folder: &Path, runtime: &'static Runtime) -> Result<Vec<Peer>> {
@@ -272,6 +283,7 @@ fn rate(
             processor_us: (after.processor_us - before.processor_us) / done as f64,
             disk_us: (after.disk_us - before.disk_us) / done as f64,
             disk_bytes: (after.disk_bytes - before.disk_bytes) / done as f64,
+            requests: (after.requests - before.requests) / done as f64,
         })
     };
     let used = nodes.iter().zip(&before).map(each).collect::<Result<_>>()?;
@@ -296,9 +308,33 @@ fn rate_in_turn(
             mean.processor_us += used.processor_us / turns;
             mean.disk_us += used.disk_us / turns;
             mean.disk_bytes += used.disk_bytes / turns;
+            mean.requests += used.requests / turns;
         }
     }
     Ok((1.0 / seconds_per_call, mean))
+}
+
+/// Writes the keys that are read.
+fn fill(peer: &Peer) -> Result<()> {
+    let value = "x".repeat(VALUE_BYTES);
+    (0..READ).try_for_each(|key| (peer.write)(key % CLIENTS_MAX, &format!("r-{key}"), &value))
+}
+
+/// Runs one round of `workload`. Returns the same as [`rate`].
+fn round(length: Duration, peer: &Peer, workload: Workload) -> Result<(f64, Vec<Used>)> {
+    static NEXT: AtomicUsize = AtomicUsize::new(0);
+    let (value, next) = ("x".repeat(VALUE_BYTES), || NEXT.fetch_add(1, Ordering::Relaxed));
+    let read = |read: &ReadCall, client: usize| read(client, &format!("r-{}", next() % READ));
+    let call = |client: usize| match (workload.calls, &peer.read_recent) {
+        (Calls::Writes, _) => (peer.write)(client, &format!("w-{:010}", next()), &value),
+        (Calls::RecentReads, Some(recent)) => read(recent, client),
+        _ => read(&peer.read, client),
+    };
+    let clients = workload.clients(peer.nodes.len().max(peer.urls.len()));
+    match workload.clients {
+        Clients::InTurn(_) => rate_in_turn(length, peer, clients, read),
+        _ => rate(length, &peer.nodes, clients, call),
+    }
 }
 
 fn median(mut values: Vec<f64>) -> f64 {
@@ -327,27 +363,16 @@ fn main() -> Result<()> {
     if arguments.first().is_some_and(|word| word == "groups") {
         return groups::run(&arguments);
     }
-    let seconds = arguments.first().map_or(Ok(4.0), |word| word.parse())?;
-    let length = Duration::from_secs_f64(seconds);
-    let workloads = chosen(arguments.get(1..).unwrap_or_default())?;
+    if arguments.first().is_some_and(|word| word == "running") {
+        return running::run(&arguments[1..]);
+    }
+    let (length, workloads) = chosen(&arguments, &WORKLOADS)?;
     let folder = tempfile::tempdir_in(".")?;
     // The etcd clients use the runtime until the program ends.
     let runtime: &'static Runtime = Box::leak(Box::new(Runtime::new()?));
     let peers = peers(folder.path(), runtime)?;
     let leased = cluster_with_leases(&folder.path().join("leases"))?;
-    let (value, next) = ("x".repeat(VALUE_BYTES), AtomicUsize::new(0));
-    for peer in peers.iter().chain([&leased]) {
-        (0..READ)
-            .try_for_each(|key| (peer.write)(key % CLIENTS_MAX, &format!("r-{key}"), &value))?;
-    }
-    let write = |peer: &Peer, client: usize| {
-        let key = format!("w-{:010}", next.fetch_add(1, Ordering::Relaxed));
-        (peer.write)(client, &key, &value)
-    };
-    let read = |read: &ReadCall, client: usize| {
-        let key = next.fetch_add(1, Ordering::Relaxed) % READ;
-        read(client, &format!("r-{key}"))
-    };
+    peers.iter().chain([&leased]).try_for_each(fill)?;
     let mut rows = Vec::new();
     for workload in workloads {
         let (name, calls) = (workload.name(), workload.calls);
@@ -363,16 +388,7 @@ fn main() -> Result<()> {
                 leased.nodes.iter().try_for_each(Process::wait_for_lease)?;
             }
             for (at, peer) in peers.iter().enumerate() {
-                let call = |client| match (calls, &peer.read_recent) {
-                    (Calls::Writes, _) => write(peer, client),
-                    (Calls::RecentReads, Some(recent)) => read(recent, client),
-                    _ => read(&peer.read, client),
-                };
-                let clients = workload.clients(peer.nodes.len());
-                let (rate, each) = match workload.clients {
-                    Clients::InTurn(_) => rate_in_turn(length, peer, clients, read)?,
-                    _ => rate(length, &peer.nodes, clients, call)?,
-                };
+                let (rate, each) = round(length, peer, workload)?;
                 rates[at].push(rate);
                 used[at].push(each);
             }
@@ -385,18 +401,24 @@ fn main() -> Result<()> {
             let each: Vec<String> = last
                 .iter()
                 .map(|one| {
-                    let Used { processor_us, disk_us, disk_bytes } = one;
+                    let Used { processor_us, disk_us, disk_bytes, .. } = one;
                     let disk_kib = disk_bytes / 1024.0;
                     format!(
                         "{processor_us:.0} us processor, {disk_us:.0} us disk, {disk_kib:.1} KiB"
                     )
                 })
                 .collect();
+            // Concurrent calls of a client share requests. A system with fuller requests needs less time for each call.
+            let requests: f64 = last.iter().map(|one| one.requests).sum();
+            let sharing = match requests > 0.0 {
+                true => format!(", {:.1} calls per request", 1.0 / requests),
+                false => String::new(),
+            };
             let range = rates
                 .iter()
                 .fold((f64::MAX, 0.0_f64), |range, rate| (range.0.min(*rate), range.1.max(*rate)));
             println!(
-                "{name:<20} {:<11} {:>8.0}/s ({:.0} to {:.0}), {:.2} of BlockDB; a call needs on each node: {}",
+                "{name:<20} {:<11} {:>8.0}/s ({:.0} to {:.0}), {:.2} of BlockDB{sharing}; a call needs on each node: {}",
                 peer.name,
                 median(rates.clone()),
                 range.0,

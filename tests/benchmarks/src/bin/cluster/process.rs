@@ -26,6 +26,8 @@ pub struct Used {
     pub disk_us: f64,
     /// Bytes written to the disk.
     pub disk_bytes: f64,
+    /// Requests of clients. 0 for etcd.
+    pub requests: f64,
 }
 
 impl Process {
@@ -96,13 +98,20 @@ impl Process {
         let written = io.lines().find_map(|line| line.strip_prefix("write_bytes: "));
         let disk_bytes = written.context("write_bytes in /proc/PID/io")?.parse()?;
         let metrics = self.metrics()?;
-        // A node with several groups has a line for each.
-        let lines = metrics.lines().filter(|line| line.starts_with(self.sync_seconds.trim_end()));
-        let values = lines.map(|line| line.rsplit(' ').next().unwrap_or_default().parse::<f64>());
-        let values = values.collect::<Result<Vec<_>, _>>()?;
-        anyhow::ensure!(!values.is_empty(), "the server does not report the time of log syncs");
-        let sync_seconds: f64 = values.iter().sum();
-        Ok(Used { processor_us, disk_us: sync_seconds * 1e6, disk_bytes })
+        // A metric has a line for each group, or for each kind of request.
+        let values = |name: &str| {
+            let lines = metrics.lines().filter(|line| line.starts_with(name));
+            let texts = lines.map(|line| line.rsplit(' ').next().unwrap_or_default());
+            texts.map(str::parse::<f64>).collect::<Result<Vec<f64>, _>>()
+        };
+        let sync_seconds = values(self.sync_seconds.trim_end())?;
+        anyhow::ensure!(
+            !sync_seconds.is_empty(),
+            "the server does not report the time of log syncs"
+        );
+        let disk_us = sync_seconds.iter().sum::<f64>() * 1e6;
+        let requests = values("blockdb_requests_total")?.iter().sum::<f64>();
+        Ok(Used { processor_us, disk_us, disk_bytes, requests })
     }
 }
 
