@@ -218,7 +218,7 @@ impl Shard {
 
     /// Whether this node evaluates writes. Always true for a database that is not replicated.
     pub fn leads(&self) -> bool {
-        self.permit().is_ok()
+        self.committer.epoch.is_open()
     }
 
     /// Whether this shard is one of several replicas.

@@ -98,6 +98,8 @@ fn router(running: &Arc<Running>, identity: Identity, groups: Option<Arc<Groups>
                     let served =
                         cluster::serve(cluster, groups, protocol, has_tokens, request, answer);
                     tokio::select! {
+                        // A request that is answered at once does not register for the end of the server.
+                        biased;
                         response = served => response,
                         error = stopping(&running, groups) => refuse(protocol, &error),
                     }

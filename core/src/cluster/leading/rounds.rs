@@ -182,7 +182,8 @@ where
     /// Returns the entry that this node needs for a linearizable read that has begun, if it has a lease.
     pub fn leased(&self) -> Option<u64> {
         let (lease, last) = self.leases.as_ref()?.held()?;
-        let led = self.shard.permit().ok().and_then(|permit| self.shard.epoch().term_of(permit));
+        let permit = self.shard.leads().then(|| self.shard.permit().ok()).flatten();
+        let led = permit.and_then(|permit| self.shard.epoch().term_of(permit));
         // The leader knows which entries others may have applied, so it need not wait for those that are on their way.
         Some(if led == Some(lease.term) { lease.from.max(self.announced.newest()) } else { last })
     }

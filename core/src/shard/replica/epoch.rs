@@ -78,6 +78,11 @@ impl OwnEpoch {
         }
     }
 
+    /// Whether this node has an epoch. Unlike a refused permit, this allocates nothing.
+    pub(in crate::shard) fn is_open(&self) -> bool {
+        self.id.load(Ordering::Acquire) != NONE
+    }
+
     /// Returns the Raft term in which this node became the leader that got `permit`, or `None` if its epoch has ended.
     pub fn term_of(&self, permit: Permit) -> Option<u64> {
         let is_open = || permit.0 != NONE && self.id.load(Ordering::Acquire) == permit.0;

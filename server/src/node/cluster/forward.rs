@@ -1,7 +1,7 @@
 //! Forwards requests to the leader and returns its responses unchanged, so that clients can use any node with any
 //! protocol.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use axum::body::{Body, HttpBody, to_bytes};
 use axum::http::header::{
@@ -10,7 +10,7 @@ use axum::http::header::{
 use axum::http::request::Parts;
 use axum::http::uri::{Authority, Scheme, Uri};
 use axum::http::{HeaderName, HeaderValue, Request, Response, Version};
-use blockdb::api::catalogue;
+use blockdb::api::catalogue::{self, Operation};
 use blockdb::api::remote::pool::{Placed, Pool, Use, connection_window_bytes};
 use blockdb::api::remote::reads::{LEADER, SEEN};
 use blockdb::hosting::Hosted;
@@ -40,6 +40,7 @@ const OPERATIONS: &str = "/blockdb.cluster.v1.Cluster/";
 /// The request to remove a node.
 const REMOVE: &str = "/blockdb.cluster.v1.Cluster/Remove";
 const LEADER_HEADER: HeaderName = HeaderName::from_static(LEADER);
+const SEEN_HEADER: HeaderName = HeaderName::from_static(SEEN);
 /// Data of one response that a node reads ahead of its client.
 const STREAM_WINDOW_BYTES: u32 = 2 << 20;
 const ATTEMPTS_MAX: usize = 250;
@@ -107,8 +108,11 @@ fn is_own(path: &str) -> bool {
 
 /// Whether a path belongs to an operation on the files or the machine of one node.
 fn is_of_node(path: &str) -> bool {
+    static OF_NODE: LazyLock<Vec<Operation>> = LazyLock::new(|| {
+        catalogue::OPERATIONS.iter().filter(|it| it.is_of_node).copied().collect()
+    });
     let (route, method) = (path.strip_prefix("/v1"), path.strip_prefix("/blockdb.v1.BlockDB/"));
-    catalogue::OPERATIONS.iter().filter(|operation| operation.is_of_node).any(|operation| {
+    OF_NODE.iter().any(|operation| {
         let http = operation.http.and_then(|http| http.split_once(' ')).map(|(_, route)| route);
         (route.is_some() && route == http) || (method.is_some() && method == operation.grpc)
     })
@@ -140,7 +144,7 @@ pub async fn serve<F: Future<Output = Response<Body>>>(
         Ok(None) => by_root(cluster, protocol, request, answer).await,
         Err(error) => refuse(protocol, &error),
     };
-    response.headers_mut().entry(SEEN).or_insert_with(|| cluster.applied().into());
+    response.headers_mut().entry(SEEN_HEADER).or_insert_with(|| cluster.applied().into());
     response
 }
 
@@ -213,14 +217,11 @@ async fn removal<F: Future<Output = Response<Body>>>(
     request: Request<Body>,
     answer: impl Fn(Request<Body>) -> F,
 ) -> Response<Body> {
-    let (parts, body) = request.into_parts();
-    let body = match to_bytes(body, HELD_BYTES_MAX as usize).await {
-        Ok(body) => body,
-        Err(error) => {
-            return refuse(protocol, &body_incomplete(error));
-        }
+    let copy = match buffered(request, HELD_BYTES_MAX as usize).await {
+        Ok(copy) => copy,
+        Err(error) => return refuse(protocol, &error),
     };
-    let request = || Request::from_parts(parts.clone(), Body::from(body.clone()));
+    let request = || copy.clone().map(Body::from);
     let has_led = Hosted(&cluster.database).leads();
     let response = by_leader(cluster, protocol, request(), answer).await;
     let has_failed = Outcome::of(protocol, &response) == Outcome::Failed;
@@ -232,6 +233,12 @@ async fn removal<F: Future<Output = Response<Body>>>(
         }
         _ => response,
     }
+}
+
+/// Reads the body of a request, so that the request can be cloned.
+pub async fn buffered(request: Request<Body>, bytes_max: usize) -> Result<Request<Bytes>> {
+    let (parts, body) = request.into_parts();
+    Ok(Request::from_parts(parts, to_bytes(body, bytes_max).await.map_err(body_incomplete)?))
 }
 
 /// Converts the headers of a request for a new HTTP/2 connection. Also returns whether its body is short enough to be kept.

@@ -3,7 +3,7 @@
 
 use std::sync::PoisonError;
 
-use axum::body::{Body, to_bytes};
+use axum::body::Body;
 use axum::http::{Request, Response};
 use blockdb::api::remote::reads::{READS, SEEN};
 use blockdb::hosting::Hosted;
@@ -16,10 +16,9 @@ use tokio::sync::Mutex;
 use tokio::time::{Duration, Instant, timeout};
 
 use super::Cluster;
-use super::forward::by_leader;
+use super::forward::{buffered, by_leader};
 use crate::requests::forwarded::Forwardable;
 use crate::requests::front::{Call, Kind, Outcome, Protocol, refuse};
-use crate::requests::problem::body_incomplete;
 
 /// With tokens, no read is answered with data older than this: a token may have been revoked since.
 const TOKENS_WITHIN: Duration = Duration::from_secs(1);
@@ -112,40 +111,41 @@ pub async fn serve<F: Future<Output = Response<Body>>>(
     request: Request<Body>,
     answer: impl Fn(Request<Body>) -> F,
 ) -> Response<Body> {
-    let (parts, body) = request.into_parts();
-    let body = match to_bytes(body, MESSAGE_BYTES_MAX).await {
-        Ok(body) => body,
-        Err(error) => {
-            return refuse(protocol, &body_incomplete(error));
-        }
+    // Only a follower keeps a copy of the request, because the answer of the leader is final.
+    let (mut request, copy) = match cluster.leads() {
+        true => (request, None),
+        false => match buffered(request, MESSAGE_BYTES_MAX).await {
+            Ok(copy) => (copy.clone().map(Body::from), Some(copy)),
+            Err(error) => return refuse(protocol, &error),
+        },
     };
-    let request = || Request::from_parts(parts.clone(), Body::from(body.clone()));
     let leased = (wish.reads == Reads::Linearizable).then(|| cluster.rounds.leased()).flatten();
     let has_data = match leased {
         Some(needed) => cluster.has_applied(needed).await,
         None => cluster.has_for(&wish).await,
     };
-    if has_data.is_ok() {
-        let mut own = request();
-        if !cluster.leads() {
-            own.extensions_mut().insert(Forwardable);
-        }
-        let replica = LocalReplica(&cluster.database);
-        let (permit, reads_before) = (replica.permit(), replica.reads_as_leader());
-        let response = answer(own).await;
-        // The answer may be for a moment that only the leader knows completely.
-        if replica.reads_as_leader() != reads_before
-            && let Err(error) = async { cluster.confirm(permit?).await }.await
-        {
-            return refuse(protocol, &error);
-        }
-        let is_final = Outcome::of(protocol, &response) == Outcome::Ok || cluster.leads();
-        // Without a leader there is no better answer.
-        if is_final || members::leader(&cluster.node).is_none() {
-            return response;
-        }
+    if has_data.is_err() {
+        return by_leader(cluster, protocol, request, answer).await;
     }
-    by_leader(cluster, protocol, request(), answer).await
+    let copy = copy.filter(|_| !cluster.leads());
+    if copy.is_some() {
+        request.extensions_mut().insert(Forwardable);
+    }
+    let replica = LocalReplica(&cluster.database);
+    let (permit, reads_before) = (replica.permit(), replica.reads_as_leader());
+    let response = answer(request).await;
+    // The answer may be for a moment that only the leader knows completely.
+    if replica.reads_as_leader() != reads_before
+        && let Err(error) = async { cluster.confirm(permit?).await }.await
+    {
+        return refuse(protocol, &error);
+    }
+    let is_final = Outcome::of(protocol, &response) == Outcome::Ok || cluster.leads();
+    // Without a leader there is no better answer.
+    match copy.filter(|_| !is_final && members::leader(&cluster.node).is_some()) {
+        Some(copy) => by_leader(cluster, protocol, copy.map(Body::from), answer).await,
+        None => response,
+    }
 }
 
 impl Cluster {
