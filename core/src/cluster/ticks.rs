@@ -1,7 +1,7 @@
 //! Pauses the timer of openraft while a replica has no reason for an election.
 //!
-//! The timer wakes Raft a dozen times a second, and only checks whether the leader has been silent for too long. On a node with
-//! many idle groups, these wake-ups use processor time for no purpose.
+//! The timer wakes Raft a dozen times a second, and only checks whether the leader has been silent for too long. These wake-ups
+//! use processor time for no purpose, most of all on a node with many idle groups.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -6,11 +6,11 @@ use std::time::Duration;
 use blockdb::hosting::Database;
 use blockdb::hosting::node::members::Identity;
 use blockdb::hosting::node::raft::{Node, TypeConfig};
-use tokio::time::sleep;
 
 use super::contact::Contact;
 use super::joiners::Joiners;
 use super::upgrading;
+use crate::beat;
 
 /// Interval of the checks for changes.
 const EVERY: Duration = Duration::from_millis(500);
@@ -26,7 +26,7 @@ pub async fn tell(
     // A problem is logged when it is seen twice, because it may end at once.
     let (mut leader, mut new, mut told) = (0, Vec::new(), Vec::new());
     while contact.ended().is_none() {
-        sleep(EVERY).await;
+        beat::next(EVERY).await;
         let mut status = joiners.status(&node, identity);
         status.problems.extend(upgrading::problems(&database, &status));
         if status.leader == 0 && contact.lost().is_zero() {

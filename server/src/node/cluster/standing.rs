@@ -13,9 +13,10 @@ use blockdb::hosting::system::Mutex;
 use blockdb::hosting::{Database, Hosted};
 use blockdb_proto::cluster::recall_response::Standing as Found;
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use super::contact::Contact;
+use crate::beat;
 use crate::tasks::spawn_blocking;
 
 /// Interval of the questions. Each one goes to the next member.
@@ -124,7 +125,7 @@ impl Standing {
         // The connections stay open. The number of a member is never used for another address.
         let mut peers = BTreeMap::new();
         while self.contact.ended().is_none() {
-            sleep(EVERY).await;
+            beat::next(EVERY).await;
             let others = members::others_of(&self.node, self.identity.node);
             peers.retain(|number, _| others.contains_key(number));
             self.foreign.lock().retain(|number, _| others.contains_key(number));

@@ -215,11 +215,8 @@ impl Cluster {
         let standing =
             Standing::new(identity, node.clone(), database.clone(), peers.clone(), contact.clone());
         let mut tasks = JoinSet::new();
-        if log.group() != GROUP {
-            common
-                .raft
-                .spawn(&mut tasks, raft::pause_while_led(node.clone(), heard, common.raft.clone()));
-        }
+        let pausing = raft::pause_while_led(node.clone(), heard, common.raft.clone());
+        common.raft.spawn(&mut tasks, pausing);
         if Hosted(&database).status().is_light {
             tasks.spawn(
                 light::fill_when_chosen(database.clone(), identity.node, give.clone()).boxed(),

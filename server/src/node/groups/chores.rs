@@ -28,7 +28,7 @@ pub async fn run(groups: Arc<Groups>) {
     let chores = async {
         while !groups.exist() {
             // An operator waits for the first groups.
-            let _ = timeout(OFTEN * 2, groups.ordered.notified()).await;
+            let _ = timeout(beat::until_next(OFTEN * 2), groups.ordered.notified()).await;
         }
         groups.root.share_raft_thread();
         let groups = &groups;
@@ -81,7 +81,7 @@ async fn supervise(groups: &Arc<Groups>) {
             }
         }
         let pause = if directory.groups.is_empty() { OFTEN * 2 } else { OFTEN };
-        let _ = timeout(pause, groups.stopping()).await;
+        let _ = timeout(beat::until_next(pause), groups.stopping()).await;
     }
     for (group, task) in running {
         if task.await.is_err() {
