@@ -5,6 +5,7 @@
 //! After each commit, openraft sends every follower a request without entries, so that the follower applies what was
 //! committed. While clients write, the next entries follow within a millisecond, and their request contains the newest
 //! commit index too. So a request without entries waits for a short time, and is left out if another one follows.
+//! After a batch of many writers it waits longer, because the leader needs longer to answer them and to evaluate their next writes.
 //!
 //! This is safe, because Raft tolerates lost messages. A request that is left out is never reported as answered, so it
 //! proves neither that a follower has an entry nor that the leader still leads. Heartbeats are not delayed. They also
@@ -40,13 +41,17 @@ use openraft::raft::{
 };
 use openraft::type_config::TypeConfigExt;
 use openraft::type_config::alias::{SnapshotOf, VoteOf};
-use openraft::{OptionalSend, RaftNetworkFactory, RaftNetworkV2, RaftTypeConfig};
+use openraft::{OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 
 use super::leading::leases::Leases;
-use super::types::{GroupTypes, NodeId};
+use super::types::{Entry, GroupTypes, NodeId, Payload};
+use crate::shard::replica::agreed::batch_length;
 
 /// Followers know the commit index within this time if no entries follow.
 const COMMIT_WITHIN: Duration = Duration::from_millis(2);
+/// After a large batch, they know it within this time for each of its writes, up to [`COMMIT_WITHIN_MAX`].
+const EACH_WRITE: Duration = Duration::from_micros(100);
+const COMMIT_WITHIN_MAX: Duration = Duration::from_millis(20);
 
 /// The newest log entry that this node has announced to others as committed. Clones share it.
 #[derive(Clone, Debug, Default)]
@@ -65,27 +70,34 @@ impl Announced {
     }
 }
 
-/// Leaves out requests without entries that are followed by another request within [`COMMIT_WITHIN`].
+/// Returns the number of writes in an entry.
+fn writes_in(entry: &Entry) -> u32 {
+    if let Payload::Normal(command) = &entry.payload { batch_length(command.entry()) } else { 0 }
+}
+
+/// Leaves out requests without entries that are soon followed by another request. None waits longer than `within_max`.
 fn with_next_entries<C, S>(
     requests: S,
+    within_max: Duration,
 ) -> impl Stream<Item = AppendEntriesRequest<C>> + OptionalSend + 'static
 where
-    C: RaftTypeConfig,
+    C: GroupTypes,
     S: Stream<Item = AppendEntriesRequest<C>> + OptionalSend + Unpin + 'static,
 {
-    stream::unfold(Some(requests), |requests| async move {
+    stream::unfold((Some(requests), 0_u32), move |(requests, writes)| async move {
         let mut requests = requests?;
         let mut request = requests.next().await?;
-        let latest = C::now() + COMMIT_WITHIN;
+        let latest = C::now() + EACH_WRITE.saturating_mul(writes).clamp(COMMIT_WITHIN, within_max);
         while request.entries.is_empty() {
             match C::timeout_at(latest, requests.next()).await {
                 Ok(Some(newer)) => request = newer,
                 // A heartbeat is the only request of its stream.
-                Ok(None) => return Some((request, None)),
+                Ok(None) => return Some((request, (None, 0))),
                 Err(_) => break,
             }
         }
-        Some((request, Some(requests)))
+        let writes = request.entries.last().map_or(0, writes_in);
+        Some((request, (Some(requests), writes)))
     })
 }
 
@@ -189,7 +201,9 @@ where
     {
         let announced = self.announced.clone();
         let note = move |request: &AppendEntriesRequest<C>| announced.note(request);
-        let requests = Box::pin(with_next_entries::<C, S>(requests).inspect(note));
+        // Each read of a follower with a lease waits for the commit of its last entry.
+        let within_max = if self.leases.is_some() { COMMIT_WITHIN } else { COMMIT_WITHIN_MAX };
+        let requests = Box::pin(with_next_entries::<C, S>(requests, within_max).inspect(note));
         let option = RPCOption::new(self.answer_within);
         let answers = NetStreamAppend::stream_append(&mut self.peer, requests, option);
         match (self.leases.clone(), self.target) {
@@ -254,7 +268,9 @@ where
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::{Entry, LogId, Payload, TypeConfig, Vote};
+    use crate::cluster::types::Command;
+    use crate::cluster::{LogId, TypeConfig, Vote};
+    use crate::shard::replica::agreed::ENTRY_HEAD;
 
     /// A request with `count` entries.
     fn request(count: u64) -> AppendEntriesRequest<TypeConfig> {
@@ -273,12 +289,28 @@ mod tests {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
         runtime.block_on(async {
             let requests = stream::iter([0, 2, 0, 0, 1, 0].map(request));
-            let sent = with_next_entries::<TypeConfig, _>(requests);
+            let sent = with_next_entries::<TypeConfig, _>(requests, COMMIT_WITHIN_MAX);
             let counts: Vec<usize> = sent.map(|request| request.entries.len()).collect().await;
             assert_eq!(counts, [2, 1, 0]);
             let idle = stream::iter([0].map(request)).chain(stream::pending());
-            let mut sent = Box::pin(with_next_entries::<TypeConfig, _>(idle));
+            let mut sent = Box::pin(with_next_entries::<TypeConfig, _>(idle, COMMIT_WITHIN_MAX));
             assert!(sent.next().await.unwrap().entries.is_empty());
+        });
+    }
+
+    #[test]
+    fn after_a_batch_of_many_writers_the_commit_index_waits_longer_but_is_sent() {
+        let head = [&ENTRY_HEAD[..], &[2], &[0; 12], &u32::MAX.to_le_bytes()].concat();
+        let mut batch = request(1);
+        batch.entries[0].payload = Payload::Normal(Command::new(head.into()).unwrap());
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
+        runtime.block_on(async {
+            let requests = stream::iter([batch, request(0)]).chain(stream::pending());
+            let sent = with_next_entries::<TypeConfig, _>(requests, COMMIT_WITHIN_MAX).take(2);
+            let begun = TypeConfig::now();
+            let counts: Vec<usize> = sent.map(|request| request.entries.len()).collect().await;
+            assert_eq!(counts, [1, 0]);
+            assert!(TypeConfig::now() - begun >= COMMIT_WITHIN_MAX);
         });
     }
 }

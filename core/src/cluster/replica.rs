@@ -26,8 +26,8 @@ use crate::error::{Code, Error, Result};
 use crate::shard::Shard;
 use crate::shard::replica::member::{LogPosition, Member};
 
-/// Commands up to this size are applied on the thread of Raft. This takes about as long as a message between nodes.
-const APPLIED_HERE_BYTES_MAX: usize = 64 << 10;
+/// Commands up to this size are applied on the thread of Raft. A batch of 256 small writes fits, and takes about a millisecond.
+const APPLIED_HERE_BYTES_MAX: usize = 128 << 10;
 
 /// The state machine of a shard's group. Clones refer to the same replica.
 pub struct Replica<C> {

@@ -3,6 +3,8 @@
 //! openraft uses one setting as the interval of heartbeats, and also as the time limit for their answers. It ignores later
 //! answers, and a leader without answers cannot write. So this setting is long, because networks can be slow, and openraft
 //! sends no heartbeats by itself. This task requests them at the interval that the user has set.
+//!
+//! An answered request with entries proves the same as a heartbeat, so a leader that writes sends no heartbeats.
 
 use std::time::Duration;
 
@@ -27,9 +29,18 @@ pub(in crate::cluster) async fn send<C: GroupTypes>(
                 Err(_) => return,
             }
         }
-        if node.trigger().heartbeat().await.is_err() {
+        if !all_have_answered(&node, interval / 2) && node.trigger().heartbeat().await.is_err() {
             return;
         }
         C::sleep(waiting.until_next(interval)).await;
     }
+}
+
+/// Whether there are other nodes, and each has answered a request that was sent within the last `within`.
+fn all_have_answered<C: GroupTypes>(node: &Node<C>, within: Duration) -> bool {
+    let metrics = node.metrics();
+    let metrics = metrics.borrow_watched();
+    let others = metrics.heartbeat.iter().flatten().filter(|(number, _)| **number != metrics.id);
+    let oldest = others.map(|(_, sent)| sent.as_deref().copied()).min().flatten();
+    oldest.is_some_and(|sent| C::now() < sent + within)
 }

@@ -9,6 +9,10 @@ use crate::cluster::types::{Entry, Payload};
 
 /// Estimated memory of an entry in addition to its content.
 const ENTRY_BYTES: usize = 160;
+/// Above this size, only the last [`LARGE_ENTRIES_MAX`] entries stay. Followers rarely need older ones, and their memory can be
+/// reused while it is still in the caches of the processor.
+const USUAL_BYTES_MAX: usize = 2 << 20;
+const LARGE_ENTRIES_MAX: usize = 16;
 
 /// Returns the approximate memory of an entry, in bytes.
 pub(in crate::cluster) fn bytes_of(entry: &Entry) -> usize {
@@ -38,11 +42,16 @@ impl Tail {
     pub fn push(&mut self, entry: Entry) {
         self.bytes += bytes_of(&entry);
         self.entries.push_back(entry);
-        while self.bytes > self.bytes_max
+        while self.is_too_large()
             && let Some(oldest) = self.entries.pop_front()
         {
             self.bytes -= bytes_of(&oldest);
         }
+    }
+
+    fn is_too_large(&self) -> bool {
+        let has_old_ones = self.bytes > USUAL_BYTES_MAX && self.entries.len() > LARGE_ENTRIES_MAX;
+        has_old_ones || self.bytes > self.bytes_max
     }
 
     /// Removes the entries from `index` on.
@@ -77,7 +86,8 @@ mod tests {
     use std::ops::Range;
 
     use super::*;
-    use crate::cluster::types::LogId;
+    use crate::cluster::types::{Command, LogId};
+    use crate::shard::replica::agreed::ENTRY_HEAD;
 
     #[test]
     fn the_newest_entries_stay_and_removed_ones_free_their_memory() {
@@ -96,5 +106,19 @@ mod tests {
         tail.purge(6);
         assert_eq!(write(&mut tail, 13..17), Some(7));
         assert_eq!(write(&mut tail, 17..18), Some(8));
+    }
+
+    #[test]
+    fn only_a_few_large_entries_use_all_the_memory() {
+        for (entry_kib, kept) in [(32, 64), (512, 16), (4096, 4)] {
+            let mut entry = ENTRY_HEAD.to_vec();
+            entry.resize((entry_kib << 10) - ENTRY_BYTES, 0);
+            let (command, mut tail) = (Command::new(entry.into()).unwrap(), Tail::new(16 << 20));
+            for index in 0..100 {
+                let log_id = LogId::new_term_index(1, index);
+                tail.push(Entry { log_id, payload: Payload::Normal(command.clone()) });
+            }
+            assert_eq!(tail.entries.len(), kept, "{entry_kib} KiB");
+        }
     }
 }

@@ -100,6 +100,12 @@ impl AgreedBatch {
     }
 }
 
+/// Returns the number of the shard's entries in an entry of the replicated log, or 0 if it is not a valid batch.
+#[cfg(feature = "cluster")]
+pub(crate) fn batch_length(entry: &Bytes) -> u32 {
+    if let Ok(Agreed::Batch(batch)) = Agreed::decode(entry) { batch.count } else { 0 }
+}
+
 /// Whether an entry of the replicated log orders that documents are erased, as [`orders_erasure`] does for a single
 /// database.
 #[cfg(feature = "cluster")]

@@ -36,6 +36,8 @@ const ACCEPT_AGAIN: Duration = Duration::from_millis(100);
 const ALIVE: Duration = Duration::from_secs(60);
 /// Handshakes at the same time. Further connections are closed.
 const HANDSHAKES_MAX: usize = 64;
+/// Maximum size of an HTTP/2 frame. The leader makes a system call for each frame, and a usual batch fits into one of this size.
+const FRAME_BYTES_MAX: u32 = 128 << 10;
 
 /// The call of a new node.
 const JOIN: &str = "/blockdb.cluster.v1.Peer/Join";
@@ -151,7 +153,7 @@ pub async fn serve(
             });
             let mut builder = http2::Builder::new(TokioExecutor::new());
             // The other node limits its calls itself.
-            builder.max_concurrent_streams(None);
+            builder.max_concurrent_streams(None).max_frame_size(FRAME_BYTES_MAX);
             builder.timer(TokioTimer::new()).keep_alive_interval(ALIVE).keep_alive_timeout(ALIVE);
             let connection = builder.serve_connection(TokioIo::new(socket), answering);
             let refused = async {
