@@ -303,9 +303,7 @@ async fn forward(
     let is_short = prepare(cluster, &mut parts, &body);
     let (held, mut whole): (Option<Bytes>, Option<Body>) = match is_short {
         true => {
-            let bytes = to_bytes(body, HELD_BYTES_MAX as usize).await;
-            let bytes = bytes.map_err(body_incomplete)?;
-            (Some(bytes), None)
+            (Some(to_bytes(body, HELD_BYTES_MAX as usize).await.map_err(body_incomplete)?), None)
         }
         false => (None, Some(body)),
     };

@@ -36,14 +36,11 @@ pub struct Wish {
 }
 
 impl Wish {
+    const NEWEST: Wish = Wish { reads: Reads::Linearizable, seen: 0, within: Some(Duration::ZERO) };
+
     /// Replaces `session` by `linearizable`. A client knows one position, and each group has a log of its own.
     pub fn without_session(self) -> Wish {
-        match self.reads {
-            Reads::Session => {
-                Wish { reads: Reads::Linearizable, seen: 0, within: Some(Duration::ZERO) }
-            }
-            _ => self,
-        }
+        if self.reads == Reads::Session { Wish::NEWEST } else { self }
     }
 
     /// Reads the requirements from the headers of a request. `has_tokens` means that requests need tokens. `None` if
@@ -166,8 +163,7 @@ impl Cluster {
 
     /// Waits until this node has everything that was acknowledged before this call.
     pub async fn catch_up_with_leader(&self) -> Result<()> {
-        self.has_for(&Wish { reads: Reads::Linearizable, seen: 0, within: Some(Duration::ZERO) })
-            .await
+        self.has_for(&Wish::NEWEST).await
     }
 
     /// Waits until this node has the data that `wish` needs.
