@@ -37,8 +37,6 @@ const UNFILLED_GROUP_BYTES: u64 = 256 << 10;
 /// Smaller groups are written to pages that are cached one by one.
 pub(super) const LARGE_GROUP_BYTES: usize = 64 << 10;
 
-pub(super) static ZEROS: [u8; 64 << 10] = [0; 64 << 10];
-
 /// The live segment and its progress.
 #[derive(Debug)]
 pub(super) struct Live {
@@ -96,11 +94,13 @@ impl Live {
         let target = (self.filled + step).max(needed).next_multiple_of(PAGE_BYTES);
         let target = target.min(self.capacity);
         self.has_cached_units = true;
+        // A direct write waits for the disk, so few large ones take less time.
+        let zeros = vec![0; FILL_BYTES_MIN.min(self.capacity) as usize];
         while self.filled < target {
-            let next = (self.filled + ZEROS.len() as u64) / PAGE_BYTES * PAGE_BYTES;
+            let next = (self.filled + zeros.len() as u64) / PAGE_BYTES * PAGE_BYTES;
             let next = next.min(target);
             let count = (next - self.filled) as usize;
-            self.file.write_all_at(&ZEROS[..count], self.filled)?;
+            self.file.write_all_at(&zeros[..count], self.filled)?;
             self.filled = next;
         }
         Ok(())

@@ -1,8 +1,8 @@
-//! Small writes that go to the disk at once, past the page cache of the system (`O_DIRECT`).
+//! Writes of up to 256 KiB that go to the disk at once, past the page cache of the system (`O_DIRECT`).
 //!
 //! A commit writes a few hundred bytes and then waits until they are durable. The page cache adds only work to this: the
 //! system copies the page, marks it as dirty, searches for dirty pages and locks them until the disk has them. Without
-//! it, a durable write of one record takes 5 to 8 % less time.
+//! it, a durable write of one record takes 5 to 8 % less time. A batch that makes the file longer gains more.
 //!
 //! The disk accepts only whole pages. So the page that a write begins in is kept in memory, and is written again with
 //! the new bytes after the old ones. The system does the same with a page of its cache.
@@ -16,8 +16,8 @@ use crate::host::sync::Mutex;
 
 /// Disks need offsets, lengths and addresses in memory that are multiples of this, or of a smaller number.
 const PAGE_BYTES: usize = 4096;
-/// Longer writes use the page cache, because their copy in memory costs more than they save.
-const WRITE_BYTES_MAX: usize = 64 << 10;
+/// Longer writes use the page cache. They would gain less, and a replay after a kill would have to read them from the disk.
+const WRITE_BYTES_MAX: usize = 256 << 10;
 
 /// A second handle of a file, for direct writes. It must see every write to the file.
 #[derive(Debug)]
@@ -40,11 +40,9 @@ impl DirectWriter {
         let mut options = OpenOptions::new();
         options.write(true).custom_flags(rustix::fs::OFlags::DIRECT.bits() as i32);
         let opened = options.open(format!("/proc/self/fd/{}", file.as_raw_fd()));
-        DirectWriter(Mutex::new(opened.ok().map(|file| {
-            let memory = vec![0; WRITE_BYTES_MAX + 2 * PAGE_BYTES];
-            let start = memory.as_ptr().align_offset(PAGE_BYTES).min(PAGE_BYTES);
-            State { file, memory, start, page: None }
-        })))
+        let state =
+            opened.ok().map(|file| State { file, memory: Vec::new(), start: 0, page: None });
+        DirectWriter(Mutex::new(state))
     }
 
     /// Writes `bytes` at `offset` if they are few and end with a page. Otherwise returns false. The caller then has to
@@ -52,7 +50,7 @@ impl DirectWriter {
     pub fn write(&self, cached: &File, bytes: &[u8], offset: u64) -> io::Result<bool> {
         let mut state = self.0.lock();
         let Some(State { file, memory, start, page }) = &mut *state else { return Ok(false) };
-        let held = page.take();
+        let mut held = page.take();
         let end = offset + bytes.len() as u64;
         let is_fitting = bytes.len() <= WRITE_BYTES_MAX && end.is_multiple_of(PAGE_BYTES as u64);
         if bytes.is_empty() || !is_fitting {
@@ -60,11 +58,15 @@ impl DirectWriter {
         }
         let first = offset / PAGE_BYTES as u64 * PAGE_BYTES as u64;
         let before = (offset - first) as usize;
+        let count = before + bytes.len();
+        if memory.len() < count + PAGE_BYTES {
+            *memory = vec![0; count.next_power_of_two() + PAGE_BYTES];
+            (*start, held) = (memory.as_ptr().align_offset(PAGE_BYTES).min(PAGE_BYTES), None);
+        }
         let memory = &mut memory[*start..];
         if before > 0 && held != Some(first) {
             cached.read_exact_at(&mut memory[..before], first)?;
         }
-        let count = before + bytes.len();
         memory[before..count].copy_from_slice(bytes);
         match file.write_at(&memory[..count], first) {
             Ok(written) if written == count => {
@@ -119,8 +121,8 @@ mod tests {
         let direct = DirectWriter::new(&file);
         // Each write overwrites the padding of the previous one.
         let (mut offset, mut written) = (100_usize, 0);
-        for (number, length) in [30, 5000, 4096, 1, 20_000, 70_000, 12, 300].into_iter().enumerate()
-        {
+        let lengths = [30, 5000, 4096, 1, 20_000, 300_000, 12, 200_000, 300];
+        for (number, length) in lengths.into_iter().enumerate() {
             let end = (offset + length).next_multiple_of(PAGE_BYTES);
             let mut bytes = vec![0; end - offset];
             bytes[..length].fill(number as u8 + 1);
@@ -131,9 +133,9 @@ mod tests {
             }
             offset += length;
         }
-        assert!(written == 7 || direct.0.lock().is_none(), "{written} of 7 small writes");
+        assert!(written == 8 || direct.0.lock().is_none(), "{written} of 8 small writes");
         let read = |file: &File| {
-            let mut bytes = vec![0; 50 * PAGE_BYTES];
+            let mut bytes = vec![0; file.metadata().unwrap().len() as usize];
             file.read_exact_at(&mut bytes, 0).unwrap();
             bytes
         };
