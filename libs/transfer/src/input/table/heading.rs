@@ -29,7 +29,8 @@ impl Heading {
     pub fn likeness(&self, row: &Fields) -> Likeness {
         let field = |place| row.get(place).unwrap_or_default().trim_ascii();
         // For nearly all rows, the first field decides.
-        let is_name = self.sorted.binary_search_by(|name| name.as_slice().cmp(field(0))).is_ok();
+        let first = field(0);
+        let is_name = self.fields.iter().any(|name| name.as_slice() == first);
         if !is_name || row.filled() != self.fields.len() {
             return Likeness::None;
         }

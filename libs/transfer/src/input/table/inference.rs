@@ -15,6 +15,8 @@ use crate::advice::DECIMAL;
 
 /// The decimals of cents, which can follow in a column of whole numbers.
 const CENTS: Places = Places::Fixed(2);
+/// If most of this many values are words, later values can neither change the type nor suggest another one.
+const TEXT_VALUES_MIN: u64 = 10_000;
 
 /// The first value of a kind, and its line.
 type Example = Option<(u64, String)>;
@@ -75,9 +77,8 @@ impl Evidence {
         self.add(line, digits.as_deref().unwrap_or(value), value);
     }
 
-    /// Adds the value of the row that begins at `line`. Messages quote `cell`, its text in the file.
+    /// Adds the trimmed value of the row that begins at `line`. Messages quote `cell`, its text in the file.
     fn add(&mut self, line: u64, value: &str, cell: &str) {
-        let value = value.trim();
         if value.is_empty() {
             return;
         }
@@ -85,17 +86,15 @@ impl Evidence {
         self.bools += u64::from(read_bool(value, false).is_some());
         let points = number::plain(value, Decimal::Point);
         // Without a comma, both readings are the same.
-        let commas = match value.contains(['.', ',']) {
-            true => number::plain(value, Decimal::Comma),
-            false => points,
-        };
+        let has_mark = value.bytes().any(|byte| matches!(byte, b'.' | b','));
+        let commas = if has_mark { number::plain(value, Decimal::Comma) } else { points };
         let digits = value.strip_prefix(['+', '-']).unwrap_or(value);
         let has_only_digits =
             !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit());
         self.has_code |= points.is_none() && has_only_digits;
         self.points.add(line, cell, points);
         self.commas.add(line, cell, commas);
-        if points.is_none() && commas.is_none() && value.contains(['.', ',']) {
+        if points.is_none() && commas.is_none() && has_mark {
             self.add_grouped(line, value, cell);
         }
         if points.is_some() || commas.is_some() {
@@ -111,6 +110,12 @@ impl Evidence {
             self.signed.0 += 1;
             self.signed.1.get_or_insert_with(|| (line, shown(cell)));
         }
+    }
+
+    /// Whether further values need not be added, unless the column is known to have another type than text.
+    pub fn is_surely_text(&self) -> bool {
+        let numbers = self.points.count + self.commas.count + self.signed.0 + self.grouped.0;
+        self.values >= TEXT_VALUES_MIN && (numbers + self.bools + self.missing) * 2 < self.values
     }
 
     /// Whether the column has no value.
@@ -351,7 +356,7 @@ mod tests {
             .map(|values| {
                 let mut evidence = Evidence::default();
                 for (line, value) in (2..).zip(*values) {
-                    evidence.add(line, value, value);
+                    evidence.add_as(line, value, None, None);
                 }
                 evidence
             })

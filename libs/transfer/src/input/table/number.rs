@@ -60,38 +60,35 @@ pub struct Plain {
 
 /// Parses a number that prints the same again. Returns `None` for any other text.
 pub fn plain(text: &str, decimal: Decimal) -> Option<Plain> {
-    let digits = text.strip_prefix('-').unwrap_or(text);
-    // This excludes most texts, which can be long.
-    if !digits.starts_with(|first: char| first.is_ascii_digit()) {
-        return None;
-    }
-    let (mantissa, exponent) = split_exponent(digits);
-    let (whole, fraction) = match mantissa.split_once(decimal.mark()) {
-        Some((whole, fraction)) => (whole, Some(fraction)),
-        None => (mantissa, None),
+    let (whole, rest) = split_digits(text.strip_prefix('-').unwrap_or(text))?;
+    let (fraction, exponent) = match rest.strip_prefix([decimal.mark()]) {
+        Some(rest) => split_digits(rest)?,
+        None => ("", rest),
     };
-    let has_first_zero = whole.len() > 1 && whole.starts_with('0');
-    if !is_digits(whole) || has_first_zero || fraction.is_some_and(|digits| !is_digits(digits)) {
+    if (whole.len() > 1 && whole.starts_with('0')) || text == "-0" {
         return None;
     }
     // Programs print the sign of an exponent. Without it, 12E5 may be the number of an article.
-    if exponent.is_some_and(|exponent| !exponent.strip_prefix(['+', '-']).is_some_and(is_digits)) {
+    let has_exponent = !exponent.is_empty();
+    if has_exponent && !is_digits(exponent.strip_prefix(['e', 'E'])?.strip_prefix(['+', '-'])?) {
         return None;
     }
-    if text == "-0" {
-        return None;
-    }
-    let decimals = fraction.map_or(0, str::len);
-    let is_short = exponent.is_none() && whole.len() + decimals <= DIGITS_KEPT;
+    let is_short = !has_exponent && whole.len() + fraction.len() <= DIGITS_KEPT;
     if !is_short && !is_exact(&json(text, decimal)) {
         return None;
     }
-    let is_first_group = whole.len() <= GROUP_DIGITS && whole != "0";
+    let decimals = if has_exponent { 0 } else { fraction.len() };
     Some(Plain {
-        decimals: if exponent.is_some() { 0 } else { decimals },
-        has_padding: exponent.is_none() && decimals > 1 && mantissa.ends_with('0'),
-        could_be_thousands: exponent.is_none() && decimals == GROUP_DIGITS && is_first_group,
+        decimals,
+        has_padding: decimals > 1 && fraction.ends_with('0'),
+        could_be_thousands: decimals == GROUP_DIGITS && whole.len() <= GROUP_DIGITS && whole != "0",
     })
+}
+
+/// Splits a text after the digits with which it begins. Returns `None` if there are none.
+fn split_digits(text: &str) -> Option<(&str, &str)> {
+    let count = text.bytes().take_while(u8::is_ascii_digit).count();
+    (count > 0).then(|| text.split_at(count))
 }
 
 /// A number accepted by [`plain`], in JSON.
@@ -109,7 +106,8 @@ pub fn any(text: &str, decimal: Decimal) -> Option<String> {
         Some(digits) => ("-", digits),
         None => ("", text.strip_prefix('+').unwrap_or(text)),
     };
-    let (mantissa, exponent) = split_exponent(digits);
+    let (mantissa, exponent) = digits.split_once(['e', 'E']).unzip();
+    let mantissa = mantissa.unwrap_or(digits);
     let (whole, fraction) = mantissa.split_once(decimal.mark()).unwrap_or((mantissa, ""));
     let whole = without_groups(whole, decimal)?;
     let has_digits = !whole.is_empty() || !fraction.is_empty();
@@ -223,13 +221,6 @@ fn without_groups(whole: &str, decimal: Decimal) -> Option<Cow<'_, str>> {
         digits += group;
     }
     Some(Cow::Owned(digits))
-}
-
-fn split_exponent(digits: &str) -> (&str, Option<&str>) {
-    match digits.split_once(['e', 'E']) {
-        Some((mantissa, exponent)) => (mantissa, Some(exponent)),
-        None => (digits, None),
-    }
 }
 
 fn is_digits(text: &str) -> bool {

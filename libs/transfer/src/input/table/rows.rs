@@ -5,7 +5,7 @@
 
 use blockdb::{Error, Result};
 use csv_core::{ReadRecordResult, Reader, ReaderBuilder, Terminator};
-use memchr::{memchr, memchr_iter, memchr2};
+use memchr::{memchr, memchr_iter, memchr2, memrchr};
 use serde::{Deserialize, Serialize};
 
 use super::copy;
@@ -79,8 +79,11 @@ impl Dialect {
             Notation::Quoted | Notation::Plain => memchr(self.line_end, text),
         };
         let first = &text[..line.unwrap_or(text.len())];
-        if self.notation == Notation::Quoted && memchr(b'"', first).is_some() {
-            return self.quoted_extent(text, has_ended);
+        if self.notation == Notation::Quoted
+            && let Some(quote) = memchr(b'"', first)
+        {
+            let field = memrchr(self.separator, &first[..quote]).map_or(0, |before| before + 1);
+            return self.quoted_extent(text, field, has_ended);
         }
         match line {
             Some(end) => self.whole(text, end),
@@ -89,9 +92,8 @@ impl Dialect {
         }
     }
 
-    fn quoted_extent(self, text: &[u8], has_ended: bool) -> Extent {
-        // Each round begins at the first byte of a field.
-        let mut at = 0;
+    fn quoted_extent(self, text: &[u8], mut at: usize, has_ended: bool) -> Extent {
+        // Each round begins at the first byte of a field, which is `at`.
         loop {
             if self.skips_space {
                 at += text[at..].iter().take_while(|byte| **byte == b' ').count();

@@ -15,7 +15,7 @@ use super::layout::{self, Layout};
 use super::options::TableOptions;
 use super::rows::{Dialect, Fields, NULL, Notation, Sample, Splitter};
 use super::types::{Column, Type};
-use super::whole::each_part;
+use super::whole::each_row;
 use crate::advice::{COLUMNS, HEADER, TYPES, trailing_column};
 
 /// Name of the first column if the header has none.
@@ -216,40 +216,46 @@ fn gather(
 ) -> Result<Vec<Evidence>> {
     let Shape { dialect, names, width, header, heading } = *table;
     let (columns, heading) = (names.len(), Heading::new(heading));
-    let declared: Vec<Option<Type>> =
-        names.iter().map(|name| options.type_of(name.as_deref().unwrap_or_default())).collect();
+    let known = options.known.types();
+    let types = names.iter().map(|name| {
+        let name = name.as_deref().unwrap_or_default();
+        let declared = options.type_of(name);
+        (declared, declared.or(known.get(name).copied()).is_none_or(|kind| kind == Type::Text))
+    });
+    let (declared, may_be_text): (Vec<Option<Type>>, Vec<bool>) = types.unzip();
     let mut evidence: Vec<Evidence> = (0..columns).map(|_| Evidence::default()).collect();
     let mut splitter = Splitter::new(dialect);
     let is_escaped = dialect.notation == Notation::Escaped;
     let (mut fitting, mut others, mut first_other) = (0_u64, 0_u64, None);
     // The line of the last row, if it looks like a total.
     let mut total = None;
-    each_part(sample, dialect, options, |part| {
-        for row in part.rows(dialect) {
-            if is_escaped && copy::is_end(row.text) {
-                return ControlFlow::Break(());
-            }
-            if row.mistake.is_some() || splitter.split(without_mark(row.text)).is_err() {
+    each_row(sample, dialect, options, |row, is_near_end| {
+        if is_escaped && copy::is_end(row.text) {
+            return ControlFlow::Break(());
+        }
+        if row.mistake.is_some() || splitter.split(without_mark(row.text)).is_err() {
+            return ControlFlow::Continue(());
+        }
+        let fields = &splitter.fields;
+        match heading.likeness(fields) {
+            Likeness::None if fields.filled() > 0 => {}
+            Likeness::OtherOrder => return ControlFlow::Break(()),
+            _ => return ControlFlow::Continue(()),
+        }
+        if !fields.fit(columns, width) {
+            others += 1;
+            first_other.get_or_insert((row.line, fields.len()));
+            return ControlFlow::Continue(());
+        }
+        fitting += 1;
+        total = (is_near_end && is_total(fields, columns)).then_some(row.line);
+        for (place, evidence) in evidence.iter_mut().enumerate() {
+            if may_be_text[place] && evidence.is_surely_text() {
                 continue;
             }
-            let fields = &splitter.fields;
-            match heading.likeness(fields) {
-                Likeness::None if fields.filled() > 0 => {}
-                Likeness::OtherOrder => return ControlFlow::Break(()),
-                _ => continue,
-            }
-            if !fields.fit(columns, width) {
-                others += 1;
-                first_other.get_or_insert((row.line, fields.len()));
-                continue;
-            }
-            fitting += 1;
-            total = (part.has_ended && is_total(fields, columns)).then_some(row.line);
-            for (place, evidence) in evidence.iter_mut().enumerate() {
-                let value = fields.get(place).filter(|value| is_escaped || *value != NULL);
-                if let Some(value) = value.and_then(|value| std::str::from_utf8(value).ok()) {
-                    evidence.add_as(row.line, value, declared[place], options.decimal);
-                }
+            let value = fields.get(place).filter(|value| is_escaped || *value != NULL);
+            if let Some(value) = value.and_then(|value| std::str::from_utf8(value).ok()) {
+                evidence.add_as(row.line, value, declared[place], options.decimal);
             }
         }
         ControlFlow::Continue(())

@@ -364,3 +364,16 @@ proptest! {
         prop_assert_eq!(found, expected);
     }
 }
+
+#[test]
+fn only_many_words_end_the_search_for_a_type() {
+    let is_settled = |value: &str, count: u64| {
+        let mut evidence = super::inference::Evidence::default();
+        (0..count).for_each(|line| evidence.add_as(line, value, None, None));
+        evidence.is_surely_text()
+    };
+    assert!(is_settled("Ada", 10_000) && !is_settled("Ada", 9_999));
+    for value in ["", "12", "2,5", "true", "NULL", "$5", "1,234.50"] {
+        assert!(!is_settled(value, 10_000), "{value}");
+    }
+}

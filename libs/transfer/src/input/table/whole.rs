@@ -4,7 +4,7 @@ use std::ops::ControlFlow;
 use std::path::PathBuf;
 
 use super::options::TableOptions;
-use super::rows::{Dialect, Sample};
+use super::rows::{Dialect, Row, Sample};
 use crate::input::{self, DOCUMENT_TEXT_BYTES_MAX, Encoding};
 
 /// The length of the parts in which the file is examined.
@@ -17,33 +17,36 @@ pub struct WholeFile {
     pub encoding: Option<Encoding>,
 }
 
-/// Passes the rows from the start of `rows` to the end of the file to `take`, in parts. If the file cannot be opened again,
-/// passes only `rows`.
-pub fn each_part(
+/// Passes the rows from the start of `rows` to the end of the file to `take`. Its second argument is true in the last part of
+/// the table. If the file cannot be opened again, passes only `rows`.
+pub fn each_row(
     rows: Sample<'_>,
     dialect: Dialect,
     options: &TableOptions,
-    mut take: impl FnMut(Sample<'_>) -> ControlFlow<()>,
+    mut take: impl FnMut(Row<'_>, bool) -> ControlFlow<()>,
 ) {
+    // Returns the length of the complete rows, unless `take` ends the search.
+    let mut take_all = |part: Sample<'_>| {
+        let mut all = part.rows(dialect);
+        all.try_fold(0, |_, row| take(row, part.has_ended).is_continue().then_some(row.next))
+    };
     // The import itself reports a file that cannot be read, with the line. So an error only ends the search here.
     let file = options.whole.as_ref().filter(|_| !rows.has_ended);
     let Some(Ok(mut input)) = file.map(|file| input::open(&file.path, file.encoding, |_| {}))
     else {
-        let _ = take(rows);
+        take_all(rows);
         return;
     };
     let (mut line, mut wanted) = (1, PART_BYTES);
     while wanted <= DOCUMENT_TEXT_BYTES_MAX {
         let (text, is_last) = input.unread(wanted);
         let has_ended = is_last && (!options.may_grow || text.ends_with(b"\n"));
-        let part = Sample { text, has_ended, line };
         let length = if line < rows.line {
             let ends = memchr::memchr_iter(dialect.line_end, text);
             ends.take((rows.line - line) as usize).last().map_or(0, |end| end + 1)
-        } else if take(part).is_break() {
-            return;
         } else {
-            part.rows(dialect).last().map_or(0, |row| row.next)
+            let Some(length) = take_all(Sample { text, has_ended, line }) else { return };
+            length
         };
         if is_last && (length == 0 || line >= rows.line) {
             return;
