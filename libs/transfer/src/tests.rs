@@ -137,6 +137,28 @@ fn by_default_a_rejected_document_is_an_error_that_contains_the_notes() {
 }
 
 #[test]
+fn a_rejection_among_many_batches_is_reported_as_if_each_were_written_alone() {
+    // Line 3,501 repeats the first key.
+    let line = |n: u64| format!("{{\"id\":{}}}\n", if n == 3500 { 0 } else { n });
+    let text: String = (0..6200).map(line).collect();
+    // With `acks`, each batch has its own call.
+    let import = |on_error, acks| {
+        let place = Place::new();
+        let options = ImportOptions { on_error, acks, ..keyed() };
+        let ended = import_files(&place.db, "c", &place.file("a.jsonl", &text), &options);
+        (ended, place.db.collection("c").count().unwrap())
+    };
+    let (stopped, stored) = import(OnError::Stop, false);
+    let (error, alone) = (stopped.unwrap_err(), import(OnError::Stop, true).0.unwrap_err());
+    assert_eq!((error.detail(), stored), (alone.detail(), 3000));
+    assert!(error.detail().contains("in lines 3001 to 4000"), "{error}");
+    let (skipped, stored) = import(OnError::Skip, false);
+    let report = skipped.unwrap();
+    assert_eq!((report.inserted, report.rejected, stored), (6199, 1, 6199));
+    assert_eq!(report.errors[0].line, Some(3501));
+}
+
+#[test]
 fn a_refused_file_creates_no_collection_and_the_advice_works() {
     let place = Place::new();
     let file = place.file("a.json", r#"{"data": [{"id": "a"}, {"id": "b"}]}"#);

@@ -64,6 +64,8 @@ pub struct Batches {
     observer: Arc<dyn Observer>,
     /// The open batch, and whether the reading thread waits for input. `None` if only full batches are stored.
     open: Option<(Arc<Mutex<Open>>, Arc<AtomicBool>)>,
+    /// The batch or error that [`Batches::next_if`] has received, but not returned.
+    declined: Option<Result<Batch>>,
     /// Number of intervals without a full batch.
     polls: u32,
     /// Whether a batch was returned since the last pause.
@@ -84,10 +86,19 @@ impl Batches {
             thread: Some(thread),
             observer,
             open,
+            declined: None,
             polls: 0,
             is_flowing: true,
             reports_pauses: false,
         }
+    }
+
+    /// Returns the next batch if it arrives soon and `is_wanted` accepts it. Only `next` notices the end of the input.
+    pub fn next_if(&mut self, is_wanted: impl FnOnce(&Batch) -> bool) -> Option<Batch> {
+        if self.declined.is_none() && !self.observer.is_cancelled() {
+            self.declined = self.receiver.recv_timeout(POLL).ok();
+        }
+        self.declined.take_if(|next| next.as_ref().is_ok_and(is_wanted))?.ok()
     }
 
     /// Takes the open batch if the input delivers nothing at the moment.
@@ -113,6 +124,9 @@ impl Iterator for Batches {
     type Item = Result<Batch>;
 
     fn next(&mut self) -> Option<Self::Item> {
+        if self.declined.is_some() {
+            return self.declined.take();
+        }
         loop {
             if self.observer.is_cancelled() {
                 let interrupted = Error::new(Code::Unavailable, "the import was interrupted");

@@ -359,7 +359,7 @@ impl Existing {
                 before => changed.push((item, before)),
             }
         }
-        store.insert(new, left_out)?;
+        store.insert(new, &mut || None, left_out)?;
         match self.write_together(store, &changed) {
             // One of them was rejected, or another client has changed a record. The others can still be written.
             Err(error) if is_about_item(error.code()) || is_about_others(error.code()) => {

@@ -64,7 +64,10 @@ fn other_field(collection: &Collection) -> String {
 /// Whether a document of the batch has the mark that `mark_missing` sets by default.
 pub fn has_marks(batch: &Batch) -> bool {
     let is_marked = |document: &Document| matches!(document.get(ENDED_FIELD), Ok(Some(mark)) if !mark.is_null());
-    batch.items.iter().any(|item| is_marked(&item.document))
+    // A search for the name is faster than skipping the other fields.
+    let name = memchr::memmem::Finder::new(ENDED_FIELD);
+    let has_name = |document: &Document| name.find(document.as_bytes()).is_some();
+    batch.items.iter().any(|item| has_name(&item.document) && is_marked(&item.document))
 }
 
 impl Missing {

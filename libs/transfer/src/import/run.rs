@@ -287,7 +287,10 @@ impl Request {
         begun.rest.reports_pauses =
             store.existing.as_ref().is_some_and(|existing| existing.may_wait);
         let mut has_marks = false;
-        for batch in begun.first.map(Ok).into_iter().chain(begun.rest) {
+        // A state file and acknowledgements need the result of each batch before the next one is written.
+        let may_overlap = state.is_none() && !options.acks;
+        let (mut first, mut rest) = (begun.first.map(Ok), begun.rest);
+        while let Some(batch) = first.take().or_else(|| rest.next()) {
             let written = batch.and_then(|mut batch| {
                 if batch.is_empty() {
                     store.settle()?;
@@ -299,8 +302,10 @@ impl Request {
                 if let Some(state) = &mut state {
                     state.send(&store.collection, &mut batch)?;
                 }
-                let last_line = batch.last_line;
-                store.write(batch).map(|()| last_line)
+                let (last_line, size) = (batch.last_line, batch.items.len());
+                let fits = |next: &Batch| next.items.len() == size && is_plain(next);
+                let mut following = || may_overlap.then(|| rest.next_if(fits)).flatten();
+                store.write(batch, &mut following).map(|()| last_line)
             });
             // The batches before a rejected document are stored completely.
             let written = match written {
@@ -339,6 +344,12 @@ impl Request {
         }
         Ok(store)
     }
+}
+
+/// Whether a batch has only first revisions, and nothing to report.
+fn is_plain(batch: &Batch) -> bool {
+    let is_quiet = batch.rejected.is_empty() && batch.notes.is_empty() && batch.rounded == 0;
+    is_quiet && batch.items.iter().all(|item| item.revision <= 1) && !missing::has_marks(batch)
 }
 
 /// Whether the documents of an import get generated keys.

@@ -2,14 +2,50 @@
 //! their line number; any other error ends the import.
 
 use blockdb::{
-    Code, Collection, Db, Error, InsertMany, Keyed, OnError, OperationList, Result,
-    TransactionOptions, Value,
+    BulkResult, BulkStop, Code, Collection, Db, Error, InsertMany, Keyed, OnError, OperationList,
+    Result, TransactionOptions, Value,
 };
 
 use super::existing::{Existing, OnExisting};
 use super::parse::{Batch, Item};
 use super::rejected::{InputLine, Rejected, Rejection, is_about_item};
 use crate::advice::{AFTER, NEWEST, SINCE};
+
+/// Number of documents after which a [`Series`] ends. Their lines are kept in memory, and rejected ones are reported at its end.
+const SERIES_ITEMS_MAX: usize = 100_000;
+
+/// Returns the next batch of the input, if it has as many documents, only first revisions, and nothing to report.
+type Following<'a> = &'a mut dyn FnMut() -> Option<Batch>;
+
+/// The items of several batches of one size, for one bulk insert. The engine then prepares a batch while earlier ones are
+/// synced, and batches that wait share a sync.
+struct Series<'a> {
+    items: std::vec::IntoIter<Item>,
+    /// The lines of all batches so far.
+    lines: Vec<InputLine>,
+    following: Following<'a>,
+}
+
+impl Iterator for Series<'_> {
+    type Item = Keyed;
+
+    fn next(&mut self) -> Option<Keyed> {
+        let item = self.items.next()?;
+        // The engine only works ahead if it knows that a whole batch follows. A small batch size was chosen by the user.
+        if self.items.as_slice().is_empty()
+            && (InsertMany::default().batch..SERIES_ITEMS_MAX).contains(&self.lines.len())
+            && let Some(batch) = (self.following)()
+        {
+            self.lines.extend(batch.items.iter().map(|item| item.line.clone()));
+            self.items = batch.items.into_iter();
+        }
+        Some(Keyed { key: item.key, document: item.document })
+    }
+
+    fn size_hint(&self) -> (usize, Option<usize>) {
+        (self.items.len(), None)
+    }
+}
 
 /// Rejected lines of one batch. `count` can exceed the length of `known`, because the engine returns details only for
 /// the first errors.
@@ -71,15 +107,20 @@ impl Store {
         }
     }
 
-    /// Commits a batch, and reports its rejected lines in order.
-    pub fn write(&mut self, batch: Batch) -> Result<()> {
+    /// Commits a batch, and reports its rejected lines in order. If it has only new documents, the batches of `following`
+    /// are committed too.
+    pub fn write(&mut self, batch: Batch, following: Following<'_>) -> Result<()> {
         batch.notes.iter().for_each(|each| self.rejected.note(each));
         if let (OnError::Stop, Some(first)) = (self.on_error, batch.rejected.first()) {
             return Err(first.to_error());
         }
+        let is_new = self.existing.is_none() && batch.items.iter().all(|item| item.revision <= 1);
         let mut left_out = LeftOut { count: batch.rejected.len() as u64, known: batch.rejected };
         self.rounded += batch.rounded;
-        let written = self.write_items(batch.items, &mut left_out);
+        let written = match is_new {
+            true => self.insert(batch.items, following, &mut left_out),
+            false => self.write_items(batch.items, &mut left_out),
+        };
         self.rejected.tell(left_out.known, left_out.count);
         written
     }
@@ -99,9 +140,6 @@ impl Store {
             let merged = existing.merge(self, items, left_out);
             self.existing = Some(existing);
             return merged;
-        }
-        if items.iter().all(|item| item.revision <= 1) {
-            return self.insert(items, left_out);
         }
         if items.iter().any(|item| item.is_partial && item.revision > 1) {
             // Earlier revisions may be left out, so the stored records determine the numbers.
@@ -139,10 +177,10 @@ impl Store {
                 run.push(item);
                 continue;
             };
-            self.insert(std::mem::take(&mut run), left_out)?;
+            self.insert(std::mem::take(&mut run), &mut || None, left_out)?;
             self.inserted += u64::from(self.put(item, before, left_out)?);
         }
-        self.insert(run, left_out)
+        self.insert(run, &mut || None, left_out)
     }
 
     /// Writes all documents in one transaction. The caller counts them.
@@ -164,31 +202,38 @@ impl Store {
         Ok(())
     }
 
-    /// Inserts first revisions as one batch.
-    pub(super) fn insert(&mut self, items: Vec<Item>, left_out: &mut LeftOut) -> Result<()> {
-        let lines: Vec<InputLine> = items.iter().map(|item| item.line.clone()).collect();
-        let (Some(first), Some(last)) = (lines.first(), lines.last()) else { return Ok(()) };
-        let options = InsertMany { batch: items.len(), on_error: self.on_error };
-        let items = items.into_iter().map(|item| Keyed { key: item.key, document: item.document });
-        let mut inserted = 0;
-        let result = self
-            .collection
-            .insert_many_with(items, options, &mut |_, result| inserted = result.inserted);
-        let result = match result {
-            Ok(result) => result,
-            Err(error) => {
-                self.inserted += inserted;
-                return Err(of_lines(error, first, last));
-            }
-        };
+    /// Inserts first revisions as one batch, and then the batches of `following`.
+    pub(super) fn insert(
+        &mut self,
+        items: Vec<Item>,
+        following: Following<'_>,
+        left_out: &mut LeftOut,
+    ) -> Result<()> {
+        let size @ (1..) = items.len() else { return Ok(()) };
+        let lines = items.iter().map(|item| item.line.clone()).collect();
+        let mut series = Series { items: items.into_iter(), lines, following };
+        let options = InsertMany { batch: size, on_error: self.on_error };
+        let (mut done, mut result) = (0, BulkResult::default());
+        let ended = self.collection.insert_many_with(&mut series, options, &mut |count, so_far| {
+            (done, result) = (count as usize, so_far.clone());
+        });
+        let (result, lines) = (ended.as_ref().unwrap_or(&result), series.lines);
         self.inserted += result.inserted;
-        let known = result.errors.into_iter().filter_map(|error| {
+        let known = result.errors.iter().filter_map(|error| {
             let line = lines.get(usize::try_from(error.index).ok()?)?.clone();
             Some(Rejection::new(line, &error.to_error()))
         });
         left_out.known.extend(known);
         left_out.count += result.rejected;
-        Ok(())
+        let Err(mut error) = ended else { return Ok(()) };
+
+        // The message counts from the beginning of the batch that has failed.
+        if let Some(stop) = error.bulk_stop().filter(|_| done > 0) {
+            let item = stop.item.map(|item| item % size as u64);
+            error = error.without_bulk_stop().ending_bulk(BulkStop { item, inserted: 0 });
+        }
+        let first = done.min(lines.len() - size);
+        Err(of_lines(error, &lines[first], &lines[first + size - 1]))
     }
 
     /// Turns revisions on before the first later revision is written, if this import may do so.
