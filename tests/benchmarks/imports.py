@@ -12,12 +12,15 @@
 Both programs read the same file into a new database on the same disk, and take turns:
 
 - BlockDB runs `blockdb import --key-field id`. It refuses repeated keys, syncs each batch
-  before it continues, and writes a Merkle tree, so that each record can be proved. The time is
-  that of the whole process.
+  before it is visible, and writes a Merkle tree, so that each record can be proved. It reads a
+  CSV file twice, first to find the types. The time is that of the whole process.
 - DuckDB inserts the rows into a table with a primary key, so it refuses repeated keys, too. It
   writes to a file and ends with a checkpoint. It stores columns and makes no proofs. The time
   includes opening and closing the database, but not the start of Python. It gets the types of
   the columns, and commits once at the end. Its memory includes that of Python.
+
+Two limits are measured in each round: appending the bytes of the file to another one with a sync
+after every 1,000 records, and one SHA-256 of these bytes.
 
 Keys are ascending, so BlockDB needs no lookups to refuse repeated ones. With `--scattered` they
 come in no order.
@@ -30,6 +33,7 @@ from __future__ import annotations
 
 import argparse
 import csv
+import hashlib
 import json
 import os
 import shutil
@@ -48,6 +52,8 @@ FORMATS = ("lines", "array", "csv")
 # Number of documents that are written to the pipe at once.
 PIPE_DOCUMENTS = 1000
 GIGABYTE = 10**9
+# Number of records that BlockDB commits together.
+BATCH = 1000
 
 Command = list[str | Path]
 
@@ -150,13 +156,38 @@ def compare(blockdb: Path, folder: Path, count: int, rounds: int, scattered: boo
     paths = write_files(folder, count, scattered)
     order = "scattered" if scattered else "ascending"
     print(f"{count:,} records with {order} keys, medians of {rounds} rounds")
-    print("\n| work | BlockDB, s | DuckDB, s | ratio | BlockDB, MB | DuckDB, MB |")
-    print("|---|---:|---:|---:|---:|---:|")
+    print(
+        "\n| work | BlockDB, s | DuckDB, s | ratio | BlockDB, MB | DuckDB, MB "
+        "| bare write and sync, s | bare hashing, s |"
+    )
+    print("|---|---:|---:|---:|---:|---:|---:|---:|")
     for name in FORMATS:
-        show(name, [import_both(blockdb, folder, name, paths[name], count) for _ in range(rounds)])
+        runs, limits = [], []
+        for _ in range(rounds):
+            runs.append(import_both(blockdb, folder, name, paths[name], count))
+            limits.append(measure_limits(folder, paths[name], count))
+        show(name, runs, limits)
     customer = "c-7"
     expected = sum(row["customer"] == customer for row in rows(count))
-    show("count", [count_both(blockdb, folder, customer, expected) for _ in range(rounds)])
+    show("count", [count_both(blockdb, folder, customer, expected) for _ in range(rounds)], [])
+
+
+def measure_limits(folder: Path, path: Path, count: int) -> tuple[float, float]:
+    """Returns the seconds for writing and syncing the bytes of a file, and for hashing them."""
+    size = max(1, path.stat().st_size * BATCH // count)
+    writing, hashing, digest = 0.0, 0.0, hashlib.sha256()
+    sync = getattr(os, "fdatasync", os.fsync)
+    # A child process inherits the peak memory of this one, so the file is read in pieces.
+    with path.open("rb") as source, tempfile.TemporaryFile(dir=folder, buffering=0) as target:
+        while piece := source.read(size):
+            start = time.perf_counter()
+            target.write(piece)
+            sync(target.fileno())
+            written = time.perf_counter()
+            digest.update(piece)
+            writing += written - start
+            hashing += time.perf_counter() - written
+    return writing, hashing
 
 
 def import_both(blockdb: Path, folder: Path, name: str, path: Path, count: int) -> tuple[Run, Run]:
@@ -203,13 +234,17 @@ def check(program: str, found: int, expected: int) -> None:
         sys.exit(f"{program} has {found} records instead of {expected}")
 
 
-def show(name: str, runs: list[tuple[Run, Run]]) -> None:
+def show(name: str, runs: list[tuple[Run, Run]], limits: list[tuple[float, float]]) -> None:
     """Prints the medians of both programs. A ratio above 1 means that BlockDB is faster."""
     seconds = [statistics.median(pair[side].seconds for pair in runs) for side in (0, 1)]
     memory = [max(pair[side].memory for pair in runs) / 10**6 for side in (0, 1)]
+    bare = [
+        f"{statistics.median(pair[kind] for pair in limits):.2f}" if limits else ""
+        for kind in (0, 1)
+    ]
     print(
         f"| {name} | {seconds[0]:.2f} | {seconds[1]:.2f} | {seconds[1] / seconds[0]:.2f} "
-        f"| {memory[0]:.0f} | {memory[1]:.0f} |",
+        f"| {memory[0]:.0f} | {memory[1]:.0f} | {bare[0]} | {bare[1]} |",
         flush=True,
     )
 

@@ -4,6 +4,7 @@
 //! Run it with `cargo xtask bench`. It prints Markdown on stdout and its progress on stderr. It writes only databases
 //! below `--dir` and the requested files.
 
+mod bare;
 mod data;
 mod engine;
 mod measure;
@@ -88,10 +89,11 @@ fn list(memory_mb: u32) -> Result<()> {
     println!("Workloads");
     for workload in Workload::value_variants() {
         let help = workload.to_possible_value().and_then(|v| v.get_help().map(|h| h.to_string()));
-        println!("  {:<14} {}", name(*workload), help.unwrap_or_default());
+        println!("  {:<15} {}", name(*workload), help.unwrap_or_default());
     }
     println!("Engines");
-    let settings = Settings { memory_bytes: (memory_mb as usize) << 20, readers: 1 };
+    let settings =
+        Settings { memory_bytes: (memory_mb as usize) << 20, readers: 1, is_unsynced: false };
     for engine in Kind::value_variants() {
         println!("  {:<14} {}", engine.name(), engine.options(&settings));
     }
@@ -144,7 +146,7 @@ fn tell(run: &Run, round: usize, measured: &workload::Measured) {
     let figure = report::grouped(report::figure(run.workload, measured));
     let unit = report::unit(run.workload);
     let (workload, engine) = (name(run.workload), run.engine.name());
-    eprintln!("round {}  {workload:<14} {engine:<14} {figure:>12} {unit}", round + 1);
+    eprintln!("round {}  {workload:<15} {engine:<14} {figure:>12} {unit}", round + 1);
 }
 
 fn json(machine: &measure::Machine, outcomes: &[Outcome]) -> Result<String> {
@@ -154,6 +156,10 @@ fn json(machine: &measure::Machine, outcomes: &[Outcome]) -> Result<String> {
             runs.push(serde_json::json!({
                 "workload": name(outcome.workload), "engine": engine.name(), "rounds": rounds,
             }));
+        }
+        if !outcome.bare.is_empty() {
+            let workload = name(outcome.workload);
+            runs.push(serde_json::json!({ "workload": workload, "bare": outcome.bare }));
         }
     }
     let seconds = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs();

@@ -13,9 +13,10 @@ const LOCK: &str = include_str!("../Cargo.lock");
 /// Returns the complete report.
 pub fn document(session: &Session, machine: &Machine, outcomes: &[Outcome]) -> String {
     format!(
-        "# Benchmarks\n\n`cargo xtask bench --list` describes the workloads.\n\n{}\n{}\n{}\n{}",
+        "# Benchmarks\n\n`cargo xtask bench --list` describes the workloads.\n\n{}\n{}\n{}\n{}\n{}",
         conditions(session, machine),
         speeds(&session.engines, outcomes),
+        limits(&session.engines, outcomes),
         latencies(&session.engines, outcomes),
         resources(&session.engines, outcomes),
     )
@@ -65,7 +66,7 @@ pub fn conditions(session: &Session, machine: &Machine) -> String {
     );
     let named = |engine: &Kind| format!("{} {}", engine.name(), version(*engine));
     line("versions", session.engines.iter().map(named).collect::<Vec<_>>().join(", "));
-    let settings = Settings { memory_bytes: session.memory_bytes, readers: 1 };
+    let settings = Settings { memory_bytes: session.memory_bytes, readers: 1, is_unsynced: false };
     for engine in &session.engines {
         line(engine.name(), engine.options(&settings));
     }
@@ -94,6 +95,22 @@ pub fn speeds(engines: &[Kind], outcomes: &[Outcome]) -> String {
         row
     });
     format!("## Speed\n\n{}", table(head, rows))
+}
+
+/// Returns the table that compares BlockDB with the limits of the machine.
+pub fn limits(engines: &[Kind], outcomes: &[Outcome]) -> String {
+    let head =
+        ["records/s", "BlockDB", "bare write and sync", "BlockDB / bare write", "bare hashing"];
+    let ours = engines.iter().find(|engine| engine.is_ours());
+    let rows = outcomes.iter().filter(|outcome| !outcome.bare.is_empty()).map(|outcome| {
+        let workload = outcome.workload;
+        let own = ours.and_then(|ours| median(outcome, *ours, |m| figure(workload, m)));
+        let writing = middle(outcome.bare.iter().map(|bare| bare.writing).collect());
+        let hashing = middle(outcome.bare.iter().filter_map(|bare| bare.hashing).collect());
+        let cell = |rate: Option<f64>| rate.map_or(String::new(), grouped);
+        vec![name(workload), cell(own), cell(writing), ratio(workload, own, writing), cell(hashing)]
+    });
+    format!("## Limits\n\n{}", table(head.map(str::to_owned).to_vec(), rows))
 }
 
 /// Returns the table of latencies of single durable calls.
@@ -168,13 +185,15 @@ fn ratio(workload: Workload, ours: Option<f64>, peer: Option<f64>) -> String {
 
 fn figures(outcome: &Outcome, engine: Kind, figure: impl Fn(&Measured) -> f64) -> Vec<f64> {
     let runs = outcome.runs.get(&engine).map_or(&[][..], Vec::as_slice);
-    let mut figures: Vec<f64> = runs.iter().map(figure).collect();
-    figures.sort_by(f64::total_cmp);
-    figures
+    runs.iter().map(figure).collect()
 }
 
 fn median(outcome: &Outcome, engine: Kind, figure: impl Fn(&Measured) -> f64) -> Option<f64> {
-    let figures = figures(outcome, engine, figure);
+    middle(figures(outcome, engine, figure))
+}
+
+fn middle(mut figures: Vec<f64>) -> Option<f64> {
+    figures.sort_by(f64::total_cmp);
     let upper = figures.get(figures.len() / 2)?;
     let lower = figures.get((figures.len() - 1) / 2)?;
     Some((upper + lower) / 2.0)

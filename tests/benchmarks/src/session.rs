@@ -7,6 +7,7 @@ use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use crate::bare::Bare;
 use crate::engine::{Kind, Settings};
 use crate::workload::{Measured, READY, Run, Start, Workload, clear};
 
@@ -32,6 +33,8 @@ pub enum Errand {
 pub struct Outcome {
     pub workload: Workload,
     pub runs: BTreeMap<Kind, Vec<Measured>>,
+    /// The limits in each round, if the workload has them.
+    pub bare: Vec<Bare>,
 }
 
 impl Session {
@@ -41,6 +44,7 @@ impl Session {
         let mut outcomes = Vec::new();
         for &workload in &self.workloads {
             let mut runs: BTreeMap<Kind, Vec<Measured>> = BTreeMap::new();
+            let mut bare = Vec::new();
             for round in 0..self.rounds {
                 for turn in 0..self.engines.len() {
                     let engine = self.engines[(turn + round) % self.engines.len()];
@@ -54,8 +58,12 @@ impl Session {
                         clear(&run.dir)?;
                     }
                 }
+                if let Some(batch) = workload.durable_batch() {
+                    sync_disks(&self.dir)?;
+                    bare.push(Bare::measure(&self.dir, batch, self.seconds)?);
+                }
             }
-            outcomes.push(Outcome { workload, runs });
+            outcomes.push(Outcome { workload, runs, bare });
         }
         for engine in loaded {
             clear(&self.folder(engine, Start::Loaded))?;
@@ -70,7 +78,11 @@ impl Session {
             dir: self.folder(engine, workload.start()),
             records: self.records,
             seconds: self.seconds,
-            settings: Settings { memory_bytes: self.memory_bytes, readers: workload.readers() },
+            settings: Settings {
+                memory_bytes: self.memory_bytes,
+                readers: workload.readers(),
+                is_unsynced: workload == Workload::IngestUnsynced,
+            },
         }
     }
 

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use crate::data::{self, Item, Numbers, Order, checksum};
-use crate::engine::{Engine, Kind, Settings};
+use crate::engine::{Engine, Kind, SYNCED_BATCH, Settings};
 use crate::measure;
 
 /// Share of the records, the newest ones, that hot reads use.
@@ -33,9 +33,13 @@ pub enum Workload {
     /// One writer, durable batches of 1,000
     #[value(name = "batch-1000")]
     Batch1000,
-    /// All records loaded, keys growing
+    /// All records loaded, keys growing; only BlockDB syncs each batch
     IngestTime,
-    /// All records loaded, keys scattered
+    /// All records loaded, keys growing; every engine syncs each batch of 1,000
+    IngestSynced,
+    /// All records loaded, keys growing; no engine waits for a sync before the end
+    IngestUnsynced,
+    /// All records loaded, keys scattered; only BlockDB syncs each batch
     IngestRandom,
     /// Point reads of the newest tenth, one thread
     #[value(name = "get-1")]
@@ -78,6 +82,16 @@ impl Workload {
 
     pub fn readers(self) -> usize {
         if self == Self::Get2 { 2 } else { 1 }
+    }
+
+    /// Returns the number of records that BlockDB makes durable together, if one thread writes them.
+    pub fn durable_batch(self) -> Option<usize> {
+        match self {
+            Self::Write1 => Some(1),
+            Self::Batch100 => Some(100),
+            Self::Batch1000 | Self::IngestTime | Self::IngestSynced => Some(SYNCED_BATCH),
+            _ => None,
+        }
     }
 
     /// Returns true if the result is a time, where smaller is better, and false if it is a rate.
@@ -165,7 +179,9 @@ impl Run {
             Workload::Write8 => self.write(engine, 8),
             Workload::Batch100 => self.write_batches(engine, 100),
             Workload::Batch1000 => self.write_batches(engine, 1_000),
-            Workload::IngestTime => self.ingest(engine, Order::Time),
+            Workload::IngestTime | Workload::IngestSynced | Workload::IngestUnsynced => {
+                self.ingest(engine, Order::Time)
+            }
             Workload::IngestRandom => self.ingest(engine, Order::Random),
             Workload::Get1 => self.get(engine, 1, self.records * HOT_PERCENT / 100),
             Workload::Get2 => self.get(engine, 2, self.records * HOT_PERCENT / 100),
@@ -214,7 +230,11 @@ impl Run {
 
     fn ingest(&self, engine: &dyn Engine, order: Order) -> Result<Tally> {
         let started = Instant::now();
-        engine.ingest(&mut (0..self.records).map(|index| data::item(order, index)))?;
+        let mut items = (0..self.records).map(|index| data::item(order, index));
+        match self.workload {
+            Workload::IngestSynced => engine.ingest_synced(&mut items)?,
+            _ => engine.ingest(&mut items)?,
+        }
         let seconds = started.elapsed().as_secs_f64();
         Ok(Tally { records: self.records, seconds, ..Tally::default() })
     }

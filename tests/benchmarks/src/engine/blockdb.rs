@@ -3,8 +3,8 @@
 
 use anyhow::{Context, Result, ensure};
 use blockdb::{
-    Collection, CollectionOptions, Db, Document, DocumentRef, Error, Options, Value, VerifyOptions,
-    doc,
+    Collection, CollectionOptions, Db, Document, DocumentRef, Durability, Error, Options, Value,
+    VerifyOptions, doc,
 };
 use std::path::Path;
 
@@ -24,14 +24,17 @@ pub fn options(settings: &Settings) -> String {
         "memory_mb {}, other settings default: durability sync, duplicate check, SHA-256, Merkle \
          log, blocks; a record is a document with one binary field; values are read where they are \
          stored, in scans with for_each, like those of the other engines; ingest with insert_many \
-         in batches of 1,000, each of which is synced before it is visible, then seal, so the time \
-         includes the ledger and the tiles",
+         in batches of 1,000, each of which is synced before it is visible (waiting batches share a \
+         sync), then seal, so the time includes the ledger and the tiles; ingest-unsynced with \
+         durability none, where the log is synced before each block and by the seal",
         mib(settings.memory_bytes)
     )
 }
 
 fn open(dir: &Path, settings: &Settings) -> Result<Db> {
-    Ok(Options::new().memory_mb(mib(settings.memory_bytes) as u64).open(dir)?)
+    let durability = if settings.is_unsynced { Durability::None } else { Durability::Sync };
+    let options = Options::new().memory_mb(mib(settings.memory_bytes) as u64);
+    Ok(options.durability(durability).open(dir)?)
 }
 
 impl Blockdb {
@@ -84,6 +87,10 @@ impl Engine for Blockdb {
         self.bench.insert_many(items.map(|item| record(&item)))?;
         self.bench.seal()?;
         Ok(())
+    }
+
+    fn ingest_synced(&self, items: &mut dyn Iterator<Item = Item>) -> Result<()> {
+        self.ingest(items)
     }
 
     fn reader(&self) -> Result<Box<dyn Reader + '_>> {

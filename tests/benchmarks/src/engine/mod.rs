@@ -22,6 +22,9 @@ const NO_FJALL: &str = "this program was built without the feature `peers`";
 #[cfg(not(feature = "rocksdb"))]
 const NO_ROCKSDB: &str = "this program was built without the feature `rocksdb`";
 
+/// Records per sync in [`Engine::ingest_synced`]. It is the default batch of BlockDB.
+pub const SYNCED_BATCH: usize = 1_000;
+
 /// Settings that all engines share.
 #[derive(Clone, Copy, serde::Serialize, serde::Deserialize)]
 pub struct Settings {
@@ -29,6 +32,9 @@ pub struct Settings {
     pub memory_bytes: usize,
     /// Number of concurrent reading threads, for engines with a cache per connection.
     pub readers: usize,
+    /// Whether only loads run, and BlockDB syncs them as little as the other engines always do.
+    #[cfg_attr(not(feature = "blockdb"), allow(dead_code, reason = "only BlockDB needs it"))]
+    pub is_unsynced: bool,
 }
 
 /// An open engine.
@@ -37,8 +43,20 @@ pub trait Engine: Sync {
     fn put_durable(&self, item: &Item) -> Result<()>;
     /// Adds all records or none. They survive a power loss once the call has returned.
     fn put_batch_durable(&self, items: &[Item]) -> Result<()>;
-    /// Adds many records with the engine's fastest way to load. They survive a power loss once the call has returned.
+    /// Adds many records in the engine's usual batches. They survive a power loss once the call has returned.
     fn ingest(&self, items: &mut dyn Iterator<Item = Item>) -> Result<()>;
+    /// Like [`Engine::ingest`], but each batch is durable before it is visible.
+    fn ingest_synced(&self, items: &mut dyn Iterator<Item = Item>) -> Result<()> {
+        let mut batch = Vec::with_capacity(SYNCED_BATCH);
+        for item in items {
+            batch.push(item);
+            if batch.len() == SYNCED_BATCH {
+                self.put_batch_durable(&batch)?;
+                batch.clear();
+            }
+        }
+        if batch.is_empty() { Ok(()) } else { self.put_batch_durable(&batch) }
+    }
     /// Returns a reader for one thread.
     fn reader(&self) -> Result<Box<dyn Reader + '_>>;
     /// Waits until background work has finished: flushes, compaction and checkpoints.

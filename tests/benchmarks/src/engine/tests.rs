@@ -5,7 +5,7 @@ use super::*;
 use crate::data::{self, Order};
 use clap::ValueEnum;
 
-const SETTINGS: Settings = Settings { memory_bytes: 64 << 20, readers: 1 };
+const SETTINGS: Settings = Settings { memory_bytes: 64 << 20, readers: 1, is_unsynced: false };
 
 /// The engines of this build.
 fn built() -> impl Iterator<Item = &'static Kind> {
@@ -28,7 +28,8 @@ fn written_records_are_read_back_in_order_also_after_reopening() {
         let engine = kind.open(dir.path(), &SETTINGS).unwrap();
         engine.put_durable(&items[0]).unwrap();
         engine.put_batch_durable(&items[1..100]).unwrap();
-        engine.ingest(&mut items[100..].iter().cloned()).unwrap();
+        engine.ingest(&mut items[100..1_500].iter().cloned()).unwrap();
+        engine.ingest_synced(&mut items[1_500..].iter().cloned()).unwrap();
         engine.finish().unwrap();
         engine.close().unwrap();
 

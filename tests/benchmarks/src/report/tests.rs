@@ -17,7 +17,7 @@ fn measured(records: u64, seconds: f64) -> Measured {
 
 fn outcome(workload: Workload, rates: &[u64]) -> Outcome {
     let runs = rates.iter().map(|rate| measured(*rate, 1.0)).collect();
-    Outcome { workload, runs: BTreeMap::from([(Kind::Rocksdb, runs)]) }
+    Outcome { workload, runs: BTreeMap::from([(Kind::Rocksdb, runs)]), bare: Vec::new() }
 }
 
 #[test]
@@ -25,6 +25,15 @@ fn the_median_round_counts_and_the_largest_deviation_is_reported() {
     let outcome = outcome(Workload::IngestTime, &[100, 4_000_000, 2_000_000]);
     let text = speeds(&[Kind::Rocksdb], &[outcome]);
     assert!(text.contains("2,000,000 ±100 %"), "{text}");
+}
+
+#[test]
+fn limits_are_shown_for_the_workloads_that_have_them() {
+    let bare =
+        [100.0, 7_000.0, 9_000.0].map(|writing| crate::bare::Bare { writing, hashing: None });
+    let write = Outcome { bare: bare.to_vec(), ..outcome(Workload::Write1, &[1]) };
+    let text = limits(&[Kind::Rocksdb], &[write, outcome(Workload::Get1, &[1])]);
+    assert!(text.contains("7,000") && !text.contains("get-1"), "{text}");
 }
 
 #[test]
