@@ -64,7 +64,7 @@ was renamed, copied or compressed.
 --dry-run shows what would be stored. If the collection does not exist, but others do, import asks on
 a terminal before it creates the collection.
 
-Ctrl-C ends the import after the current batch and reports how many records were stored.
+Ctrl-C ends the import after the current batches and reports how many records were stored.
 
 If the input is an export of BlockDB and the collection is new, it gets the settings, the schema and
 the indexes of the exported one after the last record.")]

@@ -119,6 +119,16 @@ impl Collection {
         self.engine.insert_many(&self.name, &mut items, options, committed)
     }
 
+    /// Notes that an import begins. In a folder, the usual fields of a large one get columns.
+    #[doc(hidden)]
+    pub fn note_import(&self) {
+        let state = self.engine.embedded().map(|database| database.shard.snapshot());
+        // A server makes columns when queries need them. The import itself reports a missing collection.
+        if let Some(Ok(view)) = state.as_ref().map(|state| state.by_name(&self.name)) {
+            view.collection.note_import();
+        }
+    }
+
     /// Returns the newest revision of `key`; `None` if the key does not exist.
     pub fn get(&self, key: &str) -> Result<Option<Record>> {
         self.engine.get(&self.name, key, None)

@@ -78,6 +78,15 @@ impl EventTime {
         self.format.is_some()
     }
 
+    /// Whether the zone keeps its offset between two local times, which are given like moments in UTC.
+    pub(super) fn has_one_offset(&self, first_nanos: i64, last_nanos: i64) -> bool {
+        let before = jiff::Timestamp::from_nanosecond(i128::from(first_nanos) - 2 * DAY_NANOS);
+        before.is_ok_and(|before| {
+            let change = self.zone.following(before).next().map(|it| it.timestamp());
+            change.is_none_or(|it| it.as_nanosecond() > i128::from(last_nanos) + 2 * DAY_NANOS)
+        })
+    }
+
     /// Whether `target` is the field, or `$time(…)` of it.
     pub(super) fn is_named_by(&self, target: &Target) -> bool {
         let name = target.as_str();

@@ -98,16 +98,12 @@ impl LedgerIter {
 
     fn step(&mut self) -> Result<Option<StoredLeaf>> {
         loop {
-            let view = match &self.view {
-                Some(view) => view.clone(),
-                None => self.view.insert(self.store.loaded()?).clone(),
-            };
+            let view = self.view.take().map_or_else(|| self.store.loaded(), Ok)?;
             match self.read(&view) {
                 // The files were replaced. The leaf is in the new ones.
-                Err(error) if self.store.is_outdated(&error, view.epoch) => {
-                    (self.view, self.block) = (None, None);
-                }
+                Err(error) if self.store.is_outdated(&error, view.epoch) => self.block = None,
                 result => {
+                    self.view = Some(view);
                     let note = |error: &_| self.store.pool().damages().note(error);
                     return result.inspect_err(note);
                 }
@@ -119,12 +115,17 @@ impl LedgerIter {
         if self.seq >= view.end.end_seq {
             return Ok(None);
         }
-        let block = match self.block.take() {
+        // A block is large, so it is only moved at its end.
+        let block = match &mut self.block {
             Some(block) if self.seq < block.head.end_seq() => block,
-            Some(block) => block.next(&self.store, view)?,
-            None => OpenBlock::find(&self.store, view, self.seq)?,
+            place => {
+                let block = match place.take() {
+                    Some(block) => block.next(&self.store, view)?,
+                    None => OpenBlock::find(&self.store, view, self.seq)?,
+                };
+                place.insert(block)
+            }
         };
-        let block = self.block.insert(block);
         let mut leaf = block.leaf(self.seq, self.with_bodies, !self.is_for_hashing)?;
         let has_body = self.with_bodies || !matches!(leaf.slot, Slot::Skipped);
         if has_body && self.store.is_hidden(leaf.seq, view.epoch)? {

@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use crate::collection::query::column::{Column, Row};
-use crate::collection::query::{Source, Target};
+use crate::collection::query::Target;
+use crate::collection::query::column::{Column, Row, RowValues};
 use crate::document::Document;
 use crate::error::{Code, Error, Result};
 use crate::ledger::{Slot, StoredLeaf};
@@ -98,14 +98,14 @@ impl Open {
     fn agrees(&self, view: &View, leaf: &StoredLeaf) -> bool {
         let row = (leaf.seq - self.file.seqs.start) as Row;
         let Some(target) = &self.target else {
-            return self.column.has(row, &replaced_distance(leaf));
+            return self.column.has(row, &replaced_distance(leaf).into());
         };
-        match (leaf.kind, &leaf.slot, self.is_gap[usize::from(row)]) {
+        match (leaf.kind, &leaf.slot, self.is_gap[row as usize]) {
             (LeafKind::Record, Slot::Live { body, .. }, false) => {
                 let document = Document::from_trusted(body.clone());
-                let has = |record: &dyn Source| Ok(self.column.has(row, &record.values(target)?));
+                let has = |record| Ok(self.column.has(row, &RowValues::of(&record, target)?));
                 // The check of the ledger reports a document that cannot be read.
-                encoded(leaf, &document).and_then(|record| has(&record)).unwrap_or(true)
+                encoded(leaf, &document).and_then(has).unwrap_or(true)
             }
             (LeafKind::Record, Slot::Live { .. }, true) => view.collection.is_erased(leaf.seq),
             // The record may have been erased since the file was made. The check of erasures finds out whether it was.

@@ -1,7 +1,9 @@
 //! Which fields get columns by themselves. A field is wanted after two queries have read many records for it. It keeps its
-//! columns, also over restarts, until the budget is needed for fields that are in use.
+//! columns, also over restarts, until the budget is needed for fields that are in use. The fields of an import get what is
+//! left of the budget.
 
 use std::cmp::Reverse;
+use std::ops::Range;
 
 use crate::collection::query::Target;
 use crate::sorting::ColdSort;
@@ -11,12 +13,12 @@ const SCANS_MIN: u32 = 2;
 /// A scan is long if it reads `1 / LONG_SHARE` of a stripe.
 const LONG_SHARE: u64 = 4;
 /// The fields that get columns by themselves.
-pub(super) const FIELDS_MAX: usize = 16;
+pub(super) const FIELDS_MAX: usize = 32;
 /// The fields whose use is remembered.
 const REMEMBERED_MAX: usize = 4 * FIELDS_MAX;
 /// These columns may have `1 / BUDGET_SHARE` of the size of the ledger.
-const BUDGET_SHARE: f64 = 4.0;
-/// A field that was not used for this long gives way to others.
+const BUDGET_SHARE: f64 = 2.0;
+/// A field that was not used for this long loses its columns to others.
 const IDLE_US: u64 = 3_600_000_000;
 
 /// The use of the fields of a collection since the database was opened.
@@ -27,17 +29,22 @@ pub(super) struct Demand {
     pub missed: u64,
     /// The first leaves of the stripes that cannot be read.
     pub damaged: Vec<u64>,
+    pub has_import: bool,
+    /// The first leaf of an import whose fields were not offered yet.
+    import_seq: Option<u64>,
 }
 
 #[derive(Debug)]
 struct Used {
     target: Target,
     long_scans: u32,
-    /// In monotonic microseconds.
-    last_us: u64,
+    /// In monotonic microseconds. `None` if no query has used it.
+    last_us: Option<u64>,
     /// What its files needed for each leaf; 0 if it never had one.
     row_bytes: f64,
     has_files: bool,
+    /// Whether an import has offered it, and it has had no files since.
+    is_offered: bool,
 }
 
 impl Demand {
@@ -55,8 +62,8 @@ impl Demand {
         for target in targets {
             let is_known = self.fields.iter().any(|used| used.target == *target);
             if is_long || is_known {
-                let used = self.entry(target, now_us);
-                used.last_us = now_us;
+                let used = self.entry(target);
+                used.last_us = Some(now_us);
                 used.long_scans = used.long_scans.saturating_add(is_long.into());
                 is_wanted |= used.is_wanted();
             }
@@ -71,18 +78,32 @@ impl Demand {
         self.missed >= rows
     }
 
+    /// Notes that an import begins at this leaf.
+    pub fn note_import(&mut self, first_seq: u64) {
+        self.has_import = true;
+        self.import_seq.get_or_insert(first_seq);
+    }
+
+    /// The leaves of an import, as soon as they are a long scan and most of the ledger. Returns them only once.
+    pub fn take_import(&mut self, end_seq: u64, rows: u64) -> Option<Range<u64>> {
+        let is_large =
+            |first_seq: &mut u64| end_seq >= *first_seq + (*first_seq).max(rows / LONG_SHARE);
+        self.import_seq.take_if(is_large).map(|first_seq| first_seq..end_seq)
+    }
+
     /// The field with this id, if it is remembered.
     pub fn target_of(&self, field: u64) -> Option<Target> {
         let mut targets = self.fields.iter().map(|used| &used.target);
         targets.find(|target| super::field_id(target.as_str()) == field).cloned()
     }
 
-    /// Notes the fields that have files, each with their bytes for one leaf.
-    pub fn note_files(&mut self, sizes: &[(Target, f64)], now_us: u64) {
+    /// Notes the fields that have files, each with their bytes for one leaf, and those that an import offers.
+    pub fn note_files(&mut self, sizes: &[(Target, f64)], offered: &[Target]) {
         self.fields.iter_mut().for_each(|used| used.has_files = false);
+        offered.iter().for_each(|target| self.entry(target).is_offered = true);
         for (target, row_bytes) in sizes {
-            let used = self.entry(target, now_us);
-            (used.has_files, used.row_bytes) = (true, *row_bytes);
+            let used = self.entry(target);
+            (used.has_files, used.is_offered, used.row_bytes) = (true, false, *row_bytes);
         }
     }
 
@@ -94,13 +115,16 @@ impl Demand {
         leaf_bytes: f64,
         now_us: u64,
     ) -> Vec<Target> {
-        let is_idle = |used: &Used| now_us.saturating_sub(used.last_us) > IDLE_US;
+        let is_idle =
+            |used: &Used| used.last_us.is_none_or(|it| now_us.saturating_sub(it) > IDLE_US);
         let mut wanted: Vec<&Used> = self.fields.iter().filter(|used| used.is_wanted()).collect();
-        wanted.retain(|used| is_allowed(&used.target) && (used.has_files || !is_idle(used)));
-        // Among those in use, small ones come first. So a new large field does not push out several others.
-        wanted.cold_sort_by_key(|used| match is_idle(used) {
-            true => (true, false, 0, Reverse(used.last_us)),
-            false => (false, !used.has_files, (used.row_bytes * 8.0) as u64, Reverse(0)),
+        wanted.retain(|used| {
+            is_allowed(&used.target) && (used.has_files || used.is_offered || !is_idle(used))
+        });
+        // Small ones come first. So a new large field does not push out several others.
+        wanted.cold_sort_by_key(|used| match (is_idle(used), (used.row_bytes * 8.0) as u64) {
+            (true, bits) => (true, false, Reverse(used.last_us), bits),
+            (false, bits) => (false, !used.has_files, Reverse(None), bits),
         });
         let mut left = leaf_bytes / BUDGET_SHARE;
         wanted.retain(|used| {
@@ -111,20 +135,22 @@ impl Demand {
         wanted.iter().take(FIELDS_MAX).map(|used| used.target.clone()).collect()
     }
 
-    fn entry(&mut self, target: &Target, now_us: u64) -> &mut Used {
+    fn entry(&mut self, target: &Target) -> &mut Used {
         let at = self.fields.iter().position(|used| used.target == *target).unwrap_or_else(|| {
             let without_files = self.fields.iter().enumerate().filter(|(_, used)| !used.has_files);
             let oldest = without_files.min_by_key(|(_, used)| used.last_us).map(|(at, _)| at);
             if let Some(oldest) = oldest.filter(|_| self.fields.len() >= REMEMBERED_MAX) {
                 self.fields.remove(oldest);
             }
-            let (target, last_us) = (target.clone(), now_us);
+            let (long_scans, last_us, row_bytes, has_files, is_offered) = Default::default();
+            let target = target.clone();
             self.fields.push(Used {
                 target,
-                long_scans: 0,
+                long_scans,
                 last_us,
-                row_bytes: 0.0,
-                has_files: false,
+                row_bytes,
+                has_files,
+                is_offered,
             });
             self.fields.len() - 1
         });
@@ -134,6 +160,6 @@ impl Demand {
 
 impl Used {
     fn is_wanted(&self) -> bool {
-        self.long_scans >= SCANS_MIN || self.row_bytes > 0.0
+        self.long_scans >= SCANS_MIN || self.row_bytes > 0.0 || self.is_offered
     }
 }

@@ -21,6 +21,9 @@ use crate::shard::open_collection::OpenCollection;
 /// No column is longer. A longer file is not read.
 const FILE_BYTES_MAX: usize = 16 << 20;
 
+/// Ends the name of a file. Releases that know only the first version ignore such a name, and delete the file.
+const VERSION: &str = "_2";
+
 /// The next place in the cache.
 static PLACES: AtomicU64 = AtomicU64::new(0);
 
@@ -38,6 +41,7 @@ pub struct ColumnFile {
     pub seqs: Range<u64>,
     /// How many of them were erased before the file was made.
     pub erased: u64,
+    is_first_version: bool,
     place: u64,
     bytes: OnceLock<u64>,
     checked: OnceLock<Checked>,
@@ -66,7 +70,8 @@ pub struct Content {
 impl ColumnFile {
     pub(super) fn new(field: u64, seqs: Range<u64>, erased: u64) -> Self {
         let place = PLACES.fetch_add(1, Ordering::Relaxed);
-        ColumnFile { field, seqs, erased, place, bytes: OnceLock::new(), checked: OnceLock::new() }
+        let (bytes, checked) = Default::default();
+        ColumnFile { field, seqs, erased, is_first_version: false, place, bytes, checked }
     }
 
     /// The file with this name; `None` if it is not the name of a column file.
@@ -76,11 +81,14 @@ impl ColumnFile {
         let mut number = || parts.next()?.parse::<u64>().ok();
         let (first_seq, rows, erased) = (number()?, number()?, number()?);
         let file = ColumnFile::new(field, first_seq..first_seq.checked_add(rows)?, erased);
+        let file = ColumnFile { is_first_version: parts.next().is_none(), ..file };
         (rows > 0 && file.name() == name).then_some(file)
     }
 
     pub(super) fn name(&self) -> String {
-        format!("{:016x}_{:012}_{}_{}.col", self.field, self.seqs.start, self.rows(), self.erased)
+        let (ColumnFile { field, seqs, erased, .. }, rows) = (self, self.rows());
+        let version = if self.is_first_version { "" } else { VERSION };
+        format!("{field:016x}_{:012}_{rows}_{erased}{version}.col", seqs.start)
     }
 
     pub(super) fn key(&self) -> (u64, u64) {
@@ -104,6 +112,11 @@ impl ColumnFile {
     /// Whether the file is known to leave some values to their records.
     pub fn has_others(&self) -> bool {
         self.checked.get().is_some_and(|checked| checked.has_others)
+    }
+
+    /// Whether a new file may have more values. The first version has none from the objects of arrays.
+    pub(super) fn is_outdated(&self) -> bool {
+        self.is_first_version && self.has_others()
     }
 
     /// The length of the file. 0 if it has been deleted.
@@ -159,7 +172,8 @@ impl ColumnFile {
             if self.head(collection)? != Some(head) {
                 return Ok(None);
             }
-            let (range, has_others) = (content.column.only_numbers(), content.column.has_others());
+            let (range, has_others) =
+                (content.column.only_numbers(), content.column.flat().has_others());
             self.checked.get_or_init(|| Checked { sum, range: range.copied(), has_others });
         }
         Ok(Some(content))

@@ -9,15 +9,15 @@ use super::queue::{MEMORY_SHARE, ROW_MEMORY_BYTES};
 use super::{ColumnFile, Files, REPLACES, erased_in, field_id};
 use crate::collection::Descriptor;
 use crate::collection::columns::ColumnChoice;
-use crate::collection::query::column::Builder;
-use crate::collection::query::{Reached, Source, Target};
+use crate::collection::query::column::{Builder, RowValues};
+use crate::collection::query::{Reached, Target};
 use crate::disk::found::remove_found;
 use crate::disk::replace::{Replacement, Synced};
-use crate::document::{Document, Value};
+use crate::document::Value;
 use crate::error::{Code, Error, Result, Storage};
 use crate::host::cancel::Cancel;
 use crate::host::sync::atomic::Ordering;
-use crate::ledger::{Slot, StoredLeaf};
+use crate::ledger::StoredLeaf;
 use crate::proof::LeafKind;
 use crate::shard::environment::Environment;
 use crate::shard::open_collection::OpenCollection;
@@ -45,14 +45,16 @@ pub fn replaced_distance(leaf: &StoredLeaf) -> Reached<'static> {
 }
 
 impl OpenCollection {
-    /// Whether the collection has columns, or `descriptor` names some.
+    /// Whether the collection has columns or is imported into, or `descriptor` names some.
     pub(in crate::shard) fn may_have_columns(&self, descriptor: &Descriptor) -> bool {
-        descriptor.settings.columns.is_some() || self.columns.has_folder.load(Ordering::Relaxed)
+        descriptor.settings.columns.is_some()
+            || self.columns.has_folder.load(Ordering::Relaxed)
+            || self.columns.has_import()
     }
 }
 
 impl View {
-    /// Returns whether another step is needed. While the database is closed, only named fields get files.
+    /// Returns whether another step is needed. While the database is closed, only named fields get files, except after an import.
     pub(in crate::shard) fn make_columns(
         &self,
         env: &Environment,
@@ -74,7 +76,7 @@ impl View {
         }
         let ids: Vec<u64> = wanted.iter().map(|one| field_id(name(one))).collect();
         collection.keep_columns(|file| ids.contains(&file.field))?;
-        if is_closing {
+        if is_closing && !collection.columns.has_import() {
             wanted.retain(|one| {
                 one.as_ref().map_or(!choice.named().is_empty(), |it| !used.contains(it))
             });
@@ -97,22 +99,27 @@ impl View {
         Ok(true)
     }
 
-    /// The fields that have columns because queries use them.
+    /// The fields that have columns because queries use them, or because they were imported.
     fn used_fields(&self, env: &Environment, choice: &ColumnChoice) -> Result<Vec<Target>> {
         let (collection, mut sizes) = (&self.collection, Vec::new());
+        let (rows, end_seq) =
+            (collection.columns.stripe_rows(), collection.ledger.position().end_seq);
+        let imported = collection.columns.demand.lock().take_import(end_seq, rows);
+        let offered = imported.map(|seqs| self.usual_fields(seqs)).transpose()?;
         let files = collection.column_files()?;
         let files: Vec<&Arc<ColumnFile>> = files.values().collect();
         for of_field in files.chunk_by(|a, b| a.field == b.field) {
             let Some(target) = collection.target_of(of_field)? else { continue };
-            let bytes = of_field.iter().map(|file| file.bytes(collection)).sum::<Result<u64>>()?;
-            let rows: u64 = of_field.iter().map(|file| file.rows()).sum();
-            sizes.push((target, bytes as f64 / rows as f64));
+            // The values of a short stripe repeat less, so whole ones show better what a field needs.
+            let longest = of_field.iter().map(|file| file.rows()).max().unwrap_or(rows);
+            let whole = of_field.iter().filter(|file| file.rows() == longest);
+            let bytes = whole.clone().map(|file| file.bytes(collection)).sum::<Result<u64>>()?;
+            sizes.push((target, bytes as f64 / (whole.count() as u64 * longest) as f64));
         }
-        let leaf_bytes = collection.ledger.bytes_on_disk() as f64
-            / collection.ledger.position().end_seq.max(1) as f64;
+        let leaf_bytes = collection.ledger.bytes_on_disk() as f64 / end_seq.max(1) as f64;
         let (now_us, mut demand) =
             (env.host.clock.monotonic_us(), collection.columns.demand.lock());
-        demand.note_files(&sizes, now_us);
+        demand.note_files(&sizes, &offered.unwrap_or_default());
         Ok(demand.chosen(|target| choice.leaves_open(target), leaf_bytes, now_us))
     }
 }
@@ -208,17 +215,12 @@ impl OpenCollection {
             cancel.check()?;
             let leaf = leaves.next().transpose()?.filter(|leaf| leaf.seq == seq);
             let leaf = leaf.ok_or_else(|| self.ends_early(seqs))?;
-            let document = match (leaf.kind, &leaf.slot) {
-                (LeafKind::Record, Slot::Live { body, .. }) => {
-                    Some(Document::from_trusted(body.clone()))
-                }
-                _ => None,
-            };
+            let document = leaf.record_document();
             let record = document.as_ref().map(|document| encoded(&leaf, document)).transpose()?;
             for (one, builder) in wanted.iter().zip(&mut builders) {
                 match (one, &record) {
-                    (None, _) => builder.push(&replaced_distance(&leaf)),
-                    (Some(target), Some(record)) => builder.push(&record.values(target)?),
+                    (None, _) => builder.push(&replaced_distance(&leaf).into()),
+                    (Some(target), Some(record)) => builder.push(&RowValues::of(record, target)?),
                     (Some(_), None) => builder.push_gap(),
                 }
             }
@@ -233,5 +235,6 @@ impl OpenCollection {
 
 /// The end of the leaves of a stripe that a column has.
 fn covered_end(files: &Files, wanted: &Wanted, seqs: &Range<u64>) -> u64 {
-    files.get(&(field_id(name(wanted)), seqs.start)).map_or(seqs.start, |file| file.seqs.end)
+    let file = files.get(&(field_id(name(wanted)), seqs.start));
+    file.filter(|file| !file.is_outdated()).map_or(seqs.start, |file| file.seqs.end)
 }

@@ -3,7 +3,7 @@
 //! and deleting one is always safe.
 //!
 //! ```text
-//!   query scans ──▶ demand ──▶ queue ──▶ table worker ──▶ columns/FIELD_FIRST_ROWS_ERASED.col ──▶ cache ──▶ query
+//!   query scans ──▶ demand ──▶ queue ──▶ table worker ──▶ columns/FIELD_FIRST_ROWS_ERASED_2.col ──▶ cache ──▶ query
 //! ```
 //!
 //! The log is divided into stripes of equal length. A file has one field of one stripe. That of the last stripe may be
@@ -15,6 +15,7 @@
 //! |---|---|
 //! | `file.rs` | names and contents of the files |
 //! | `demand.rs` | which fields are used, and which of them fit into the budget |
+//! | `offer.rs` | which fields get columns after an import |
 //! | `queue.rs` | what all collections share |
 //! | `making.rs` | making the files |
 //! | `check.rs` | comparing them with the ledger |
@@ -23,6 +24,7 @@ mod check;
 mod demand;
 mod file;
 mod making;
+mod offer;
 mod queue;
 #[cfg(test)]
 #[cfg(not(explored))]
@@ -98,6 +100,11 @@ impl Columns {
     /// The number of leaves below which a scan is so fast that columns are not worth a file.
     pub fn rows_min(&self) -> u64 {
         self.work.rows / 16
+    }
+
+    /// Whether an import has begun since the database was opened.
+    pub(super) fn has_import(&self) -> bool {
+        self.demand.lock().has_import
     }
 
     /// Notes that the collection has a folder of columns.
@@ -193,6 +200,12 @@ impl OpenCollection {
         if self.columns.demand.lock().note(targets, records, work.rows, closed_seq, now_us) {
             work.queue.add(self.id, true);
         }
+    }
+
+    /// Notes that an import begins. If it writes most of the collection, its usual fields get columns.
+    pub(crate) fn note_import(&self) {
+        let end_seq = self.ledger.position().end_seq;
+        self.columns.demand.lock().note_import(end_seq);
     }
 
     /// Deletes the column files that may contain values of erased records. The deletion is durable when this returns.

@@ -33,7 +33,7 @@ impl DerivedFiles for Columns {
         let is_due = seqs.start / rows != seqs.end / rows
             || seqs.contains(&(collection.columns.rows_min() - 1));
         if is_due && collection.may_have_columns(&view.descriptor) {
-            env.columns.queue.add(collection.id, false);
+            env.columns.queue.add(collection.id, collection.columns.has_import());
         }
     }
 
@@ -59,8 +59,9 @@ impl DerivedFiles for Columns {
     }
 
     fn make_at_close(&self, env: &Environment, view: &View) -> Option<Result<bool>> {
-        let are_named = view.descriptor.settings.columns.is_some();
-        are_named.then(|| view.make_columns(env, true, &CancelFlag::default()))
+        let is_due =
+            view.descriptor.settings.columns.is_some() || view.collection.columns.has_import();
+        is_due.then(|| view.make_columns(env, true, &CancelFlag::default()))
     }
 
     fn erase(&self, _: &Shard, view: &View, _: &Positions, _: &dyn Cancel) -> Result<bool> {

@@ -275,6 +275,7 @@ impl Request {
         }
         let existing = self.existing(db, info)?;
         let mut store = Store::new(db, &self.name, options.on_error, existing, rejected);
+        store.collection.note_import();
         store.turns_on_revisions = info.is_none() && options.on_existing != OnExisting::Revise;
         store.begin_seq = info.map_or(0, |info| info.size);
         let ended_field =

@@ -4,7 +4,7 @@ use std::fmt;
 
 use bytes::Bytes;
 
-use super::{Document, Route, Value, decode};
+use super::{Document, Value, decode};
 use crate::error::Result;
 
 /// A document in borrowed memory. `Scan::for_each` passes it to a function without
@@ -37,18 +37,6 @@ impl<'a> DocumentRef<'a> {
     /// The value at a dotted path, like [`Document::get`].
     pub fn get(&self, path: &str) -> Result<Option<Value>> {
         decode::get(self.0, path)
-    }
-
-    /// Passes the values at the end of `route`, and the arrays on the way with the route that is left, to `take` until it
-    /// returns something.
-    #[inline]
-    #[doc(hidden)]
-    pub fn follow<'p, T>(
-        &self,
-        route: Route<'p>,
-        take: impl FnMut(Value, Option<Route<'p>>) -> Option<T>,
-    ) -> Result<Option<T>> {
-        decode::follow(self.0, route, take)
     }
 
     /// The text at a dotted path. Returns `None` if there is no value or one of another type.

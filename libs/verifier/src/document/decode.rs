@@ -1,10 +1,14 @@
 //! Decodes canonical bytes into values, as a whole or at one path. The bytes were validated when
 //! they were stored. If they have changed since, the result is `corrupt`, never a panic.
 
+use std::borrow::Cow;
+use std::cmp::Ordering;
+
 use minicbor::Decoder;
 use minicbor::data::Type;
 use minicbor::decode::Error as Malformed;
 
+use super::fields::reached::Reached;
 use super::{Object, Route, Timestamp, Unescaped, Value};
 use crate::error::{Code, Error, Result};
 use crate::limits::DOCUMENT_DEPTH_MAX;
@@ -46,22 +50,57 @@ pub(super) fn get(bytes: &[u8], path: &str) -> Result<Option<Value>> {
     read_value(&mut Decoder::new(value), depth).map(Some).map_err(corrupt)
 }
 
-/// Passes the values at the end of `route`, and the arrays on the way with the route that is left, to `take` until it
-/// returns something.
+/// The values at the end of `route` in an object at nesting level `depth`; `None` if all are null. Nothing else is decoded.
 #[inline]
-pub(super) fn follow<'p, T>(
+pub(super) fn reach(
     bytes: &[u8],
-    route: Route<'p>,
-    mut take: impl FnMut(Value, Option<Route<'p>>) -> Option<T>,
-) -> Result<Option<T>> {
-    let mut decode = |value: &[u8], depth: usize, rest: Option<Route<'p>>| match read_value(
-        &mut Decoder::new(value),
-        depth,
-    ) {
-        Ok(value) => take(value, rest).map(Ok),
-        Err(error) => Some(Err(corrupt(error))),
+    route: Route<'_>,
+    depth: usize,
+) -> Result<Option<Reached<'static>>> {
+    let mut visit = |value: &[u8], depth: usize, rest: Option<Route<'_>>| match rest {
+        None => match read_value(&mut Decoder::new(value), depth) {
+            Ok(value) => (!value.is_null()).then_some(Ok(Reached::One(Cow::Owned(value)))),
+            Err(error) => Some(Err(corrupt(error))),
+        },
+        Some(rest) => reach_in_array(value, rest, depth + 1).map(|(_, found)| found).transpose(),
     };
-    search(bytes, route, 1, &mut decode).map_err(cut_off)?.transpose()
+    search(bytes, route, depth, &mut visit).map_err(cut_off)?.transpose()
+}
+
+/// If `path`, cut at every dot, leads through an array and reaches one value in each of its objects: the length of the
+/// array's path, and these values.
+pub(super) fn reach_in_one_array(
+    bytes: &[u8],
+    path: &str,
+) -> Result<Option<(usize, Reached<'static>)>> {
+    let mut visit =
+        |value, depth, rest: Option<Route<'_>>| Some((value, depth, rest?.text().len()));
+    let found = search(bytes, Route::cut_at_every_dot(path), 1, &mut visit).map_err(cut_off)?;
+    let Some((array, depth, rest)) = found else { return Ok(None) };
+    let end = path.len() - rest;
+    let (objects, found) = reach_in_array(array, Route::as_written(&path[end..]), depth + 1)?;
+    Ok(found.filter(|found| found.values().len() == objects).map(|found| (end - 1, found)))
+}
+
+/// The number of objects in the array at the start of `rest`, and their values.
+fn reach_in_array(
+    mut rest: &[u8],
+    route: Route<'_>,
+    depth: usize,
+) -> Result<(usize, Option<Reached<'static>>)> {
+    check_depth(depth).map_err(corrupt)?;
+    let (_, count) = take_head(&mut rest).map_err(cut_off)?;
+    let (mut objects, mut values) = (0, Vec::with_capacity(count.min(16) as usize));
+    for left in (0..count).rev() {
+        if rest.first().is_some_and(|head| head >> 5 == MAP) {
+            objects += 1;
+            reach(rest, route, depth + 1)?.unwrap_or(Reached::MISSING).append_to(&mut values);
+        }
+        if left > 0 {
+            skip(&mut rest).map_err(cut_off)?;
+        }
+    }
+    Ok((objects, Reached::many(values)))
 }
 
 /// The text at the dotted `path`, without a copy; `None` if the value has another type.
@@ -171,11 +210,11 @@ fn search<'b, 'p, T>(
             return Err(CutOff);
         }
         if name.len() >= longest.len() {
-            if route.ends_at(name) {
-                return Ok(visit(rest, depth, None));
-            }
-            if (name.len(), name) > (longest.len(), longest) {
-                break;
+            // Names are short, and most differ in their first byte. So a loop is faster than a call.
+            match name.len().cmp(&longest.len()).then_with(|| name.iter().cmp(longest)) {
+                Ordering::Equal if route.allows(name) => return Ok(visit(rest, depth, None)),
+                Ordering::Greater => break,
+                _ => {}
             }
         } else if let Some(inner) = route.inside(name) {
             let found = match rest.first().map(|head| head >> 5) {
@@ -193,6 +232,7 @@ fn search<'b, 'p, T>(
 }
 
 /// Skips one item and all items in it.
+#[inline(always)]
 fn skip(rest: &mut &[u8]) -> Result<(), CutOff> {
     let mut items = 1u64;
     while items > 0 {
@@ -222,8 +262,11 @@ fn take_head(rest: &mut &[u8]) -> Result<(u8, u64), CutOff> {
         24..28 => 1u64 << (short - 24),
         _ => return Err(CutOff),
     };
-    let argument = take(rest, length)?;
-    Ok((major, argument.iter().fold(0, |value, byte| value << 8 | u64::from(*byte))))
+    let (word, argument) = (after.first_chunk(), take(rest, length)?);
+    Ok(match word {
+        Some(word) => (major, u64::from_be_bytes(*word) >> (64 - 8 * length)),
+        None => (major, argument.iter().fold(0, |value, byte| value << 8 | u64::from(*byte))),
+    })
 }
 
 #[inline]

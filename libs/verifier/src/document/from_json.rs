@@ -22,6 +22,8 @@ use crate::error::{Error, Result};
 
 /// CBOR major type 5, in the upper bits of the first byte of a map.
 const MAP: u8 = 5;
+/// Most documents have no more fields in the objects that are open at once.
+const FIELDS_EXPECTED: usize = 32;
 
 /// The treatment of decimals that a float cannot represent with all digits.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -47,6 +49,8 @@ pub(super) fn read_json(text: &[u8], decimals: Decimals) -> Result<(Vec<u8>, u64
             rounded += 1;
         }
     }
+    // With spare capacity, a document would need a second allocation.
+    writer.out.shrink_to_fit();
     match writer.out.first() {
         Some(first) if first >> 5 == MAP => Ok((writer.out, rounded)),
         _ => Err(not_an_object("another JSON value")),
@@ -81,15 +85,18 @@ struct Field {
 impl Writer {
     fn read(&mut self, text: &[u8]) -> Result<()> {
         self.out.reserve(text.len());
-        let mut parser = serde_json::Deserializer::from_slice(text);
+        self.scratch.reserve(text.len());
+        self.fields.reserve(FIELDS_EXPECTED);
+        // One check of the whole text is faster than one for each string.
+        let json = std::str::from_utf8(text).map_err(|fault| crate::text::not_utf8(text, fault))?;
+        let mut parser = serde_json::Deserializer::from_str(json);
         let outcome = Item { writer: self, depth: 0 }.deserialize(&mut parser);
         match (outcome.and_then(|()| parser.end()), self.refusal.take()) {
             (Ok(()), None) => Ok(()),
             (_, Some(refusal)) => Err(refusal.into()),
-            (Err(error), None) => Err(match std::str::from_utf8(text) {
-                Ok(_) => Error::invalid(format!("not JSON: {}", explain(text, &error))),
-                Err(fault) => crate::text::not_utf8(text, fault),
-            }),
+            (Err(error), None) => {
+                Err(Error::invalid(format!("not JSON: {}", explain(text, &error))))
+            }
         }
     }
 

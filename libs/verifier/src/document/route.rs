@@ -98,7 +98,7 @@ impl<'p> Route<'p> {
     }
 
     #[inline]
-    fn allows(self, name: &[u8]) -> bool {
+    pub(super) fn allows(self, name: &[u8]) -> bool {
         self.has_dotted_names || !name.contains(&b'.')
     }
 

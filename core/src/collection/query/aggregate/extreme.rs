@@ -92,18 +92,23 @@ impl Extreme {
             .is_some_and(|text| self.0.len() > 1 || has_year_last(text))
     }
 
+    /// The memory of the winners.
+    pub fn bytes(&self) -> u64 {
+        self.0.iter().map(|(_, value)| (size_of::<(Kind, Value)>() + bytes(value)) as u64).sum()
+    }
+
     /// The encoding of the winner. That of null if there are no values.
-    pub fn encoded(self, wanted: Ordering) -> Vec<u8> {
-        let winners = self.0.into_iter().map(|(_, value)| value);
-        let winner = winners.reduce(|a, b| if compare(&a, &b) == wanted { a } else { b });
+    pub fn encoded(&self, wanted: Ordering) -> Vec<u8> {
+        let winners = self.0.iter().map(|(_, value)| value);
+        let winner = winners.reduce(|a, b| if compare(a, b) == wanted { a } else { b });
         let mut out = Vec::new();
-        order::encode(&winner.unwrap_or_default(), false, &mut out);
+        order::encode(winner.unwrap_or(&Value::Null), false, &mut out);
         out
     }
 }
 
 /// The memory that a value owns.
-fn bytes(value: &Value) -> usize {
+pub(super) fn bytes(value: &Value) -> usize {
     let item = |value: &Value| size_of::<Value>() + bytes(value);
     match value {
         Value::String(text) => text.len(),

@@ -1,66 +1,40 @@
 //! The groups of an aggregation in memory.
 
+mod added;
 mod classes;
 mod columns;
+mod measured;
 mod passes;
 
 use std::borrow::Cow;
-use std::cell::RefCell;
 use std::cmp::Ordering;
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
 
-use super::extreme::Extreme;
+use self::measured::{Distinct, Measured};
 use super::period::Start;
-use super::share::{Distinct, Shares};
+use super::share::Shares;
 use super::sort::Column;
-use super::total::{Overflow, Total};
-use super::{Aggregation, Function, Measure, placed_names};
-use crate::collection::query::hasher::ValueHasher;
+use super::{Aggregation, placed_names};
 use crate::collection::query::left_out::{Subject, shown};
+use crate::collection::query::set::{ByteList, ByteSet};
 use crate::collection::query::source::Source;
 use crate::collection::query::{Filter, Reached, Target, order};
 use crate::document::{Document, Object, Value};
 use crate::error::{Code, Error, Result};
 use crate::limits::AGGREGATE_BYTES_MAX;
 
-/// Estimated memory of a group in addition to its key and its values.
-const GROUP_BYTES: u64 = 100;
-
-/// The state of one function.
-enum Measured {
-    Total(Total),
-    Extreme(Extreme),
-    Distinct(Distinct),
-}
-
-impl Measured {
-    fn new(measure: &Measure) -> Self {
-        match measure.function {
-            Function::Sum | Function::Avg => Measured::Total(Total::default()),
-            Function::Min | Function::Max => Measured::Extreme(Extreme::default()),
-            Function::Distinct => Measured::Distinct(Distinct::default()),
-        }
-    }
-}
-
-/// The records of a group so far.
-struct Group {
-    count: u64,
-    measured: Box<[Measured]>,
-    /// The estimated memory, without the different values.
-    bytes: u64,
-}
-
-/// The groups of the records that were added so far.
+/// The groups of the records that were added so far. The position of a group's key is also that of its values.
 pub struct Groups<'a> {
     aggregation: &'a Aggregation,
-    /// The position of each group, by its key.
-    positions: HashMap<Box<[u8]>, usize, ValueHasher>,
-    groups: Vec<Group>,
+    keys: ByteSet,
+    /// The number of records.
+    counts: Vec<u64>,
+    /// In the order of the functions.
+    measured: Vec<Measured>,
     /// The memory for one pass.
     pub(super) bytes_max: u64,
-    group_bytes: u64,
-    distinct_bytes: u64,
+    /// The memory of `measured`, without the different values.
+    measured_bytes: u64,
     group_shares: Shares,
     value_shares: Shares,
     /// Whether an earlier pass has computed everything of these groups, except for some different values.
@@ -68,12 +42,12 @@ pub struct Groups<'a> {
     /// The results of earlier passes.
     rows: Vec<Row>,
     rows_bytes: u64,
-    /// The key of the record that is being added.
-    key: Vec<u8>,
-    /// The encoding of a value that is being added, or the position of a row that is being computed.
+    /// The key of the record that is being added, or the position of a row that is being computed.
     encoded: Vec<u8>,
+    /// The different values that are being added.
+    pairs: ByteList,
     /// The positions of the minima and maxima that have compared texts by their characters.
-    doubtful: RefCell<BTreeSet<usize>>,
+    doubtful: BTreeSet<usize>,
 }
 
 /// A group with the position in the requested order.
@@ -82,8 +56,6 @@ struct Row {
     key: Box<[u8]>,
     count: u64,
     values: Vec<Value>,
-    /// The estimated memory of texts and other parts of the values.
-    values_bytes: u64,
 }
 
 impl Row {
@@ -120,51 +92,46 @@ impl<'a> Groups<'a> {
     pub fn new(aggregation: &'a Aggregation) -> Self {
         let mut groups = Groups {
             aggregation,
-            positions: HashMap::default(),
-            groups: Vec::new(),
+            keys: ByteSet::default(),
+            counts: Vec::new(),
+            measured: aggregation.measures.iter().map(Measured::new).collect(),
             bytes_max: AGGREGATE_BYTES_MAX,
-            group_bytes: 0,
-            distinct_bytes: 0,
+            measured_bytes: 0,
             group_shares: Shares::default(),
             value_shares: Shares::default(),
             counts_only_values: false,
             rows: Vec::new(),
             rows_bytes: 0,
-            key: Vec::new(),
             encoded: Vec::new(),
-            doubtful: RefCell::default(),
+            pairs: ByteList::default(),
+            doubtful: BTreeSet::new(),
         };
         if aggregation.is_total() {
             // This group exists even without records, as in SQL.
-            groups.begin();
+            groups.count(&[], 0);
         }
         groups
     }
 
-    /// Creates the group with the current key. Returns its position.
-    fn begin(&mut self) -> usize {
-        let at = self.groups.len();
-        let measured: Box<[Measured]> =
-            self.aggregation.measures.iter().map(Measured::new).collect();
-        let bytes = empty_bytes(&self.key, &measured);
-        self.group_bytes += bytes;
-        self.positions.insert(self.key.as_slice().into(), at);
-        self.groups.push(Group { count: 0, measured, bytes });
-        at
-    }
-
-    /// The position of the group with the current key, which is created if necessary. `None` if it belongs to another pass.
+    /// Counts records in the group with this key, which is created if necessary. Returns its position, or `None` if it
+    /// belongs to another pass.
     #[inline]
-    fn position(&mut self) -> Option<usize> {
-        if !self.group_shares.current.has(&self.key) {
-            return None;
+    fn count(&mut self, key: &[u8], records: u64) -> Option<usize> {
+        let (at, is_new) = match key {
+            [] if !self.counts.is_empty() => (0, false),
+            _ => self.group_shares.current.has(key).then(|| self.keys.insert(key))?,
+        };
+        if is_new {
+            self.counts.push(0);
+            self.measured_bytes += self.measured.iter_mut().map(Measured::begin).sum::<u64>();
         }
-        Some(self.positions.get(&self.key[..]).copied().unwrap_or_else(|| self.begin()))
+        self.counts[at] += if self.counts_only_values { 0 } else { records };
+        Some(at)
     }
 
     /// The estimated memory.
     pub fn bytes(&self) -> u64 {
-        self.group_bytes + self.distinct_bytes + self.rows_bytes
+        self.group_bytes() + self.distinct_bytes() + self.rows_bytes
     }
 
     /// Adds `times` records with the same values. After the last record, call [`Groups::next_pass`]. Returns `too_large` if
@@ -180,23 +147,23 @@ impl<'a> Groups<'a> {
 
     /// Adds records to one group. `element` is its encoded value for `$each`.
     fn add_to_group(&mut self, source: &impl Source, times: u64, element: &[u8]) -> Result<()> {
-        self.read_key(source, element)?;
-        let Some(at) = self.position() else { return Ok(()) };
-        let (group, share) = (&mut self.groups[at], self.value_shares.current);
-        group.count += if self.counts_only_values { 0 } else { times };
-        for (measure, measured) in self.aggregation.measures.iter().zip(&mut group.measured) {
+        let mut key = std::mem::take(&mut self.encoded);
+        self.read_key(source, element, &mut key)?;
+        let at = self.count(&key, times);
+        self.encoded = key;
+        let Some(at) = at else { return Ok(()) };
+        for (measure, measured) in self.aggregation.measures.iter().zip(&mut self.measured) {
             if let Measured::Distinct(distinct) = measured {
-                for value in source.values(&measure.target)?.values() {
-                    self.encoded.clear();
-                    order::encode(value, false, &mut self.encoded);
-                    if !value.is_null() {
-                        self.distinct_bytes += distinct.add(&self.encoded, share);
-                    }
+                let values = source.values(&measure.target)?;
+                for value in values.values().iter().filter(|it| !it.is_null()) {
+                    Distinct::put_pair(&mut self.pairs, (at, self.value_shares.current), |out| {
+                        order::encode(value, false, out);
+                        Ok(())
+                    })?;
                 }
+                distinct.add(at, &mut self.pairs);
             } else if !self.counts_only_values {
-                let grown = measured.add(measure, source, times)?;
-                group.bytes += grown;
-                self.group_bytes += grown;
+                self.measured_bytes += measured.add(at, measure, source, times)?;
             }
         }
         self.make_room()
@@ -204,35 +171,31 @@ impl<'a> Groups<'a> {
 
     /// Sets the number of records of the only group. Its extremes are added with `add_extreme`.
     pub fn set_count(&mut self, count: u64) {
-        self.groups.iter_mut().for_each(|group| group.count = count);
+        self.counts.fill(count);
     }
 
-    /// Adds the record with the lowest or highest value of the function at `at`, in the order of sorts.
+    /// Adds the record with the lowest or highest value of the function at `at` to the only group, in the order of sorts.
     pub(crate) fn add_extreme(&mut self, at: usize, source: &impl Source) -> Result<()> {
-        let measure = &self.aggregation.measures[at];
-        for group in &mut self.groups {
-            let grown = group.measured[at].add(measure, source, 1)?;
-            group.bytes += grown;
-            self.group_bytes += grown;
-        }
+        self.measured_bytes +=
+            self.measured[at].add(0, &self.aggregation.measures[at], source, 1)?;
         self.make_room()
     }
 
     /// Writes the key of the record's group: the encodings of its values, then its period.
-    fn read_key(&mut self, source: &impl Source, element: &[u8]) -> Result<()> {
-        self.key.clear();
+    fn read_key(&self, source: &impl Source, element: &[u8], key: &mut Vec<u8>) -> Result<()> {
+        key.clear();
         for (at, target) in self.aggregation.by.iter().enumerate() {
             if self.aggregation.each == Some(at) {
-                self.key.extend_from_slice(element);
+                key.extend_from_slice(element);
             } else {
-                order::encode(&source.values(target)?.into_value(), false, &mut self.key);
+                order::encode(&source.values(target)?.into_value(), false, key);
             }
         }
         let Some(times) = &self.aggregation.times else { return Ok(()) };
         let value = value_of(source, &times.target, "time")?;
         let start = times.calendar.start_of(&value);
         if start.is_none() && times.calendar.leaves_out(&value) {
-            put_period(None, &mut self.key);
+            put_period(None, key);
             return Ok(());
         }
         let start = start.ok_or_else(|| {
@@ -240,7 +203,7 @@ impl<'a> Groups<'a> {
             let wanted = "timestamps, texts such as 2026-01-31T12:00:00Z, or seconds or milliseconds since 1970";
             unusable(&what, wanted, &value, source)
         })?;
-        put_period(Some(start), &mut self.key);
+        put_period(Some(start), key);
         Ok(())
     }
 
@@ -273,8 +236,7 @@ impl<'a> Groups<'a> {
         }
         let read = measures.iter().filter_map(|measure| measure.time.as_ref());
         let read = read.chain(event_time.filter(|_| has_untimed));
-        let doubtful =
-            self.doubtful.take().into_iter().filter_map(|at| measures[at].target.field());
+        let doubtful = self.doubtful.iter().filter_map(|at| measures[*at].target.field());
         let mut subjects = Subject::of_result(filter, rows.iter().all(|row| row.count == 0));
         let absent = self.aggregation.targets().enumerate();
         let absent = absent.filter(|(at, _)| rows.iter().all(|row| self.lacks_value(row, *at)));
@@ -299,36 +261,35 @@ impl<'a> Groups<'a> {
         })
     }
 
-    /// Computes the results of a group, and its position. Returns `None` if the position is after `last`.
-    fn row(&mut self, key: Box<[u8]>, group: Group, last: Option<&[u8]>) -> Result<Option<Row>> {
-        let values_bytes = group.bytes - empty_bytes(&key, &group.measured);
-        for (at, measured) in group.measured.iter().enumerate() {
-            if matches!(measured, Measured::Extreme(extreme) if extreme.is_doubtful()) {
-                self.doubtful.borrow_mut().insert(at);
+    /// Computes the position of the group `at`, and its results. Returns `None` if the position is after `last`.
+    fn row(&mut self, at: usize, last: Option<&[u8]>) -> Result<Option<Row>> {
+        let (measures, key) = (&self.aggregation.measures, self.keys.list.get(at));
+        for (number, measure) in measures.iter().enumerate() {
+            if self.measured[number].is_doubtful(at, measure)? {
+                self.doubtful.insert(number);
             }
         }
-        let measures = self.aggregation.measures.iter().zip(group.measured);
-        let values = measures.map(|(measure, measured)| measured.finish(measure));
-        let values: Vec<Value> = values.collect::<Result<_>>()?;
-        let (count, mut by, mut start) = (group.count, Vec::<Value>::new(), None::<Start>);
+        let result = |number: usize| self.measured[number].finish(at, &measures[number]);
+        let (count, mut by, mut start) = (self.counts[at], Vec::<Value>::new(), None::<Start>);
         self.encoded.clear();
         for (column, descending) in &self.aggregation.order.0 {
-            // Most groups are dropped before their key is needed.
+            // Most groups are dropped before their key and their other results are needed.
             if by.is_empty() && matches!(column, Column::By(_) | Column::Time) {
-                (by, start) = self.decode(&key)?;
+                (by, start) = self.decode(key)?;
             }
             let value = match column {
-                Column::By(at) => by[*at].clone(),
+                Column::By(at) => std::mem::take(&mut by[*at]),
                 Column::Time => start.map(|start| start.seconds).into(),
                 Column::Count => count.try_into()?,
-                Column::Measure(at) => self.aggregation.measures[*at].rank(&values[*at]),
+                Column::Measure(number) => measures[*number].rank(&result(*number)?),
             };
             order::encode(&value, *descending, &mut self.encoded);
             if last.is_some_and(|last| self.encoded.as_slice() > last) {
                 return Ok(None);
             }
         }
-        Ok(Some(Row { position: self.encoded.clone(), key, count, values, values_bytes }))
+        let values = (0..measures.len()).map(result).collect::<Result<_>>()?;
+        Ok(Some(Row { position: self.encoded.clone(), key: key.into(), count, values }))
     }
 
     /// Returns the values in the key of a group, and its period.
@@ -390,11 +351,6 @@ fn decoded(bytes: &mut &[u8]) -> Result<Value> {
         .ok_or_else(|| Error::new(Code::Internal, "a value of a group cannot be decoded"))
 }
 
-/// The estimated memory of a group without records.
-fn empty_bytes(key: &[u8], measured: &[Measured]) -> u64 {
-    GROUP_BYTES + (key.len() + size_of_val(measured)) as u64
-}
-
 /// The encodings of the different elements other than null. A value that is not an array is its own element. Without any
 /// element, the record belongs to the group of null.
 fn elements(reached: &Reached<'_>) -> Vec<Vec<u8>> {
@@ -427,54 +383,4 @@ fn put(result: &mut Object, list: &str, names: &[&str], value: Value) {
         }
     }
     object.insert(names[names.len() - 1], value);
-}
-
-impl Measured {
-    /// Adds the values of `times` equal records, also those in the objects of an array. Null is left out, as in SQL. Returns
-    /// how much the memory has grown.
-    fn add(&mut self, measure: &Measure, source: &impl Source, times: u64) -> Result<u64> {
-        let mut grown = 0;
-        for value in source.values(&measure.target)?.values().iter().filter(|it| !it.is_null()) {
-            grown += self.add_value(measure, value, times).ok_or_else(|| {
-                let (function, field) = (measure.function.as_str(), measure.target.as_str());
-                let wanted = "numbers or decimal text such as -12.50";
-                unusable(&format!("{function} of {field}"), wanted, value, source)
-            })?;
-        }
-        Ok(grown)
-    }
-
-    /// Like [`Measured::add`], for a value other than null. Returns `None` if the function cannot use it.
-    #[inline]
-    fn add_value(&mut self, measure: &Measure, value: &Value, times: u64) -> Option<u64> {
-        match self {
-            Measured::Total(total) => {
-                let known = total.bytes();
-                (0..times).all(|_| total.add(value)).then(|| total.bytes() - known)
-            }
-            Measured::Extreme(known) => {
-                let read = measure.time.as_ref().map(|time| Value::from(time.read(value)));
-                let value = Some(read.as_ref().unwrap_or(value)).filter(|it| !it.is_null());
-                Some(value.map_or(0, |it| known.add(measure.kind_of(it), it, measure.wanted())))
-            }
-            Measured::Distinct(_) => Some(0),
-        }
-    }
-
-    fn finish(self, measure: &Measure) -> Result<Value> {
-        let field = measure.target.as_str();
-        let overflown = |Overflow| {
-            Error::invalid(format!(
-                "the sum of {field} does not fit into 64 bits; use smaller groups, a filter, or `avg`"
-            ))
-        };
-        match self {
-            Measured::Total(total) if measure.function == Function::Avg => {
-                total.average().map_err(overflown)
-            }
-            Measured::Total(total) => total.sum().map_err(overflown),
-            Measured::Extreme(known) => decoded(&mut &known.encoded(measure.wanted())[..]),
-            Measured::Distinct(distinct) => distinct.count().try_into(),
-        }
-    }
 }

@@ -4,14 +4,7 @@
 //! The first pass begins with everything. Whenever the memory is full, it drops one half of its share and leaves that half
 //! to a later pass. So no pass is lost, and the sizes need not be known in advance.
 
-use std::collections::HashSet;
-
 use xxhash_rust::xxh3::xxh3_64;
-
-use crate::collection::query::hasher::ValueHasher;
-
-/// Estimated memory of a different value in addition to its encoding.
-const DISTINCT_BYTES: u64 = 50;
 
 /// The encodings whose hash ends with certain bits. The default has all.
 #[derive(Clone, Copy, Debug, Default)]
@@ -54,42 +47,5 @@ impl Shares {
     /// Whether the current share is the last one.
     pub fn is_last(&self) -> bool {
         self.left.is_empty()
-    }
-}
-
-/// Counts the different values of one field in one group.
-#[derive(Debug, Default)]
-pub(super) struct Distinct {
-    /// The encodings of the values in the current share.
-    known: HashSet<Box<[u8]>, ValueHasher>,
-    /// The number of values in earlier shares.
-    earlier: u64,
-}
-
-impl Distinct {
-    /// Adds a value if it belongs to `share`. Returns how much the memory has grown.
-    pub fn add(&mut self, encoded: &[u8], share: Share) -> u64 {
-        if !share.has(encoded) || self.known.contains(encoded) {
-            return 0;
-        }
-        self.known.insert(encoded.into());
-        DISTINCT_BYTES + encoded.len() as u64
-    }
-
-    /// Drops the values outside of `share`. Returns the memory of the others.
-    pub fn keep(&mut self, share: Share) -> u64 {
-        self.known.retain(|encoded| share.has(encoded));
-        self.known.shrink_to_fit();
-        self.known.iter().map(|encoded| DISTINCT_BYTES + encoded.len() as u64).sum()
-    }
-
-    /// Keeps only the number of the values of the current share.
-    pub fn end_share(&mut self) {
-        *self = Distinct { known: HashSet::default(), earlier: self.count() };
-    }
-
-    /// The number of different values.
-    pub fn count(&self) -> u64 {
-        self.earlier + self.known.len() as u64
     }
 }

@@ -3,6 +3,7 @@
 
 use std::fmt::Write;
 
+use crate::collection::query::column::texts::{MILLION, decimal_text};
 use crate::collection::query::decimal::{Decimal, Printed};
 use crate::document::Value;
 
@@ -70,6 +71,12 @@ impl Total {
         }
     }
 
+    /// Adds `count` decimal texts with at most `scale` decimals, whose sum is given in millionths.
+    pub fn add_texts(&mut self, count: u64, millionths: i128, scale: u8) {
+        self.add_amounts(count, millionths, false);
+        (self.has_texts, self.scale) = (true, self.scale.max(scale.into()));
+    }
+
     /// Adds a float if it prints with at most six decimals and 15 digits. No other decimal of 15 digits gives this float.
     fn add_millionths(&mut self, float: f64) -> bool {
         let millionths = (float * 1e6 + 0.5_f64.copysign(float)) as i64;
@@ -99,6 +106,11 @@ impl Total {
         (self.rest.0.capacity() * size_of::<(i32, i128)>()) as u64
     }
 
+    /// Whether the sum surely has a value.
+    pub fn is_small(&self) -> bool {
+        self.rest.0.is_empty() && i64::try_from(self.whole).is_ok()
+    }
+
     /// The sum, or null if there are no values. It is an integer if all values are integers. It is decimal text if a value
     /// is, or if no float prints as the sum. Only a sum with floats that were rounded before is rounded, too.
     pub fn sum(&self) -> Result<Value, Overflow> {
@@ -107,6 +119,9 @@ impl Total {
         }
         if !self.has_floats && !self.has_texts {
             return i64::try_from(self.whole).map(Value::Int).map_err(|_| Overflow);
+        }
+        if let Some(sum) = self.sum_of_millionths() {
+            return Ok(sum);
         }
         let text = self.divided_by(1, 0);
         let exact = Decimal::of_sum(&text).ok_or(Overflow)?;
@@ -119,6 +134,17 @@ impl Total {
             }
         }
         Ok(Value::String(exact.text(self.scale)))
+    }
+
+    /// The same as [`Total::sum`] for ordinary amounts, without the limbs.
+    fn sum_of_millionths(&self) -> Option<Value> {
+        let whole = i64::try_from(self.whole).ok().filter(|_| self.rest.0.is_empty())?;
+        let sum = whole.checked_mul(MILLION)?.checked_add(self.millionths)?;
+        match self.has_texts {
+            true => Some(decimal_text(sum, self.scale.try_into().ok()?).into()),
+            false => (sum.unsigned_abs() < 10_u64.pow(FLOAT_DIGITS as u32))
+                .then(|| Value::Float(sum as f64 / MILLION as f64)),
+        }
     }
 
     /// The float that is closest to the average. Null if there are no values.
@@ -234,6 +260,20 @@ mod tests {
         // The millionths of these do not fit into 64 bits.
         let sum = total(std::iter::repeat_n(999_999_999.99, 10_000)).sum();
         assert_eq!(sum, Ok(Value::Float(9_999_999_999_900.0)));
+    }
+
+    #[test]
+    fn amounts_from_columns_give_the_sum_of_their_values() {
+        for (texts, millionths, scale) in
+            [(["1.50", "-2.25"], -750_000, 2), (["1.5", "1.5"], 3_000_000, 1)]
+        {
+            let mut added = Total::default();
+            added.add_texts(2, millionths, scale);
+            assert_eq!(
+                (added.sum(), added.average()),
+                (total(texts).sum(), total(texts).average())
+            );
+        }
     }
 
     #[test]

@@ -17,21 +17,26 @@ pub(super) struct Codes {
 }
 
 impl Codes {
-    /// Returns `None` if `bytes` have another length than these codes need.
-    pub fn new(bytes: Bytes, rows: usize, highest: u64) -> Option<Self> {
-        let bits = bits(highest);
-        (highest <= CODE_MAX && bytes.len() == length(rows, bits)).then_some(Codes { bytes, bits })
+    /// Takes codes from the front of `bytes`. Returns `None` if they are too short.
+    pub fn take(bytes: &mut Bytes, rows: usize, highest: u64) -> Option<Self> {
+        let (bits, length) = (bits(highest), length(rows, bits(highest)));
+        let is_there = highest <= CODE_MAX && length <= bytes.len();
+        is_there.then(|| Codes { bytes: bytes.split_to(length), bits })
     }
 
     /// Appends codes, of which none is above `highest`.
     pub fn put(codes: impl ExactSizeIterator<Item = u64>, highest: u64, out: &mut Vec<u8>) {
-        let (start, bits) = (out.len(), bits(highest));
-        out.resize(start + length(codes.len(), bits), 0);
-        for (row, code) in codes.enumerate() {
-            let bit = row * bits;
-            let word = out[start + bit / 8..].first_chunk_mut().expect("the end is padded");
-            *word = (u64::from_le_bytes(*word) | code << (bit % 8)).to_le_bytes();
+        let bits = bits(highest);
+        let (end, mut word, mut filled) = (out.len() + length(codes.len(), bits), 0_u128, 0);
+        for code in codes {
+            (word, filled) = (word | u128::from(code) << filled, filled + bits);
+            if filled >= 64 {
+                out.extend_from_slice(&(word as u64).to_le_bytes());
+                (word, filled) = (word >> 64, filled - 64);
+            }
         }
+        out.extend_from_slice(&(word as u64).to_le_bytes());
+        out.resize(end, 0);
     }
 
     #[inline(always)]
@@ -40,7 +45,7 @@ impl Codes {
     }
 
     #[inline(always)]
-    pub fn of<'a>(&'a self, rows: &'a [Row]) -> impl ExactSizeIterator<Item = u64> + 'a {
+    pub fn of<'a>(&'a self, rows: &'a [Row]) -> impl ExactSizeIterator<Item = u64> + Clone + 'a {
         let (bytes, bits) = (&self.bytes[..], self.bits);
         rows.iter().map(move |row| read(bytes, bits, *row))
     }
@@ -48,7 +53,7 @@ impl Codes {
 
 #[inline(always)]
 fn read(bytes: &[u8], bits: usize, row: Row) -> u64 {
-    let bit = usize::from(row) * bits;
+    let bit = row as usize * bits;
     let word = bytes[bit / 8..bit / 8 + 8].try_into().expect("eight bytes");
     u64::from_le_bytes(word) >> (bit % 8) & ((1 << bits) - 1)
 }

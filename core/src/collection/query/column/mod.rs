@@ -9,39 +9,45 @@
 //!
 //! Each leaf is a row, and each row has a code. Codes have the order of their values. A code stands for a number on a scale
 //! (`numbers.rs`), or for an entry in a list of the different values. A value that fits neither has the code `OTHER`. Its
-//! record must be read, so a column never changes a result.
+//! record must be read, so a column never changes a result. The values in the objects of arrays have a column inside the column
+//! (`elements.rs`).
 //!
 //! Columns decide nothing themselves. They call the code for records once for each different value, or for the few values
 //! of a binary search. `docs/internals/format/columns.md` describes the bytes.
 
 mod builder;
 mod codes;
+mod elements;
 pub(super) mod numbers;
 mod stripe;
 #[cfg(test)]
 #[cfg(not(explored))]
 mod tests;
+pub(super) mod texts;
 
 use std::ops::Range;
 
 use bytes::Bytes;
 
 use self::codes::Codes;
+use self::elements::Elements;
 use super::Reached;
+use super::decimal::TEXTS;
 use super::order::{self, tag};
 use crate::disk::fields::Field;
 use crate::document::Value;
 use crate::error::{Code, Error, Result};
 
 pub use builder::Builder;
+pub use elements::RowValues;
 pub use numbers::Numbers;
 pub use stripe::{Selection, Stripe};
 
-/// The position of a leaf in a column.
-pub type Row = u16;
+/// The position of a leaf in a column, or of a value among its elements.
+pub type Row = u32;
 
-/// The rows of a column.
-pub const ROWS_MAX: u64 = 1 << Row::BITS;
+/// The leaves of a column.
+pub const ROWS_MAX: u64 = 1 << u16::BITS;
 /// The code of a value that only the record has.
 pub(super) const OTHER: u64 = 0;
 /// The code of null and of a missing field.
@@ -62,6 +68,7 @@ pub struct Column {
     gaps: Bytes,
     values: Values,
     codes: Codes,
+    elements: Option<Box<Elements>>,
 }
 
 /// What the codes from [`FIRST`] on stand for.
@@ -79,10 +86,20 @@ impl Column {
     /// Reads what a [`Builder`] has written, without a copy. Returns `None` if the parts do not fit together. Bytes from a
     /// file must also pass [`Column::is_sound`].
     pub fn parse(bytes: &Bytes) -> Option<Column> {
+        let mut rest = bytes.clone();
+        let mut column = Column::take(&mut rest, ROWS_MAX)?;
+        if !rest.is_empty() {
+            column.elements = Some(Box::new(Elements::parse(rest, column.rows)?));
+        }
+        Some(column)
+    }
+
+    /// Takes a column without its elements from the front of `bytes`.
+    fn take(bytes: &mut Bytes, rows_max: u64) -> Option<Column> {
         let mut rest = &bytes[..];
         let (rows, highest, has_others, gaps, numbers): (u32, u64, bool, u32, Option<Numbers>) =
             Field::take(&mut rest)?;
-        if u64::from(rows) > ROWS_MAX || highest < NULL {
+        if u64::from(rows) > rows_max || highest < NULL {
             return None;
         }
         let mut take = |length: u64| {
@@ -100,8 +117,9 @@ impl Column {
             }
         };
         let rows = rows as usize;
-        let codes = Codes::new(bytes.slice_ref(rest), rows, highest)?;
-        Some(Column { rows, highest, has_others, gaps, values, codes })
+        *bytes = bytes.slice_ref(rest);
+        let codes = Codes::take(bytes, rows, highest)?;
+        Some(Column { rows, highest, has_others, gaps, values, codes, elements: None })
     }
 
     /// Whether the column has the properties on which its readers rely: no code is too high, and everything is in order.
@@ -114,7 +132,10 @@ impl Column {
         });
         let lowest = if self.has_others { OTHER } else { NULL };
         let is_known = |row: usize| (lowest..=self.highest).contains(&self.code(row as Row));
-        are_gaps_sound && (0..self.rows).all(is_known) && self.are_entries_sound()
+        are_gaps_sound
+            && (0..self.rows).all(is_known)
+            && self.are_entries_sound()
+            && self.elements.as_ref().is_none_or(|elements| elements.is_sound(self.rows))
     }
 
     fn are_entries_sound(&self) -> bool {
@@ -132,7 +153,7 @@ impl Column {
     /// The runs of rows without a document, in order.
     pub fn gaps(&self) -> impl Iterator<Item = Range<usize>> + '_ {
         self.gaps.as_chunks().0.iter().map(|&[a, b, c, d]| {
-            usize::from(Row::from_le_bytes([a, b]))..usize::from(Row::from_le_bytes([c, d])) + 1
+            usize::from(u16::from_le_bytes([a, b]))..usize::from(u16::from_le_bytes([c, d])) + 1
         })
     }
 
@@ -142,12 +163,16 @@ impl Column {
     }
 
     /// Whether the row has exactly these values, or leaves them to its record.
-    pub fn has(&self, row: Row, reached: &Reached<'_>) -> bool {
-        match (self.code(row), reached) {
-            (OTHER, _) => true,
-            (code, Reached::One(value)) => self.value(code).is_ok_and(|own| is_same(&own, value)),
-            (_, Reached::Many(_)) => false,
-        }
+    pub fn has(&self, row: Row, found: &RowValues<'_>) -> bool {
+        let is_own = match &found.reached {
+            Reached::One(value) => self.has_value(row, value),
+            Reached::Many(_) => self.code(row) == OTHER,
+        };
+        is_own && self.elements.as_ref().is_none_or(|it| it.has(self.spans()(row), row, found))
+    }
+
+    fn has_value(&self, row: Row, value: &Value) -> bool {
+        self.code(row) == OTHER || self.value(self.code(row)).is_ok_and(|own| is_same(&own, value))
     }
 
     /// Calls `visit` with each row that has an integer, and with this integer. Fails if a row has another value than these
@@ -172,7 +197,10 @@ impl Column {
 
     /// The codes of some rows.
     #[inline(always)]
-    pub(super) fn codes<'a>(&'a self, rows: &'a [Row]) -> impl ExactSizeIterator<Item = u64> + 'a {
+    pub(super) fn codes<'a>(
+        &'a self,
+        rows: &'a [Row],
+    ) -> impl ExactSizeIterator<Item = u64> + Clone + 'a {
         self.codes.of(rows)
     }
 
@@ -200,33 +228,68 @@ impl Column {
     }
 
     /// Appends the ascending encoding of the value of a code.
+    #[inline]
     pub(super) fn encode(&self, code: u64, out: &mut Vec<u8>) -> Result<()> {
         match self.entry(code) {
             entry @ [tag::STRING, ..] => out.extend_from_slice(entry),
             // The encoding of a number has 9 or 11 bytes, so this entry has no `FLOAT_MARK`.
-            entry @ [tag::NUMBER, ..] if matches!(entry.len(), 9 | 11) => out.extend(entry),
+            entry @ [tag::NUMBER, ..] if matches!(entry.len(), 9 | 11) => {
+                out.extend_from_slice(entry)
+            }
             _ => order::encode(&self.value(code)?, false, out),
         }
         Ok(())
     }
 
-    /// The codes of those of `texts` that a row has. `None` if a row could also have them as elements, or if the values are
-    /// not listed.
-    pub(super) fn codes_of_texts(&self, texts: &[Value]) -> Option<Vec<u64>> {
-        if self.numbers().is_some() || self.entry(self.highest).first() >= Some(&tag::ARRAY) {
-            return None;
-        }
-        let mut codes = Vec::new();
-        for text in texts {
-            let mut wanted = Vec::new();
-            order::encode_text(text.as_str()?, false, &mut wanted);
-            let code = first_code(FIRST..self.highest + 1, |code| self.entry(code) >= &wanted[..]);
-            codes.extend((code <= self.highest && self.entry(code) == wanted).then_some(code));
-        }
-        Some(codes)
+    /// The text of a code, if the list has it as it is.
+    #[inline]
+    pub(super) fn text(&self, code: u64) -> Option<&str> {
+        let [tag::STRING, text @ .., tag::END] = self.entry(code) else { return None };
+        memchr::memchr2(0, 1, text).map_or_else(|| str::from_utf8(text).ok(), |_| None)
+    }
+
+    /// The bytes of the values' encodings that have the order of the codes, unless all have.
+    pub(super) fn ordered_bytes(&self) -> Option<usize> {
+        self.numbers()?.ordered_bytes()
+    }
+
+    /// The first of `codes` whose value `is_reached` accepts, or their end. It must accept those of all higher codes, too.
+    pub(super) fn first_value(
+        &self,
+        codes: Range<u64>,
+        is_reached: impl Fn(&Value) -> bool,
+    ) -> Result<u64> {
+        try_first_code(codes, |code| Ok(is_reached(&self.value(code)?)))
+    }
+
+    /// Whether all values other than null have a type that `is_wanted` accepts. It must accept neighbours in the order of types.
+    pub(super) fn has_only(&self, is_wanted: impl Fn(&Value) -> bool) -> Result<bool> {
+        let is_end_wanted = |code| self.value(code).map(|value| is_wanted(&value));
+        Ok(self.highest < FIRST || is_end_wanted(FIRST)? && is_end_wanted(self.highest)?)
+    }
+
+    /// Whether minima and maxima compare all values in the order of their codes. They read some texts as amounts or times.
+    pub(super) fn has_one_kind(&self) -> bool {
+        let from = |text| {
+            let prefix = order::encode_prefix(text);
+            first_code(FIRST..self.highest + 1, |code| self.entry(code) >= &prefix[..])
+        };
+        let is_text = |code| self.entry(code).first() == Some(&tag::STRING);
+        self.numbers().is_some()
+            || is_text(FIRST) && is_text(self.highest) && from(TEXTS.0) == from(TEXTS.1)
+    }
+
+    /// Whether different codes are different groups, and no value is an array.
+    pub(super) fn has_plain_values(&self) -> bool {
+        let is_plain = |code| match self.entry(code) {
+            entry @ [tag::NUMBER, ..] => matches!(entry.len(), 9 | 11),
+            entry => entry < &[tag::ARRAY][..],
+        };
+        self.numbers().is_some() || (FIRST..=self.highest).all(is_plain)
     }
 
     /// The listed entry of a code; nothing if it has none.
+    #[inline]
     fn entry(&self, code: u64) -> &[u8] {
         let Values::Listed { starts, entries } = &self.values else { return &[] };
         let Some(at) = code.checked_sub(FIRST) else { return &[] };
@@ -242,6 +305,18 @@ pub(super) fn first_code(mut codes: Range<u64>, mut is_reached: impl FnMut(u64) 
         if is_reached(middle) { codes.end = middle } else { codes.start = middle + 1 }
     }
     codes.start
+}
+
+/// Like [`first_code`], for a function that can fail.
+pub(super) fn try_first_code(
+    codes: Range<u64>,
+    is_reached: impl Fn(u64) -> Result<bool>,
+) -> Result<u64> {
+    let mut failure = None;
+    let found = first_code(codes, |code| {
+        is_reached(code).unwrap_or_else(|error| failure.replace(error).is_none())
+    });
+    failure.map_or(Ok(found), Err)
 }
 
 /// The value of a listed entry.

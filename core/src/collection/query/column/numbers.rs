@@ -1,26 +1,21 @@
 //! Columns of numbers and times. They need no list of their values: a code is the distance from the lowest number, in steps
 //! that all distances share. So times in whole seconds need fewer bits than those in microseconds.
 
-use std::fmt::Write;
-
-use jiff::SignedDuration;
-use jiff::civil::DateTime;
-
 use super::FIRST;
 use super::codes::CODE_MAX;
+use super::texts::{self, AMOUNT_DIGITS, MILLION, Notation, SECOND_BYTES};
+use crate::collection::query::EventTime;
 use crate::collection::query::reading::{NANOS_PER_SECOND, nanos};
 use crate::disk::fields::Field;
 use crate::document::{Timestamp, Value};
 
-/// The numbers of [`Scale::Amounts`] for 1.
-pub(in super::super) const MILLION: i64 = 1_000_000;
 /// Amounts are below this. With six decimals they have at most 15 digits, which a float keeps.
 const AMOUNTS_END: f64 = 1e9;
-/// The decimals of a second in nanoseconds.
-const DIGITS_MAX: u8 = 9;
-const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
+const MINUTE_NANOS: i64 = 60_000_000_000;
+/// The year 1973, in nanoseconds. Since then, each zone differs from UTC by whole minutes.
+const WHOLE_MINUTES_FROM: i64 = 94_694_400_000_000_000;
 
-/// The value that a number stands for. A higher number always stands for a higher value.
+/// The value that a number stands for. A higher number always means a higher amount or a later time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in super::super) enum Scale {
     /// The integer itself.
@@ -29,54 +24,57 @@ pub(in super::super) enum Scale {
     Amounts { are_whole_ones_integers: bool },
     /// A timestamp in microseconds.
     Timestamps,
-    /// A time in nanoseconds, as text: `2026-01-31T12:00:00.250+01:00` has 3 digits and an offset of 60 minutes. Without an
-    /// offset, the text ends with `Z`.
-    Texts { digits: u8, offset_minutes: Option<i16> },
+    /// A time as text.
+    Times(Notation),
+    /// So many millionths as decimal text, with at least so many decimals.
+    Decimals { digits: u8 },
 }
 
 impl Scale {
     /// The scales on which `value` may be, in the order in which to try them.
     pub(super) fn for_value(value: &Value) -> Vec<Scale> {
         let amounts = |are_whole_ones_integers| Scale::Amounts { are_whole_ones_integers };
-        match value {
-            Value::Int(_) | Value::Float(_) => vec![Scale::Integers, amounts(true), amounts(false)],
-            Value::Timestamp(_) => vec![Scale::Timestamps],
-            Value::String(text) => Scale::of_text(text).into_iter().collect(),
-            _ => Vec::new(),
+        let text = match value {
+            Value::Int(_) | Value::Float(_) => {
+                return vec![Scale::Integers, amounts(true), amounts(false)];
+            }
+            Value::Timestamp(_) => return vec![Scale::Timestamps],
+            other => other.as_str().unwrap_or_default(),
+        };
+        // Some programs leave out the zeros at the end of a fraction.
+        if let Some(own) = Notation::of(text).filter(|it| it.number(text).is_some()) {
+            return vec![Scale::Times(own), Scale::Times(own.with_digits(0))];
         }
+        // A text of only digits is more often a name than an amount. A list keeps the order of such texts.
+        let own = text.split_once('.').and_then(|(_, fraction)| u8::try_from(fraction.len()).ok());
+        let own = own.filter(|digits| *digits <= AMOUNT_DIGITS).into_iter();
+        own.flat_map(|own| [own, 2, 1, 0]).map(|digits| Scale::Decimals { digits }).collect()
     }
 
-    fn of_text(text: &str) -> Option<Scale> {
-        let after_seconds = text.get("2026-01-31T12:00:00".len()..)?;
-        let fraction = after_seconds.strip_prefix('.').unwrap_or(after_seconds);
-        let zone = fraction.trim_start_matches(|digit: char| digit.is_ascii_digit());
-        let digits =
-            u8::try_from(fraction.len() - zone.len()).ok().filter(|it| *it <= DIGITS_MAX)?;
-        let Some((hours, minutes)) = zone.split_once(':') else {
-            return (zone == "Z").then_some(Scale::Texts { digits, offset_minutes: None });
-        };
-        let sign = if hours.starts_with('-') { -1 } else { 1 };
-        let (hours, minutes) = (hours.parse::<i8>().ok()?, minutes.parse::<u8>().ok()?);
-        let offset_minutes = Some(i16::from(hours) * 60 + sign * i16::from(minutes));
-        Some(Scale::Texts { digits, offset_minutes })
+    /// Whether the values can be added.
+    pub(in super::super) fn has_amounts(self) -> bool {
+        !matches!(self, Scale::Timestamps | Scale::Times(_))
     }
 
     /// The number that stands for exactly this value, if there is one.
+    #[inline]
     pub(super) fn number(self, value: &Value) -> Option<i64> {
         let number = match (self, value) {
-            (Scale::Integers, Value::Int(int)) => *int,
+            (Scale::Integers, Value::Int(int)) => return Some(*int),
             (Scale::Amounts { .. }, _) => {
                 let amount = value.as_f64().filter(|amount| amount.abs() < AMOUNTS_END)?;
                 (amount * MILLION as f64).round() as i64
             }
             (Scale::Timestamps, Value::Timestamp(time)) => time.micros(),
-            (Scale::Texts { .. }, Value::String(_)) => nanos(value)?.try_into().ok()?,
+            (Scale::Times(notation), Value::String(text)) => notation.number(text)?,
+            (Scale::Decimals { .. }, Value::String(text)) => texts::millionths(text)?,
             _ => return None,
         };
         super::is_same(&self.value(number), value).then_some(number)
     }
 
-    fn value(self, number: i64) -> Value {
+    #[inline]
+    pub(super) fn value(self, number: i64) -> Value {
         match self {
             Scale::Integers => Value::Int(number),
             Scale::Amounts { are_whole_ones_integers: true } if number % MILLION == 0 => {
@@ -84,31 +82,10 @@ impl Scale {
             }
             Scale::Amounts { .. } => Value::Float(number as f64 / MILLION as f64),
             Scale::Timestamps => Value::Timestamp(Timestamp::from_micros(number)),
-            Scale::Texts { digits, offset_minutes } => text(number, digits, offset_minutes).into(),
+            Scale::Times(notation) => notation.text(number).into(),
+            Scale::Decimals { digits } => texts::decimal_text(number, digits).into(),
         }
     }
-}
-
-fn text(nanos: i64, digits: u8, offset_minutes: Option<i16>) -> String {
-    let offset = SignedDuration::from_mins(offset_minutes.unwrap_or(0).into());
-    // Nanoseconds in 64 bits reach from the year 1677 to 2262.
-    let local = EPOCH.saturating_add(SignedDuration::from_nanos(nanos) + offset);
-    let mut text = String::with_capacity(35);
-    // Writing to a string cannot fail.
-    let _ = write!(text, "{local:.*}", usize::from(digits));
-    let _ = match offset_minutes {
-        None => write!(text, "Z"),
-        Some(offset) => {
-            let sign = if offset < 0 { '-' } else { '+' };
-            write!(
-                text,
-                "{sign}{:02}:{:02}",
-                offset.unsigned_abs() / 60,
-                offset.unsigned_abs() % 60
-            )
-        }
-    };
-    text
 }
 
 /// The numbers that the codes of a column stand for.
@@ -125,7 +102,8 @@ impl Numbers {
     /// The codes for these numbers. `None` if there are none, or if they would need too many bits.
     pub(super) fn of(scale: Scale, numbers: impl Iterator<Item = i64> + Clone) -> Option<Self> {
         let (lowest, highest) = (numbers.clone().min()?, numbers.clone().max()?);
-        let step = numbers.fold(0, |step, number| divisor(step, number.abs_diff(lowest))).max(1);
+        let shared = |step, it: i64| if step == 1 { 1 } else { divisor(step, it.abs_diff(lowest)) };
+        let step = numbers.fold(0, shared).max(1);
         Numbers { scale, lowest, step, steps: highest.abs_diff(lowest) / step }.checked()
     }
 
@@ -163,22 +141,67 @@ impl Numbers {
         let unit = |code| Some(nanos(&self.value(code))? / i128::from(self.number(code)));
         match self.scale {
             Scale::Integers => unit(FIRST).filter(|low| Some(*low) == unit(self.highest())),
-            Scale::Amounts { .. } => None,
+            Scale::Amounts { .. } | Scale::Decimals { .. } => None,
             Scale::Timestamps => Some(1000),
-            Scale::Texts { .. } => Some(1),
+            Scale::Times(notation) => notation.has_zone().then_some(1),
         }
     }
 
     /// A function from a code to its seconds since 1970, if all codes stand for times.
     pub(in super::super) fn seconds(&self) -> Option<impl Fn(u64) -> i64 + '_> {
         let per_second = i64::try_from(NANOS_PER_SECOND / self.unit_nanos()?).ok()?;
-        Some(move |code| self.number(code).div_euclid(per_second))
+        let shown = move |code| self.number(code).div_euclid(per_second);
+        let first = i64::try_from(nanos(&self.value(FIRST))?.div_euclid(NANOS_PER_SECOND)).ok()?;
+        let offset = shown(FIRST) - first;
+        Some(move |code| shown(code) - offset)
+    }
+
+    /// A function from a code to a number for its minute, if the values are times of day without a zone. Null has its own.
+    pub(in super::super) fn local_minute(&self) -> Option<impl Fn(u64) -> u64 + '_> {
+        let is_local = matches!(self.scale, Scale::Times(it) if !it.has_zone() && !it.is_day());
+        let minute = |code| (self.number(code) / MINUTE_NANOS - self.lowest / MINUTE_NANOS) as u64;
+        let of_code = move |code| if code < FIRST { 0 } else { 1 + minute(code) };
+        (is_local && self.lowest >= WHOLE_MINUTES_FROM).then_some(of_code)
+    }
+
+    /// The most decimals that an amount needs.
+    pub(in super::super) fn decimals_max(&self) -> u8 {
+        texts::decimals(self.lowest).max(texts::decimals((self.step % MILLION as u64) as i64))
+    }
+
+    /// The bytes of the values' encodings that have the order of the codes, unless all have. `"9.00"` is after `"10.00"`, and
+    /// `"…:00.5Z"` after `"…:00.55Z"`.
+    pub(super) fn ordered_bytes(&self) -> Option<usize> {
+        match self.scale {
+            Scale::Decimals { .. } => Some(1),
+            Scale::Times(notation) if notation.has_zone() => {
+                let sizes = [self.lowest.unsigned_abs(), self.step * self.steps.min(1)];
+                let is_fixed = sizes.iter().all(|it| notation.has_fewest_digits(*it));
+                (!is_fixed).then_some(1 + SECOND_BYTES)
+            }
+            _ => None,
+        }
     }
 
     /// Whether the values that are on one side of `operand` have consecutive codes. This is not so if some integers are read
     /// as seconds, and others as milliseconds.
     pub(in super::super) fn is_ordered_for(&self, operand: &Value) -> bool {
-        !matches!(operand, Value::Timestamp(_) | Value::String(_)) || self.unit_nanos().is_some()
+        match (self.scale, operand) {
+            (Scale::Decimals { .. }, Value::String(_)) => false,
+            (Scale::Times(_), Value::String(_)) => {
+                self.ordered_bytes().is_none() || nanos(operand).is_some()
+            }
+            (Scale::Times(_) | Scale::Decimals { .. }, _) => true,
+            (_, Value::Timestamp(_) | Value::String(_)) => self.unit_nanos().is_some(),
+            _ => true,
+        }
+    }
+
+    /// Whether the values have the order of their codes as event times.
+    pub(in super::super) fn is_ordered_as(&self, time: &EventTime) -> bool {
+        let is_steady = || time.has_one_offset(self.lowest, self.number(self.highest()));
+        let is_local = matches!(self.scale, Scale::Times(it) if it.is_day() || is_steady());
+        !time.has_format() && (is_local || self.unit_nanos().is_some())
     }
 }
 
@@ -196,25 +219,30 @@ impl Field for Numbers {
             Scale::Integers => 0_u8.put(out),
             Scale::Amounts { are_whole_ones_integers } => (1_u8, are_whole_ones_integers).put(out),
             Scale::Timestamps => 2_u8.put(out),
-            Scale::Texts { digits, offset_minutes } => {
-                (3_u8, digits, offset_minutes.map(i16::cast_unsigned)).put(out);
-            }
+            Scale::Times(notation) => (4_u8, notation).put(out),
+            Scale::Decimals { digits } => (5_u8, digits).put(out),
         }
         (self.lowest, self.step, self.steps).put(out);
     }
 
     fn take(from: &mut &[u8]) -> Option<Self> {
+        let mut offset_minutes = None;
         let scale = match u8::take(from)? {
             0 => Scale::Integers,
             1 => Scale::Amounts { are_whole_ones_integers: Field::take(from)? },
             2 => Scale::Timestamps,
-            3 => Scale::Texts {
-                digits: u8::take(from).filter(|digits| *digits <= DIGITS_MAX)?,
-                offset_minutes: <Option<u16> as Field>::take(from)?.map(u16::cast_signed),
-            },
+            // The first version of the files counts these times in UTC.
+            3 => {
+                let (digits, offset): (u8, Option<u16>) = Field::take(from)?;
+                offset_minutes = offset.map(u16::cast_signed);
+                Scale::Times(Notation::of_rfc_3339(digits, offset_minutes)?)
+            }
+            4 => Scale::Times(Field::take(from)?),
+            5 => Scale::Decimals { digits: u8::take(from).filter(|it| *it <= AMOUNT_DIGITS)? },
             _ => return None,
         };
-        let (lowest, step, steps) = Field::take(from)?;
+        let (lowest, step, steps): (i64, _, _) = Field::take(from)?;
+        let lowest = lowest.checked_add(i64::from(offset_minutes.unwrap_or(0)) * MINUTE_NANOS)?;
         Numbers { scale, lowest, step, steps }.checked()
     }
 }

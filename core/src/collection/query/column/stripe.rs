@@ -50,7 +50,7 @@ impl Stripe {
         gaps.sort_unstable_by_key(|gap| gap.start);
         let mut rows = Vec::with_capacity(end - next);
         for gap in gaps.into_iter().chain(std::iter::once(end..end)) {
-            rows.extend((next..gap.start.min(end)).map(|row| row as Row));
+            rows.extend(next as Row..gap.start.min(end) as Row);
             next = next.max(gap.end);
         }
         rows
@@ -60,11 +60,28 @@ impl Stripe {
     pub fn require(&self, targets: &[Target], selection: &mut Selection) {
         for target in targets {
             match self.column(target) {
-                Some(column) if !column.has_others() => {}
-                Some(column) => selection.doubt(|row| column.code(row) == OTHER),
+                Some(column) if !column.flat().has_others() => {}
+                Some(column) => {
+                    let (flat, span) = (column.flat(), column.spans());
+                    selection.doubt(|row| span(row).any(|at| flat.code(at) == OTHER));
+                }
                 None => selection.doubt(|_| true),
             }
         }
+    }
+
+    /// Removes and returns the rows that have no single value for one of `targets`. For a sort or a group, the values in
+    /// the objects of an array form one array.
+    pub fn take_arrays<'t>(
+        &self,
+        targets: impl IntoIterator<Item = &'t Target>,
+        rows: &mut Vec<Row>,
+    ) -> Vec<Row> {
+        let (mut taken, columns) = (Vec::new(), targets.into_iter().flat_map(|it| self.column(it)));
+        for column in columns.filter(|column| column.has_elements()) {
+            taken.extend(rows.extract_if(.., |row| column.code(*row) == OTHER));
+        }
+        taken
     }
 
     /// A row as a record. It has only the values of the columns, and its sequence number.

@@ -5,12 +5,19 @@ use std::borrow::Cow;
 use proptest::prelude::*;
 
 use super::numbers::Scale;
+use super::texts::Notation;
 use super::*;
+use crate::collection::query::{Encoded, Target};
+use crate::doc;
 use crate::document::Timestamp;
+
+fn one(value: &Value) -> RowValues<'_> {
+    Reached::One(Cow::Borrowed(value)).into()
+}
 
 fn bytes_of(values: &[Value]) -> Bytes {
     let (mut builder, mut bytes) = (Builder::new(1 << 20), Vec::new());
-    values.iter().for_each(|value| builder.push(&Reached::One(Cow::Borrowed(value))));
+    values.iter().for_each(|value| builder.push(&one(value)));
     builder.finish(&mut bytes);
     bytes.into()
 }
@@ -20,7 +27,7 @@ fn column(values: &[Value]) -> Column {
     let column = Column::parse(&bytes_of(values)).unwrap();
     assert!(column.is_sound());
     for (row, value) in (0..).zip(values) {
-        assert!(column.has(row, &Reached::One(Cow::Borrowed(value))), "{value:?}");
+        assert!(column.has(row, &one(value)), "{value:?}");
         if column.code(row) != OTHER {
             let (mut found, mut expected) = (Vec::new(), Vec::new());
             column.encode(column.code(row), &mut found).unwrap();
@@ -38,8 +45,21 @@ fn scale(values: &[Value]) -> Option<Scale> {
 #[test]
 fn numbers_and_times_of_one_notation_need_no_list() {
     let amounts = |are_whole_ones_integers| Some(Scale::Amounts { are_whole_ones_integers });
-    let texts = |digits, offset_minutes| Some(Scale::Texts { digits, offset_minutes });
-    let cases: [(&[Value], _); 12] = [
+    let texts = |digits, offset| Notation::of_rfc_3339(digits, offset).map(Scale::Times);
+    let like = |text| Some(Scale::Times(Notation::of(text).unwrap()));
+    let decimals = |digits| Some(Scale::Decimals { digits });
+    let cases: [(&[Value], _); 23] = [
+        (&["2026-01-31".into(), "1969-12-31".into()], like("2000-01-01")),
+        (&["2026-01-31 12:00:00".into()], like("2000-01-01 00:00:00")),
+        (&["2026-01-31 12:00:00.25+01".into()], like("2000-01-01 00:00:00.00+01")),
+        (&["2026-01-31T12:00:00.25Z".into(), "2026-01-31T12:00:01Z".into()], texts(0, None)),
+        (&["2026-02-30".into()], None),
+        (&["12.50".into(), "-0.05".into(), "9000000000000.00".into()], decimals(2)),
+        (&["12.25".into(), "12.5".into(), "3".into()], decimals(0)),
+        (&["12.50".into(), "12.5".into()], None),
+        (&["-0.00".into()], None),
+        (&["012.5".into()], None),
+        (&["12".into()], None),
         (&[7.into(), Value::Null, (-3).into()], Some(Scale::Integers)),
         (&[12.into(), 19.99.into()], amounts(true)),
         (&[12.0.into(), 0.000_001.into()], amounts(false)),
@@ -85,11 +105,57 @@ fn long_values_and_those_without_an_exact_entry_are_left_to_their_records() {
     assert_eq!(found.codes(&[0, 1, 2, 3]).collect::<Vec<_>>(), [OTHER, OTHER, OTHER, FIRST]);
     let (mut builder, mut bytes) = (Builder::new(7), Vec::new());
     for text in ["a", "b", "c", "a"] {
-        builder.push(&Reached::One(Cow::Owned(text.into())));
+        builder.push(&one(&text.into()));
     }
     builder.finish(&mut bytes);
     let full = Column::parse(&bytes.into()).unwrap();
     assert_eq!(full.codes(&[0, 1, 2, 3]).collect::<Vec<_>>(), [FIRST, FIRST + 1, OTHER, FIRST]);
+}
+
+#[test]
+fn times_of_the_first_version_count_in_utc() {
+    let mut bytes = Vec::new();
+    let (digits, offset_minutes, noon_s) = (3_u8, Some((-30_i16).cast_unsigned()), 43_200_i64);
+    (3_u8, digits, offset_minutes, noon_s * 1_000_000_000, 250_000_000_u64, 4_u64).put(&mut bytes);
+    let numbers = Numbers::take(&mut &bytes[..]).unwrap();
+    assert_eq!(numbers.value(FIRST + 1), "1970-01-01T11:30:00.250-00:30".into());
+    assert_eq!(numbers.seconds().unwrap()(FIRST + 4), noon_s + 1);
+}
+
+#[test]
+fn the_values_in_arrays_are_kept_and_verified() {
+    let documents = [
+        doc! { "a": { "n": 1 } },
+        doc! { "a": [{ "n": 2 }, 7, {}, { "n": 3 }] },
+        doc! { "a": [{ "m": 1 }] },
+        doc! { "a": [{ "m": 1 }], "a.n": 4 },
+        doc! { "a": vec![doc! { "n": 5 }.to_object(); 9] },
+    ];
+    let (target, provenance) = (Target::parse("a.n").unwrap(), Default::default());
+    let record = |document| Encoded { key: "k", seq: 1, time_us: 0, provenance, document };
+    let records = documents.each_ref().map(record);
+    let values = records.each_ref().map(|record| RowValues::of(record, &target).unwrap());
+    // There is room for 12 elements.
+    let (mut builder, mut bytes) = (Builder::new(48), Vec::new());
+    values.iter().for_each(|values| builder.push(values));
+    builder.finish(&mut bytes);
+    let column = Column::parse(&bytes.clone().into()).unwrap();
+    assert!(column.is_sound());
+    let objects: Vec<_> = (0..5).map(|row| column.objects(row, "a".len())).collect();
+    assert_eq!(objects, [None, Some(3), Some(0), None, None]);
+    assert_eq!(column.spread(&[1, 4]).lacking().collect::<Vec<_>>(), [1]);
+    for (row, own) in (0..4).zip(&values) {
+        assert_eq!(values.iter().filter(|it| column.has(row, it)).count(), 1, "{row}");
+        assert!(column.has(row, own), "{row}");
+    }
+    for (at, bit) in (0..bytes.len()).flat_map(|at| (0..8).map(move |bit| (at, bit))) {
+        let mut changed = bytes.clone();
+        changed[at] ^= 1 << bit;
+        if let Some(column) = Column::parse(&changed.into()).filter(Column::is_sound) {
+            let rows: Vec<Row> = (0..column.rows() as Row).collect();
+            assert!(column.different_elements(&rows).0.len() >= rows.len());
+        }
+    }
 }
 
 fn any_value() -> impl Strategy<Value = Value> {
@@ -100,6 +166,8 @@ fn any_value() -> impl Strategy<Value = Value> {
         (-999..999).prop_map(|cents| Value::Float(f64::from(cents) / 100.0)),
         proptest::num::f64::NORMAL.prop_map(Value::Float),
         "[ab\\x00]{0,3}".prop_map(Value::String),
+        "-?[0-9]{1,2}\\.[0-9]{0,7}|20[0-9]{2}-0[1-9]-[0-3][0-9]( 10:00:0[0-9])?"
+            .prop_map(Value::String),
         "20[0-9]{2}-0[1-9]-1[0-9]T1[0-9]:00:00(\\.[0-9]{1,9})?(Z|[+-]0[0-9]:30)"
             .prop_map(Value::String),
     ]
@@ -114,7 +182,13 @@ proptest! {
         let mut known: Vec<_> = (0..).map(|row| column.code(row)).take(values.len()).zip(&values).collect();
         known.retain(|(code, _)| *code != OTHER);
         known.sort_by_key(|(code, _)| *code);
-        prop_assert!(known.is_sorted_by(|a, b| order::compare(a.1, b.1).is_le()));
+        let beginning = |(_, value): &(u64, &Value)| {
+            let mut encoded = Vec::new();
+            order::encode(value, false, &mut encoded);
+            encoded.truncate(column.ordered_bytes().unwrap_or(usize::MAX));
+            encoded
+        };
+        prop_assert!(known.iter().map(beginning).is_sorted());
     }
 
     #[test]

@@ -6,12 +6,20 @@ use std::ops::Range;
 use super::unfit::is_numeric;
 use super::{Filter, Node, Side, Test};
 use crate::collection::query::Target;
+use crate::collection::query::column::numbers::Scale;
 use crate::collection::query::column::{
     Column, FIRST, NULL, Numbers, OTHER, ROWS_MAX, Row, Selection, Stripe, first_code,
 };
-use crate::collection::query::order::same_type;
-use crate::document::{Timestamp, Value};
+use crate::collection::query::order::{compare, same_type};
+use crate::collection::query::reading::nanos;
+use crate::document::Value;
 use crate::error::{Code, Error, Result};
+
+/// Looking up one operand of a list takes as long as checking so many rows.
+const ROWS_PER_OPERAND: usize = 32;
+
+/// Returns whether a condition accepts each of some rows.
+pub(super) type Verdicts<'a> = &'a mut dyn FnMut(&Target, &Test) -> Result<Vec<bool>>;
 
 impl Filter {
     /// The different values whose columns can narrow this filter, in the order in which they occur.
@@ -42,13 +50,15 @@ impl Filter {
     /// Whether a column may have a value that a condition cannot compare. Rows with the code [`OTHER`] do not count.
     pub(crate) fn doubts_columns(&self, stripe: &Stripe, rows: &[Row]) -> Result<bool> {
         for (path, tests) in self.typed_tests() {
-            let has_reading = path.reading().is_some();
-            let Some(column) = stripe.column(&Target::Field(path)) else { continue };
-            if has_reading && column.codes(rows).any(|code| code == NULL) {
+            let (has_reading, target) = (path.reading().is_some(), Target::Field(path));
+            let has_null = |column: &Column| column.codes(rows).any(|code| code == NULL);
+            if has_reading && stripe.column(&target).is_some_and(has_null) {
                 return Ok(true);
             }
-            for test in &tests {
-                if test.doubts_column(column)? {
+            for (target, test) in tests.iter().flat_map(|test| test.on_columns(&target)) {
+                if let Some(column) = stripe.column(&target)
+                    && test.doubts_column(column.flat())?
+                {
                     return Ok(true);
                 }
             }
@@ -60,24 +70,23 @@ impl Filter {
     pub fn narrow(&self, stripe: &Stripe, mut rows: Vec<Row>) -> Result<Selection> {
         let (mut is_complete, mut undecided) = (true, Vec::new());
         for node in self.0.conjuncts() {
-            let columns: Option<Vec<&Column>> =
-                node.targets().iter().map(|target| stripe.column(target)).collect();
-            let Some(columns) = columns.filter(|_| !node.needs_record()) else {
+            if node.needs_record() || node.targets().iter().any(|it| stripe.column(it).is_none()) {
                 is_complete = false;
                 continue;
-            };
-            let mut accepted = node.verdicts(stripe, &rows)?;
-            for column in columns.into_iter().filter(|column| column.has_others()) {
-                for (is_accepted, code) in accepted.iter_mut().zip(column.codes(&rows)) {
-                    *is_accepted |= code == OTHER;
-                }
-                undecided.push(column);
+            }
+            let mut unsure = Vec::new();
+            let mut accepted = node.verdicts(rows.len(), &mut |target, test| {
+                test.verdicts_in(stripe, target, &rows, &mut unsure)
+            })?;
+            for at in unsure {
+                undecided.resize(ROWS_MAX as usize, false);
+                (accepted[at], undecided[rows[at] as usize]) = (true, true);
             }
             keep(&mut rows, &accepted);
         }
         let mut selection = Selection { sure: rows, unsure: Vec::new() };
         if !is_complete || !undecided.is_empty() {
-            selection.doubt(|row| !is_complete || undecided.iter().any(|it| it.code(row) == OTHER));
+            selection.doubt(|row| !is_complete || undecided[row as usize]);
         }
         Ok(selection)
     }
@@ -109,37 +118,84 @@ impl Node {
         match self {
             Node::And(nodes) | Node::Or(nodes) => nodes.iter().for_each(|it| it.add_targets(found)),
             Node::Not(node) => node.add_targets(found),
-            Node::Is(target, _) if found.contains(target) => {}
-            Node::Is(target, _) => found.push(target.clone()),
+            Node::Is(target, test) => {
+                for (target, _) in test.on_columns(target) {
+                    found.extend((!found.contains(&target)).then_some(target));
+                }
+            }
             Node::Words(..) => {}
         }
     }
 
-    /// Whether each of `rows` is accepted. The result has no meaning for a row with the code [`OTHER`].
-    fn verdicts(&self, stripe: &Stripe, rows: &[Row]) -> Result<Vec<bool>> {
+    /// Whether each of `count` rows is accepted.
+    pub(super) fn verdicts(&self, count: usize, of_test: Verdicts<'_>) -> Result<Vec<bool>> {
         match self {
             Node::And(nodes) | Node::Or(nodes) => {
                 let needs_all = matches!(self, Node::And(_));
-                let mut all = vec![needs_all; rows.len()];
+                let mut all = vec![needs_all; count];
                 for node in nodes {
-                    for (known, verdict) in all.iter_mut().zip(node.verdicts(stripe, rows)?) {
+                    for (known, verdict) in all.iter_mut().zip(node.verdicts(count, of_test)?) {
                         *known = if needs_all { *known & verdict } else { *known | verdict };
                     }
                 }
                 Ok(all)
             }
-            Node::Not(node) => Ok(node.verdicts(stripe, rows)?.into_iter().map(|it| !it).collect()),
-            Node::Is(target, test) => test.verdicts(stripe.needed(target)?, rows),
+            Node::Not(node) => {
+                Ok(node.verdicts(count, of_test)?.into_iter().map(|it| !it).collect())
+            }
+            Node::Is(target, test) => of_test(target, test),
             Node::Words(..) => Err(Error::new(Code::Internal, "words were searched in columns")),
         }
     }
 }
 
 impl Test {
+    /// The columns that decide this test of `target`, each with its test. `$elemMatch` has those of the objects' fields.
+    fn on_columns(&self, target: &Target) -> Vec<(Target, &Test)> {
+        let inner = if let Test::Element(element) = self { element.tests_in(target) } else { None };
+        inner.unwrap_or_else(|| vec![(target.clone(), self)])
+    }
+
+    /// Whether each of `rows` is accepted. Appends the positions of those that only their records can decide to `unsure`.
+    fn verdicts_in(
+        &self,
+        stripe: &Stripe,
+        target: &Target,
+        rows: &[Row],
+        unsure: &mut Vec<usize>,
+    ) -> Result<Vec<bool>> {
+        match self {
+            Test::Element(element) if element.tests_in(target).is_some() => {
+                element.verdicts(stripe, target, rows, unsure)
+            }
+            Test::Exists(false) => {
+                let exists = Test::Exists(true).verdicts_in(stripe, target, rows, unsure)?;
+                Ok(exists.into_iter().map(|it| !it).collect())
+            }
+            _ => {
+                let spread = stripe.needed(target)?.spread(rows);
+                unsure.extend(spread.lacking());
+                Ok(spread.any(self.verdicts(spread.column, &spread.rows)?, rows.len()))
+            }
+        }
+    }
+
     /// Whether a scale may have unfit values. They are at its ends, or next to the operand of a range.
     fn doubts_scale(&self, numbers: &Numbers) -> bool {
         let (low, high) = (FIRST, numbers.highest());
-        let Range { start, end } = self.interval(numbers).unwrap_or(low..high);
+        let interval = self.interval(numbers);
+        let has_unfit_anywhere = match (self, numbers.scale) {
+            (Test::Side(_, Value::String(_)), Scale::Times(_) | Scale::Decimals { .. }) => {
+                interval.is_none()
+            }
+            (Test::Moment(..), Scale::Times(notation)) => notation.is_day() && interval.is_none(),
+            (_, Scale::Times(it)) if !it.has_zone() => {
+                self.listed().iter().any(|operand| operand.as_timestamp().is_some())
+            }
+            (_, Scale::Decimals { .. }) => self.listed().iter().any(|it| it.as_f64().is_some()),
+            _ => false,
+        };
+        let Range { start, end } = interval.unwrap_or(low..high);
         let codes = [low, high, start.saturating_sub(1), start, end.saturating_sub(1), end];
         let lowest = numbers.value(low);
         let is_other = |operand: &Value| match (operand, &lowest) {
@@ -147,7 +203,8 @@ impl Test {
             (Value::String(text), _) => is_numeric(text),
             _ => false,
         };
-        self.listed().iter().any(is_other)
+        has_unfit_anywhere
+            || self.listed().iter().any(is_other)
             || codes
                 .iter()
                 .any(|code| self.unfit_in(&numbers.value(low.max(high.min(*code)))).is_some())
@@ -177,27 +234,35 @@ impl Test {
         Ok(false)
     }
 
-    fn verdicts(&self, column: &Column, rows: &[Row]) -> Result<Vec<bool>> {
-        let codes = column.codes(rows);
-        let interval = match self {
-            Test::Exists(true) => Some(FIRST..column.highest() + 1),
-            Test::Exists(false) => Some(NULL..FIRST),
-            _ => column.numbers().and_then(|numbers| self.interval(numbers)),
+    /// Whether each of `rows` is accepted. The result has no meaning for a row with the code [`OTHER`].
+    pub(super) fn verdicts(&self, column: &Column, rows: &[Row]) -> Result<Vec<bool>> {
+        let (codes, intervals) = (column.codes(rows), self.intervals(column, rows.len())?);
+        let has_table = column.highest() <= 2 * ROWS_MAX.max(rows.len() as u64);
+        let accepts = |code| match column.text(code).filter(|_| self.searches_text()) {
+            Some(text) => Ok(self.accepts_text(text)),
+            None => Ok(code != OTHER && self.accepts(&column.value(code)?)),
         };
-        if let Some(Range { start, end }) = interval {
-            return Ok(codes.map(|code| code.wrapping_sub(start) < end - start).collect());
-        }
-        let accepts = |code| Ok(code != OTHER && self.accepts(&column.value(code)?));
-        if column.highest() > 2 * ROWS_MAX {
-            return codes.map(accepts).collect();
-        }
-        let mut is_accepted = vec![false; column.highest() as usize + 1];
-        let is_list = !self.listed().is_empty();
-        match column.codes_of_texts(self.listed()).filter(|_| is_list) {
-            Some(found) => found.into_iter().for_each(|code| is_accepted[code as usize] = true),
+        let mut is_accepted = Vec::new();
+        match intervals.as_deref() {
+            Some(&[Range { start, end }]) => {
+                return Ok(codes.map(|code| code.wrapping_sub(start) < end - start).collect());
+            }
+            Some(all) if !has_table => {
+                let next = |code| all.get(all.partition_point(|it| it.end <= code));
+                return Ok(codes
+                    .map(|code| next(code).is_some_and(|it| it.start <= code))
+                    .collect());
+            }
+            None if !has_table => return codes.map(accepts).collect(),
+            Some(all) => {
+                is_accepted.resize(column.highest() as usize + 1, false);
+                all.iter()
+                    .for_each(|it| is_accepted[it.start as usize..it.end as usize].fill(true));
+            }
             None => {
                 // Only the values that these rows have are checked.
-                column.codes(rows).for_each(|code| is_accepted[code as usize] = true);
+                is_accepted.resize(column.highest() as usize + 1, false);
+                codes.clone().for_each(|code| is_accepted[code as usize] = true);
                 for (code, verdict) in (0..).zip(&mut is_accepted).filter(|(_, occurs)| **occurs) {
                     *verdict = accepts(code)?;
                 }
@@ -206,16 +271,42 @@ impl Test {
         Ok(codes.map(|code| is_accepted[code as usize]).collect())
     }
 
+    fn searches_text(&self) -> bool {
+        use Test::{Contains, ContainsFolded, Matches, Prefix};
+        matches!(self, Prefix(_) | Contains(_) | ContainsFolded(_) | Matches(_))
+    }
+
+    /// The accepted codes in ascending order, if binary searches find them faster than a look at so many rows.
+    fn intervals(&self, column: &Column, rows: usize) -> Result<Option<Vec<Range<u64>>>> {
+        let all = FIRST..column.highest() + 1;
+        let interval = match (self, column.numbers()) {
+            (Test::Exists(there), _) => Some(if *there { all } else { NULL..FIRST }),
+            (Test::Equals(_) | Test::In(_), _) => return equal_codes(self.listed(), column, rows),
+            (_, Some(numbers)) => self.interval(numbers),
+            // Other operands also read the values as amounts or times.
+            (
+                Test::Side(side, operand @ (Value::Int(_) | Value::Float(_) | Value::String(_))),
+                _,
+            ) if (operand.as_str().is_none() || nanos(operand).is_none())
+                && column.has_only(|value| same_type(value, operand))? =>
+            {
+                let is_high = matches!(side, Side::Above | Side::AtLeast);
+                let edge = column.first_value(all.clone(), |it| self.accepts(it) == is_high)?;
+                Some(if is_high { edge..all.end } else { FIRST..edge })
+            }
+            _ => None,
+        };
+        Ok(interval.map(|codes| Vec::from([codes; 1])))
+    }
+
     /// The codes that are accepted, if they are consecutive. Null is never among them.
     fn interval(&self, numbers: &Numbers) -> Option<Range<u64>> {
-        let (side, operand) = match self {
-            Test::Side(side, operand) => (side, operand),
-            Test::Moment(side, _, time) if !time.has_format() => {
-                (side, &Value::Timestamp(Timestamp::MIN))
-            }
+        let (side, is_ordered) = match self {
+            Test::Side(side, operand) => (side, numbers.is_ordered_for(operand)),
+            Test::Moment(side, _, time) => (side, numbers.is_ordered_as(time)),
             _ => return None,
         };
-        if !numbers.is_ordered_for(operand) || self.accepts(&Value::Null) {
+        if !is_ordered || self.accepts(&Value::Null) {
             return None;
         }
         let (all, accepts) =
@@ -228,4 +319,25 @@ impl Test {
             (.., Side::Below | Side::AtMost) => FIRST..first_code(all, |code| !accepts(code)),
         })
     }
+}
+
+/// The codes of the values that equal one of the sorted operands. `None` if a row could also have them as elements or in
+/// another type, or if looking at so many rows is faster.
+fn equal_codes(listed: &[Value], column: &Column, rows: usize) -> Result<Option<Vec<Range<u64>>>> {
+    let is_scalar = |it: &Value| !matches!(it, Value::Array(_) | Value::Object(_));
+    if listed.len() > (rows / ROWS_PER_OPERAND).min(column.highest() as usize).max(1)
+        || column.ordered_bytes().is_some()
+        || !listed.last().is_some_and(|last| is_scalar(last) && last.as_timestamp().is_none())
+        || !column.has_only(is_scalar)?
+    {
+        return Ok(None);
+    }
+    let codes = |operand: &Value| {
+        let end = column.highest() + 1;
+        let start = column.first_value(NULL..end, |value| compare(value, operand).is_ge())?;
+        // A list has at most two equal values: an integer and a float.
+        Ok(start
+            ..column.first_value(start..end.min(start + 2), |it| compare(it, operand).is_gt())?)
+    };
+    listed.iter().map(codes).collect::<Result<_>>().map(Some)
 }

@@ -1,7 +1,7 @@
 //! Sorts with a limit on columns. The codes of the first field exclude nearly all rows, so that few sort keys are made.
 
 use super::Sort;
-use crate::collection::query::column::{NULL, Row, Stripe, first_code};
+use crate::collection::query::column::{NULL, Row, Stripe, try_first_code};
 use crate::collection::query::{Target, order};
 use crate::error::Result;
 
@@ -30,15 +30,11 @@ impl Sort {
         let beginning = |at: u64| -> Result<Vec<u8>> {
             let mut key = Vec::new();
             order::encode(&column.value(rank(at))?, is_descending, &mut key);
+            key.truncate(column.ordered_bytes().unwrap_or(usize::MAX));
             Ok(key)
         };
         let first_rank = |is_reached: &dyn Fn(&[u8]) -> bool| {
-            let mut failure = None;
-            let found = first_code(NULL..end, |at| match beginning(at) {
-                Ok(own) => is_reached(&own),
-                Err(error) => failure.replace(error).is_none(),
-            });
-            failure.map_or(Ok(found), Err)
+            try_first_code(NULL..end, |at| Ok(is_reached(&beginning(at)?)))
         };
         // A key is after its own beginning. So rows that begin like a bound can be on either side of it.
         let above = |key: &[u8]| first_rank(&|own| own > key);

@@ -13,21 +13,38 @@ use crate::{
     Period, Result, Timestamp, Value, doc,
 };
 
-const FIELDS: [&str; 13] = [
+const FIELDS: [&str; 24] = [
     "word",
     "int",
     "amount",
     "stamp",
     "iso",
     "epoch",
+    "day",
+    "local",
+    "trimmed",
+    "price",
+    "short",
+    "ratio",
     "mixed",
     "tags",
+    "lines.word",
+    "lines.int",
+    "lines.price",
+    "lines.day",
+    "lines.parts.int",
     "o.a",
     "$number(mixed)",
     "$revision",
     "$seq",
     "gone",
 ];
+/// The first ones of [`FIELDS`] that are at the top of a document, and those of them that have no arrays.
+const TOP: usize = 14;
+const SCALARS: usize = 12;
+const TIMES: [&str; 6] = ["stamp", "iso", "epoch", "day", "local", "trimmed"];
+/// The fields of the objects in `lines`.
+const INNER: [&str; 5] = ["word", "int", "price", "day", "parts.int"];
 const KEYS: u64 = 700;
 /// Two days before summer time ends in Zurich.
 const START_S: i64 = 1_792_713_600;
@@ -46,7 +63,17 @@ impl Dice {
     /// A value as a field usually has it. Times grow with `at`.
     fn value(&mut self, field: &str, at: i64) -> Value {
         let seconds = START_S + at * 400 + self.below(3000);
-        match field {
+        let time = jiff::Timestamp::new(seconds, 0).unwrap();
+        match field.rsplit('.').next().unwrap() {
+            "day" => time.strftime("%F").to_string().into(),
+            "local" => time.strftime("%F %T").to_string().into(),
+            "trimmed" => {
+                let millis = self.pick(&[0, 500, 550, 50]) * 1_000_000;
+                jiff::Timestamp::new(seconds / 2000 * 2000, millis).unwrap().to_string().into()
+            }
+            "price" => format!("{:.2}", (self.below(60) * 25 - 200) as f64 / 100.0).into(),
+            "short" => ((self.below(60) * 25 - 200) as f64 / 100.0).to_string().into(),
+            "ratio" => (self.below(30) as f64 / 7.0).into(),
             "word" => self.pick(&["", "a", "ab", "B", "12.50", "é"]).into(),
             "int" => ((self.below(40) - 20) * self.pick(&[1, 1, 1 << 30])).into(),
             "amount" => match self.below(800) - 200 {
@@ -54,7 +81,7 @@ impl Dice {
                 cents => (cents as f64 / 10.0).into(),
             },
             "stamp" => Timestamp::from_micros(seconds * 1_000_000).into(),
-            "iso" => format!("{:.3}", jiff::Timestamp::from_second(seconds).unwrap()).into(),
+            "iso" => format!("{time:.3}").into(),
             // The unit changes in the middle of a stripe.
             "epoch" => (seconds * if at < 400 { 1 } else { 1000 }).into(),
             "tags" => Value::Array((0..self.below(3)).map(|_| self.value("word", at)).collect()),
@@ -65,7 +92,7 @@ impl Dice {
                 1 => self.pick(&["long".repeat(80), "2".into(), "-0.50".into()]).into(),
                 2 => (self.below(2) == 0).into(),
                 _ => {
-                    let other = self.pick(&FIELDS[..6]);
+                    let other = self.pick(&FIELDS[..SCALARS]);
                     self.value(other, at)
                 }
             },
@@ -74,7 +101,7 @@ impl Dice {
 
     fn document(&mut self, at: i64) -> Document {
         let mut object = Object::new();
-        for field in &FIELDS[..8] {
+        for field in &FIELDS[..TOP] {
             match self.below(400) {
                 0 => object.insert(*field, self.value("mixed", at)),
                 1..10 => object.insert(*field, Value::Null),
@@ -84,18 +111,43 @@ impl Dice {
         }
         let inner = Value::from(one("a", self.value("word", at)));
         object.insert("o", if self.below(40) == 0 { Value::Array(vec![inner]) } else { inner });
+        match self.below(300) {
+            0..3 => object.insert("lines", self.line(at)),
+            3 => object.insert("lines.int", 5),
+            4..20 => None,
+            _ => object
+                .insert("lines", (0..self.below(4)).map(|_| self.line(at)).collect::<Vec<_>>()),
+        };
         if self.below(20) == 0 {
             object.insert("gone", true);
         }
         Document::from_value(&object).unwrap()
     }
 
-    fn condition(&mut self) -> Object {
-        let field = self.pick(&FIELDS);
+    /// An element of `lines`.
+    fn line(&mut self, at: i64) -> Value {
+        let mut line = Object::new();
+        for field in &INNER[..4] {
+            match self.below(1500) {
+                0 => line.insert(*field, self.value("mixed", at)),
+                1..200 => None,
+                _ => line.insert(*field, self.value(field, at)),
+            };
+        }
+        let mut part = || Value::from(one("int", self.value("int", at)));
+        let (first, second) = (part(), part());
+        line.insert("parts", if self.below(60) == 0 { vec![first, second].into() } else { first });
+        if self.below(30) == 0 { 7.into() } else { line.into() }
+    }
+
+    fn condition(&mut self, fields: &[&str]) -> Object {
+        let field = self.pick(fields);
         let at = self.below(4 * ROWS);
         let like = match field {
-            "stamp" | "iso" | "epoch" => self.pick(&["stamp", "iso", "epoch"]),
+            _ if TIMES.contains(&field) => self.pick(&[&TIMES[..], &[field; 3]].concat()),
             "tags" | "o.a" => "word",
+            "price" | "short" | "lines.price" => self.pick(&["price", "short", "amount"]),
+            "$number(mixed)" => "mixed",
             _ => self.pick(&[field, field, field, "mixed"]),
         };
         let test = match self.below(12) {
@@ -113,14 +165,15 @@ impl Dice {
         one(field, test)
     }
 
-    fn filter(&mut self, depth: u32) -> Object {
+    fn filter(&mut self, fields: &[&str], depth: u32) -> Object {
         match self.below(if depth < 2 { 8 } else { 4 }) {
-            0..4 => self.condition(),
-            4 => one("$not", self.filter(depth + 1)),
+            0 if fields == FIELDS => one("lines", one("$elemMatch", self.filter(&INNER, 1))),
+            0..4 => self.condition(fields),
+            4 => one("$not", self.filter(fields, depth + 1)),
             5 if depth == 0 => Object::new(),
             _ => one(
                 self.pick(&["$and", "$or"]),
-                vec![self.filter(depth + 1), self.filter(depth + 1)],
+                vec![self.filter(fields, depth + 1), self.filter(fields, depth + 1)],
             ),
         }
     }
@@ -128,17 +181,19 @@ impl Dice {
     fn groups(&mut self) -> Aggregate {
         let mut groups = Aggregate::new();
         for _ in 0..self.below(3) {
-            groups = groups.by(self.pick(&[&FIELDS[..], &["$each(tags)", "word"]].concat()));
+            let each = ["$each(tags)", "$each(lines.word)", "$each(lines.price)", "$each(o.a)"];
+            groups = groups.by(self.pick(&[&FIELDS[..], &each, &["word"]].concat()));
         }
         if self.below(3) == 0 {
             let period = self.pick(&[Period::Hour, Period::Day, Period::Week, Period::Month]);
             groups = if self.below(8) == 0 { groups.per_minute() } else { groups.per(period) };
-            groups = groups.time(self.pick(&["stamp", "iso", "epoch"]));
+            groups = groups.time(self.pick(&TIMES));
             groups = groups.time_zone(self.pick(&["UTC", "Europe/Zurich", "Asia/Kathmandu"]));
         }
         for _ in 0..self.below(3) {
-            let (any, number) =
-                (self.pick(&FIELDS), self.pick(&["int", "amount", "$number(mixed)"]));
+            let numbers = ["int", "amount", "$number(mixed)", "price", "short", "ratio"];
+            let numbers = [&numbers[..], &["lines.price", "lines.parts.int"]].concat();
+            let (any, number) = (self.pick(&FIELDS), self.pick(&numbers));
             groups = match self.below(5) {
                 0 => groups.sum(number),
                 1 => groups.avg(number),
@@ -158,7 +213,7 @@ fn one(name: &str, value: impl Into<Value>) -> Object {
 /// The answers to some questions, as text.
 fn answers(records: &Collection, seed: u64) -> Vec<(String, String)> {
     let dice = &mut Dice(StdRng::seed_from_u64(seed));
-    let (filter, all_revisions) = (dice.filter(0), dice.below(5) == 0);
+    let (filter, all_revisions) = (dice.filter(&FIELDS, 0), dice.below(5) == 0);
     let as_of_seq = (dice.below(3) == 0).then(|| dice.below(4 * ROWS) as u64);
     let groups = Aggregate { filter: filter.clone(), as_of_seq, all_revisions, ..dice.groups() };
     let mut sort = vec![format!("{}{}", dice.pick(&["", "-"]), dice.pick(&FIELDS))];
@@ -198,11 +253,14 @@ fn shown(answer: Result<impl std::fmt::Debug>) -> String {
     format!("{:?}", answer.map_err(|error| error.code()))
 }
 
-fn compare(revisions: bool, seeds: std::ops::Range<u64>) {
+fn compare(revisions: bool, time: Option<&str>, seeds: std::ops::Range<u64>) {
     let db = open(&SimDisk::new());
     let both = [FIELDS.join(","), "-*".to_owned()].map(|columns| {
         let options = CollectionOptions::new().revisions(revisions).block_records(50);
-        let options = options.set("ended_field", "gone").set("columns", columns.as_str());
+        let mut options = options.set("ended_field", "gone").set("columns", columns.as_str());
+        if let Some(time) = time {
+            options = options.set("time_field", time).set("time_zone", "Europe/Zurich");
+        }
         db.create_collection(if columns == "-*" { "plain" } else { "with" }, options).unwrap()
     });
     let write = |range: std::ops::Range<i64>| {
@@ -252,17 +310,27 @@ fn compare(revisions: bool, seeds: std::ops::Range<u64>) {
     assert!(answered > 3 * (seeds.end - seeds.start) / 2, "only {answered} questions have results");
     let (columns, read) = super::used(&both[0], doc! { "int": 7 });
     assert!(columns == ["int", "gone"] && read < ROWS, "{columns:?} {read}");
+    let line = doc! { "lines": { "$elemMatch": { "int": 7, "price": { "$gt": 5 } } } };
+    let (columns, read) = super::used(&both[0], line);
+    assert!(columns == ["lines.int", "lines.price", "gone"] && read < ROWS, "{columns:?} {read}");
     assert_eq!(super::used(&both[1], doc! { "int": 7 }).0, [""; 0]);
     assert_eq!(verify(&db), []);
 }
 
 #[test]
 fn columns_change_no_answer() {
-    compare(false, 0..u64::from(cases(1200)));
+    compare(false, None, 0..u64::from(cases(1200)));
 }
 
 #[test]
 fn columns_change_no_answer_about_revisions() {
     let first = 1_000_000;
-    compare(true, first..first + u64::from(cases(1200)));
+    compare(true, None, first..first + u64::from(cases(1200)));
+}
+
+#[test]
+fn columns_change_no_answer_about_local_event_times() {
+    for (time, first) in [("local", 2_000_000), ("day", 3_000_000)] {
+        compare(false, Some(time), first..first + u64::from(cases(400)));
+    }
 }

@@ -97,6 +97,41 @@ fn a_field_that_exceeds_the_budget_gets_columns_only_if_it_is_named() {
 }
 
 #[test]
+fn an_import_of_most_records_leaves_columns_for_the_fields_that_fit() {
+    let disk = SimDisk::new();
+    let import = |name: &str, before: i64| {
+        let db = open(&disk);
+        let events = db.create_collection(name, CollectionOptions::new()).unwrap();
+        insert(&events, 0..before).unwrap();
+        db.settle().unwrap();
+        events.note_import();
+        insert(&events, before..RECORDS).unwrap();
+        db.close().unwrap();
+        let reader = options(&disk, &SimClock::new(0)).read_only(true).open("/db").unwrap();
+        used(&reader.collection(name), doc! { "n": 7, "kind": 7, "text": "" }).0
+    };
+    assert_eq!(import("few", 400), [""; 0]);
+    assert_eq!(import("most", 100), ["n", "kind"]);
+}
+
+#[test]
+fn a_file_of_the_first_version_is_used() {
+    let disk = SimDisk::new();
+    let db = open(&disk);
+    filled(&db, "kind");
+    db.close().unwrap();
+    for file in column_files(&disk) {
+        let earlier = file.to_str().unwrap().replace("_2.col", ".col");
+        disk.write_file(std::path::Path::new(&earlier), disk.read_file(&file));
+        crate::disk::Vfs::unlink(&disk, &file).unwrap();
+    }
+    let (db, files) = (open(&disk), column_files(&disk));
+    db.settle().unwrap();
+    assert_eq!(used(&db.collection("e"), doc! { "kind": 7 }), (vec!["kind".to_owned()], 12));
+    assert_eq!((column_files(&disk), faults(&db)), (files, vec![]));
+}
+
+#[test]
 fn a_worker_that_runs_before_a_setting_is_published_does_not_miss_it() {
     let disk = SimDisk::new();
     let db = open(&disk);

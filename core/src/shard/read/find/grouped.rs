@@ -131,9 +131,7 @@ impl View {
                     with_document(&leaf, |document| groups.add(&encoded(&leaf, document)?, 1))?;
                 }
                 Part::Rows(stripe, rows) => {
-                    if !groups.add_rows(&stripe, &rows)? {
-                        matches.read_records(&stripe, &rows);
-                    }
+                    matches.read_records(&stripe, &groups.add_rows(&stripe, rows)?);
                 }
             }
             memory.grow_to(groups.bytes())?;

@@ -259,7 +259,7 @@ impl Matches {
         }
     }
 
-    /// Returns the rows that `next` has just returned again, as records.
+    /// Returns some of the rows that `next` has just returned again, as records.
     pub fn read_records(&mut self, stripe: &Stripe, rows: &[Row]) {
         if let AccessPath::Sweep(sweep) = &mut self.path {
             sweep.read_records(stripe, rows);

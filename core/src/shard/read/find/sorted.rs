@@ -55,6 +55,7 @@ fn sort_seqs(
                 first.add(sort_key(sort, &leaf)?, leaf.seq)?;
             }
             Part::Rows(stripe, mut rows) => {
+                matches.read_records(&stripe, &stripe.take_arrays(&sort.targets(), &mut rows));
                 if let Some(doubts) = doubts {
                     let mut examined = rows.iter().take_while(|_| doubts.examines(sort));
                     examined.try_for_each(|row| doubts.examine(sort, &stripe.source(*row)))?;

@@ -219,7 +219,7 @@ impl Sweep {
         }
     }
 
-    /// Returns the rows that `next` has just returned again, as leaves.
+    /// Returns some of the rows that `next` has just returned again, as leaves.
     pub fn read_records(&mut self, stripe: &Stripe, rows: &[Row]) {
         let mut seqs: Vec<u64> =
             rows.iter().map(|row| stripe.seq(*row)).chain(&mut self.picked).collect();

@@ -249,7 +249,7 @@ fn float_of_sortable(bits: u64) -> f64 {
 /// Appends a tag and `bytes` without an end mark. 0 is encoded as (1, 1) and 1 as (1, 2).
 fn put_bytes(tag: u8, mut bytes: &[u8], out: &mut Vec<u8>) {
     out.push(tag);
-    while let Some(at) = bytes.iter().position(|byte| *byte <= ESCAPE) {
+    while let Some(at) = memchr::memchr2(tag::END, ESCAPE, bytes) {
         out.extend_from_slice(&bytes[..at]);
         out.extend_from_slice(&[ESCAPE, bytes[at] + 1]);
         bytes = &bytes[at + 1..];

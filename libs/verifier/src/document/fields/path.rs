@@ -122,6 +122,12 @@ impl FieldPath {
         self.text.contains(['.', '\\'])
     }
 
+    /// Whether the path has a dot, and neither a reading nor a protected character.
+    #[inline]
+    pub(super) fn has_plain_dots(&self) -> bool {
+        self.reading.is_none() && self.unescaped.is_none() && self.text.bytes().any(|it| it == b'.')
+    }
+
     /// The field names, outermost first, if every dot without a backslash separates two of them.
     pub fn names(&self) -> impl Iterator<Item = &str> + Clone {
         self.exact_route().names()

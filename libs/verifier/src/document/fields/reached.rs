@@ -7,7 +7,7 @@
 use std::borrow::Cow;
 
 use super::FieldPath;
-use crate::document::{DocumentRef, Object, Route, Value};
+use crate::document::{DocumentRef, Object, Route, Value, decode};
 use crate::error::Result;
 
 /// The values at a path.
@@ -32,19 +32,28 @@ impl<'a> Reached<'a> {
         found.map_or(Reached::MISSING, |found| found.read(path))
     }
 
-    /// The values at `path` in an encoded document. Only the value is decoded, or the first array on the path.
+    /// The values at `path` in an encoded document. Nothing else is decoded.
     #[inline]
     pub fn in_document(document: DocumentRef<'_>, path: &FieldPath) -> Result<Self> {
         for route in path.routes() {
-            let found = document.follow(route, |value, rest| match rest {
-                None => (!value.is_null()).then_some(Reached::One(Cow::Owned(value))),
-                Some(rest) => Reached::in_array(value.as_array()?, rest).map(Reached::into_owned),
-            })?;
-            if let Some(found) = found {
+            if let Some(found) = decode::reach(document.as_bytes(), route, 1)? {
                 return Ok(found.read(path));
             }
         }
         Ok(Reached::MISSING)
+    }
+
+    /// Like [`Reached::in_document`], but only if `path` leads through an array and has one value for each of its objects. Also
+    /// returns the length of the beginning of `path` that names the array.
+    #[doc(hidden)]
+    pub fn in_one_array(
+        document: DocumentRef<'_>,
+        path: &FieldPath,
+    ) -> Result<Option<(usize, Self)>> {
+        match path.has_plain_dots() {
+            true => decode::reach_in_one_array(document.as_bytes(), path.as_str()),
+            false => Ok(None),
+        }
     }
 
     /// The values at the end of `route`; `None` if all are null. The length of the route limits the recursion.
@@ -61,15 +70,19 @@ impl<'a> Reached<'a> {
     fn in_array(elements: &'a [Value], route: Route<'_>) -> Option<Self> {
         let mut values = Vec::new();
         for object in elements.iter().filter_map(Value::as_object) {
-            match Reached::along(object, route).unwrap_or(Reached::MISSING) {
-                Reached::One(value) => values.push(value),
-                Reached::Many(inner) => values.extend(inner),
-            }
+            Reached::along(object, route).unwrap_or(Reached::MISSING).append_to(&mut values);
         }
         Reached::many(values)
     }
 
-    fn many(values: Vec<Cow<'a, Value>>) -> Option<Self> {
+    pub(in crate::document) fn append_to(self, values: &mut Vec<Cow<'a, Value>>) {
+        match self {
+            Reached::One(value) => values.push(value),
+            Reached::Many(inner) => values.extend(inner),
+        }
+    }
+
+    pub(in crate::document) fn many(values: Vec<Cow<'a, Value>>) -> Option<Self> {
         values.iter().any(|value| !value.is_null()).then_some(Reached::Many(values))
     }
 
@@ -83,14 +96,6 @@ impl<'a> Reached<'a> {
                 let values = values.iter().map(|value| Cow::Owned(reading.read(value)));
                 Reached::many(values.collect()).unwrap_or(Reached::MISSING)
             }
-        }
-    }
-
-    fn into_owned(self) -> Reached<'static> {
-        let owned = |value: Cow<'_, Value>| Cow::Owned(value.into_owned());
-        match self {
-            Reached::One(value) => Reached::One(owned(value)),
-            Reached::Many(values) => Reached::Many(values.into_iter().map(owned).collect()),
         }
     }
 

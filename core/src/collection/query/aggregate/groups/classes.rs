@@ -1,10 +1,8 @@
 //! Divides rows of columns into classes of rows with equal codes. Where it can, it computes the number of a class from the
 //! codes, because a hash table would take ten times as long.
 
-use std::collections::HashMap;
-
 use crate::collection::query::column::{Column, ROWS_MAX, Row};
-use crate::collection::query::hasher::ValueHasher;
+use crate::collection::query::set::ByteSet;
 
 /// The numbers of classes stay below this, so that an array with one entry for each class is small.
 const CLASSES_MAX: u64 = 2 * ROWS_MAX;
@@ -33,6 +31,11 @@ impl Classes {
         Classes { numbers: vec![0; rows], end: 1 }
     }
 
+    /// Whether dividing by `end` codes needs no hash table.
+    pub fn has_room_for(&self, end: u64) -> bool {
+        end.saturating_mul(self.end as u64) <= CLASSES_MAX
+    }
+
     /// Separates rows whose values in a column differ.
     pub fn divide_by(&mut self, column: &Column, rows: &[Row]) {
         self.divide(column.codes(rows), column.highest() + 1);
@@ -41,22 +44,26 @@ impl Classes {
     /// Separates rows whose `codes` differ, which are below `end`.
     #[inline]
     pub fn divide(&mut self, codes: impl Iterator<Item = u64>, end: u64) {
-        let (rows, pairs) = (self.numbers.len(), self.numbers.iter_mut().zip(codes));
-        if end.saturating_mul(self.end as u64) <= CLASSES_MAX {
+        let (has_room, rows) = (self.has_room_for(end), self.numbers.len());
+        let pairs = self.numbers.iter_mut().zip(codes);
+        if has_room {
             pairs.for_each(|(number, code)| *number = *number * end as u32 + code as u32);
             self.end *= end as usize;
             return;
         }
-        let mut known = HashMap::with_capacity_and_hasher(rows, ValueHasher::default());
+        let mut known = ByteSet::for_count(rows);
         for (number, code) in pairs {
-            let next = known.len() as u32;
-            *number = *known.entry((*number, code)).or_insert(next);
+            let pair = u128::from(*number) << 64 | u128::from(code);
+            *number = known.insert(&pair.to_le_bytes()).0 as u32;
         }
-        self.end = known.len();
+        self.end = known.list.len();
     }
 
     /// The classes that have rows, in the order of their numbers.
     pub fn list(&self) -> Vec<Class> {
+        if self.end == 1 && !self.numbers.is_empty() {
+            return vec![Class { number: 0, count: self.numbers.len() as u32, example: 0 }];
+        }
         let mut found = vec![(0_u32, 0_u32); self.end];
         for (at, number) in (0..).zip(&self.numbers) {
             let (count, example) = &mut found[*number as usize];

@@ -3,25 +3,20 @@
 //! The first pass for a share of the groups computes all of their values. Further passes for the same groups only count
 //! further shares of the different values.
 
-use super::{Group, Groups, Measured, Row};
-use crate::collection::query::aggregate::share::{Distinct, Shares};
+use super::measured::{Measured, keep};
+use super::{Groups, Row};
+use crate::collection::query::aggregate::extreme;
+use crate::collection::query::aggregate::share::Shares;
+use crate::collection::query::set::ByteSet;
 use crate::error::{Error, Result};
 use crate::limits::{AGGREGATE_PASSES_MAX, AGGREGATE_RESULT_BYTES_MAX};
-
-impl Group {
-    fn distinct(&mut self) -> impl Iterator<Item = &mut Distinct> {
-        self.measured.iter_mut().filter_map(|measured| match measured {
-            Measured::Distinct(distinct) => Some(distinct),
-            _ => None,
-        })
-    }
-}
 
 impl Row {
     /// The estimated memory.
     fn bytes(&self) -> u64 {
         let own = size_of::<Row>() + size_of_val(&*self.values);
-        (own + self.position.len() + self.key.len()) as u64 + self.values_bytes
+        let texts: usize = self.values.iter().map(extreme::bytes).sum();
+        (own + self.position.len() + self.key.len() + texts) as u64
     }
 }
 
@@ -30,9 +25,12 @@ impl Groups<'_> {
     /// fitted into memory. Returns `too_large` if the result is too large.
     pub fn next_pass(&mut self) -> Result<bool> {
         self.counts_only_values = self.value_shares.advance();
-        self.distinct_bytes = 0;
+        for measured in &mut self.measured {
+            if let Measured::Distinct(distinct) = measured {
+                distinct.pairs = ByteSet::default();
+            }
+        }
         if self.counts_only_values {
-            self.groups.iter_mut().flat_map(Group::distinct).for_each(Distinct::end_share);
             return Ok(true);
         }
         self.end_groups()?;
@@ -44,8 +42,8 @@ impl Groups<'_> {
         let limit = self.aggregation.limit.and_then(|limit| usize::try_from(limit).ok());
         let limit = limit.unwrap_or(usize::MAX);
         let mut last: Option<Vec<u8>> = None;
-        for (key, group) in self.take_groups() {
-            let Some(row) = self.row(key, group, last.as_deref())? else { continue };
+        for at in 0..self.counts.len() {
+            let Some(row) = self.row(at, last.as_deref())? else { continue };
             self.rows.push(row);
             if self.rows.len() / 2 > limit {
                 self.cut_rows(limit);
@@ -53,6 +51,8 @@ impl Groups<'_> {
             }
         }
         self.cut_rows(limit);
+        (self.keys, self.counts, self.measured_bytes) = Default::default();
+        self.measured = self.aggregation.measures.iter().map(Measured::new).collect();
         self.rows_bytes = self.rows.iter().map(Row::bytes).sum();
         if self.rows_bytes <= AGGREGATE_RESULT_BYTES_MAX {
             return Ok(());
@@ -69,19 +69,21 @@ impl Groups<'_> {
         }
     }
 
-    /// Removes the groups. Returns them with their keys, in the order in which they began.
-    fn take_groups(&mut self) -> impl Iterator<Item = (Box<[u8]>, Group)> + use<> {
-        let groups = std::mem::take(&mut self.groups);
-        let mut keys: Vec<Box<[u8]>> = vec![Box::default(); groups.len()];
-        self.positions.drain().for_each(|(key, at)| keys[at] = key);
-        (self.group_bytes, self.distinct_bytes) = (0, 0);
-        keys.into_iter().zip(groups)
+    /// The memory of the groups, without their different values.
+    #[inline]
+    pub(super) fn group_bytes(&self) -> u64 {
+        self.keys.bytes() + size_of_val(&*self.counts) as u64 + self.measured_bytes
+    }
+
+    #[inline]
+    pub(super) fn distinct_bytes(&self) -> u64 {
+        self.measured.iter().map(Measured::distinct_bytes).sum()
     }
 
     /// If the memory is full, leaves one half of the groups or of the different values to a later pass.
     #[inline]
     pub(super) fn make_room(&mut self) -> Result<()> {
-        while self.group_bytes + self.distinct_bytes > self.bytes_max {
+        while self.group_bytes() + self.distinct_bytes() > self.bytes_max {
             self.halve()?;
         }
         Ok(())
@@ -90,9 +92,9 @@ impl Groups<'_> {
     #[cold]
     fn halve(&mut self) -> Result<()> {
         let shares = 1u64 << (self.group_shares.current.bits + self.value_shares.current.bits);
-        let halves_values = self.distinct_bytes >= self.group_bytes;
-        if shares >= AGGREGATE_PASSES_MAX || (!halves_values && self.groups.len() == 1) {
-            let bytes = self.group_bytes + self.distinct_bytes;
+        let halves_values = self.distinct_bytes() >= self.group_bytes();
+        if shares >= AGGREGATE_PASSES_MAX || (!halves_values && self.counts.len() == 1) {
+            let bytes = self.group_bytes() + self.distinct_bytes();
             let what = "the memory of the groups in bytes";
             let error = Error::too_large(what, bytes * shares, self.bytes_max * shares);
             return Err(
@@ -101,12 +103,12 @@ impl Groups<'_> {
         }
         Shares::halve(if halves_values { &mut self.value_shares } else { &mut self.group_shares });
         let (of_groups, of_values) = (self.group_shares.current, self.value_shares.current);
-        for (key, mut group) in self.take_groups().filter(|(key, _)| of_groups.has(key)) {
-            self.group_bytes += group.bytes;
-            self.distinct_bytes += group.distinct().map(|it| it.keep(of_values)).sum::<u64>();
-            self.positions.insert(key, self.groups.len());
-            self.groups.push(group);
-        }
+        let keys = std::mem::take(&mut self.keys).list;
+        let kept = |key| of_groups.has(key).then(|| self.keys.insert(key).0 as u32);
+        let positions: Vec<Option<u32>> = keys.iter().map(kept).collect();
+        keep(&mut self.counts, &positions);
+        let measured = self.measured.iter_mut();
+        self.measured_bytes = measured.map(|it| it.keep(&positions, of_values)).sum();
         Ok(())
     }
 }

@@ -82,7 +82,9 @@ impl Reader<'_> {
     }
 
     fn text(&mut self) -> Option<Vec<u8>> {
-        let mut out = Vec::new();
+        let plain = memchr::memchr2(tag::END ^ self.mask, ESCAPE ^ self.mask, self.bytes)?;
+        let mut out: Vec<u8> = self.bytes[..plain].iter().map(|byte| byte ^ self.mask).collect();
+        self.bytes = &self.bytes[plain..];
         loop {
             match self.byte()? {
                 tag::END => return Some(out),
