@@ -56,14 +56,14 @@ impl<'a> From<Reached<'a>> for RowValues<'a> {
 }
 
 /// The values of some rows, as rows of a column without elements.
-pub(in super::super) struct Spread<'a> {
-    pub column: &'a Column,
-    pub rows: Cow<'a, [Row]>,
+pub(in super::super) struct Spread<'c, 'r> {
+    pub column: &'c Column,
+    pub rows: Cow<'r, [Row]>,
     /// For each value, the position of its row among the given ones. `None` if each has one value.
     pub owners: Option<Vec<u32>>,
 }
 
-impl Spread<'_> {
+impl Spread<'_, '_> {
     /// Whether each of the `count` given rows has a value whose verdict is true.
     pub fn any(&self, verdicts: Vec<bool>, count: usize) -> Vec<bool> {
         let Some(owners) = &self.owners else { return verdicts };
@@ -141,7 +141,7 @@ impl Column {
     }
 
     /// The values of `rows`.
-    pub(in super::super) fn spread<'a>(&'a self, rows: &'a [Row]) -> Spread<'a> {
+    pub(in super::super) fn spread<'r>(&self, rows: &'r [Row]) -> Spread<'_, 'r> {
         match self.has_elements() {
             true => self.spread_with(rows.iter().copied().map(self.spans())),
             false => Spread { column: self, rows: Cow::Borrowed(rows), owners: None },
@@ -152,7 +152,7 @@ impl Column {
     pub(in super::super) fn spread_with(
         &self,
         spans: impl Iterator<Item = impl Iterator<Item = Row>>,
-    ) -> Spread<'_> {
+    ) -> Spread<'_, 'static> {
         let (mut rows, mut owners) = (Vec::new(), Vec::new());
         for (owner, span) in (0..).zip(spans) {
             rows.extend(span);
