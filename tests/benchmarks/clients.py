@@ -4,13 +4,13 @@
 # ///
 """Measures calls from Python and Node: embedded against SQLite, and a server against PostgreSQL.
 
-    cargo build --release -p blockdb-cli
-    cargo xtask package python
-    cargo xtask package node
+    cargo build --profile packages -p blockdb-cli
+    cargo xtask package python --platform linux-x64
+    cargo xtask package node --platform linux-x64
     python -m pip install --no-index --find-links target/dist/python blockdb
     python -m pip install 'psycopg[binary]==3.3.11'
     npm install --prefix target/bench/node target/dist/node/*.tgz better-sqlite3@12.11.1 pg@8.23.1
-    python tests/benchmarks/clients.py [DOCUMENTS.jsonl.gz]
+    BLOCKDB_COMMAND=target/packages/blockdb python tests/benchmarks/clients.py [DOCUMENTS.jsonl.gz]
 
 It has the needs and variables of `follow.py`. The programs in `client` make the calls, each system
 in a process of its own. They take objects and return objects.
@@ -22,7 +22,10 @@ in a process of its own. They take objects and return objects.
   an expression index. Both servers are reached over TCP.
 - Clients are threads in Python, and concurrent loops in Node. They share one handle of BlockDB, and
   have a connection each to PostgreSQL. better-sqlite3 blocks, so its clients take turns.
-- The bare write overwrites a part of a file with one document and calls `fdatasync`.
+- The bare write overwrites a part of a file with one document and calls `fdatasync`. It has a row
+  next to each single insert of one client.
+- The builds are those that users install. `--release` optimises the server, the bindings and their
+  network libraries less.
 
 In a round, the systems make the same calls, one after the other. A ratio above 1 means that BlockDB
 is faster. The run counts only if each system returns the documents of the file.
@@ -49,7 +52,7 @@ from pathlib import Path
 from typing import Any
 
 from builds import serve
-from follow import COMMAND, ROOT, postgres, sql, table
+from follow import COMMAND, ROOT, empty_postgres, sql, table
 
 CLIENT = Path(__file__).resolve().parent / "client"
 CLIENTS = (1, 16)
@@ -176,7 +179,7 @@ def client_of(
         if system == "server":
             place = f"http://{stack.enter_context(serve(COMMAND, folder / system)).address}"
         elif system == "postgres":
-            place = stack.enter_context(postgres(folder / system, 1, "dt"))
+            place = stack.enter_context(empty_postgres(folder / system, "-c shared_buffers=256MB"))
             if sql(place, "SHOW fsync; SHOW synchronous_commit").split() != ["on", "on"]:
                 raise SystemExit("the commits of PostgreSQL are not durable")
         pipe = subprocess.PIPE
@@ -246,7 +249,7 @@ def compare(pair: str, documents: list[Any], options: argparse.Namespace) -> Non
         rows: dict[str, list[list[str]]] = {work: [] for work in WORKS}
         for work in filter(options.works.__contains__, reversed(WORKS)):
             for clients in CLIENTS[:1] if own == "sync" else CLIENTS:
-                limit = [bare] if (work, clients, peer) == ("insert", 1, "sqlite") else []
+                limit = [bare] if (work, clients) == ("insert", 1) else []
                 rows[work] += race([*both, *limit], workload, work, clients, options)
         for client in both:
             workload.check(client)

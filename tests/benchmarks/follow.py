@@ -89,8 +89,8 @@ def wait(holds: Callable[[], bool]) -> None:
 
 
 @contextmanager
-def postgres(folder: Path, scale: int, steps: str) -> Iterator[str]:
-    """Runs a server with the tables, and yields its address."""
+def empty_postgres(folder: Path, settings: str = "") -> Iterator[str]:
+    """Runs a server with further `settings`, and yields its address."""
     folder.mkdir()
     if OWNER is not None:
         os.chown(folder, OWNER, OWNER)
@@ -109,16 +109,23 @@ def postgres(folder: Path, scale: int, steps: str) -> Iterator[str]:
         )
 
     as_owner("initdb", "-Upostgres", "-Atrust", "-EUTF8", "--locale=C", "-N")
-    options = f"-p {port} -h 127.0.0.1 -k '' -c wal_level=logical -c max_wal_size=8GB"
-    options += " -c wal_retrieve_retry_interval=50ms -c wal_receiver_status_interval=1s"
+    options = f"-p {port} -h 127.0.0.1 -k '' -c max_wal_size=8GB {settings}"
     as_owner("pg_ctl", "-l", str(folder / "log"), "-o", options, "start")
     try:
-        url = f"postgres://postgres@127.0.0.1:{port}/postgres"
+        yield f"postgres://postgres@127.0.0.1:{port}/postgres"
+    finally:
+        as_owner("pg_ctl", "-m", "immediate", "stop")
+
+
+@contextmanager
+def postgres(folder: Path, scale: int, steps: str) -> Iterator[str]:
+    """Runs a server with the tables, and yields its address."""
+    settings = "-c wal_level=logical -c wal_retrieve_retry_interval=50ms"
+    settings += " -c wal_receiver_status_interval=1s"
+    with empty_postgres(folder, settings) as url:
         run(program("pgbench"), "-iq", "-I", steps, "-s", str(scale), url)
         sql(url, SCHEMA)
         yield url
-    finally:
-        as_owner("pg_ctl", "-m", "immediate", "stop")
 
 
 @contextmanager

@@ -8,7 +8,8 @@ import { createInterface } from 'node:readline'
 const COLLECTIONS = ['stored', 'written']
 
 const load = createRequire(join(process.argv[2], 'package.json'))
-const versionOf = name => load(`${name}/package.json`).version
+// A package in its source tree has no version.
+const versionOf = name => load(`${name}/package.json`).version ?? 'from source'
 
 /**
  * @typedef {{ system: string, place: string, field: string, found: number }} Setup
