@@ -21,8 +21,9 @@ const MAP = 0xa0
 
 /** Texts up to this length are encoded in JavaScript, which is faster than a native call. */
 const SHORT = 32
-/** Maximum number of cached field orders. The cache key is the first field name of an object. */
+/** The cache key of field orders is the first field name of an object. These limit the keys, and the orders of each. */
 const SHAPES_MAX = 1000
+const SHAPES_OF_NAME_MAX = 8
 
 /** The field names of an object in their original order and in canonical order. */
 interface Shape {
@@ -30,7 +31,7 @@ interface Shape {
   ordered: string[]
 }
 
-const shapes = new Map<string, Shape>()
+const shapes = new Map<string, Shape[]>()
 
 /** Marks an argument that is encoded as a document. */
 export class Encoded {
@@ -356,8 +357,8 @@ function orderOf(object: object): string[] {
   const names = Object.keys(object)
   if (names.length < 2 && names[0] !== '$binary' && names[0] !== '$timestamp') return names
   const first = names[0] as string
-  const known = shapes.get(first)
-  if (known !== undefined && isSame(known.names, names)) return known.ordered
+  const known = shapes.get(first) ?? []
+  for (const shape of known) if (isSame(shape.names, names)) return shape.ordered
   for (const name of names) {
     if (name === '$binary' || name === '$timestamp') {
       throw new Refusal('the name is reserved; use a Buffer or a Date').under(name)
@@ -367,7 +368,7 @@ function orderOf(object: object): string[] {
   encoded.sort((a, b) => a.bytes.length - b.bytes.length || Buffer.compare(a.bytes, b.bytes))
   const ordered = encoded.map(({ name }) => name)
   if (shapes.size >= SHAPES_MAX) shapes.clear()
-  shapes.set(first, { names, ordered })
+  shapes.set(first, [{ names, ordered }, ...known].slice(0, SHAPES_OF_NAME_MAX))
   return ordered
 }
 

@@ -100,8 +100,12 @@ impl Record {
 
     /// Returns the document as a `dict`.
     fn fields(&self, py: Python<'_>) -> PyResult<Py<PyDict>> {
-        let read = || value::dict(py, &self.record.document).map(Bound::unbind);
-        self.fields.get_or_try_init(py, read).map(|fields| fields.clone_ref(py))
+        if let Some(fields) = self.fields.get(py) {
+            return Ok(fields.clone_ref(py));
+        }
+        // `get_or_try_init` would release the interpreter for each record. If another thread is faster, its `dict` stays.
+        let _ = self.fields.set(py, value::dict(py, &self.record.document)?.unbind());
+        self.fields(py)
     }
 
     pub fn inner(&self) -> &blockdb::Record {
