@@ -132,6 +132,23 @@ def test_ctrl_c_ends_a_wait_for_a_server(server: Server) -> None:
             holder.submit(tx.rollback).result()
 
 
+@pytest.mark.skipif(sys.platform == "win32", reason="Windows cannot pause a process")
+def test_ctrl_c_ends_a_lone_read_from_a_server_that_hangs(server: Server) -> None:
+    with blockdb.connect(server.url) as db:
+        events = db.create_collection("events")
+        events.insert({}, key="e-1")
+        reads: list[Callable[[], Any]] = [lambda: events["e-1"]]
+        for read in reads:
+            assert all(read() for _ in range(5))
+            server.process.send_signal(signal.SIGSTOP)
+            os.waitpid(server.process.pid, os.WUNTRACED)
+            try:
+                assert interrupted(read) < 0.1
+            finally:
+                server.process.send_signal(signal.SIGCONT)
+        assert len(events.find(limit=5).all()) == 1
+
+
 def test_a_limit_of_time_ends_a_wait(locked: blockdb.Collection) -> None:
     begun = time.perf_counter()
     with pytest.raises(blockdb.Timeout) as raised:

@@ -62,9 +62,8 @@ impl Connections {
             true => (timeout.min(CONNECTED_WITHIN), PING_EVERY, PING_WITHIN),
             false => (timeout, (timeout / 3).max(PING_EVERY), (timeout * 2 / 3).max(PING_WITHIN)),
         };
-        let endpoint = security.endpoint(url)?.connect_timeout(connected_within);
-        let endpoint = configured(endpoint, ping_every, ping_within);
-        let pool = Pool::new(move || Endpoint::connect_lazy(&endpoint));
+        let dialer = Dialer::of_network(connected_within);
+        let pool = pool_of(security.endpoint(url)?, dialer, ping_every, ping_within);
         let url = url.trim_end_matches('/').to_owned();
         Ok(Connections(Arc::new(Address { url: Some(url), pool, identity })))
     }
@@ -73,9 +72,8 @@ impl Connections {
     pub(super) fn dialing(server: &Arc<dyn Dial>, identity: Arc<Identity>) -> Self {
         // The HTTP/2 library needs an address, but does not use it.
         let endpoint = Endpoint::from_static("http://localhost");
-        let (endpoint, dialer) =
-            (configured(endpoint, PING_EVERY, PING_WITHIN), Dialer::new(server));
-        let pool = Pool::new(move || endpoint.connect_with_connector_lazy(dialer.clone()));
+        let pool =
+            pool_of(endpoint, Dialer::Local(Arc::downgrade(server)), PING_EVERY, PING_WITHIN);
         Connections(Arc::new(Address { url: None, pool, identity }))
     }
 
@@ -91,15 +89,20 @@ impl Connections {
     }
 }
 
-/// Adds the settings that all connections have.
-fn configured(endpoint: Endpoint, ping_every: Duration, ping_within: Duration) -> Endpoint {
-    endpoint
+/// Returns a pool of connections with the settings that all have.
+fn pool_of(
+    endpoint: Endpoint,
+    dialer: Dialer,
+    ping_every: Duration,
+    ping_within: Duration,
+) -> Pool<Channel> {
+    let endpoint = endpoint
         .http2_keep_alive_interval(ping_every)
         .keep_alive_timeout(ping_within)
-        .tcp_nodelay(true)
         .initial_connection_window_size(connection_window_bytes(STREAM_WINDOW_BYTES))
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
-        .http2_max_header_list_size(HEADER_BYTES_MAX)
+        .http2_max_header_list_size(HEADER_BYTES_MAX);
+    Pool::new(move || endpoint.connect_with_connector_lazy(dialer.clone()))
 }
 
 impl Address {

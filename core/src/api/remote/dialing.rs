@@ -1,10 +1,12 @@
-//! Connections of a client whose server has no address: another process that has a shared folder open. The client opens
-//! them through [`Dial`].
+//! Opens the connections of a client: over TCP, or through [`Dial`] if the server has no address, because it is another
+//! process that has a shared folder open.
 
 use std::fmt::Debug;
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
+use std::time::Duration;
 
+use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::spawn_blocking;
@@ -12,6 +14,7 @@ use tonic::codegen::http::Uri;
 use tonic::codegen::{Service, StdError};
 
 use crate::api::remote::transport::Act;
+use crate::api::remote::transport::gathered::Gathered;
 use crate::database::Database;
 use crate::error::{Code, Error, Result};
 
@@ -30,19 +33,26 @@ pub trait Dial: Debug + Send + Sync {
     fn close(&self) -> Result<()>;
 }
 
-/// Opens connections for the HTTP/2 library. Does not keep the server's [`Dial`] alive, because the library drops this later
-/// than the client.
+/// Opens connections for the HTTP/2 library, which adds TLS.
 #[derive(Clone, Debug)]
-pub(super) struct Dialer(Weak<dyn Dial>);
+pub(super) enum Dialer {
+    Network(HttpConnector),
+    /// Does not keep the server's [`Dial`] alive, because the library drops this later than the client.
+    Local(Weak<dyn Dial>),
+}
 
 impl Dialer {
-    pub fn new(server: &Arc<dyn Dial>) -> Self {
-        Dialer(Arc::downgrade(server))
+    pub fn of_network(connected_within: Duration) -> Self {
+        let mut connector = HttpConnector::new();
+        connector.enforce_http(false);
+        connector.set_nodelay(true);
+        connector.set_connect_timeout(Some(connected_within));
+        Dialer::Network(connector)
     }
 }
 
 impl Service<Uri> for Dialer {
-    type Response = TokioIo<Box<dyn Stream>>;
+    type Response = TokioIo<Gathered<Box<dyn Stream>, ()>>;
     type Error = StdError;
     type Future = Act<Result<Self::Response, StdError>>;
 
@@ -50,14 +60,19 @@ impl Service<Uri> for Dialer {
         Poll::Ready(Ok(()))
     }
 
-    fn call(&mut self, _: Uri) -> Self::Future {
-        let server = self.0.clone();
+    fn call(&mut self, address: Uri) -> Self::Future {
+        let dialer = self.clone();
         Box::pin(async move {
-            let dialled = spawn_blocking(move || match server.upgrade() {
-                Some(server) => server.dial(),
-                None => Err(Error::new(Code::Closed, "the connection was closed")),
-            });
-            Ok(TokioIo::new(dialled.await??))
+            let stream: Box<dyn Stream> = match dialer {
+                Dialer::Network(mut connector) => {
+                    Box::new(connector.call(address).await?.into_inner())
+                }
+                Dialer::Local(server) => {
+                    let closed = || Error::new(Code::Closed, "the connection was closed");
+                    spawn_blocking(move || server.upgrade().ok_or_else(closed)?.dial()).await??
+                }
+            };
+            Ok(TokioIo::new(Gathered::new(stream, Arc::new(()))))
         })
     }
 }
@@ -66,7 +81,6 @@ impl Service<Uri> for Dialer {
 mod tests {
     use std::sync::atomic::{AtomicU32, Ordering};
     use std::sync::mpsc::{Sender, channel};
-    use std::time::Duration;
 
     use blockdb_proto::v1;
 

@@ -8,7 +8,7 @@ use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use blockdb_proto::v1;
-use tokio::sync::{Notify, watch};
+use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tonic::{Status, Streaming};
 
@@ -66,13 +66,11 @@ pub struct Feed {
     stopped: Arc<Notify>,
 }
 
-/// Waits for the next message of `stream`.
-fn hear(
-    mut stream: Streaming<v1::Events>,
-    stopped: Arc<Notify>,
-    mut closing: watch::Receiver<bool>,
-) -> Act<Heard> {
+/// Waits for the next message of `stream`. It must also arrive while no caller waits.
+fn hear(mut stream: Streaming<v1::Events>, stopped: Arc<Notify>, client: &Transport) -> Act<Heard> {
+    let (mut closing, need) = (client.closing(), client.driver.need());
     Box::pin(async move {
+        let _need = need;
         let heard = {
             let closed = closing.wait_for(|closed| *closed);
             let (mut message, mut stopped, mut closed) =
@@ -170,7 +168,7 @@ impl Feed {
                     self.scope.begin(Timestamp::from_micros(time_us));
                 }
                 self.ready = events.events.into_iter();
-                self.hearing = Some(hear(stream, self.stopped.clone(), self.transport.closing()));
+                self.hearing = Some(hear(stream, self.stopped.clone(), &self.transport));
                 Ok(true)
             }
             Some(Ok(None)) if self.follows => {

@@ -40,6 +40,7 @@ pub fn insert_many(
         items: Vec::new(),
         pause: false,
     };
+    let _need = remote.transport.driver.need();
     // The server answers before it has any item. Until then, the call can be repeated at another address.
     let opened = Arc::new(Mutex::new(None));
     let opening = opened.clone();

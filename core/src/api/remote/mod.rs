@@ -6,6 +6,7 @@
 //!                     │          │  until the timeout
 //!                     │          ├─ routes: a call on a collection goes to the leader of its group
 //!                     │          ├─ waiting: a caller blocks its thread, or needs none
+//!                     │          ├─ driver: a caller that is alone reads and writes the socket itself
 //!                     │          ├─ connections, pool: calls never wait for long streams
 //!                     │          └─ dialing: the server is another process that has a shared folder open
 //!                     ├─ shared: inserts, reads and proofs of several callers share gRPC calls
@@ -54,6 +55,7 @@ pub use client::Remote;
 use reads::Reads;
 use security::Given;
 pub use security::{Credentials, Security};
+pub use transport::gathered::{Gathered, Observer};
 
 /// How to reach a server.
 ///

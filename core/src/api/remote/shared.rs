@@ -259,7 +259,10 @@ impl<Q: Message + Clone + 'static, A: Send + 'static> Shared<Q, A> {
         deadline: Instant,
     ) -> Result<Option<A>> {
         transport.check_open()?;
-        if self.is_unknown.load(Ordering::Relaxed) || request.encoded_len() > REQUEST_BYTES_MAX {
+        if transport.driver.has_lone_calls()
+            || self.is_unknown.load(Ordering::Relaxed)
+            || request.encoded_len() > REQUEST_BYTES_MAX
+        {
             return Ok(None);
         }
         let (reply, mut answer) = oneshot::channel();

@@ -2,6 +2,11 @@
 //! none. `waiting.rs` describes how a caller waits.
 
 mod calls;
+pub(super) mod driver;
+pub(super) mod gathered;
+#[cfg(test)]
+#[cfg(not(explored))]
+mod tests;
 
 use std::future::Future;
 use std::pin::Pin;
@@ -12,7 +17,7 @@ use std::time::Duration;
 
 use blockdb_proto::v1::block_db_client::BlockDbClient;
 use parking_lot::Mutex;
-use tokio::runtime::{Builder, EnterGuard, Handle, Runtime};
+use tokio::runtime::{EnterGuard, Handle};
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, sleep, timeout};
@@ -26,10 +31,11 @@ use crate::api::remote::reads::{Reads, Spread};
 use crate::api::remote::routes::{Destination, Routes};
 use crate::api::remote::security::{Credentials, Security};
 use crate::api::remote::status::error_of;
-use crate::disk::descriptors::check_intact;
 use crate::error::{Code, Error, Result};
 use crate::host::backoff::Backoff;
 use crate::limits::MESSAGE_BYTES_MAX;
+
+use driver::Driver;
 
 /// The generated client of the gRPC service.
 pub type Client = BlockDbClient<InterceptedService<Connections, Credentials>>;
@@ -103,9 +109,7 @@ pub enum Repeat {
 /// The connections to one server, or to several nodes of one cluster.
 #[derive(Debug)]
 pub struct Transport {
-    /// `drop` takes it and shuts it down without waiting, because waiting panics on a thread that runs async
-    /// code.
-    runtime: Option<Runtime>,
+    pub(super) driver: Driver,
     /// The connections to each address.
     connections: Vec<Connections>,
     pub(super) identity: Arc<Identity>,
@@ -169,13 +173,8 @@ impl Transport {
         let mark = reads.map(|reads| spread.mark(reads)).transpose()?;
         let readers = mark.map(|mark| clients_with(credentials.clone().reading(mark)));
         let (writes, clients) = (credentials.writes.clone(), clients_with(credentials));
-        let mut runtime = Builder::new_multi_thread();
-        runtime.worker_threads(1).enable_all().thread_name("blockdb-client");
-        let runtime = check_intact().and_then(|()| runtime.build()).map_err(|error| {
-            Error::new(Code::Unavailable, format!("cannot start the connection's thread: {error}"))
-        })?;
         Ok(Transport {
-            runtime: Some(runtime),
+            driver: Driver::start()?,
             connections,
             identity,
             clients,
@@ -245,33 +244,24 @@ impl Transport {
         }
     }
 
-    fn runtime(&self) -> &Runtime {
-        self.runtime.as_ref().expect("only drop takes the runtime")
-    }
-
     /// Runs `future` to its end and blocks this thread meanwhile. The thread may belong to another runtime.
     pub fn wait<T, F>(&self, future: F) -> T
     where
         T: Send + 'static,
         F: Future<Output = T> + Send + 'static,
     {
-        let output = Arc::new(Mutex::new(None));
-        let given = output.clone();
-        self.finish(Box::pin(async move {
-            let output = future.await;
-            *given.lock() = Some(output);
-        }));
-        output.lock().take().expect("it has finished")
+        boxed(future, |future| self.finish(future))
     }
 
     /// [`Transport::wait`] for a boxed future. It is compiled once. Compiled for each gRPC method, it would add a
     /// megabyte to every app.
-    fn finish(&self, future: Act<()>) {
+    pub(super) fn finish(&self, future: Act<()>) {
+        let _need = self.driver.need();
         if Handle::try_current().is_err() {
-            return self.runtime().block_on(future);
+            return self.driver.handle().block_on(future);
         }
         let (give, take) = mpsc::sync_channel(1);
-        self.runtime().spawn(async move {
+        self.leave(async move {
             future.await;
             // The receiver still exists, because its thread is blocked until this message.
             let _ = give.send(());
@@ -319,12 +309,12 @@ impl Transport {
 
     /// Gives futures on this thread the clock of the runtime.
     pub fn enter(&self) -> EnterGuard<'_> {
-        self.runtime().enter()
+        self.driver.handle().enter()
     }
 
     /// Starts a task of the runtime.
     pub fn spawn(&self, task: Act<()>) -> JoinHandle<()> {
-        self.runtime().spawn(task)
+        self.driver.handle().spawn(task)
     }
 
     /// Pauses, by the clock of the runtime.
@@ -363,12 +353,18 @@ impl Transport {
     }
 }
 
-impl Drop for Transport {
-    fn drop(&mut self) {
-        if let Some(runtime) = self.runtime.take() {
-            runtime.shutdown_background();
-        }
-    }
+/// Returns the output of `future`, which `finish` runs to its end.
+pub(super) fn boxed<T: Send + 'static>(
+    future: impl Future<Output = T> + Send + 'static,
+    finish: impl FnOnce(Act<()>),
+) -> T {
+    let output = Arc::new(Mutex::new(None));
+    let given = output.clone();
+    finish(Box::pin(async move {
+        let output = future.await;
+        *given.lock() = Some(output);
+    }));
+    output.lock().take().expect("it has finished")
 }
 
 /// Whether an error is temporary: caused by the connection or the server's current state, and not by the call.

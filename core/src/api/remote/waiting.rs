@@ -1,17 +1,24 @@
 //! Waits for operations of a client. Usually the thread blocks. A call that can wait without a thread
 //! (`host/suspension.rs`) gives it back: the operation continues on the runtime of the client, and the call runs again
-//! when it has ended.
+//! when it has ended. A call that is alone first runs the runtime itself (`transport/driver.rs`).
 
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 
 use crate::api::remote::inside::carried;
-use crate::api::remote::transport::{Act, Transport};
+use crate::api::remote::transport::driver::Need;
+use crate::api::remote::transport::{Act, Transport, boxed};
 use crate::error::{Code, Error, Result};
 use crate::host::suspension::{self, Resumable};
+
+/// How long a caller runs the runtime if its thread may block.
+const DRIVEN_BLOCKING: Duration = Duration::from_secs(1);
+/// The same if its thread has other duties, such as signals or greenlets.
+const DRIVEN_BRIEFLY: Duration = Duration::from_millis(1);
 
 impl Transport {
     /// Runs an operation and returns its result. In a call that waits without a thread, an error means that the call has
@@ -26,7 +33,11 @@ impl Transport {
     {
         let begin = || carried(operation(self.clone()));
         let Some(call) = suspension::repeatable(suspension::here) else {
-            return self.wait(begin());
+            return boxed(begin(), |mut future| {
+                if !self.driver.drive(&mut future, DRIVEN_BLOCKING) {
+                    self.finish(future);
+                }
+            });
         };
         let underway = match suspension::repeatable(suspension::take) {
             Some(underway) => underway,
@@ -52,7 +63,7 @@ impl Transport {
 struct Underway<T> {
     result: Arc<Mutex<Option<Result<T>>>>,
     /// `None` if it has ended immediately.
-    task: Option<JoinHandle<()>>,
+    task: Option<(JoinHandle<()>, Need)>,
 }
 
 impl<T: Send + 'static> Underway<T> {
@@ -78,7 +89,7 @@ impl<T: Send + 'static> Underway<T> {
 
 impl<T> Drop for Underway<T> {
     fn drop(&mut self) {
-        if let Some(task) = &self.task {
+        if let Some((task, _)) = &self.task {
             task.abort();
         }
     }
@@ -105,12 +116,12 @@ impl<T> Drop for Given<T> {
 impl Transport {
     /// Runs a boxed future on the runtime. Its first step is taken on this thread, so that requests enter their queue
     /// before the runtime's thread continues.
-    fn start(&self, mut future: Act<()>) -> Option<JoinHandle<()>> {
-        let _context = self.enter();
-        match step(&mut future, Waker::noop()) {
-            Some(()) => None,
-            None => Some(self.spawn(future)),
+    fn start(&self, mut future: Act<()>) -> Option<(JoinHandle<()>, Need)> {
+        if self.driver.drive(&mut future, DRIVEN_BRIEFLY) {
+            return None;
         }
+        let (need, _context) = (self.driver.need(), self.enter());
+        step(&mut future, Waker::noop()).is_none().then(|| (self.spawn(future), need))
     }
 }
 

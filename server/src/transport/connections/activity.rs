@@ -9,11 +9,13 @@
 //! If no request is working, only the client can make progress. A server that stops does not wait for it then.
 
 use std::io;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::task::Poll;
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+use blockdb::api::remote::Observer;
 use tokio::time::Instant;
 
 use crate::config::Limits;
@@ -42,6 +44,8 @@ pub struct Activity {
     /// Since when the client accepts no bytes; 0 if it does.
     unread_since: AtomicU64,
     http2: AtomicBool,
+    /// Whether [`Activity::poll`] has to poll the connection again.
+    is_unsent: AtomicBool,
 }
 
 /// The limit that a client has exceeded.
@@ -81,6 +85,7 @@ impl Default for Activity {
             header_since: AtomicU64::new(1),
             unread_since: AtomicU64::new(0),
             http2: AtomicBool::new(false),
+            is_unsent: AtomicBool::new(false),
         }
     }
 }
@@ -105,39 +110,18 @@ impl Activity {
         (!is_working).then(|| self.parts.load(Ordering::Relaxed))
     }
 
-    /// Records received bytes.
-    pub fn note_read(&self, bytes: &[u8]) {
-        if self.http2.load(Ordering::Relaxed) || self.requests.load(Ordering::Relaxed) > 0 {
-            return;
-        }
-        if bytes.starts_with(HTTP2) {
-            // HTTP/2 sends headers as frames among others, so only the idle timeout applies from now on.
-            self.http2.store(true, Ordering::Relaxed);
-            self.header_since.store(0, Ordering::Relaxed);
-        } else if self.header_since.load(Ordering::Relaxed) == 0 {
-            self.header_since.store(self.now(), Ordering::Relaxed);
-        }
-    }
-
-    /// Records whether the client accepted bytes.
-    pub fn note_write(&self, written: &Poll<io::Result<usize>>) {
-        match written {
-            Poll::Ready(written) => {
-                self.unread_since.store(0, Ordering::Relaxed);
-                if written.as_ref().is_ok_and(|bytes| *bytes >= PART_BYTES_MIN) {
-                    self.parts.fetch_add(1, Ordering::Relaxed);
-                }
+    /// Polls the connection, and again while it holds back complete responses.
+    pub fn poll<F: Future>(
+        &self,
+        mut connection: Pin<&mut F>,
+        cx: &mut Context<'_>,
+    ) -> Poll<F::Output> {
+        loop {
+            let polled = connection.as_mut().poll(cx);
+            if polled.is_ready() || !self.is_unsent.swap(false, Ordering::Relaxed) {
+                return polled;
             }
-            Poll::Pending if self.unread_since.load(Ordering::Relaxed) == 0 => {
-                self.unread_since.store(self.now(), Ordering::Relaxed);
-            }
-            Poll::Pending => {}
         }
-    }
-
-    /// Whether the connection uses HTTP/2, which carries many requests at once.
-    pub fn is_http2(&self) -> bool {
-        self.http2.load(Ordering::Relaxed)
     }
 
     /// The timeout that the client has exceeded, if any.
@@ -158,6 +142,48 @@ impl Activity {
             return Some(Overdue::Header);
         }
         is_over(&self.idle_since, idle).then_some(Overdue::Idle)
+    }
+}
+
+impl Observer for Activity {
+    fn note_read(&self, bytes: &[u8]) {
+        if self.http2.load(Ordering::Relaxed) || self.requests.load(Ordering::Relaxed) > 0 {
+            return;
+        }
+        if bytes.starts_with(HTTP2) {
+            // HTTP/2 sends headers as frames among others, so only the idle timeout applies from now on.
+            self.http2.store(true, Ordering::Relaxed);
+            self.header_since.store(0, Ordering::Relaxed);
+        } else if self.header_since.load(Ordering::Relaxed) == 0 {
+            self.header_since.store(self.now(), Ordering::Relaxed);
+        }
+    }
+
+    fn note_write(&self, written: &Poll<io::Result<usize>>) {
+        match written {
+            Poll::Ready(written) => {
+                self.unread_since.store(0, Ordering::Relaxed);
+                if written.as_ref().is_ok_and(|bytes| *bytes >= PART_BYTES_MIN) {
+                    self.parts.fetch_add(1, Ordering::Relaxed);
+                }
+            }
+            Poll::Pending if self.unread_since.load(Ordering::Relaxed) == 0 => {
+                self.unread_since.store(self.now(), Ordering::Relaxed);
+            }
+            Poll::Pending => {}
+        }
+    }
+
+    fn is_http2(&self) -> bool {
+        self.http2.load(Ordering::Relaxed)
+    }
+
+    fn poll_again(&self, waker: &Waker) {
+        // A task that wakes itself also wakes another thread. Without requests, there is no task to wait for.
+        match self.requests.load(Ordering::Relaxed) {
+            0 => self.is_unsent.store(true, Ordering::Relaxed),
+            _ => waker.wake_by_ref(),
+        }
     }
 }
 

@@ -7,17 +7,20 @@
 
 mod activity;
 mod places;
-mod wire;
 
 mod handshake;
+#[cfg(test)]
+mod tests;
 
 use std::convert::Infallible;
+use std::future::poll_fn;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::{Body, Bytes, HttpBody};
 use blockdb::Error;
+use blockdb::api::remote::Gathered;
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper::{Request, Response};
@@ -35,7 +38,6 @@ use crate::transport::tls::Judged;
 use activity::Overdue;
 pub use activity::{Activity, Busy};
 use places::{Place, Places};
-use wire::Wire;
 
 /// Pause after a failed accept, for example because the process has no free file descriptors.
 const ACCEPT_AGAIN: Duration = Duration::from_millis(100);
@@ -129,16 +131,19 @@ async fn refuse(socket: Socket, address: SocketAddr, error: Error, handler: Arc<
     let running = handler.running().clone();
     let Some((socket, _)) = handshake::shake(socket, address, &running).await else { return };
     let (activity, refused) = (Arc::new(Activity::default()), Refused(Arc::new(error)));
-    let wire = TokioIo::new(Wire::new(socket, activity.clone()));
+    let wire = TokioIo::new(Gathered::new(socket, activity.clone()));
+    let counting = activity.clone();
     let answering = service_fn(move |request: Request<Incoming>| {
-        let (handler, busy) = (handler.clone(), activity.begin());
+        let (handler, busy) = (handler.clone(), counting.begin());
         let mut request = request.map(Body::new);
         request.extensions_mut().insert(refused.clone());
         async move { Ok::<_, Infallible>(handler.answer(request, busy).await) }
     });
     let mut builder = builder(&running.config.load().limits);
     builder.http1().keep_alive(false);
-    if let Err(error) = builder.serve_connection(wire, answering).await {
+    let connection = builder.serve_connection(wire, answering);
+    tokio::pin!(connection);
+    if let Err(error) = poll_fn(|cx| activity.poll(connection.as_mut(), cx)).await {
         tracing::debug!(%address, error, "a refused connection failed");
     }
 }
@@ -160,7 +165,7 @@ async fn serve(socket: Socket, address: SocketAddr, place: Place, handler: Arc<i
         })
     };
     let builder = builder(&running.config.load().limits);
-    let wire = TokioIo::new(Wire::new(socket, activity.clone()));
+    let wire = TokioIo::new(Gathered::new(socket, activity.clone()));
     let connection = builder.serve_connection(wire, answering);
     tokio::pin!(connection);
     let (ending, over) = (running.reached(Phase::Ending), running.reached(Phase::Over));
@@ -172,7 +177,7 @@ async fn serve(socket: Socket, address: SocketAddr, place: Place, handler: Arc<i
     let mut parts = None;
     loop {
         tokio::select! {
-            ended = &mut connection => {
+            ended = poll_fn(|cx| activity.poll(connection.as_mut(), cx)) => {
                 if let Err(error) = ended {
                     tracing::debug!(%address, error, "a connection failed");
                 }

@@ -3,6 +3,7 @@
 
 mod cancelling;
 mod connections;
+mod lone;
 
 use std::time::{Duration, Instant};
 

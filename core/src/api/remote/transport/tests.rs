@@ -1,0 +1,137 @@
+//! Tests of the thread that runs a client, and of the writes of a connection.
+
+use std::io;
+use std::pin::Pin;
+use std::sync::mpsc::channel;
+use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll, Waker};
+use std::thread::{ThreadId, current};
+use std::time::Duration;
+
+use tokio::io::AsyncWrite;
+
+use super::Act;
+use super::driver::Driver;
+use super::gathered::{Gathered, HELD_BYTES_MAX};
+use crate::transaction::locks::Running;
+
+/// Long enough for a busy machine.
+const PATIENCE: Duration = Duration::from_secs(60);
+
+fn nothing() -> Act<()> {
+    Box::pin(async {})
+}
+
+/// A driver after several calls in a row.
+fn driven() -> Driver {
+    let driver = Driver::start().unwrap();
+    assert!((0..3).any(|_| driver.drive(&mut nothing(), PATIENCE)));
+    driver
+}
+
+/// Makes a call that starts a task. Returns the thread of this task, and its transactions.
+fn run_task(driver: &Driver) -> (ThreadId, Vec<String>) {
+    let (give, take) = channel();
+    let mut call: Act<()> = Box::pin(async move {
+        let task = tokio::spawn(async { (current().id(), Running::remote()) });
+        give.send(task.await.unwrap()).unwrap();
+    });
+    assert!(driver.drive(&mut call, PATIENCE));
+    take.recv().unwrap()
+}
+
+#[test]
+fn a_lone_caller_runs_the_tasks_itself_but_outside_of_its_transactions() {
+    let driver = driven();
+    Running::enter_remote("t-1");
+    // The own thread can still have the runtime.
+    let mut runs = (0..10_000).map(|_| run_task(&driver));
+    let (_, transactions) = runs.find(|(thread, _)| *thread == current().id()).unwrap();
+    assert!(transactions.is_empty());
+    assert_eq!(Running::remote(), ["t-1"]);
+    Running::leave_remote("t-1");
+}
+
+#[test]
+fn a_caller_does_not_run_the_runtime_while_another_operation_needs_it() {
+    let driver = driven();
+    let need = driver.need();
+    assert!(!driver.drive(&mut nothing(), PATIENCE) && !driver.has_lone_calls());
+    drop(need);
+    assert!((0..3).any(|_| driver.drive(&mut nothing(), PATIENCE)));
+    let mut endless: Act<()> = Box::pin(std::future::pending());
+    assert!(!driver.drive(&mut endless, Duration::from_millis(1)));
+}
+
+#[test]
+fn the_own_thread_continues_after_the_last_call_and_ends_with_its_client() {
+    let driver = driven();
+    let (give, take) = channel();
+    driver.handle().spawn(async move {
+        tokio::time::sleep(Duration::from_millis(1)).await;
+        give.send(()).unwrap();
+        std::future::pending::<()>().await;
+        drop(give);
+    });
+    take.recv_timeout(PATIENCE).unwrap();
+    assert!(driver.drive(&mut nothing(), PATIENCE));
+    drop(driver);
+    assert_eq!(take.recv_timeout(PATIENCE), Err(std::sync::mpsc::RecvTimeoutError::Disconnected));
+}
+
+/// A socket that records its writes, and accepts at most 10,000 bytes in each.
+#[derive(Clone, Default)]
+struct Recorded(Arc<Mutex<Vec<Vec<u8>>>>);
+
+impl AsyncWrite for Recorded {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        _: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        let accepted = &bytes[..bytes.len().min(10_000)];
+        self.0.lock().unwrap().push(accepted.to_vec());
+        Poll::Ready(Ok(accepted.len()))
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+}
+
+fn write_all(stream: &mut Gathered<Recorded, ()>, mut bytes: &[u8]) {
+    while !bytes.is_empty() {
+        let written =
+            Pin::new(&mut *stream).poll_write(&mut Context::from_waker(Waker::noop()), bytes);
+        let Poll::Ready(Ok(written)) = written else { panic!("the socket accepts all bytes") };
+        bytes = &bytes[written..];
+    }
+}
+
+#[test]
+fn the_frames_of_a_call_are_written_together() {
+    let (socket, mut context) = (Recorded::default(), Context::from_waker(Waker::noop()));
+    let mut stream = Gathered::new(socket.clone(), Arc::new(()));
+    for frame in ["header ", "message ", "end"] {
+        write_all(&mut stream, frame.as_bytes());
+        assert!(Pin::new(&mut stream).poll_flush(&mut context).is_pending());
+    }
+    assert!(Pin::new(&mut stream).poll_flush(&mut context).is_ready());
+    assert_eq!(*socket.0.lock().unwrap(), vec![b"header message end".to_vec()]);
+}
+
+#[test]
+fn long_and_short_pieces_keep_their_order() {
+    let (socket, mut context) = (Recorded::default(), Context::from_waker(Waker::noop()));
+    let mut stream = Gathered::new(socket.clone(), Arc::new(()));
+    let lengths = [10, HELD_BYTES_MAX - 10, 1, 50_000, 3, HELD_BYTES_MAX + 1, 700_000, 5];
+    let pieces: Vec<Vec<u8>> =
+        (1u8..).zip(lengths).map(|(byte, count)| vec![byte; count]).collect();
+    pieces.iter().for_each(|piece| write_all(&mut stream, piece));
+    assert!(Pin::new(&mut stream).poll_shutdown(&mut context).is_ready());
+    assert!(socket.0.lock().unwrap().concat() == pieces.concat());
+}

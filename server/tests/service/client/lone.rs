@@ -1,0 +1,101 @@
+//! Calls that follow one another. Their caller reads and writes the socket itself.
+
+use std::io::copy;
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, channel};
+use std::thread::spawn;
+
+use axum::extract::Request;
+use axum::middleware::{Next, from_fn};
+use blockdb::api::calls::Calls;
+use blockdb::{Code, Collection, ConnectOptions, Db, doc};
+
+use crate::serving::{ANY_PORT, PATIENCE, Served, wait_until};
+
+/// A database whose collection `events` has 200 records of each of ten users, and an index on them.
+fn filled() -> Db {
+    let db = Db::open(":memory:").unwrap();
+    let events = db.create_collection("events", Default::default()).unwrap();
+    events.create_index("by_user", &["user"], Default::default()).unwrap();
+    events.insert_many((0..2000).map(|n| doc! { "user": n % 10 })).unwrap();
+    db
+}
+
+fn call_alone(events: &Collection) {
+    (0..5).for_each(|_| assert_eq!(events.get("missing").unwrap(), None));
+}
+
+/// Passes `count` connections on to `server`. Returns its own address, and the sockets of its clients.
+fn relay(server: SocketAddr, count: usize) -> (String, Receiver<TcpStream>) {
+    let (listener, (give, take)) = (TcpListener::bind(ANY_PORT).unwrap(), channel());
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    spawn(move || {
+        for client in listener.incoming().take(count) {
+            let (client, server) = (client.unwrap(), TcpStream::connect(server).unwrap());
+            give.send(client.try_clone().unwrap()).unwrap();
+            for (from, to) in [(&client, &server), (&server, &client)] {
+                let (mut from, mut to) = (from.try_clone().unwrap(), to.try_clone().unwrap());
+                to.set_nodelay(true).unwrap();
+                spawn(move || copy(&mut from, &mut to));
+            }
+        }
+    });
+    (url, take)
+}
+
+#[test]
+fn a_call_that_cannot_be_repeated_avoids_a_connection_that_the_server_has_just_closed() {
+    let served = Served::grpc(filled());
+    let (url, sockets) = relay(served.address, 2);
+    let remote = Db::connect(&url).unwrap();
+    let tx = remote.begin(Default::default()).unwrap();
+    call_alone(&remote.collection("events"));
+    sockets.recv().unwrap().shutdown(Shutdown::Both).unwrap();
+    tx.collection("events").insert(("new", doc! {})).unwrap();
+    tx.commit().unwrap();
+}
+
+/// A server that never answers `Count`. It holds a reference to `waiting` for each such call.
+fn hanging(waiting: &Arc<()>) -> Served {
+    let waiting = Arc::downgrade(waiting);
+    let hang = move |request: Request, next: Next| {
+        let held = waiting.upgrade().filter(|_| request.uri().path().ends_with("/Count"));
+        async move {
+            if held.is_some() {
+                std::future::pending::<()>().await;
+            }
+            next.run(request).await
+        }
+    };
+    Served::grpc_at(filled(), ANY_PORT, |routes| routes.layer(from_fn(hang)))
+}
+
+#[test]
+fn a_lone_call_ends_at_its_time_limit_and_the_server_learns_this() {
+    let waiting = Arc::new(());
+    let served = hanging(&waiting);
+    // The limit is longer than a caller runs the runtime.
+    let remote = ConnectOptions::new().timeout_ms(1500).connect(&served.url).unwrap();
+    let events = remote.collection("events");
+    call_alone(&events);
+    assert_eq!(events.count().unwrap_err().code(), Code::Timeout);
+    wait_until("the server ends the call", || Arc::strong_count(&waiting) == 1);
+    call_alone(&events);
+}
+
+#[test]
+fn a_lone_call_can_be_cancelled_and_delays_no_other_one() {
+    let waiting = Arc::new(());
+    let served = hanging(&waiting);
+    let remote = ConnectOptions::new().timeout_ms(600_000).connect(&served.url).unwrap();
+    let (events, (give, take)) = (remote.collection("events"), channel());
+    call_alone(&events);
+    let counted = events.clone();
+    let call = Calls::shared().start(move || counted.count(), move |end| give.send(end).unwrap());
+    wait_until("the call arrives", || Arc::strong_count(&waiting) == 2);
+    call_alone(&events);
+    call.cancel();
+    assert_eq!(take.recv_timeout(PATIENCE).unwrap().unwrap_err().code(), Code::Timeout);
+    wait_until("the server ends the call", || Arc::strong_count(&waiting) == 1);
+}
