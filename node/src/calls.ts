@@ -1,7 +1,9 @@
-// The asynchronous `Line` of `blockdb`: every call runs on a native thread that may block, and returns a promise. The
-// event loop only encodes requests and decodes responses, one page at a time.
+// The asynchronous `Line` of `blockdb`: every call returns a promise, and runs on a native thread that may block. The event
+// loop encodes requests and decodes responses, one page at a time. It also runs short reads of data in memory, because
+// passing them to a thread and back would take several times as long.
 
 import { AsyncLocalStorage } from 'node:async_hooks'
+import { setImmediate } from 'node:timers'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { inspect, types } from 'node:util'
 import { AbortError, BlockDBError, invalid } from './errors.js'
@@ -14,12 +16,13 @@ import {
   PAGE,
   readPage,
   type Request,
+  returned,
   type Waiting,
   written,
 } from './line.js'
 import type { Model } from './models.js'
 import { type Handle, type Inside, native } from './native.js'
-import type { Reader } from './reader.js'
+import { Reader } from './reader.js'
 import type { BulkResult } from './records.js'
 import { takeSlowly } from './stream.js'
 import type { Transaction } from './transaction.js'
@@ -41,6 +44,13 @@ const pending = new WeakMap<Handle, number>()
 const WRITES = ['insert', 'put', 'run', 'restore', 'repair']
 /** How long `close` waits for started writes if none of them ends, for example because of a lock. */
 const CLOSE_PATIENCE_MS = 1000
+/**
+ * The size of the responses that the event loop reads itself in one turn, and what each call adds to it. Awaiting such a read
+ * lets no timer or socket run, so further reads use threads.
+ */
+const TURN_BYTES_MAX = 512 << 10
+const CALL_BYTES = 1 << 10
+let turnBytes = 0
 
 /** A timer that only keeps the process alive. It is referenced while calls are pending. */
 const alive = setInterval(() => {}, 2 ** 30).unref()
@@ -114,16 +124,46 @@ async function finishStarted(handle: Handle): Promise<void> {
   }
 }
 
-function carryOut({ handle, operation, collection, with: args, options }: Request) {
+/** Runs a read on this thread. Returns `null` if it needs another one. */
+function atOnce(handle: Handle, { bytes, length }: Written): Reader | Handle | null {
+  const answer = turnBytes < TURN_BYTES_MAX ? handle.attempt(bytes, length) : null
+  if (answer === null) return null
+  if (turnBytes === 0) setImmediate(() => (turnBytes = 0))
+  turnBytes += CALL_BYTES + (typeof answer === 'number' ? answer : bytes.length)
+  return returned(answer, bytes)
+}
+
+/** Returns the response or its promise. Decode a response that is not a promise before the next request. */
+function carryOut({
+  handle,
+  operation,
+  collection,
+  with: args,
+  options,
+}: Request): Reader | Handle | Promise<Buffer | Handle> {
   if (operation === 'close' && pending.get(handle)) {
     return finishStarted(handle).then(() => send(handle, written(operation)))
   }
-  return send(handle, written(operation, collection, args?.()), options, WRITES.includes(operation))
+  const request = written(operation, collection, args?.())
+  const isShort = (operation === 'get' || operation === 'find') && !options?.signal
+  const answer = isShort ? atOnce(handle, request) : null
+  return answer ?? send(handle, request, options, WRITES.includes(operation))
 }
+
+/** Returns the content of a response from another thread, or its native object. */
+const received = (answer: Buffer | Handle) => (Buffer.isBuffer(answer) ? contentOf(answer) : answer)
 
 /** Decodes responses after an `await`, so that the stack trace of an error includes the caller. */
 async function ask<T>(asked: Request, read: (answer: Reader) => T): Promise<T> {
-  return read(contentOf((await carryOut(asked)) as Buffer))
+  const answer = carryOut(asked)
+  return read(answer instanceof Reader ? answer : contentOf((await answer) as Buffer))
+}
+
+/** Begins a query. Returns all its items if they are few, and otherwise its cursor. */
+async function beginQuery<T>(asked: Request, read: (answer: Reader) => T): Promise<T[] | Handle> {
+  const sent = carryOut(asked)
+  const answer = types.isPromise(sent) ? received(await sent) : sent
+  return answer instanceof Reader ? readPage(answer, read).items : answer
 }
 
 async function hold<T>(asked: Request, held: (handle: Handle) => T): Promise<T> {
@@ -131,10 +171,8 @@ async function hold<T>(asked: Request, held: (handle: Handle) => T): Promise<T> 
 }
 
 async function holdAny<T>(asked: Request, held: (handle: Handle | null) => T): Promise<T> {
-  const answer = await carryOut(asked)
-  if (!Buffer.isBuffer(answer)) return held(answer)
-  contentOf(answer)
-  return held(null)
+  const answer = received((await carryOut(asked)) as Buffer | Handle)
+  return held(answer instanceof Reader ? null : answer)
 }
 
 const itself = (handle: Handle) => handle
@@ -164,7 +202,12 @@ export class Results<T> implements AsyncIterable<T> {
   /** Returns the items in pages of up to 1,000, for processing in bulk. */
   async *pages(): AsyncGenerator<T[], void, undefined> {
     const asked = this.#request()
-    const cursor = await hold(asked, itself)
+    const begun = await beginQuery(asked, this.#read)
+    if (!Array.isArray(begun)) yield* this.#pages(asked, begun)
+    else if (begun.length > 0) yield begun
+  }
+
+  async *#pages(asked: Request, cursor: Handle): AsyncGenerator<T[], void, undefined> {
     const page = async (count: number) => {
       const answer = await send(cursor, written('page', null, [count]), asked.options)
       asked.afterPage?.()
@@ -190,7 +233,8 @@ export class Results<T> implements AsyncIterable<T> {
   /** Returns the first item, or `null`. */
   async first(): Promise<T | null> {
     const asked = this.#request(1)
-    const cursor = await hold(asked, itself)
+    const cursor = await beginQuery(asked, this.#read)
+    if (Array.isArray(cursor)) return cursor[0] ?? null
     try {
       const answer = await send(cursor, written('page', null, [1]), asked.options)
       asked.afterPage?.()
@@ -202,8 +246,11 @@ export class Results<T> implements AsyncIterable<T> {
 
   /** Returns all items as an array. */
   async all(): Promise<T[]> {
+    const asked = this.#request()
+    const begun = await beginQuery(asked, this.#read)
+    if (Array.isArray(begun)) return begun
     const all: T[] = []
-    for await (const page of this.pages()) for (const item of page) all.push(item)
+    for await (const page of this.#pages(asked, begun)) for (const item of page) all.push(item)
     return all
   }
 

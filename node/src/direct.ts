@@ -4,7 +4,7 @@ import { inspect } from 'node:util'
 import { BlockDBError, invalid } from './errors.js'
 import { checkSync, finished } from './functions.js'
 import { checkSource, overdue, Pieces } from './import.js'
-import { contentOf, FIRST_PAGE, type Line, readPage, type Request, written } from './line.js'
+import { FIRST_PAGE, type Line, readPage, type Request, returned, written } from './line.js'
 import type { Model } from './models.js'
 import type { Handle } from './native.js'
 import { Reader } from './reader.js'
@@ -14,9 +14,7 @@ import type { Written } from './writer.js'
 
 /** Sends a request. A short response overwrites the request's buffer, so decode it before the next request. */
 function send(handle: Handle, { bytes, length }: Written): Reader | Handle {
-  const answer = handle.call(bytes, length)
-  if (typeof answer === 'number') return contentOf(bytes, answer)
-  return Buffer.isBuffer(answer) ? contentOf(answer) : answer
+  return returned(handle.call(bytes, length), bytes)
 }
 
 function carryOut({
@@ -50,7 +48,12 @@ export class DirectResults<T> implements Iterable<T> {
   /** Returns the items in pages of up to 100, for processing in bulk. */
   *pages(): Generator<T[], void, undefined> {
     const request = this.#request()
-    const cursor = carryOut(request) as Handle
+    const cursor = carryOut(request)
+    if (cursor instanceof Reader) {
+      const { items } = readPage(cursor, this.#read)
+      if (items.length > 0) yield items
+      return
+    }
     try {
       let more = true
       while (more) {
@@ -69,7 +72,8 @@ export class DirectResults<T> implements Iterable<T> {
   /** Returns the first item, or `null`. */
   first(): T | null {
     const request = this.#request(1)
-    const cursor = carryOut(request) as Handle
+    const cursor = carryOut(request)
+    if (cursor instanceof Reader) return readPage(cursor, this.#read).items[0] ?? null
     try {
       const page = readPage(send(cursor, written('page', null, [1])) as Reader, this.#read)
       request.afterPage?.()
@@ -81,7 +85,9 @@ export class DirectResults<T> implements Iterable<T> {
 
   /** Returns all items as an array. */
   all(): T[] {
-    return [...this]
+    const all: T[] = []
+    for (const page of this.pages()) all.push(...page)
+    return all
   }
 
   /** @internal The output of `console.log`. It tells users who expected an array how to read the items. */

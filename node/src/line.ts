@@ -133,6 +133,12 @@ export function contentOf(answer: Buffer, length = answer.length): Reader {
   throw new BlockDBError(told.code, told.detail, told)
 }
 
+/** Returns the response of `call` or `attempt`. A short one is in the request's `bytes`, so decode it before the next request. */
+export function returned(answer: number | Buffer | Handle, bytes: Buffer): Reader | Handle {
+  if (typeof answer === 'number') return contentOf(bytes, answer)
+  return Buffer.isBuffer(answer) ? contentOf(answer) : answer
+}
+
 /** Reads items up to the last byte, which says whether there may be more. */
 export function readPage<T>(
   answer: Reader,

@@ -12,6 +12,8 @@ export interface Handle {
    * its length is returned.
    */
   call(bytes: Buffer, length: number): number | Buffer | Handle
+  /** Like `call`, for a read. Returns `null` unless it is short and its data is in memory. */
+  attempt(bytes: Buffer, length: number): number | Buffer | Handle | null
   /**
    * Runs a copy of the request on another thread. The response is sent to `port`. `inside` contains the transactions
    * whose functions make the request.

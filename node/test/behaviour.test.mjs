@@ -90,6 +90,37 @@ test('the event loop stays free during an import', async t => {
   assert.equal(seen.length, count)
 })
 
+test('timers run while a program awaits only reads', async t => {
+  const db = await database(t, blockdb)
+  const events = await db.createCollection('events')
+  await events.insert({}, { key: 'a' })
+  let hasFired = false
+  setTimeout(() => (hasFired = true), 1)
+  for (let count = 0; !hasFired; count++) {
+    assert.equal((await events.get('a')).key, 'a')
+    assert.ok(count < 100_000)
+  }
+})
+
+test('queries of each length return all their records, also at the same time', async t => {
+  for (const module of [blockdb, sync]) {
+    const db = await database(t, module)
+    const events = await db.createCollection('events')
+    await events.createIndex('by_user', 'user')
+    await events.insertMany(Array.from({ length: 600 }, (_, n) => ({ user: n % 4, n })))
+    const limits = [1, 99, 100, 101, 150]
+    const find = (limit, user = 1) => events.find({ user }, { limit, sort: '$seq' })
+    const found = await Promise.all(limits.map(limit => find(limit).all()))
+    assert.deepEqual(
+      found.map(records => records.map(({ document }) => document.n)),
+      limits.map(length => Array.from({ length }, (_, index) => 4 * index + 1)),
+    )
+    assert.equal((await find(5).first()).document.n, 1)
+    assert.equal(await find(5, 4).first(), null)
+    for await (const page of find(5, 4).pages()) assert.fail(`a page of ${page.length} records`)
+  }
+})
+
 test('an aborted call ends at once, and one that takes too long in time', async t => {
   const db = await database(t, blockdb)
   const notes = await db.createCollection('notes', { revisions: true })

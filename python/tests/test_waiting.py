@@ -137,7 +137,7 @@ def test_ctrl_c_ends_a_lone_read_from_a_server_that_hangs(server: Server) -> Non
     with blockdb.connect(server.url) as db:
         events = db.create_collection("events")
         events.insert({}, key="e-1")
-        reads: list[Callable[[], Any]] = [lambda: events["e-1"]]
+        reads: list[Callable[[], Any]] = [lambda: events["e-1"], events.find(limit=5).all]
         for read in reads:
             assert all(read() for _ in range(5))
             server.process.send_signal(signal.SIGSTOP)

@@ -22,6 +22,7 @@ use std::sync::Arc;
 
 use blockdb::api::calls::{self, Calls};
 use blockdb::api::transaction::Running;
+use blockdb::hosting::supervision::attempt;
 use napi::bindgen_prelude::{Buffer, BufferSlice, Either, Either3, FnArgs, Function};
 use napi::threadsafe_function::{ThreadsafeFunction, ThreadsafeFunctionCallMode};
 use napi_derive::napi;
@@ -29,8 +30,15 @@ use napi_derive::napi;
 use crate::answer::Answer;
 use crate::operations::Resource;
 
+/// Calls make many small allocations that other threads free, which is slow with the allocator of the C library.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// A response as passed to JavaScript.
 type Given = Either<Buffer, Handle>;
+
+/// The same, or the length of a response that was written into the request's buffer.
+type Returned = Either3<u32, Buffer, Handle>;
 
 /// Sends responses to the event loop of one JavaScript thread. It does not keep the event loop alive.
 type Answers =
@@ -44,6 +52,17 @@ fn first(bytes: &[u8], length: u32) -> &[u8] {
     bytes.get(..length as usize).unwrap_or_default()
 }
 
+fn returned(answer: Answer, mut bytes: BufferSlice<'_>) -> Returned {
+    match answer {
+        Answer::Bytes(answer) if answer.len() <= bytes.len() => {
+            bytes[..answer.len()].copy_from_slice(&answer);
+            Either3::A(answer.len() as u32)
+        }
+        Answer::Bytes(answer) => Either3::B(answer.into()),
+        Answer::Resource(resource) => Either3::C(Handle(Arc::new(resource))),
+    }
+}
+
 #[napi]
 impl Handle {
     /// Returns the handle of the module, for operations that need no database.
@@ -55,15 +74,19 @@ impl Handle {
     /// Runs the request in the first `length` of `bytes` on this thread. If the response fits, it is written into
     /// `bytes` and its length is returned, so that small calls allocate nothing in JavaScript.
     #[napi]
-    pub fn call(&self, mut bytes: BufferSlice<'_>, length: u32) -> Either3<u32, Buffer, Handle> {
-        match operations::carry_out(&self.0, first(&bytes, length)) {
-            Answer::Bytes(answer) if answer.len() <= bytes.len() => {
-                bytes[..answer.len()].copy_from_slice(&answer);
-                Either3::A(answer.len() as u32)
-            }
-            Answer::Bytes(answer) => Either3::B(answer.into()),
-            Answer::Resource(resource) => Either3::C(Handle(Arc::new(resource))),
+    pub fn call(&self, bytes: BufferSlice<'_>, length: u32) -> Returned {
+        returned(operations::carry_out(&self.0, first(&bytes, length)), bytes)
+    }
+
+    /// Like `call`, for a read. Returns `null` unless it is short and its data is in memory, which only Linux reports.
+    #[napi]
+    pub fn attempt(&self, bytes: BufferSlice<'_>, length: u32) -> Option<Returned> {
+        let is_embedded = matches!(&*self.0, Resource::Database(db) if db.is_embedded());
+        if !is_embedded || !cfg!(target_os = "linux") {
+            return None;
         }
+        let answer = attempt(|| operations::carry_out(&self.0, first(&bytes, length)))?;
+        Some(returned(answer, bytes))
     }
 
     /// Runs such a request on another thread. The response is sent to `port` with the same `id`. `inside`

@@ -238,7 +238,8 @@ impl Collection {
             Some(limit) => find.clone().limit(limit).iter(),
             None => find.iter(),
         });
-        Ok(answer.limited_to(limit.0).of_collection(&handle.collection, fields.0).warning_of(tally))
+        let answer = answer.of_query(handle.home.reads_in_place(), tally);
+        Ok(answer.limited_to(limit.0).of_collection(&handle.collection, fields.0))
     }
 
     #[allow(clippy::too_many_arguments, reason = "one per Python argument")]

@@ -2,7 +2,9 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
+use blockdb::hosting::supervision::{QUICK_RECORDS_MAX, attempt};
 use blockdb::{Collection, Error, Events, Records, Result, Tally};
+use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
 
 use crate::argument::Arg;
@@ -15,8 +17,6 @@ use crate::warning::Warned;
 
 /// Size of the first page. It is small, because many callers read only the first records.
 const FIRST_PAGE_RECORDS: usize = 16;
-/// A query with at most this limit is read in one page.
-const SHORT_LIMIT_MAX: u64 = 100;
 /// Maximum size of later pages.
 const PAGE_RECORDS_MAX: usize = 1024;
 /// Size of the documents in bytes at which a page ends.
@@ -33,22 +33,24 @@ pub struct Answer {
     collection: Option<Owned<Collection>>,
     /// The fields that the documents have; all if there are none.
     fields: Vec<String>,
-    first_page_records: usize,
+    /// The limit of the query.
+    limit: Option<u64>,
+    /// For a query outside of transactions: whether its database is embedded.
+    is_embedded: Option<bool>,
     style: Style,
     /// Receives what a query leaves out.
     tally: Tally,
 }
 
 impl Answer {
-    /// Emits the entries of `tally` as warnings.
-    pub fn warning_of(self, tally: Tally) -> Self {
-        Answer { tally, ..self }
+    /// Marks a query outside of transactions. The entries of `tally` are emitted as warnings.
+    pub fn of_query(self, is_embedded: bool, tally: Tally) -> Self {
+        Answer { is_embedded: Some(is_embedded), tally, ..self }
     }
 
     /// Names the limit of the query. If it is small, the first page has room for one more record, and so finds the end.
     pub fn limited_to(self, limit: Option<u64>) -> Self {
-        let short = limit.filter(|limit| *limit <= SHORT_LIMIT_MAX).map(|it| it as usize + 1);
-        Answer { first_page_records: short.unwrap_or(FIRST_PAGE_RECORDS), ..self }
+        Answer { limit, ..self }
     }
 
     fn new(style: Style, begin: Begin) -> Self {
@@ -56,7 +58,8 @@ impl Answer {
             begin: Owned::new(begin),
             collection: None,
             fields: Vec::new(),
-            first_page_records: FIRST_PAGE_RECORDS,
+            limit: None,
+            is_embedded: None,
             style,
             tally: Tally::default(),
         }
@@ -104,16 +107,18 @@ impl Answer {
     /// Starts reading from the beginning. The query runs when the first page is requested.
     fn pages(&self, py: Python<'_>, limit: Arg<Option<u64>>) -> PyResult<Pages> {
         let begin = self.begin.get().or_raise(py)?.clone();
+        let short = least(self.limit, limit.0).filter(|limit| *limit <= QUICK_RECORDS_MAX);
         let source = Source {
             begin,
             limit: limit.0,
             records: None,
-            page_records: self.first_page_records,
+            page_records: short.map_or(FIRST_PAGE_RECORDS, |limit| limit as usize + 1),
             has_ended: false,
             failed: None,
         };
         Ok(Pages {
             source: Owned::new(Mutex::new(source)),
+            is_embedded: short.and(self.is_embedded).filter(|_| self.style == Style::Blocking),
             style: self.style,
             tally: self.tally.clone(),
         })
@@ -154,6 +159,8 @@ impl Answer {
 #[pyclass(frozen, module = "blockdb._native")]
 pub struct Pages {
     source: Owned<Mutex<Source>>,
+    /// [`Answer::is_embedded`] if the caller's thread reads the first page, because the query has a small limit.
+    is_embedded: Option<bool>,
     tally: Tally,
     style: Style,
 }
@@ -210,11 +217,22 @@ impl Pages {
     fn next(&self, py: Python<'_>) -> Given {
         let source = self.source.get().or_raise(py)?.clone();
         let tally = self.tally.clone();
-        let has_ended = source.try_lock().is_ok_and(|source| source.has_ended);
-        let page = move || {
+        let progress = source.try_lock().map(|it| (it.records.is_some(), it.has_ended)).ok();
+        let (has_begun, has_ended) = progress.unwrap_or((true, false));
+        let page = move || -> Result<Warned<Vec<Record>>> {
             Ok(Warned(source.lock().unwrap_or_else(PoisonError::into_inner).page()?, tally.clone()))
         };
-        // The empty page after the end takes no work, so it needs no other thread.
-        if has_ended { self.style.brief(py, page) } else { self.style.call(py, None, page) }
+        let is_embedded = self.is_embedded.filter(|_| !has_begun);
+        if is_embedded == Some(true)
+            && let Some(page) = py.detach(|| attempt(&page))
+        {
+            return page.or_raise(py)?.into_py_any(py);
+        }
+        // The empty page after the end takes no work, and a server does the work for a first one.
+        if has_ended || is_embedded == Some(false) {
+            self.style.brief(py, page)
+        } else {
+            self.style.call(py, None, page)
+        }
     }
 }

@@ -12,8 +12,12 @@
 //! Any other value is rejected with the path of its field and a suggested replacement, because an implicit conversion
 //! could change its meaning.
 
+use std::sync::OnceLock;
+
 use blockdb::hosting::limits::{DECIMAL_TEXT_BYTES_MAX, DOCUMENT_BYTES_MAX, DOCUMENT_DEPTH_MAX};
 use blockdb::{Code, Document, Error, Object, Timestamp, Value, Violation};
+use minicbor::Decoder;
+use minicbor::data::Type;
 use pyo3::PyTypeInfo;
 use pyo3::exceptions::PyOverflowError;
 use pyo3::prelude::*;
@@ -23,7 +27,7 @@ use pyo3::types::{
     PyMemoryView, PyString, PyTuple, PyTzInfo,
 };
 
-use crate::error::{OrRaise, raise};
+use crate::error::raise;
 use crate::record::written;
 
 /// Converts a Python `dict` to a document.
@@ -351,35 +355,69 @@ impl<'py> IntoPyObject<'py> for Dict {
     }
 }
 
-/// Converts a document to a Python `dict`.
+/// Fails with an exception of Python, or with a fault in the bytes of a document.
+type Converted<'py, T> = Result<Bound<'py, T>, Box<dyn std::error::Error>>;
+
+/// Converts a document to a Python `dict`, directly from its encoding.
 pub fn dict<'py>(py: Python<'py>, document: &Document) -> PyResult<Bound<'py, PyDict>> {
-    fields(py, &document.try_to_object().or_raise(py)?)
+    let fields = fields(py, &mut Decoder::new(document.as_bytes()), 1);
+    fields.map_err(|failure| match failure.downcast::<PyErr>() {
+        Ok(error) => *error,
+        Err(fault) => {
+            let detail = format!("the stored document is not canonical: {fault}");
+            raise(py, &Error::new(Code::Corrupt, detail))
+        }
+    })
 }
 
-fn fields<'py>(py: Python<'py>, object: &Object) -> PyResult<Bound<'py, PyDict>> {
+fn fields<'py>(py: Python<'py>, bytes: &mut Decoder<'_>, depth: usize) -> Converted<'py, PyDict> {
     let dict = PyDict::new(py);
-    for (name, value) in object.iter() {
-        dict.set_item(PyString::intern(py, name), write(py, value)?)?;
+    for _ in 0..bytes.map()?.ok_or("an indefinite length")? {
+        dict.set_item(field_name(py, bytes.str()?), write(py, bytes, depth)?)?;
     }
     Ok(dict)
 }
 
-fn write<'py>(py: Python<'py>, value: &Value) -> PyResult<Bound<'py, PyAny>> {
-    Ok(match value {
-        Value::Null => py.None().into_bound(py),
-        Value::Bool(value) => PyBool::new(py, *value).to_owned().into_any(),
-        Value::Int(value) => PyInt::new(py, *value).into_any(),
-        Value::Float(value) => PyFloat::new(py, *value).into_any(),
-        Value::String(value) => PyString::new(py, value).into_any(),
-        Value::Binary(value) => PyBytes::new(py, value).into_any(),
-        Value::Timestamp(value) => datetime(py, *value)?,
-        Value::Array(items) => {
-            let list = PyList::empty(py);
-            for item in items {
-                list.append(write(py, item)?)?;
-            }
-            list.into_any()
+/// Converts the next value of a container at nesting level `depth`.
+fn write<'py>(py: Python<'py>, bytes: &mut Decoder<'_>, depth: usize) -> Converted<'py, PyAny> {
+    Ok(match bytes.datatype()? {
+        Type::String => PyString::new(py, bytes.str()?).into_any(),
+        Type::Null => bytes.null().map(|()| py.None().into_bound(py))?,
+        Type::Bool => PyBool::new(py, bytes.bool()?).to_owned().into_any(),
+        Type::F16 | Type::F32 | Type::F64 => PyFloat::new(py, bytes.f64()?).into_any(),
+        Type::Bytes => PyBytes::new(py, bytes.bytes()?).into_any(),
+        Type::Tag => {
+            // A map of seconds and microseconds, each after its key.
+            bytes.tag().and_then(|_| bytes.map())?;
+            let [_, seconds, _, micros] = [bytes.i64()?, bytes.i64()?, bytes.i64()?, bytes.i64()?];
+            let micros = seconds.saturating_mul(1_000_000).saturating_add(micros);
+            datetime(py, Timestamp::from_micros(micros))?
         }
-        Value::Object(object) => fields(py, object)?.into_any(),
+        Type::Array | Type::Map if depth >= DOCUMENT_DEPTH_MAX => {
+            return Err("nested too deep".into());
+        }
+        Type::Array => {
+            let count = bytes.array()?.ok_or("an indefinite length")?;
+            let items = (0..count).map(|_| write(py, bytes, depth + 1));
+            PyList::new(py, items.collect::<Result<Vec<_>, _>>()?)?.into_any()
+        }
+        Type::Map => fields(py, bytes, depth + 1)?.into_any(),
+        _ => PyInt::new(py, bytes.i64()?).into_any(),
     })
+}
+
+/// Returns the name of a field. The first short name with each hash is kept, because most documents have the same ones.
+fn field_name<'py>(py: Python<'py>, name: &str) -> Bound<'py, PyString> {
+    type Known = OnceLock<(Box<str>, Py<PyString>)>;
+    static NAMES: [Known; 2048] = [const { OnceLock::new() }; 2048];
+    let hash = name.bytes().fold(0_usize, |hash, byte| hash.wrapping_mul(31) ^ usize::from(byte));
+    let slot = &NAMES[hash % NAMES.len()];
+    if let Some((_, known)) = slot.get().filter(|(text, _)| **text == *name) {
+        return known.bind(py).clone();
+    }
+    let interned = PyString::intern(py, name);
+    if name.len() <= 64 {
+        slot.get_or_init(|| (name.into(), interned.clone().unbind()));
+    }
+    interned
 }

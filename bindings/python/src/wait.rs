@@ -1,7 +1,7 @@
 //! Makes calls that may block, without holding the interpreter, so that other Python threads can run. A handle either
 //! returns results, or futures for `blockdb.aio` (`port.rs`).
 //!
-//! A call on one record runs on the caller's thread. When it has to wait for a lock or a server, it returns, and runs again
+//! A call on one record, or a short query, runs on the caller's thread. When it has to wait for a lock or a server, it returns, and runs again
 //! after the wait (`core/src/host/suspension.rs`). Meanwhile the thread handles signals, or lets other greenlets of gevent run.
 //! Other calls can work for a long time. They run on another thread if the caller's has such duties, or for a timeout.
 //!

@@ -1,4 +1,4 @@
-//! Reads on threads that serve many connections, and so must not wait for the disk. [`attempt`] runs a read that only
+//! Reads on threads that serve many connections or an event loop, and so must not wait for the disk. [`attempt`] runs a read that only
 //! uses data in memory. If it needs the disk or takes long, the caller has to run it again on another thread.
 
 use std::cell::Cell;
@@ -8,6 +8,10 @@ use crate::error::{Code, Error, Result};
 
 /// The largest document that such a thread converts. Switching threads costs more than the conversion of smaller ones.
 pub const QUICK_BYTES_MAX: usize = 32 << 10;
+/// The largest limit of a query that such a thread executes.
+pub const QUICK_RECORDS_MAX: u64 = 100;
+/// An attempt ends when it has examined this much data.
+const SPENT_BYTES_MAX: usize = 256 << 10;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Attempt {
@@ -20,6 +24,7 @@ enum Attempt {
 
 thread_local! {
     static ATTEMPT: Cell<Attempt> = const { Cell::new(Attempt::None) };
+    static SPENT_BYTES: Cell<usize> = const { Cell::new(0) };
 }
 
 /// Runs `read` without waiting for the disk. Returns `None` if that is not possible.
@@ -33,6 +38,7 @@ pub fn attempt<T>(read: impl FnOnce() -> T) -> Option<T> {
     }
     let _end = End;
     ATTEMPT.set(Attempt::Running);
+    SPENT_BYTES.set(0);
     let result = read();
     (ATTEMPT.get() == Attempt::Running).then_some(result)
 }
@@ -52,6 +58,15 @@ pub fn has_failed() -> bool {
 /// the attempt as failed if there is one.
 pub fn check() -> Result<()> {
     if is_attempted() { Err(Error::new(Code::Unavailable, give_up().to_string())) } else { Ok(()) }
+}
+
+/// Counts data that a query examines. Ends the attempt as failed if there is one, and it takes too long.
+pub fn spend(bytes: usize) -> Result<()> {
+    if !is_attempted() {
+        return Ok(());
+    }
+    SPENT_BYTES.set(SPENT_BYTES.get() + bytes);
+    if SPENT_BYTES.get() > SPENT_BYTES_MAX { check() } else { Ok(()) }
 }
 
 /// Ends the attempt as failed. The returned error only leads back to [`attempt`].

@@ -71,11 +71,13 @@ pub fn check() -> Result<()> {
         return Ok(());
     }
     DONE.set(0);
-    check_now()
+    quick::spend(QUICK_BYTES_MAX)?;
+    supervisor().map_or(Ok(()), |supervisor| supervisor.check())
 }
 
 /// Like [`check`], for steps that take a millisecond or more.
 pub fn check_now() -> Result<()> {
+    quick::check()?;
     supervisor().map_or(Ok(()), |supervisor| supervisor.check())
 }
 

@@ -89,7 +89,7 @@ pub mod limits {
 pub mod supervision {
     pub use crate::host::arrivals::gather;
     pub use crate::host::patience::within;
-    pub use crate::host::quick::{QUICK_BYTES_MAX, attempt};
+    pub use crate::host::quick::{QUICK_BYTES_MAX, QUICK_RECORDS_MAX, attempt};
     pub use crate::host::supervision::{
         LargeMemory, MemoryPermit, Supervisor, begin_conversion, begin_long_work, check,
         check_caller, check_now, rest, under,

@@ -6,19 +6,21 @@ use blockdb::api::find::FindQuery;
 use blockdb::api::parts::Snapshot;
 use blockdb::api::remote::status::status_of;
 use blockdb::api::remote::wire;
-use blockdb::hosting::supervision::{self, QUICK_BYTES_MAX};
+use blockdb::hosting::supervision::{self, QUICK_BYTES_MAX, QUICK_RECORDS_MAX};
 use blockdb::{Error, LogBound, Record, Result, Tally};
 use blockdb_proto::{Message, v1};
 use tonic::Response;
 
 use crate::app::App;
 use crate::grpc::answers::{
-    Answer, Answers, Form, Received, answer, records, request_of, tallied_records,
+    Answer, Answers, Form, Received, answer, ready, records, request_of, tallied_records,
 };
 use crate::grpc::messages::part;
 
 /// Documents of a page. The rest of a message of 4 MiB is for keys and other fields.
 const PAGE_BYTES_MAX: usize = 3 << 20;
+/// A longer query may have so many conditions that it needs another thread.
+const QUICK_QUERY_BYTES_MAX: usize = 1 << 10;
 
 /// Refuses a moment in a request that is part of a transaction, because all its reads see one state.
 fn refuse_moment(as_of: Option<&v1::Place>) -> Result<()> {
@@ -168,8 +170,28 @@ pub async fn scan(received: Received<v1::ScanRequest>) -> Answer<Answers<v1::Rec
     .await
 }
 
+/// Answers a short query on this thread, with one message at most. `None` if it needs another thread, or fails.
+fn find_at_once(app: &App, form: Form, request: &v1::FindRequest) -> Option<Answers<v1::Records>> {
+    let is_short =
+        request.limit? <= QUICK_RECORDS_MAX && request.encoded_len() <= QUICK_QUERY_BYTES_MAX;
+    if !is_short || request.transaction.is_some() {
+        return None;
+    }
+    let tally = Tally::default();
+    let found = app.try_look(&request.collection, |app| {
+        let (name, query) = query(request.clone(), &tally)?;
+        app.db.collection(&name).find_as(query).all()
+    });
+    let records = found?.ok()?.into_iter().map(|record| form.record(record)).collect();
+    let all = v1::Records { records, next_cursor: None, left_out: wire::left_out(&tally) };
+    Some(ready(if all == v1::Records::default() { Vec::new() } else { vec![all] }))
+}
+
 pub async fn find(received: Received<v1::FindRequest>) -> Answer<Answers<v1::Records>> {
     let Received { app, form, request } = received;
+    if let Some(messages) = find_at_once(&app, form, &request) {
+        return Ok(Response::new(messages));
+    }
     let tally = Tally::default();
     tallied_records(&app, form, request.as_of.is_some(), tally.clone(), move |app| {
         let transaction = request.transaction.clone();

@@ -117,8 +117,9 @@ impl App {
         if let Some(found) = self.try_look(collection, &act) { found } else { self.call(act).await }
     }
 
-    fn try_look<T>(&self, collection: &str, act: impl Fn(&App) -> Result<T>) -> Option<Result<T>> {
-        if !self.reads_quietly(collection) {
+    /// Like [`App::look`], but returns `None` if `act` needs another thread.
+    pub fn try_look<T>(&self, name: &str, act: impl Fn(&App) -> Result<T>) -> Option<Result<T>> {
+        if !self.reads_quietly(name) {
             return None;
         }
         let shares = self.shares.load();

@@ -8,7 +8,7 @@ use blockdb::{
 };
 
 use crate::answer::{Answer, Items};
-use crate::operations::cursor::{Cursor, Feed};
+use crate::operations::cursor::{Cursor, Feed, page_or_cursor};
 use crate::operations::import::Import;
 use crate::operations::{Resource, unknown};
 use crate::request::Request;
@@ -66,7 +66,7 @@ pub fn carry_out(events: &Collection, operation: &str, mut ask: Request<'_>) -> 
         "find" => {
             let tally = Tally::default();
             let found = events.find_as(ask.query()?).tallying(&tally).iter()?;
-            Answer::Resource(Resource::Records(Cursor::new(found).warning_of(tally)))
+            page_or_cursor(found, tally)
         }
         "page" => {
             let tally = Tally::default();

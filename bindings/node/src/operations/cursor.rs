@@ -3,13 +3,34 @@
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use blockdb::{Error, Result, Tally, Watch};
+use blockdb::{Error, Record, Records, Result, Tally, Watch};
 
 use crate::answer::{Answer, Items};
+use crate::operations::Resource;
 use crate::request::Request;
 
 /// Size at which a page ends. JavaScript decodes this in one or two milliseconds.
 const PAGE_BYTES: usize = 256 << 10;
+/// Number of records in the first page that JavaScript asks for.
+const FIRST_PAGE_RECORDS: usize = 100;
+
+/// Returns the only page of a short result, so that it needs one call. Otherwise returns a cursor. Pages carry the entries
+/// of `tally` as warnings.
+pub fn page_or_cursor(mut records: Records, tally: Tally) -> Answer {
+    let (mut first, mut bytes) = (Vec::<Result<Record>>::new(), 0);
+    while first.len() <= FIRST_PAGE_RECORDS && bytes < PAGE_BYTES {
+        let Some(record) = records.next() else {
+            let mut items = Items::new();
+            first.iter().flatten().for_each(|record| items.record(Some(record)));
+            return Answer::from(items.flag(false)).warning_of(&tally);
+        };
+        // The cursor returns an error after the records that precede it.
+        bytes += record.as_ref().map_or(PAGE_BYTES, |record| record.document.len_bytes());
+        first.push(record);
+    }
+    let reading = Reading { items: Box::new(first.into_iter().chain(records)), failure: None };
+    Answer::Resource(Resource::Records(Cursor(Mutex::new(reading), tally)))
+}
 
 /// A result that is read on demand.
 pub struct Cursor<T>(Mutex<Reading<T>>, Tally);
@@ -23,11 +44,6 @@ struct Reading<T> {
 impl<T> Cursor<T> {
     pub fn new(items: Box<dyn Iterator<Item = Result<T>> + Send>) -> Self {
         Cursor(Mutex::new(Reading { items, failure: None }), Tally::default())
-    }
-
-    /// Lets pages carry the entries of `tally` as warnings.
-    pub fn warning_of(self, tally: Tally) -> Self {
-        Cursor(self.0, tally)
     }
 
     /// Writes up to the requested number of items, followed by whether there may be more.

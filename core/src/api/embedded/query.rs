@@ -14,6 +14,7 @@ use crate::collection::query::{
 use crate::disk::archive::Traffic;
 use crate::document::{Document, Object, Value};
 use crate::error::{Error, Result};
+use crate::host::quick::{self, QUICK_RECORDS_MAX};
 use crate::limits::PAGE_BYTES_MAX;
 use crate::shard::operations::Counted;
 use crate::shard::read::find::{Found, Query};
@@ -33,9 +34,22 @@ fn missing_at(target: Target<'_>, as_of: LogBound) -> Result<Vec<LeftOut>> {
     }
 }
 
-/// Finds the records that match.
+/// Finds the records that match. In an attempt (`host/quick.rs`), it reads all of them at once, or gives up without an effect.
 pub fn find(target: Target<'_>, query: &FindQuery) -> Result<Records> {
+    if query.as_of != LogBound::Open || query.limit_of().is_none_or(|it| it > QUICK_RECORDS_MAX) {
+        quick::check()?;
+    }
     let view = view_of(target, query.as_of, query.all_revisions)?;
+    if quick::is_attempted() {
+        let found: Result<Vec<Record>> =
+            Answer::new(target, view.clone(), query).and_then(Iterator::collect);
+        if found.is_err() || quick::has_failed() {
+            query.tally.iter().for_each(|tally| drop(tally.take()));
+            quick::check()?;
+        }
+        view.collection.operations.count(Counted::Find);
+        return Ok(Box::new(found?.into_iter().map(Ok)));
+    }
     view.collection.operations.count(Counted::Find);
     Ok(Box::new(Answer::new(target, view, query)?))
 }

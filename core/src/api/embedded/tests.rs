@@ -1,7 +1,8 @@
-//! Calls of servers in collections with personal keys, whose records can be erased with their keys.
+//! Calls of servers in collections with personal keys, whose records can be erased with their keys, and short queries.
 
 use super::parts::Revisions;
 use super::version::{self, Expected, Known};
+use crate::host::quick::attempt;
 use crate::{
     Code, Collection, CollectionOptions, Db, Document, EraseOptions, ErasedRevisions, doc,
 };
@@ -67,4 +68,24 @@ fn a_history_that_is_read_in_parts_continues_after_an_erased_revision() {
     assert_eq!(left(), [2, 3]);
     erase(&people, ErasedRevisions::All);
     assert!(left().is_empty());
+}
+
+#[test]
+fn only_a_short_query_by_an_index_is_answered_in_an_attempt_and_counted() {
+    let db = Db::open(":memory:").unwrap();
+    let events = db.create_collection("events", Default::default()).unwrap();
+    events.create_index("by_user", &["user"], Default::default()).unwrap();
+    events.insert_many((0..10_000).map(|n| doc! { "user": n % 10 })).unwrap();
+    events.insert(doc! { "user": 10, "text": "x".repeat(300_000) }).unwrap();
+    assert_eq!(events.find(doc! { "user": 1 }).unwrap().all().unwrap().len(), 1000);
+    let found = |filter: Document, limit: u64| {
+        attempt(|| events.find(filter)?.limit(limit).all()).map(|all| all.unwrap().len())
+    };
+    assert_eq!(found(doc! { "user": 1 }, 100), Some(100));
+    assert_eq!(found(doc! { "user": 1 }, 101), None);
+    assert_eq!(found(doc! { "other": 1 }, 1), None);
+    assert_eq!(found(doc! { "user": 1, "other": 1 }, 1), None);
+    assert_eq!(found(doc! { "user": 10 }, 1), None);
+    assert_eq!(found(doc! { "user": 11, "text": { "$regex": "x" } }, 1), None);
+    assert_eq!(events.stats().unwrap().operations["find"].count, 2);
 }

@@ -50,7 +50,7 @@ impl Remote {
         F: Future<Output = Result<Response<Streaming<v1::Records>>, Status>> + Send + 'static,
     {
         let to = self.transport.reader_of(name);
-        Ok(Box::new(RecordStream::begin(&self.transport, Repeat::Safe, to, ask)?))
+        Ok(Box::new(RecordStream::begin(&self.transport, Repeat::Safe, to, None, ask)?))
     }
 }
 
@@ -255,7 +255,8 @@ impl Engine for Remote {
         self.require_options(name, query)?;
         let (to, ask) =
             (self.transport.reader_of(name), calling!(find, wire::query(name, query, None)?));
-        let records = RecordStream::begin(&self.transport, Repeat::Safe, to, ask)?;
+        let records =
+            RecordStream::begin(&self.transport, Repeat::Safe, to, query.limit_of(), ask)?;
         Ok(Box::new(records.tallying(query.tally.clone(), query.limit_of())))
     }
 

@@ -142,7 +142,8 @@ impl RemoteSession {
     {
         self.check_writes()?;
         let (transport, is_committing) = (self.transport.clone(), self.is_committing.clone());
-        let records = RecordStream::begin(&transport, Repeat::Never, Destination::CURRENT, ask);
+        let records =
+            RecordStream::begin(&transport, Repeat::Never, Destination::CURRENT, None, ask);
         let noted = move |record: Result<Record>| {
             record.map_err(|error| before_commit(&transport, &is_committing, error))
         };

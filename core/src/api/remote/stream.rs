@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use blockdb_proto::v1;
+use blockdb_proto::{Message, v1};
 use tonic::{Response, Status, Streaming};
 
 use crate::api::record::Record;
@@ -12,7 +12,12 @@ use crate::api::remote::status::error_of;
 use crate::api::remote::transport::{Client, Repeat, Transport};
 use crate::api::remote::wire;
 use crate::collection::query::Tally;
-use crate::error::Result;
+use crate::error::{Error, Result};
+use crate::host::quick::QUICK_RECORDS_MAX;
+
+/// A result with a small limit is read at once up to this size. This is more than a page of the bindings, so that their
+/// first page waits only once.
+const AT_ONCE_BYTES: usize = 2 << 20;
 
 /// Iterates over the records that a server sends.
 pub struct RecordStream {
@@ -25,37 +30,44 @@ pub struct RecordStream {
     tally: Option<Tally>,
     /// The records until the limit of a query with a tally.
     left: Option<u64>,
+    /// The error that follows the records that are ready.
+    failed: Option<Error>,
 }
 
 impl RecordStream {
-    /// Makes a call and waits for the first records. The other arguments are those of [`Transport::call`]. The server may search
-    /// for long, or wait for locks, so only the beginning of the answer has a time limit.
+    /// Makes a call and waits for the first records, or for all if their `limit` is small. The other arguments are those of
+    /// [`Transport::call`]. The server may search for long, or wait for locks, so only the beginning of the answer has a time limit.
     pub fn begin<F>(
         transport: &Arc<Transport>,
         repeat: Repeat,
         to: Destination,
+        limit: Option<u64>,
         ask: impl Fn(Client) -> F + Send + Sync + 'static,
     ) -> Result<Self>
     where
         F: Future<Output = Result<Response<Streaming<v1::Records>>, Status>> + Send + 'static,
     {
         let deadline = transport.deadline();
-        let (stream, first) = transport.complete(|transport| async move {
+        let is_short = limit.is_some_and(|limit| limit <= QUICK_RECORDS_MAX);
+        let (first, stream, failed) = transport.complete(|transport| async move {
             let mut stream = transport.call(deadline, repeat, &to, ask).await?;
-            let first = stream.message().await.map_err(|status| error_of(&status))?;
-            Ok((stream, first))
+            let mut first = v1::Records::default();
+            loop {
+                let next = match stream.message().await.map_err(|status| error_of(&status)) {
+                    Ok(Some(next)) => next,
+                    Err(error) if first.records.is_empty() => return Err(error),
+                    ended => return Ok((first, None, ended.err())),
+                };
+                first.records.extend(next.records);
+                first.left_out.extend(next.left_out);
+                if !is_short || first.encoded_len() > AT_ONCE_BYTES {
+                    return Ok((first, Some(stream), None));
+                }
+            }
         })?;
-        let stream = first.is_some().then_some(stream);
-        let v1::Records { records, left_out, .. } = first.unwrap_or_default();
-        let ready = records.into_iter();
-        Ok(RecordStream {
-            transport: transport.clone(),
-            stream,
-            ready,
-            left_out,
-            tally: None,
-            left: None,
-        })
+        let (transport, ready, left_out) =
+            (transport.clone(), first.records.into_iter(), first.left_out);
+        Ok(RecordStream { transport, stream, ready, left_out, tally: None, left: None, failed })
     }
 
     /// Passes what a query with this `limit` has left out to `tally`.
@@ -65,7 +77,9 @@ impl RecordStream {
     }
 
     fn fetch(&mut self) -> Result<Option<v1::Records>> {
-        let Some(mut stream) = self.stream.take() else { return Ok(None) };
+        let Some(mut stream) = self.stream.take() else {
+            return self.failed.take().map_or(Ok(None), Err);
+        };
         let (message, stream) =
             self.transport.wait(async move { (stream.message().await, stream) });
         let mut message = message.map_err(|status| error_of(&status))?;

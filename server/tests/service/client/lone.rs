@@ -1,4 +1,4 @@
-//! Calls that follow one another. Their caller reads and writes the socket itself.
+//! Calls that follow one another. Their caller reads and writes the socket itself, and the server answers short queries at once.
 
 use std::io::copy;
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -10,6 +10,7 @@ use axum::extract::Request;
 use axum::middleware::{Next, from_fn};
 use blockdb::api::calls::Calls;
 use blockdb::{Code, Collection, ConnectOptions, Db, doc};
+use blockdb_proto::v1;
 
 use crate::serving::{ANY_PORT, PATIENCE, Served, wait_until};
 
@@ -98,4 +99,33 @@ fn a_lone_call_can_be_cancelled_and_delays_no_other_one() {
     call.cancel();
     assert_eq!(take.recv_timeout(PATIENCE).unwrap().unwrap_err().code(), Code::Timeout);
     wait_until("the server ends the call", || Arc::strong_count(&waiting) == 1);
+}
+
+#[test]
+fn a_short_query_is_answered_with_one_message() {
+    let served = Served::grpc(filled());
+    let (mut client, remote) = (served.client(), Db::connect(&served.url).unwrap());
+    for (user, limit, expected) in [(1, 101, vec![32, 69]), (1, 100, vec![100]), (10, 5, vec![])] {
+        let form = Some(v1::document::Form::Json(format!(r#"{{"user": {user}}}"#)));
+        let request = v1::FindRequest {
+            collection: "events".to_owned(),
+            filter: Some(v1::Document { form }),
+            limit: Some(limit),
+            ..Default::default()
+        };
+        let lengths = served.block_on(async {
+            let mut messages = client.find(request).await.unwrap().into_inner();
+            let mut lengths = Vec::new();
+            while let Some(message) = messages.message().await.unwrap() {
+                lengths.push(message.records.len());
+            }
+            lengths
+        });
+        assert_eq!(lengths, expected);
+    }
+    // A query without an index needs another thread, and has two messages.
+    for filter in [doc! { "user": 1 }, doc! { "other": { "$exists": false } }] {
+        let find = |db: &Db| db.collection("events").find(filter.clone())?.limit(50).all();
+        assert_eq!(find(&remote).unwrap(), find(&served.db).unwrap());
+    }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use crate::collection::query::network::{Network, addresses_in};
 use crate::collection::schema::pattern::{Pattern, Patterns};
 use crate::document::Value;
+use crate::host::quick;
 
 /// The compiled operand of `$regex` or `$cidr`.
 #[derive(Clone, Debug)]
@@ -24,6 +25,8 @@ impl Matcher {
     /// Compiles the operand of `$regex` within the budget of `patterns`, or returns the rule that it breaks.
     pub fn pattern(operand: &Value, patterns: &mut Patterns<'_>) -> Result<Self, String> {
         let text = operand.as_str().ok_or("$regex takes a string")?;
+        // Compiling can take milliseconds.
+        quick::check().map_err(|error| error.to_string())?;
         let invalid = |reason| format!("$regex takes a regular expression ({reason})");
         let program = Program::Pattern(patterns.compile(text).map_err(invalid)?);
         Ok(Matcher { operand: operand.clone(), program })

@@ -17,7 +17,7 @@ use crate::collection::query::{
 };
 use crate::document::Document;
 use crate::error::{Code, Error, Result};
-use crate::host::supervision;
+use crate::host::{quick, supervision};
 use crate::ledger::{LedgerReader, Slot, StoredLeaf};
 use crate::proof::LeafKind;
 use crate::shard::index::Index;
@@ -68,6 +68,8 @@ impl AccessPath {
                 }
             }
             Access::Ledger { range, reverse } => {
+                // A scan reads ahead, and asks for columns.
+                quick::check()?;
                 let seqs = stretch(view, range, *reverse, after)?;
                 match Sweep::new(view, seqs.clone(), *reverse, &plan.residual, values)? {
                     Some(sweep) => AccessPath::Sweep(Box::new(sweep)),
@@ -164,6 +166,7 @@ impl Wanted {
         else {
             return Ok(false);
         };
+        quick::spend(body.len())?;
         if self.newest && !view.collection.is_newest_of(key, leaf.seq, view.end_seq)? {
             return Ok(false);
         }
