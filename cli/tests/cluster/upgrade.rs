@@ -2,6 +2,7 @@
 
 mod answers;
 mod archive;
+mod columns;
 
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};

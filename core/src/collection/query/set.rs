@@ -2,6 +2,7 @@
 //! query can fill it with millions, so they share one buffer, and the memory for several of them is fetched at once.
 
 use std::hash::{BuildHasher, RandomState};
+use std::hint::{black_box, select_unpredictable};
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -103,18 +104,21 @@ impl ByteSet {
         }
     }
 
-    /// Reads the memory that inserting `strings` will need. This loop does not wait for one read before it begins the next.
+    /// Reads the memory that inserting the first of `strings` will need. In these short loops, no read waits for another one.
     pub fn prefetch(&self, strings: &ByteList) {
-        if self.slots.len() <= CACHED_SLOTS || self.list.len() == 0 {
+        if self.slots.len() <= CACHED_SLOTS || self.list.len() == 0 || strings.len() < 2 {
             return;
         }
-        let touch = |string: &[u8]| {
-            let hash = self.hash(string);
-            let slot = self.slots[hash as usize & (self.slots.len() - 1)];
-            let at = std::hint::select_unpredictable(slot >> 32 == hash, slot as u32, 0);
-            self.list.get(at.saturating_sub(1) as usize).last().copied().unwrap_or(0)
-        };
-        std::hint::black_box(strings.iter().fold(0, |all, string| all ^ touch(string)));
+        let mut all = [0; BATCH];
+        let all = &mut all[..strings.len().min(BATCH)];
+        all.iter_mut().zip(strings.iter()).for_each(|(own, string)| *own = self.hash(string));
+        for own in all.iter_mut() {
+            let slot = self.slots[*own as usize & (self.slots.len() - 1)];
+            *own = u64::from(select_unpredictable(slot >> 32 == *own, slot as u32, 0).max(1) - 1);
+        }
+        all.iter_mut().for_each(|own| *own = self.list.ends[*own as usize].into());
+        let byte = |end: &u64| self.list.bytes.get(end.saturating_sub(1) as usize).unwrap_or(&0);
+        black_box(all.iter().fold(0, |read, end| read ^ byte(end)));
     }
 
     #[inline]

@@ -3,6 +3,7 @@
 
 use std::borrow::Cow;
 use std::ops::Range;
+use std::panic::resume_unwind;
 use std::sync::Arc;
 
 use super::queue::{MEMORY_SHARE, ROW_MEMORY_BYTES};
@@ -15,8 +16,10 @@ use crate::disk::found::remove_found;
 use crate::disk::replace::{Replacement, Synced};
 use crate::document::Value;
 use crate::error::{Code, Error, Result, Storage};
-use crate::host::cancel::Cancel;
+use crate::host::Background;
+use crate::host::cancel::{Cancel, CancelFlag};
 use crate::host::sync::atomic::Ordering;
+use crate::host::threads::not_started;
 use crate::ledger::StoredLeaf;
 use crate::proof::LeafKind;
 use crate::shard::environment::Environment;
@@ -28,9 +31,12 @@ use crate::shard::state::View;
 const ROW_VALUE_BYTES: usize = 64;
 /// Columns are only made while the disk has room for so many full logs. They must not be what fills it.
 const FREE_LOGS_MIN: u64 = 4;
+const THREAD: &str = "blockdb-columns";
 
 /// What a column contains: the values of a field, or with `None` those of [`REPLACES`].
 type Wanted = Option<Target>;
+/// The leaves of a stripe, and columns that it lacks.
+type Pass = (Range<u64>, Vec<Wanted>);
 
 fn name(wanted: &Wanted) -> &str {
     wanted.as_ref().map_or(REPLACES, Target::as_str)
@@ -81,19 +87,37 @@ impl View {
                 one.as_ref().map_or(!choice.named().is_empty(), |it| !used.contains(it))
             });
         }
-        let Some((seqs, mut missing)) = collection.next_stripe(&wanted, is_closing)? else {
-            collection.columns.demand.lock().missed = 0;
-            return Ok(false);
+        let one_bytes = collection.columns.stripe_rows() * ROW_MEMORY_BYTES;
+        let fields_max = (env.tuning.memory_bytes / MEMORY_SHARE / one_bytes).max(1) as usize;
+        let (first, second) = match collection.next_passes(&wanted, is_closing, fields_max)? {
+            [Some(first), second] => (first, second),
+            _ => {
+                collection.columns.demand.lock().missed = 0;
+                return Ok(false);
+            }
         };
         collection.check_space(env, "making columns", FREE_LOGS_MIN * env.tuning.log_bytes_max)?;
-        let one_bytes = collection.columns.stripe_rows() * ROW_MEMORY_BYTES;
-        missing.truncate((env.tuning.memory_bytes / MEMORY_SHARE / one_bytes).max(1) as usize);
-        match collection.make_files(&seqs, &missing, cancel) {
-            Err(error) if error.code() == Code::Corrupt => {
-                env.pool.damages().note(&error);
-                collection.columns.demand.lock().damaged.push(seqs.start);
+        // At the end, the caller waits, and writes need no more memory.
+        let second = second.filter(|_| is_closing && env.host.background == Background::Threads);
+        let made = std::thread::scope(|scope| {
+            let start = |pass| {
+                let work = move || (pass, collection.encode_files(pass, &CancelFlag::default()));
+                let thread = std::thread::Builder::new().name(THREAD.to_owned());
+                thread.spawn_scoped(scope, work).map_err(|cause| not_started(THREAD, &cause))
+            };
+            let other = second.as_ref().map(start).transpose()?;
+            let own = (&first, collection.encode_files(&first, cancel));
+            let other = other.map(|it| it.join().unwrap_or_else(|panic| resume_unwind(panic)));
+            Ok::<_, Error>([own].into_iter().chain(other))
+        })?;
+        for ((seqs, _), files) in made {
+            match files {
+                Err(error) if error.code() == Code::Corrupt => {
+                    env.pool.damages().note(&error);
+                    collection.columns.demand.lock().damaged.push(seqs.start);
+                }
+                files => collection.write_files(files?)?,
             }
-            made => made?,
         }
         env.workers.advance();
         Ok(true)
@@ -149,12 +173,13 @@ impl OpenCollection {
         Ok(None)
     }
 
-    /// The leaves of the next stripe that needs files, and the columns that it lacks.
-    fn next_stripe(
+    /// The next two passes, each for at most `fields_max` columns.
+    fn next_passes(
         &self,
         wanted: &[Wanted],
         is_closing: bool,
-    ) -> Result<Option<(Range<u64>, Vec<Wanted>)>> {
+        fields_max: usize,
+    ) -> Result<[Option<Pass>; 2]> {
         let (files, rows) = (self.column_files()?, self.columns.stripe_rows());
         let (end_seq, demand) = (self.ledger.position().end_seq, self.columns.demand.lock());
         let last = end_seq / rows * rows..end_seq;
@@ -171,27 +196,38 @@ impl OpenCollection {
             is_worth || (is_much && (is_closing || covered == last.start))
         };
         // Whole stripes come first. They show better how large the columns of a field are.
-        let mut whole = (0..end_seq / rows).rev().map(|number| number * rows..(number + 1) * rows);
-        Ok(whole
-            .find_map(|seqs| lacking(seqs, &|_| true))
-            .or_else(|| lacking(last.clone(), &is_last_due)))
+        let whole = (0..end_seq / rows).rev().map(|number| number * rows..(number + 1) * rows);
+        let whole = whole.filter_map(|seqs| lacking(seqs, &|_| true));
+        let mut passes =
+            whole.chain(lacking(last.clone(), &is_last_due)).flat_map(|(seqs, all)| {
+                let size = all.len().div_ceil(all.len().div_ceil(fields_max));
+                all.chunks(size).map(|some| (seqs.clone(), some.to_vec())).collect::<Vec<_>>()
+            });
+        Ok([passes.next(), passes.next()])
     }
 
-    fn make_files(&self, seqs: &Range<u64>, wanted: &[Wanted], cancel: &dyn Cancel) -> Result<()> {
+    /// Returns the files of a pass, each with its bytes.
+    fn encode_files(&self, pass: &Pass, cancel: &dyn Cancel) -> Result<Vec<(ColumnFile, Vec<u8>)>> {
         // The ledger hides the documents of these. If more are erased meanwhile, their removal deletes the files.
-        let erased = erased_in(&self.erasures_for_table(), seqs);
-        let builders = self.collect_rows(seqs, wanted, cancel)?;
+        let ((seqs, wanted), erased) = (pass, erased_in(&self.erasures_for_table(), &pass.0));
+        let encode = |(one, builder)| {
+            let file = ColumnFile::new(field_id(name(one)), seqs.clone(), erased);
+            let head = file.head(self)?.ok_or_else(|| self.ends_early(seqs))?;
+            let bytes = file.encode(self, name(one), head, builder);
+            Ok((file, bytes))
+        };
+        wanted.iter().zip(self.collect_rows(seqs, wanted, cancel)?).map(encode).collect()
+    }
+
+    fn write_files(&self, files: Vec<(ColumnFile, Vec<u8>)>) -> Result<()> {
         let (vfs, dir) = (&**self.columns.work.pool.vfs(), self.columns_dir());
         if !self.columns.has_folder.load(Ordering::Relaxed) {
             vfs.create_dir(&dir).during("create folder", &dir)?;
             self.columns.note_folder();
         }
-        for (one, builder) in wanted.iter().zip(builders) {
-            let file = ColumnFile::new(field_id(name(one)), seqs.clone(), erased);
-            let head = file.head(self)?.ok_or_else(|| self.ends_early(seqs))?;
-            let (path, bytes) =
-                (self.column_path(&file), file.encode(self, name(one), head, builder));
+        for (file, bytes) in files {
             // A power loss may take the file away, but must not damage it.
+            let path = self.column_path(&file);
             let written = Replacement::of(&path).synced(Synced::Content).write(vfs, &bytes);
             written.inspect_err(|_| self.columns.has_strays.store(true, Ordering::Release))?;
             let mut files = self.columns.files.lock();

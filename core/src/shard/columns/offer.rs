@@ -1,6 +1,6 @@
 //! The fields that get columns after an import, before a query has asked for them. A command that only reads cannot make any.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use super::demand::FIELDS_MAX;
@@ -18,12 +18,17 @@ const DOCUMENT_BYTES_MAX: usize = 64 << 10;
 const RECORDS_PER_FIELD: usize = 10;
 /// Longer texts are rarely compared as a whole.
 const TEXT_BYTES_MAX: usize = 200;
+/// A text with so many spaces is a sentence. Its column would be a copy of the documents, unless it repeats.
+const SENTENCE_SPACES: usize = 3;
 
 impl View {
     /// The most frequent fields with short values in the leaves `seqs`, and those that each query may need.
     pub(super) fn usual_fields(&self, seqs: Range<u64>) -> Result<Vec<Target>> {
         let (mut counts, mut records) = (BTreeMap::<String, usize>::new(), 0);
-        for first_seq in [seqs.start, seqs.end.saturating_sub(SAMPLE_RECORDS)] {
+        let mut sentences = BTreeSet::new();
+        for first_seq in
+            [seqs.start, (seqs.start + SAMPLE_RECORDS).max(seqs.end.saturating_sub(SAMPLE_RECORDS))]
+        {
             for leaf in self.collection.ledger.iter(first_seq, true).take(SAMPLE_RECORDS as usize) {
                 let document = leaf?.record_document();
                 let Some(document) =
@@ -32,7 +37,20 @@ impl View {
                     continue;
                 };
                 let mut paths = Vec::new();
-                add_paths(&Value::Object(document.try_to_object()?), &mut Vec::new(), &mut paths);
+                each_value(
+                    &document.try_to_object()?.into(),
+                    &mut Vec::new(),
+                    &mut |names, value| {
+                        let is_useful = match value {
+                            Value::String(text) if text.len() > TEXT_BYTES_MAX => false,
+                            Value::String(text) if text.matches(' ').count() >= SENTENCE_SPACES => {
+                                !sentences.insert(text.clone())
+                            }
+                            _ => !matches!(value, Value::Null | Value::Binary(_)),
+                        };
+                        paths.extend(is_useful.then(|| names.join(".")));
+                    },
+                );
                 paths.cold_sort_by_key(String::clone);
                 paths.dedup();
                 paths.into_iter().for_each(|path| *counts.entry(path).or_default() += 1);
@@ -40,7 +58,9 @@ impl View {
             }
         }
         let mut fields: Vec<_> = counts.into_iter().collect();
-        fields.retain(|(_, count)| count * RECORDS_PER_FIELD >= records);
+        // The tables of keys find the key.
+        let key = self.descriptor.settings.key_field.as_ref();
+        fields.retain(|(path, count)| count * RECORDS_PER_FIELD >= records && Some(path) != key);
         fields.cold_sort_by_key(|(_, count)| std::cmp::Reverse(*count));
         let ended = self.descriptor.settings.ended_field.clone();
         let paths = ended.into_iter().chain(fields.into_iter().map(|(path, _)| path));
@@ -49,19 +69,21 @@ impl View {
     }
 }
 
-/// Appends the paths to the short values in `value`, as users write them. `names` lead to it.
-fn add_paths<'v>(value: &'v Value, names: &mut Vec<&'v str>, paths: &mut Vec<String>) {
+/// Passes each value in `value` other than arrays and objects to `visit`, with the `names` that lead to it.
+fn each_value<'v>(
+    value: &'v Value,
+    names: &mut Vec<&'v str>,
+    visit: &mut impl FnMut(&[&str], &Value),
+) {
     match value {
         Value::Object(object) => {
             for (name, inner) in object.iter() {
                 names.push(name);
-                add_paths(inner, names, paths);
+                each_value(inner, names, visit);
                 names.pop();
             }
         }
-        Value::Array(items) => items.iter().for_each(|item| add_paths(item, names, paths)),
-        Value::Null | Value::Binary(_) => {}
-        Value::String(text) if text.len() > TEXT_BYTES_MAX => {}
-        _ => paths.push(names.join(".")),
+        Value::Array(items) => items.iter().for_each(|item| each_value(item, names, visit)),
+        _ => visit(names, value),
     }
 }

@@ -71,10 +71,16 @@ impl<'p> Route<'p> {
     }
 
     /// The names that can come next, shortest first, each with the route after it. The last one ends the route.
+    #[inline]
     pub fn steps(self) -> impl Iterator<Item = (&'p str, Option<Route<'p>>)> {
-        let dots = (0..self.text.len()).filter(move |at| self.separates(*at));
-        let inner = dots.map(move |at| (&self.text[..at], Some(self.after_dot(at))));
-        inner.chain([(self.text, None)]).take(if self.has_dotted_names { usize::MAX } else { 1 })
+        let mut next = Some(0);
+        std::iter::from_fn(move || {
+            let Some(at) = (next.take()?..self.text.len()).find(|at| self.separates(*at)) else {
+                return Some((self.text, None));
+            };
+            next = self.has_dotted_names.then_some(at + 1);
+            Some((&self.text[..at], Some(self.after_dot(at))))
+        })
     }
 
     /// The route inside the field `name`, if it is one of the [steps](Route::steps) before the last one.

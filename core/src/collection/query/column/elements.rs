@@ -143,22 +143,35 @@ impl Column {
     /// The values of `rows`.
     pub(in super::super) fn spread<'r>(&self, rows: &'r [Row]) -> Spread<'_, 'r> {
         match self.has_elements() {
-            true => self.spread_with(rows.iter().copied().map(self.spans())),
+            true => self.spread_with(rows, None),
             false => Spread { column: self, rows: Cow::Borrowed(rows), owners: None },
         }
     }
 
-    /// `spans` has the rows in [`Column::flat`] for each given row.
+    /// The values of `rows`. `counts` can have another number of values for each, at least 1. The last one is then repeated.
     pub(in super::super) fn spread_with(
         &self,
-        spans: impl Iterator<Item = impl Iterator<Item = Row>>,
+        rows: &[Row],
+        counts: Option<&[u32]>,
     ) -> Spread<'_, 'static> {
-        let (mut rows, mut owners) = (Vec::new(), Vec::new());
-        for (owner, span) in (0..).zip(spans) {
-            rows.extend(span);
-            owners.resize(rows.len(), owner);
-        }
-        Spread { column: self.flat(), rows: rows.into(), owners: Some(owners) }
+        // No loop depends on the length of an array, because the processor could not predict its end.
+        let (span, mut end) = (self.spans(), 0);
+        let place = |(at, row): (usize, &Row)| {
+            let (own, first) = (span(*row), end);
+            end += counts.map_or(own.end - own.start, |counts| counts[at]);
+            (first, own)
+        };
+        let places: Vec<(Row, Range<Row>)> = rows.iter().enumerate().map(place).collect();
+        let (mut owners, mut owner) = (vec![0; end as usize], 0);
+        places.iter().skip(1).for_each(|(first, _)| owners[*first as usize] = 1);
+        let row = |(at, step): (Row, &mut u32)| {
+            owner += *step;
+            *step = owner;
+            let (first, own) = &places[owner as usize];
+            (own.start + at - first).min(own.end - 1)
+        };
+        let rows = (0..end).zip(&mut owners).map(row).collect();
+        Spread { column: self.flat(), rows, owners: Some(owners) }
     }
 
     /// The number of objects in the array whose name has `array` bytes, if a row has one value for each. 0 if the row has no

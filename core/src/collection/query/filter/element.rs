@@ -76,16 +76,14 @@ impl Element {
             }
         }
         // A field without any value is null in each object. A row without any value is tried as one such object.
-        let count = objects.iter().map(|count| (*count).max(1) as usize).sum();
-        let mut verdicts = &self.node.verdicts(count, &mut |field, test| {
-            let column = stripe.needed(&joined(array, field).ok_or_else(unnamed)?)?;
-            let spans = rows.iter().copied().map(column.spans()).zip(&objects);
-            let spread = column.spread_with(spans.map(|(span, count)| {
-                (span.start..span.start + count.max(&1)).map(move |at| at.min(span.end - 1))
-            }));
-            unsure.extend(spread.lacking());
-            test.verdicts(spread.column, &spread.rows)
-        })?[..];
+        let counts: Vec<u32> = objects.iter().map(|count| (*count).max(1)).collect();
+        let mut verdicts =
+            &self.node.verdicts(counts.iter().sum::<u32>() as usize, &mut |field, test| {
+                let column = stripe.needed(&joined(array, field).ok_or_else(unnamed)?)?;
+                let spread = column.spread_with(rows, Some(&counts));
+                unsure.extend(spread.lacking());
+                test.verdicts(spread.column, &spread.rows)
+            })?[..];
         let any = |(at, count): (usize, &u32)| {
             let own = verdicts.split_off(..*count.max(&1) as usize).unwrap_or_default();
             let is_accepted = own.iter().fold(false, |any, it| any | it);

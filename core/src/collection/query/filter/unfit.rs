@@ -187,7 +187,10 @@ fn is_undecided(side: Side, value: &Value, operand: &Value) -> bool {
     let Value::String(text) = value else { return across::order(value, operand).is_none() };
     let moment = match operand {
         Value::Timestamp(time) => time.nanos(),
-        Value::String(other) if !is_numeric(other) => return false,
+        Value::Int(_) | Value::Float(_) => return Decimal::parse(text).is_none(),
+        Value::String(other) if !is_numeric(other) || is_day(text) && is_day(other) => {
+            return false;
+        }
         Value::String(other) => match Timestamp::nanos_of_text(other) {
             Some(nanos) => nanos,
             None => return is_misordered(side, text, other),
@@ -199,6 +202,15 @@ fn is_undecided(side: Side, value: &Value, operand: &Value) -> bool {
         [own - DAY_NANOS, own + DAY_NANOS].iter().any(|own| side.accepts(own.cmp(&moment)))
     };
     nanos(value).is_none() && time::local_span(text).is_none_or(may_be_inside)
+}
+
+/// Whether a text is surely a day such as `2026-01-28`. This is faster than parsing it.
+fn is_day(text: &str) -> bool {
+    let [year @ .., b'-', m1, m2, b'-', d1, d2] = text.as_bytes() else { return false };
+    year.len() == 4
+        && year.iter().all(u8::is_ascii_digit)
+        && matches!((m1, m2), (b'0', b'1'..=b'9') | (b'1', b'0'..=b'2'))
+        && matches!((d1, d2), (b'0', b'1'..=b'9') | (b'1', b'0'..=b'9') | (b'2', b'0'..=b'8'))
 }
 
 fn is_misordered(side: Side, text: &str, operand: &str) -> bool {

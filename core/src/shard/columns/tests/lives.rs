@@ -97,7 +97,7 @@ fn a_field_that_exceeds_the_budget_gets_columns_only_if_it_is_named() {
 }
 
 #[test]
-fn an_import_of_most_records_leaves_columns_for_the_fields_that_fit() {
+fn an_import_of_most_records_leaves_columns_for_its_fields() {
     let disk = SimDisk::new();
     let import = |name: &str, before: i64| {
         let db = open(&disk);
@@ -108,7 +108,7 @@ fn an_import_of_most_records_leaves_columns_for_the_fields_that_fit() {
         insert(&events, before..RECORDS).unwrap();
         db.close().unwrap();
         let reader = options(&disk, &SimClock::new(0)).read_only(true).open("/db").unwrap();
-        used(&reader.collection(name), doc! { "n": 7, "kind": 7, "text": "" }).0
+        used(&reader.collection(name), doc! { "n": 7, "kind": 7, "other": "" }).0
     };
     assert_eq!(import("few", 400), [""; 0]);
     assert_eq!(import("most", 100), ["n", "kind"]);
