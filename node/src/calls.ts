@@ -3,6 +3,7 @@
 // passing them to a thread and back would take several times as long.
 
 import { AsyncLocalStorage } from 'node:async_hooks'
+import { performance } from 'node:perf_hooks'
 import { setImmediate } from 'node:timers'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { inspect, types } from 'node:util'
@@ -45,12 +46,12 @@ const WRITES = ['insert', 'put', 'run', 'restore', 'repair']
 /** How long `close` waits for started writes if none of them ends, for example because of a lock. */
 const CLOSE_PATIENCE_MS = 1000
 /**
- * The size of the responses that the event loop reads itself in one turn, and what each call adds to it. Awaiting such a read
- * lets no timer or socket run, so further reads use threads.
+ * How long the event loop reads by itself in one turn. Awaiting such a read lets no timer or socket run, so further reads use
+ * threads.
  */
-const TURN_BYTES_MAX = 512 << 10
-const CALL_BYTES = 1 << 10
-let turnBytes = 0
+const TURN_MS_MAX = 2
+/** When the first of these reads in this turn has begun. */
+let turnBegun: number | undefined
 
 /** A timer that only keeps the process alive. It is referenced while calls are pending. */
 const alive = setInterval(() => {}, 2 ** 30).unref()
@@ -126,11 +127,11 @@ async function finishStarted(handle: Handle): Promise<void> {
 
 /** Runs a read on this thread. Returns `null` if it needs another one. */
 function atOnce(handle: Handle, { bytes, length }: Written): Reader | Handle | null {
-  const answer = turnBytes < TURN_BYTES_MAX ? handle.attempt(bytes, length) : null
-  if (answer === null) return null
-  if (turnBytes === 0) setImmediate(() => (turnBytes = 0))
-  turnBytes += CALL_BYTES + (typeof answer === 'number' ? answer : bytes.length)
-  return returned(answer, bytes)
+  const now = performance.now()
+  if (turnBegun === undefined) setImmediate(() => (turnBegun = undefined))
+  turnBegun ??= now
+  const answer = now - turnBegun < TURN_MS_MAX ? handle.attempt(bytes, length) : null
+  return answer === null ? null : returned(answer, bytes)
 }
 
 /** Returns the response or its promise. Decode a response that is not a promise before the next request. */

@@ -101,7 +101,9 @@ export interface Update<M extends Mode, D extends object> {
 export const FIRST_PAGE = 100
 export const PAGE = 1000
 
-const writer = new Writer()
+let writer = new Writer()
+/** Writers for the requests that are made while a response is still in the buffer of another one. */
+const spare: Writer[] = []
 
 /** Encodes a request. The result is valid until the next request is encoded. */
 export function written(
@@ -145,6 +147,14 @@ export function readPage<T>(
   read: (answer: Reader) => T,
 ): { items: T[]; more: boolean } {
   const items: T[] = []
-  while (answer.left > 1) items.push(read(answer))
-  return { items, more: answer.value() as boolean }
+  // The page may be in the writer's buffer, and the model of a collection can make calls of its own.
+  const held = writer
+  writer = spare.pop() ?? new Writer()
+  try {
+    while (answer.left > 1) items.push(read(answer))
+    return { items, more: answer.value() as boolean }
+  } finally {
+    spare.push(writer)
+    writer = held
+  }
 }

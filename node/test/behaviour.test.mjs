@@ -102,6 +102,25 @@ test('timers run while a program awaits only reads', async t => {
   }
 })
 
+test('a model can read the database while the records of a query are parsed', async t => {
+  for (const module of [blockdb, sync]) {
+    const db = await database(t, module)
+    const orders = await db.createCollection('orders')
+    await orders.createIndex('by_shop', 'shop')
+    const documents = [1, 2, 3].map(n => ({ n, shop: 1 }))
+    await orders.insertMany(documents)
+    await orders.insert({ text: 'x'.repeat(300) }, { key: 'other' })
+    const reads = []
+    const parse = document => (reads.push(orders.get('other')), document)
+    const query = db.collection('orders', { parse }).find({ shop: 1 }, { limit: 9, sort: '$seq' })
+    assert.deepEqual(
+      (await query.all()).map(({ document }) => document),
+      documents,
+    )
+    await Promise.all(reads)
+  }
+})
+
 test('queries of each length return all their records, also at the same time', async t => {
   for (const module of [blockdb, sync]) {
     const db = await database(t, module)

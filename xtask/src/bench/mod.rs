@@ -77,13 +77,17 @@ pub fn write_page() -> anyhow::Result<()> {
     Ok(std::fs::write(root.join("README.md"), readme)?)
 }
 
-/// Builds the command as README.md does, and all programs.
+/// Builds the command as users install it, and all programs with the same settings.
 fn build() -> anyhow::Result<()> {
-    Step::cargo("command", ["build", "--release", "--locked", "-p", "blockdb-cli"]).run()?;
-    Step::cargo("benchmarks", ["build", "--release", "--locked", "--manifest-path", MANIFEST])
-        .args(["--features", "server,rocksdb", "--target-dir"].map(str::to_owned))
-        .arg(word(&workspace::root().join("tests/benchmarks/target")))
-        .run()
+    Step::cargo("command", ["build", "--profile=packages", "--locked", "-p", "blockdb-cli"])
+        .run()?;
+    Step::cargo(
+        "benchmarks",
+        ["build", "--profile=packages", "--locked", "--manifest-path", MANIFEST],
+    )
+    .args(["--features", "server,rocksdb", "--target-dir"].map(str::to_owned))
+    .arg(word(&workspace::root().join("tests/benchmarks/target")))
+    .run()
 }
 
 /// The step for one of the [`PROGRAMS`].
@@ -91,14 +95,14 @@ fn program(line: &str, python: &Path) -> Step {
     let (name, arguments) = line.split_once(' ').unwrap_or((line, ""));
     let (step, folder) = (Step::cargo(name, []), workspace::root().join("tests/benchmarks"));
     let step = if name.ends_with(".py") {
-        let command = workspace::target().join("release").join("blockdb");
+        let command = workspace::target().join("packages").join("blockdb");
         step.program(python).arg(word(&folder.join(name))).args([
             format!("--blockdb={}", word(&command)),
             // The usual temporary folder may be in memory.
             "--folder=.".to_owned(),
         ])
     } else {
-        step.program(folder.join("target/release").join(name))
+        step.program(folder.join("target/packages").join(name))
     };
     step.args(arguments.split_whitespace().map(str::to_owned))
 }

@@ -30,8 +30,9 @@ pub(super) struct Demand {
     /// The first leaves of the stripes that cannot be read.
     pub damaged: Vec<u64>,
     pub has_import: bool,
-    /// The first leaf of an import whose fields were not offered yet.
-    import_seq: Option<u64>,
+    pub has_lost_files: bool,
+    /// The first leaf of an import, and whether the fields of its beginning were offered.
+    import: Option<(u64, bool)>,
 }
 
 #[derive(Debug)]
@@ -43,7 +44,7 @@ struct Used {
     /// What its files needed for each leaf; 0 if it never had one.
     row_bytes: f64,
     has_files: bool,
-    /// Whether an import has offered it, and it has had no files since.
+    /// Whether an import or a lost file has offered it, and it has had no files since.
     is_offered: bool,
 }
 
@@ -81,14 +82,23 @@ impl Demand {
     /// Notes that an import begins at this leaf.
     pub fn note_import(&mut self, first_seq: u64) {
         self.has_import = true;
-        self.import_seq.get_or_insert(first_seq);
+        self.import.get_or_insert((first_seq, false));
     }
 
-    /// The leaves of an import, as soon as they are a long scan and most of the ledger. Returns them only once.
-    pub fn take_import(&mut self, end_seq: u64, rows: u64) -> Option<Range<u64>> {
-        let is_large =
-            |first_seq: &mut u64| end_seq >= *first_seq + (*first_seq).max(rows / LONG_SHARE);
-        self.import_seq.take_if(is_large).map(|first_seq| first_seq..end_seq)
+    /// The leaves of an import, if they are a long scan and most of the ledger. Returns them as soon as this is so, and once
+    /// more at the end.
+    pub fn take_import(&mut self, end_seq: u64, rows: u64, is_end: bool) -> Option<Range<u64>> {
+        let (first_seq, _) = self.import.take_if(|(first_seq, was_offered)| {
+            (is_end || !*was_offered) && end_seq >= *first_seq + (*first_seq).max(rows / LONG_SHARE)
+        })?;
+        self.import = (!is_end).then_some((first_seq, true));
+        Some(first_seq..end_seq)
+    }
+
+    /// Notes that a file is deleted although it is wanted. Its field stays wanted, also if this was its only file.
+    pub fn note_lost(&mut self, target: Option<&Target>) {
+        self.has_lost_files = true;
+        target.into_iter().for_each(|target| self.entry(target).is_offered = true);
     }
 
     /// The field with this id, if it is remembered.

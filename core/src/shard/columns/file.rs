@@ -174,9 +174,19 @@ impl ColumnFile {
             }
             let (range, has_others) =
                 (content.column.only_numbers(), content.column.flat().has_others());
+            // A query has to notice the values that a reading such as `$time(at)` has made null.
+            let range =
+                range.filter(|_| !content.field.ends_with(')') || !content.column.has_nulls());
             self.checked.get_or_init(|| Checked { sum, range: range.copied(), has_others });
         }
         Ok(Some(content))
+    }
+
+    /// The field, for a file that is about to be deleted. So it does not matter why it cannot be read.
+    pub(super) fn field_name(&self, collection: &OpenCollection) -> Option<String> {
+        let (path, vfs) = (collection.column_path(self), collection.columns.work.pool.vfs());
+        let bytes = Bytes::from(read_found(&**vfs, &path, FILE_BYTES_MAX).ok()??);
+        Some(self.decode(&bytes.slice_ref(body_of(&bytes, &path).ok()?))?.0.field)
     }
 
     fn decode(&self, body: &Bytes) -> Option<(Content, Hash)> {

@@ -60,7 +60,8 @@ impl OpenCollection {
 }
 
 impl View {
-    /// Returns whether another step is needed. While the database is closed, only named fields get files, except after an import.
+    /// Returns whether another step is needed. While the database is closed, only named fields get files, except after an
+    /// import, an erasure or a repair.
     pub(in crate::shard) fn make_columns(
         &self,
         env: &Environment,
@@ -74,7 +75,7 @@ impl View {
             return Ok(false);
         }
         let choice = ColumnChoice::parse(self.descriptor.settings.columns.as_deref())?;
-        let used = self.used_fields(env, &choice)?;
+        let used = self.used_fields(env, &choice, is_closing)?;
         let mut wanted: Vec<Wanted> =
             choice.named().iter().chain(&used).cloned().map(Some).collect();
         if self.descriptor.settings.revisions && !wanted.is_empty() {
@@ -82,7 +83,7 @@ impl View {
         }
         let ids: Vec<u64> = wanted.iter().map(|one| field_id(name(one))).collect();
         collection.keep_columns(|file| ids.contains(&file.field))?;
-        if is_closing && !collection.columns.has_import() {
+        if is_closing && !collection.columns.are_all_due() {
             wanted.retain(|one| {
                 one.as_ref().map_or(!choice.named().is_empty(), |it| !used.contains(it))
             });
@@ -124,11 +125,16 @@ impl View {
     }
 
     /// The fields that have columns because queries use them, or because they were imported.
-    fn used_fields(&self, env: &Environment, choice: &ColumnChoice) -> Result<Vec<Target>> {
+    fn used_fields(
+        &self,
+        env: &Environment,
+        choice: &ColumnChoice,
+        is_closing: bool,
+    ) -> Result<Vec<Target>> {
         let (collection, mut sizes) = (&self.collection, Vec::new());
         let (rows, end_seq) =
             (collection.columns.stripe_rows(), collection.ledger.position().end_seq);
-        let imported = collection.columns.demand.lock().take_import(end_seq, rows);
+        let imported = collection.columns.demand.lock().take_import(end_seq, rows, is_closing);
         let offered = imported.map(|seqs| self.usual_fields(seqs)).transpose()?;
         let files = collection.column_files()?;
         let files: Vec<&Arc<ColumnFile>> = files.values().collect();

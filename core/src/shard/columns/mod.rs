@@ -107,6 +107,12 @@ impl Columns {
         self.demand.lock().has_import
     }
 
+    /// Whether closing completes all columns, and not only the named ones.
+    pub(super) fn are_all_due(&self) -> bool {
+        let demand = self.demand.lock();
+        demand.has_import || demand.has_lost_files
+    }
+
     /// Notes that the collection has a folder of columns.
     pub(super) fn note_folder(&self) {
         self.has_folder.store(true, Ordering::Relaxed);
@@ -190,6 +196,7 @@ impl OpenCollection {
     /// Stops using a file, and lets a worker replace it.
     pub fn discard_column(&self, file: &Arc<ColumnFile>) {
         self.columns.forget(file);
+        self.columns.demand.lock().note_lost(None);
         self.columns.work.queue.add(self.id, true);
     }
 
@@ -212,6 +219,13 @@ impl OpenCollection {
     pub(in crate::shard) fn remove_erased_columns(&self) -> Result<()> {
         let _turn = self.columns.turn.lock();
         self.columns.has_strays.store(true, Ordering::Release);
+        let (files, erasures) = (self.column_files()?, self.erasures_for_table());
+        // These files may be all that shows which fields have columns.
+        for file in files.values().filter(|it| it.erased != erased_in(&erasures, &it.seqs)) {
+            let known = self.columns.demand.lock().target_of(file.field);
+            let target = known.or_else(|| Target::parse(&file.field_name(self)?).ok());
+            self.columns.demand.lock().note_lost(target.as_ref());
+        }
         self.keep_columns(|_| true)?;
         if self.columns.has_folder.load(Ordering::Relaxed) {
             self.columns.work.queue.add(self.id, false);

@@ -60,7 +60,7 @@ impl DerivedFiles for Columns {
 
     fn make_at_close(&self, env: &Environment, view: &View) -> Option<Result<bool>> {
         let is_due =
-            view.descriptor.settings.columns.is_some() || view.collection.columns.has_import();
+            view.descriptor.settings.columns.is_some() || view.collection.columns.are_all_due();
         is_due.then(|| view.make_columns(env, true, &CancelFlag::default()))
     }
 

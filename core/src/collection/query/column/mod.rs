@@ -157,6 +157,12 @@ impl Column {
         })
     }
 
+    /// Whether a record has no value.
+    pub fn has_nulls(&self) -> bool {
+        let nulls = (0..self.rows).filter(|row| self.code(*row as Row) == NULL).count();
+        nulls > self.gaps().map(|gap| gap.len()).sum()
+    }
+
     /// The range of the values, if the codes of all rows stand for null or for numbers on a scale.
     pub fn only_numbers(&self) -> Option<&Numbers> {
         self.numbers().filter(|_| !self.has_others)
@@ -276,6 +282,7 @@ impl Column {
         };
         let is_text = |code| self.entry(code).first() == Some(&tag::STRING);
         self.numbers().is_some()
+            || self.highest < FIRST
             || is_text(FIRST) && is_text(self.highest) && from(TEXTS.0) == from(TEXTS.1)
     }
 

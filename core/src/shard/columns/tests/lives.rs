@@ -112,6 +112,32 @@ fn an_import_of_most_records_leaves_columns_for_its_fields() {
     };
     assert_eq!(import("few", 400), [""; 0]);
     assert_eq!(import("most", 100), ["n", "kind"]);
+
+    // The erasure deletes the files of all stripes.
+    let db = open(&disk);
+    erase(&db.collection("most"), &["k1", "k300", "k599"]).unwrap();
+    db.close().unwrap();
+    assert_eq!(
+        used(&open(&disk).collection("most"), doc! { "kind": 7 }),
+        (vec!["kind".to_owned()], 12)
+    );
+}
+
+#[test]
+fn a_stripe_without_values_changes_no_extreme_and_hides_no_unread_value() {
+    let db = open(&SimDisk::new());
+    let events = filled(&db, "late,$time(at)");
+    let at = |n: i64| if n == 300 { "noon" } else { "2026-01-31T12:00:00Z" };
+    events.insert_many((0..RECORDS).map(|n| doc! { "late": n, "at": at(n) })).unwrap();
+    db.settle().unwrap();
+    let highest = events.aggregate(&Aggregate::new().max("late")).unwrap();
+    assert_eq!(highest[0].get("max.late").unwrap(), Some((RECORDS - 1).into()));
+    // The second query knows the ranges of the files.
+    for _ in 0..2 {
+        let (tally, early) = (crate::Tally::default(), crate::Timestamp::from_micros(0));
+        let find = events.find(doc! { "$time(at)": { "$lt": early } }).unwrap();
+        assert_eq!((find.tallying(&tally).count().unwrap(), tally.take().len()), (0, 1));
+    }
 }
 
 #[test]
