@@ -116,6 +116,18 @@ export function written(
   return writer.written
 }
 
+/** Runs code of the user while a response is being read. Its requests must not overwrite that response. */
+export function apart<T>(run: () => T): T {
+  const held = writer
+  writer = spare.pop() ?? new Writer()
+  try {
+    return run()
+  } finally {
+    spare.push(writer)
+    writer = held
+  }
+}
+
 /** Checks the status byte of a response and returns a reader for its content. Throws if the response is an error. */
 export function contentOf(answer: Buffer, length = answer.length): Reader {
   if (answer[0] === 0) return new Reader(answer, 1, length)
@@ -147,14 +159,6 @@ export function readPage<T>(
   read: (answer: Reader) => T,
 ): { items: T[]; more: boolean } {
   const items: T[] = []
-  // The page may be in the writer's buffer, and the model of a collection can make calls of its own.
-  const held = writer
-  writer = spare.pop() ?? new Writer()
-  try {
-    while (answer.left > 1) items.push(read(answer))
-    return { items, more: answer.value() as boolean }
-  } finally {
-    spare.push(writer)
-    writer = held
-  }
+  while (answer.left > 1) items.push(read(answer))
+  return { items, more: answer.value() as boolean }
 }

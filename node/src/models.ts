@@ -3,6 +3,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import { invalid } from './errors.js'
 import { printable } from './json.js'
+import { apart } from './line.js'
 import { Reader } from './reader.js'
 import { readRecord, type Record } from './records.js'
 import { Encoded, Writer } from './writer.js'
@@ -69,7 +70,7 @@ export function modelled<D extends object>(
 /** Passes the document of a record through the model. An error of the model gets the name of the record. */
 export function parsed<D extends object>(model: Model<D, unknown>, record: Record<D>): Record<D> {
   try {
-    record.document = printable(model.parse(record.document))
+    record.document = printable(apart(() => model.parse(record.document)))
     return record
   } catch (error) {
     if (error instanceof Error) {
