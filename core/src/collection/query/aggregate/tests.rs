@@ -156,7 +156,7 @@ fn several_passes_give_the_same_groups_as_one() {
         values.by("$each(tags)").sort("sum.n").limit(20),
     ] {
         let (expected, _) = group_within(u64::MAX, &wanted).unwrap();
-        for bytes_max in [6000, 20_000] {
+        for bytes_max in [6000, 10_000] {
             let (found, passes) = group_within(bytes_max, &wanted).unwrap();
             assert!(passes > 1, "{wanted:?}");
             assert_eq!(found, expected, "{wanted:?}");

@@ -5,12 +5,13 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 
-use super::{ROWS, open, verify};
+use super::{ROWS, options, verify};
 use crate::cases::cases;
 use crate::disk::simulated::SimDisk;
+use crate::host::simulated::SimClock;
 use crate::{
     Aggregate, Collection, CollectionOptions, Document, EraseOptions, ErasedRevisions, Object,
-    Period, Result, Timestamp, Value, doc,
+    Period, Result, Timestamp, Tuning, Value, doc,
 };
 
 const FIELDS: [&str; 24] = [
@@ -254,7 +255,9 @@ fn shown(answer: Result<impl std::fmt::Debug>) -> String {
 }
 
 fn compare(revisions: bool, time: Option<&str>, seeds: std::ops::Range<u64>) {
-    let db = open(&SimDisk::new());
+    // A full log would end the blocks of the two collections at different records.
+    let tuning = Tuning { ledger_segment_bytes: ROWS * 128, ..Tuning::for_memory(32 << 20) };
+    let db = options(&SimDisk::new(), &SimClock::new(0)).tuning(tuning).open("/db").unwrap();
     let both = [FIELDS.join(","), "-*".to_owned()].map(|columns| {
         let options = CollectionOptions::new().revisions(revisions).block_records(50);
         let mut options = options.set("ended_field", "gone").set("columns", columns.as_str());
