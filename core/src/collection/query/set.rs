@@ -10,6 +10,8 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 pub(super) const BATCH: usize = 64;
 /// So many slots and their strings stay in the processor's cache.
 const CACHED_SLOTS: usize = 1 << 14;
+/// The bits of a slot that have a position.
+const POSITION: u32 = (1 << 24) - 1;
 
 /// Byte strings in one buffer, of less than 4 GiB together.
 #[derive(Clone, Debug, Default)]
@@ -53,12 +55,12 @@ impl ByteList {
     }
 }
 
-/// Different byte strings.
+/// Different byte strings, fewer than 16 million.
 #[derive(Clone, Debug)]
 pub(super) struct ByteSet {
     pub list: ByteList,
-    /// A table with linear probing. A slot is 0, or has 32 bits of a hash and the position of its string plus 1.
-    slots: Vec<u64>,
+    /// A table with linear probing. A slot is 0, or has 8 bits of a hash and the position of its string plus 1.
+    slots: Vec<u32>,
     /// Random, because users choose the strings. It decides only the slots, so it need not repeat from a seed.
     seed: u64,
 }
@@ -98,7 +100,7 @@ impl ByteSet {
             Err(free) => {
                 self.list.bytes.extend_from_slice(string);
                 self.list.end_if(|_| true);
-                self.slots[free] = hash << 32 | self.list.len() as u64;
+                self.slots[free] = tag(hash) | self.list.len() as u32;
                 (self.list.len() - 1, true)
             }
         }
@@ -106,15 +108,17 @@ impl ByteSet {
 
     /// Reads the memory that inserting the first of `strings` will need. In these short loops, no read waits for another one.
     pub fn prefetch(&self, strings: &ByteList) {
-        if self.slots.len() <= CACHED_SLOTS || self.list.len() == 0 || strings.len() < 2 {
+        if self.slots.len() <= CACHED_SLOTS || self.list.len() == 0 {
             return;
         }
-        let mut all = [0; BATCH];
+        let (mut all, mask) = ([0; BATCH], self.slots.len() - 1);
         let all = &mut all[..strings.len().min(BATCH)];
         all.iter_mut().zip(strings.iter()).for_each(|(own, string)| *own = self.hash(string));
         for own in all.iter_mut() {
-            let slot = self.slots[*own as usize & (self.slots.len() - 1)];
-            *own = u64::from(select_unpredictable(slot >> 32 == *own, slot as u32, 0).max(1) - 1);
+            let [first, second] = [0, 1].map(|step| self.slots[(*own as usize + step) & mask]);
+            let slot = select_unpredictable(first & !POSITION == tag(*own), first, second);
+            let slot = select_unpredictable(slot & !POSITION == tag(*own), slot, 0);
+            *own = (slot & POSITION).saturating_sub(1).into();
         }
         all.iter_mut().for_each(|own| *own = self.list.ends[*own as usize].into());
         let byte = |end: &u64| self.list.bytes.get(end.saturating_sub(1) as usize).unwrap_or(&0);
@@ -123,7 +127,7 @@ impl ByteSet {
 
     #[inline]
     fn hash(&self, string: &[u8]) -> u64 {
-        xxh3_64_with_seed(string, self.seed) >> 32
+        xxh3_64_with_seed(string, self.seed)
     }
 
     /// The position of a string, or else the free slot for it.
@@ -133,8 +137,8 @@ impl ByteSet {
         loop {
             at &= self.slots.len() - 1;
             let slot = self.slots[at];
-            let position = (slot as u32 as usize).checked_sub(1).ok_or(at)?;
-            if slot >> 32 == hash && self.list.get(position) == string {
+            let position = ((slot & POSITION) as usize).checked_sub(1).ok_or(at)?;
+            if slot & !POSITION == tag(hash) && is_same(self.list.get(position), string) {
                 return Ok(position);
             }
             at += 1;
@@ -143,15 +147,41 @@ impl ByteSet {
 
     #[cold]
     fn grow(&mut self) {
-        let mut slots = vec![0; 2 * self.slots.len()];
-        let mask = slots.len() - 1;
-        for slot in self.slots.iter().filter(|slot| **slot != 0) {
-            let mut at = (slot >> 32) as usize & mask;
-            while slots[at] != 0 {
-                at = (at + 1) & mask;
+        assert!(self.slots.len() <= POSITION as usize / 2 + 1, "a set has too many strings");
+        let (mask, mut hashes) = (2 * self.slots.len() - 1, Vec::with_capacity(BATCH));
+        // The old slots are freed first.
+        self.slots = Vec::new();
+        self.slots = vec![0; mask + 1];
+        for first in (0..self.list.len()).step_by(BATCH) {
+            let positions = first..self.list.len().min(first + BATCH);
+            hashes.extend(positions.map(|at| (self.hash(self.list.get(at)), at as u32 + 1)));
+            black_box(
+                hashes.iter().fold(0, |read, (hash, _)| read ^ self.slots[*hash as usize & mask]),
+            );
+            for (hash, position) in hashes.drain(..) {
+                let mut at = hash as usize & mask;
+                while self.slots[at] != 0 {
+                    at = (at + 1) & mask;
+                }
+                self.slots[at] = tag(hash) | position;
             }
-            slots[at] = *slot;
         }
-        self.slots = slots;
+    }
+}
+
+/// The bits of a hash that its slot has.
+#[inline]
+fn tag(hash: u64) -> u32 {
+    (hash >> 32) as u32 & !POSITION
+}
+
+/// Compares the encodings of numbers without a call.
+#[inline]
+fn is_same(a: &[u8], b: &[u8]) -> bool {
+    match a.len() {
+        8..=16 if a.len() == b.len() => {
+            a.first_chunk::<8>() == b.first_chunk() && a.last_chunk::<8>() == b.last_chunk()
+        }
+        _ => a == b,
     }
 }

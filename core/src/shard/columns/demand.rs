@@ -3,6 +3,7 @@
 //! left of the budget.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 use crate::collection::query::Target;
@@ -31,6 +32,8 @@ pub(super) struct Demand {
     pub damaged: Vec<u64>,
     pub has_import: bool,
     pub has_lost_files: bool,
+    /// The fields that an erasure has left without files. They are offered again if the records still have them.
+    pub lost_fields: BTreeSet<u64>,
     /// The first leaf of an import, and whether the fields of its beginning were offered.
     import: Option<(u64, bool)>,
 }
@@ -44,7 +47,7 @@ struct Used {
     /// What its files needed for each leaf; 0 if it never had one.
     row_bytes: f64,
     has_files: bool,
-    /// Whether an import or a lost file has offered it, and it has had no files since.
+    /// Whether an import has offered it, and it has had no files since.
     is_offered: bool,
 }
 
@@ -95,10 +98,12 @@ impl Demand {
         Some(first_seq..end_seq)
     }
 
-    /// Notes that a file is deleted although it is wanted. Its field stays wanted, also if this was its only file.
-    pub fn note_lost(&mut self, target: Option<&Target>) {
-        self.has_lost_files = true;
-        target.into_iter().for_each(|target| self.entry(target).is_offered = true);
+    /// Withdraws the offers, because their names may be erased. Returns the ids of the fields that queries have named.
+    pub fn note_erasure(&mut self) -> Vec<u64> {
+        let id = |used: &Used| super::field_id(used.target.as_str());
+        self.lost_fields.extend(self.fields.iter().filter(|used| used.is_offered).map(id));
+        self.fields.iter_mut().for_each(|used| used.is_offered = false);
+        self.fields.iter().filter(|used| used.last_us.is_some()).map(id).collect()
     }
 
     /// The field with this id, if it is remembered.

@@ -45,6 +45,7 @@ pub struct ColumnFile {
     place: u64,
     bytes: OnceLock<u64>,
     checked: OnceLock<Checked>,
+    has_values: OnceLock<bool>,
 }
 
 /// What is known of a file after it was read once.
@@ -53,6 +54,7 @@ struct Checked {
     /// The length and the checksum of its body.
     sum: [u8; 8],
     range: Option<Numbers>,
+    has_nulls: bool,
     has_others: bool,
 }
 
@@ -70,8 +72,17 @@ pub struct Content {
 impl ColumnFile {
     pub(super) fn new(field: u64, seqs: Range<u64>, erased: u64) -> Self {
         let place = PLACES.fetch_add(1, Ordering::Relaxed);
-        let (bytes, checked) = Default::default();
-        ColumnFile { field, seqs, erased, is_first_version: false, place, bytes, checked }
+        let (bytes, checked, has_values) = Default::default();
+        ColumnFile {
+            field,
+            seqs,
+            erased,
+            is_first_version: false,
+            place,
+            bytes,
+            checked,
+            has_values,
+        }
     }
 
     /// The file with this name; `None` if it is not the name of a column file.
@@ -104,9 +115,10 @@ impl ColumnFile {
         self.seqs.end - self.seqs.start
     }
 
-    /// The range of the values, if the file was read before and has only numbers or times.
-    pub fn range(&self) -> Option<Numbers> {
-        self.checked.get()?.range
+    /// The range of the values, if the file was read before and has only numbers or times. With `needs_all`, each record must
+    /// have one.
+    pub fn range(&self, needs_all: bool) -> Option<Numbers> {
+        self.checked.get().filter(|checked| !needs_all || !checked.has_nulls)?.range
     }
 
     /// Whether the file is known to leave some values to their records.
@@ -174,19 +186,21 @@ impl ColumnFile {
             }
             let (range, has_others) =
                 (content.column.only_numbers(), content.column.flat().has_others());
-            // A query has to notice the values that a reading such as `$time(at)` has made null.
-            let range =
-                range.filter(|_| !content.field.ends_with(')') || !content.column.has_nulls());
-            self.checked.get_or_init(|| Checked { sum, range: range.copied(), has_others });
+            let (range, has_nulls) =
+                (range.copied(), range.is_some() && content.column.has_nulls());
+            self.checked.get_or_init(|| Checked { sum, range, has_nulls, has_others });
         }
         Ok(Some(content))
     }
 
-    /// The field, for a file that is about to be deleted. So it does not matter why it cannot be read.
-    pub(super) fn field_name(&self, collection: &OpenCollection) -> Option<String> {
-        let (path, vfs) = (collection.column_path(self), collection.columns.work.pool.vfs());
-        let bytes = Bytes::from(read_found(&**vfs, &path, FILE_BYTES_MAX).ok()??);
-        Some(self.decode(&bytes.slice_ref(body_of(&bytes, &path).ok()?))?.0.field)
+    /// Whether a record has a value. False if the file cannot be read. Needs no access to the ledger.
+    pub(super) fn has_values(&self, collection: &OpenCollection) -> bool {
+        let read = || {
+            let (path, vfs) = (collection.column_path(self), collection.columns.work.pool.vfs());
+            let bytes = Bytes::from(read_found(&**vfs, &path, FILE_BYTES_MAX).ok()??);
+            Some(self.decode(&bytes.slice_ref(body_of(&bytes, &path).ok()?))?.0.column.has_values())
+        };
+        *self.has_values.get_or_init(|| read() == Some(true))
     }
 
     fn decode(&self, body: &Bytes) -> Option<(Content, Hash)> {

@@ -135,7 +135,12 @@ impl View {
         let (rows, end_seq) =
             (collection.columns.stripe_rows(), collection.ledger.position().end_seq);
         let imported = collection.columns.demand.lock().take_import(end_seq, rows, is_closing);
-        let offered = imported.map(|seqs| self.usual_fields(seqs)).transpose()?;
+        let mut offered = imported.map_or(Ok(Vec::new()), |seqs| self.usual_fields(seqs))?;
+        let lost = std::mem::take(&mut collection.columns.demand.lock().lost_fields);
+        if !lost.is_empty() {
+            let usual = self.usual_fields(0..end_seq)?.into_iter();
+            offered.extend(usual.filter(|target| lost.contains(&field_id(target.as_str()))));
+        }
         let files = collection.column_files()?;
         let files: Vec<&Arc<ColumnFile>> = files.values().collect();
         for of_field in files.chunk_by(|a, b| a.field == b.field) {
@@ -149,7 +154,7 @@ impl View {
         let leaf_bytes = collection.ledger.bytes_on_disk() as f64 / end_seq.max(1) as f64;
         let (now_us, mut demand) =
             (env.host.clock.monotonic_us(), collection.columns.demand.lock());
-        demand.note_files(&sizes, &offered.unwrap_or_default());
+        demand.note_files(&sizes, &offered);
         Ok(demand.chosen(|target| choice.leaves_open(target), leaf_bytes, now_us))
     }
 }

@@ -196,7 +196,7 @@ impl OpenCollection {
     /// Stops using a file, and lets a worker replace it.
     pub fn discard_column(&self, file: &Arc<ColumnFile>) {
         self.columns.forget(file);
-        self.columns.demand.lock().note_lost(None);
+        self.columns.demand.lock().has_lost_files = true;
         self.columns.work.queue.add(self.id, true);
     }
 
@@ -215,18 +215,27 @@ impl OpenCollection {
         self.columns.demand.lock().note_import(end_seq);
     }
 
-    /// Deletes the column files that may contain values of erased records. The deletion is durable when this returns.
-    pub(in crate::shard) fn remove_erased_columns(&self) -> Result<()> {
+    /// Deletes the column files that may contain values of erased records. `named` are the fields that the settings name.
+    /// The deletion is durable when this returns.
+    pub(in crate::shard) fn remove_erased_columns(&self, named: &[&str]) -> Result<()> {
         let _turn = self.columns.turn.lock();
         self.columns.has_strays.store(true, Ordering::Release);
+        // An import takes its fields from the documents, so the name of a field can be erased data too. It stays only while
+        // another record has a value for it, or if a user has named the field.
+        let mut kept: Vec<u64> = named.iter().map(|name| field_id(name)).collect();
+        kept.extend(self.columns.demand.lock().note_erasure());
         let (files, erasures) = (self.column_files()?, self.erasures_for_table());
-        // These files may be all that shows which fields have columns.
-        for file in files.values().filter(|it| it.erased != erased_in(&erasures, &it.seqs)) {
-            let known = self.columns.demand.lock().target_of(file.field);
-            let target = known.or_else(|| Target::parse(&file.field_name(self)?).ok());
-            self.columns.demand.lock().note_lost(target.as_ref());
+        for file in files.values() {
+            let is_current = file.erased == erased_in(&erasures, &file.seqs);
+            kept.extend(
+                (is_current && !kept.contains(&file.field) && file.has_values(self))
+                    .then_some(file.field),
+            );
+            self.columns.demand.lock().has_lost_files |= !is_current;
         }
-        self.keep_columns(|_| true)?;
+        let lost = files.keys().map(|(field, _)| *field).filter(|field| !kept.contains(field));
+        self.columns.demand.lock().lost_fields.extend(lost);
+        self.keep_columns(|file| kept.contains(&file.field))?;
         if self.columns.has_folder.load(Ordering::Relaxed) {
             self.columns.work.queue.add(self.id, false);
         }

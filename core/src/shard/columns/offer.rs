@@ -10,8 +10,9 @@ use crate::error::Result;
 use crate::shard::state::View;
 use crate::sorting::ColdSort;
 
-/// The records that are examined at each end of the imported ones.
-const SAMPLE_RECORDS: u64 = 100;
+/// The places that are examined, at equal distances, and the records at each.
+const SAMPLE_PLACES: u64 = 40;
+const SAMPLE_RECORDS: u64 = 5;
 /// A larger document is not examined, because its values could fill the memory.
 const DOCUMENT_BYTES_MAX: usize = 64 << 10;
 /// A field must be in one of so many records. Rarer names are often values, such as the keys of a map.
@@ -26,9 +27,8 @@ impl View {
     pub(super) fn usual_fields(&self, seqs: Range<u64>) -> Result<Vec<Target>> {
         let (mut counts, mut records) = (BTreeMap::<String, usize>::new(), 0);
         let mut sentences = BTreeSet::new();
-        for first_seq in
-            [seqs.start, (seqs.start + SAMPLE_RECORDS).max(seqs.end.saturating_sub(SAMPLE_RECORDS))]
-        {
+        let step = ((seqs.end - seqs.start) / SAMPLE_PLACES).max(SAMPLE_RECORDS);
+        for first_seq in seqs.step_by(step as usize) {
             for leaf in self.collection.ledger.iter(first_seq, true).take(SAMPLE_RECORDS as usize) {
                 let document = leaf?.record_document();
                 let Some(document) =

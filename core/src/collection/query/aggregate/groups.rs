@@ -10,13 +10,13 @@ use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
 
-use self::measured::{Distinct, Measured};
+use self::measured::Measured;
 use super::period::Start;
 use super::share::Shares;
 use super::sort::Column;
 use super::{Aggregation, placed_names};
 use crate::collection::query::left_out::{Subject, shown};
-use crate::collection::query::set::{ByteList, ByteSet};
+use crate::collection::query::set::ByteSet;
 use crate::collection::query::source::Source;
 use crate::collection::query::{Filter, Reached, Target, order};
 use crate::document::{Document, Object, Value};
@@ -44,8 +44,6 @@ pub struct Groups<'a> {
     rows_bytes: u64,
     /// The key of the record that is being added, or the position of a row that is being computed.
     encoded: Vec<u8>,
-    /// The different values that are being added.
-    pairs: ByteList,
     /// The positions of the minima and maxima that have compared texts by their characters.
     doubtful: BTreeSet<usize>,
 }
@@ -103,7 +101,6 @@ impl<'a> Groups<'a> {
             rows: Vec::new(),
             rows_bytes: 0,
             encoded: Vec::new(),
-            pairs: ByteList::default(),
             doubtful: BTreeSet::new(),
         };
         if aggregation.is_total() {
@@ -156,12 +153,11 @@ impl<'a> Groups<'a> {
             if let Measured::Distinct(distinct) = measured {
                 let values = source.values(&measure.target)?;
                 for value in values.values().iter().filter(|it| !it.is_null()) {
-                    Distinct::put_pair(&mut self.pairs, (at, self.value_shares.current), |out| {
+                    distinct.add(at, self.value_shares.current, |out| {
                         order::encode(value, false, out);
                         Ok(())
                     })?;
                 }
-                distinct.add(at, &mut self.pairs);
             } else if !self.counts_only_values {
                 self.measured_bytes += measured.add(at, measure, source, times)?;
             }

@@ -44,6 +44,18 @@ impl Codes {
         read(&self.bytes, self.bits, row)
     }
 
+    /// Folds the first `rows` codes. Short ones are read eight at a time.
+    #[inline]
+    pub fn fold<T>(&self, rows: usize, mut all: T, add: impl Fn(T, u64) -> T) -> T {
+        let (bits, eights) = (self.bits, if (1..=8).contains(&self.bits) { rows / 8 } else { 0 });
+        for start in (0..eights).map(|eight| eight * bits) {
+            let word =
+                u64::from_le_bytes(self.bytes[start..start + 8].try_into().expect("eight bytes"));
+            all = (0..8).fold(all, |all, at| add(all, word >> (at * bits) & ((1 << bits) - 1)));
+        }
+        (8 * eights..rows).fold(all, |all, row| add(all, self.get(row as Row)))
+    }
+
     #[inline(always)]
     pub fn of<'a>(&'a self, rows: &'a [Row]) -> impl ExactSizeIterator<Item = u64> + Clone + 'a {
         let (bytes, bits) = (&self.bytes[..], self.bits);

@@ -131,9 +131,10 @@ impl Column {
             is_sound
         });
         let lowest = if self.has_others { OTHER } else { NULL };
-        let is_known = |row: usize| (lowest..=self.highest).contains(&self.code(row as Row));
+        let farthest =
+            self.codes.fold(self.rows, 0, |far, code| code.wrapping_sub(lowest).max(far));
         are_gaps_sound
-            && (0..self.rows).all(is_known)
+            && farthest <= self.highest - lowest
             && self.are_entries_sound()
             && self.elements.as_ref().is_none_or(|elements| elements.is_sound(self.rows))
     }
@@ -157,9 +158,14 @@ impl Column {
         })
     }
 
+    /// Whether a record has a value.
+    pub fn has_values(&self) -> bool {
+        self.highest >= FIRST || self.has_others
+    }
+
     /// Whether a record has no value.
     pub fn has_nulls(&self) -> bool {
-        let nulls = (0..self.rows).filter(|row| self.code(*row as Row) == NULL).count();
+        let nulls = self.codes.fold(self.rows, 0, |nulls, code| nulls + usize::from(code == NULL));
         nulls > self.gaps().map(|gap| gap.len()).sum()
     }
 

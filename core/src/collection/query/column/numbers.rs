@@ -171,7 +171,7 @@ impl Numbers {
 
     /// The bytes of the values' encodings that have the order of the codes, unless all have. `"9.00"` is after `"10.00"`, and
     /// `"…:00.5Z"` after `"…:00.55Z"`.
-    pub(super) fn ordered_bytes(&self) -> Option<usize> {
+    pub(in super::super) fn ordered_bytes(&self) -> Option<usize> {
         match self.scale {
             Scale::Decimals { .. } => Some(1),
             Scale::Times(notation) if notation.has_zone() => {

@@ -47,6 +47,11 @@ impl Filter {
         })
     }
 
+    /// Whether a value can be unfit for a condition.
+    pub(crate) fn can_doubt(&self) -> bool {
+        !self.typed_tests().is_empty()
+    }
+
     /// Whether a column may have a value that a condition cannot compare. Rows with the code [`OTHER`] do not count.
     pub(crate) fn doubts_columns(&self, stripe: &Stripe, rows: &[Row]) -> Result<bool> {
         for (path, tests) in self.typed_tests() {

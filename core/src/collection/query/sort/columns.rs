@@ -1,7 +1,7 @@
 //! Sorts with a limit on columns. The codes of the first field exclude nearly all rows, so that few sort keys are made.
 
 use super::Sort;
-use crate::collection::query::column::{NULL, Row, Stripe, try_first_code};
+use crate::collection::query::column::{FIRST, NULL, Numbers, Row, Stripe, try_first_code};
 use crate::collection::query::{Target, order};
 use crate::error::Result;
 
@@ -9,6 +9,24 @@ impl Sort {
     /// The values that a sort key needs, except for the sequence number.
     pub fn targets(&self) -> Vec<Target> {
         self.0.iter().map(|key| key.target.clone()).filter(|it| *it != Target::Seq).collect()
+    }
+
+    /// Whether the first field is descending.
+    pub fn begins_descending(&self) -> bool {
+        self.0.first().is_some_and(|key| key.descending)
+    }
+
+    /// Whether all sort keys of a stripe are after `last`. `range` returns the range of a column without reading it, if that is
+    /// known. Its second argument asks for one without nulls.
+    pub fn excludes(&self, last: &[u8], range: impl Fn(&Target, bool) -> Option<Numbers>) -> bool {
+        let first = self.0.first().filter(|key| self.time_of(key).is_none());
+        first.and_then(|key| range(&key.target, !key.descending)).is_some_and(|numbers| {
+            let (mut best, is_descending) = (Vec::new(), self.begins_descending());
+            let code = if is_descending { numbers.highest() } else { FIRST };
+            order::encode(&numbers.value(code), is_descending, &mut best);
+            best.truncate(numbers.ordered_bytes().unwrap_or(usize::MAX));
+            &best[..] > last
+        })
     }
 
     /// Removes rows that cannot be among the first `count` ones whose sort keys are after `after` and before `before`.

@@ -124,6 +124,25 @@ fn an_import_of_most_records_leaves_columns_for_its_fields() {
 }
 
 #[test]
+fn the_name_of_an_imported_field_goes_with_its_last_record() {
+    let disk = SimDisk::new();
+    let db = open(&disk);
+    let events = db.create_collection("e", CollectionOptions::new()).unwrap();
+    events.note_import();
+    let shared = |n: i64| crate::Object::from_iter([(SECRET, n)]);
+    events.insert_many((0..100).map(|n| (format!("s{n}"), doc! { "with": shared(n) }))).unwrap();
+    insert(&events, 200..RECORDS).unwrap();
+    db.close().unwrap();
+    let erase_some = |numbers: Range<i64>| {
+        let (db, keys) = (open(&disk), Vec::from_iter(numbers.map(|n| format!("s{n}"))));
+        erase(&db.collection("e"), &Vec::from_iter(keys.iter().map(String::as_str))).unwrap();
+        db.close().map(|()| has_secret(&disk)).unwrap()
+    };
+    assert_eq!((has_secret(&disk), erase_some(0..1), erase_some(1..100)), (true, true, false));
+    assert_eq!(used(&open(&disk).collection("e"), doc! { "kind": 7 }).0, ["kind"]);
+}
+
+#[test]
 fn a_stripe_without_values_changes_no_extreme_and_hides_no_unread_value() {
     let db = open(&SimDisk::new());
     let events = filled(&db, "late,$time(at)");

@@ -13,7 +13,7 @@ use super::{BATCH_MAX, Doubts, Reads};
 use crate::collection::query::column::{Row, Stripe};
 use crate::collection::query::plan::LedgerRange;
 use crate::collection::query::{
-    Access, Encoded, Filter, IndexEntry, Plan, Provenance, Target, TransactionId,
+    Access, Encoded, Filter, IndexEntry, Plan, Provenance, Sort, Target, TransactionId,
 };
 use crate::document::Document;
 use crate::error::{Code, Error, Result};
@@ -266,6 +266,13 @@ impl Matches {
     pub fn read_records(&mut self, stripe: &Stripe, rows: &[Row]) {
         if let AccessPath::Sweep(sweep) = &mut self.path {
             sweep.read_records(stripe, rows);
+        }
+    }
+
+    /// See [`Sweep::note_sort`].
+    pub fn note_sort(&mut self, sort: &Sort, last: Option<&[u8]>) {
+        if let AccessPath::Sweep(sweep) = &mut self.path {
+            sweep.note_sort(sort, last);
         }
     }
 

@@ -48,6 +48,7 @@ fn sort_seqs(
 ) -> Result<Vec<u64>> {
     let count = limit.map_or(usize::MAX, |limit| usize::try_from(limit).unwrap_or(usize::MAX));
     let mut first = First { count, after_key, ..First::default() };
+    matches.note_sort(sort, None);
     while let Some(part) = matches.next()? {
         match part {
             Part::Leaf(leaf) => {
@@ -64,6 +65,7 @@ fn sort_seqs(
                 for row in rows {
                     first.add(sort.key_of(&stripe.source(row))?, stripe.seq(row))?;
                 }
+                first.last_key().into_iter().for_each(|last| matches.note_sort(sort, Some(last)));
             }
         }
     }

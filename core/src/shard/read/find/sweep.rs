@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use super::matches::{Leaves, between};
 use super::replaced::Replaced;
-use crate::collection::query::column::{Row, Selection, Stripe};
-use crate::collection::query::{Access, Filter, Plan, Target};
+use crate::collection::query::column::{Numbers, Row, Selection, Stripe};
+use crate::collection::query::{Access, Filter, Plan, Sort, Target};
 use crate::error::Result;
 use crate::host::bugs::bug;
 use crate::host::supervision;
@@ -107,7 +107,17 @@ fn covered_end(files: &[(&Target, &Arc<ColumnFile>)]) -> Option<u64> {
 }
 
 fn is_excluded(filter: &Filter, files: &[(&Target, &Arc<ColumnFile>)]) -> bool {
-    filter.excludes(|wanted| files.iter().find(|(target, _)| *target == wanted)?.1.range())
+    // A query has to notice the values that a reading such as `$time(at)` has made null.
+    let is_reading = |target: &Target| target.field().is_some_and(|it| it.reading().is_some());
+    filter.excludes(|wanted| range_of(files, wanted, is_reading(wanted)))
+}
+
+fn range_of(
+    files: &[(&Target, &Arc<ColumnFile>)],
+    wanted: &Target,
+    needs_all: bool,
+) -> Option<Numbers> {
+    files.iter().find(|(target, _)| *target == wanted)?.1.range(needs_all)
 }
 
 impl View {
@@ -154,6 +164,10 @@ pub(super) struct Sweep {
     /// The leaves of the stripes that were not begun.
     left: Range<u64>,
     reverse: bool,
+    /// Whether the stripes come in reverse order.
+    newest_first: bool,
+    /// A sort, and the key after which it needs no records.
+    bound: Option<(Sort, Vec<u8>)>,
     /// The leaves of a stripe that are scanned, or the positions of those that are read.
     scanned: Option<Leaves>,
     picked: std::vec::IntoIter<u64>,
@@ -184,6 +198,8 @@ impl Sweep {
             usable,
             left: seqs,
             reverse,
+            newest_first: reverse,
+            bound: None,
             scanned: None,
             picked: Vec::new().into_iter(),
             reader: view.collection.ledger.reader(),
@@ -219,6 +235,27 @@ impl Sweep {
         }
     }
 
+    /// Notes that the matches are sorted afterwards, and that those after the sort key `last` are not needed. Only the call
+    /// before the first match has no key.
+    pub fn note_sort(&mut self, sort: &Sort, last: Option<&[u8]>) {
+        match last {
+            // Most sort fields grow with time, so this order finds the result first.
+            None if self.values.is_some() => self.newest_first = sort.begins_descending(),
+            // Values that the filter cannot compare must be noticed in each stripe.
+            Some(last) if self.view.doubts.is_none() || !self.filter.can_doubt() => {
+                self.bound = Some((sort.clone(), last.to_vec()));
+            }
+            _ => {}
+        }
+    }
+
+    /// Whether the ranges of these files show that no record is needed.
+    fn skips(&self, files: &[(&Target, &Arc<ColumnFile>)]) -> bool {
+        let range = |wanted: &Target, needs_all| range_of(files, wanted, needs_all);
+        is_excluded(&self.filter, files)
+            || self.bound.as_ref().is_some_and(|(sort, last)| sort.excludes(last, range))
+    }
+
     /// Returns some of the rows that `next` has just returned again, as leaves.
     pub fn read_records(&mut self, stripe: &Stripe, rows: &[Row]) {
         let mut seqs: Vec<u64> =
@@ -231,25 +268,29 @@ impl Sweep {
     fn begin_stripe(&mut self) -> Result<Option<Part>> {
         supervision::check_now()?;
         let (rows, all) = (self.usable.rows, self.left.clone());
-        let first_seq = if self.reverse { all.end - 1 } else { all.start } / rows * rows;
+        let first_seq = if self.newest_first { all.end - 1 } else { all.start } / rows * rows;
         let mut seqs = all.start.max(first_seq)..all.end.min(first_seq + rows);
         let files = self.usable.of_stripe(first_seq);
         let covered = covered_end(&files).unwrap_or(first_seq);
         if seqs.start < covered && covered < seqs.end {
-            seqs = if self.reverse { covered..seqs.end } else { seqs.start..covered };
+            seqs = if self.newest_first { covered..seqs.end } else { seqs.start..covered };
         }
-        self.left = if self.reverse { all.start..seqs.start } else { seqs.end..all.end };
+        self.left = if self.newest_first { all.start..seqs.start } else { seqs.end..all.end };
         self.scanned = None;
         let mut stripe = Stripe { first_seq, columns: Vec::new() };
         if seqs.end <= covered {
-            if is_excluded(&self.filter, &files) {
-                self.reads.add(files.iter().map(|(target, _)| *target), &seqs);
-                return Ok(None);
-            }
-            for (target, file) in files {
+            // The range of a file is known after it was read once. So the others may not be needed.
+            let mut unread = files.iter();
+            while !self.skips(&files)
+                && let Some((target, file)) = unread.next()
+            {
                 stripe
                     .columns
-                    .extend(self.view.collection.column(file)?.map(|it| (target.clone(), it)));
+                    .extend(self.view.collection.column(file)?.map(|it| ((*target).clone(), it)));
+            }
+            if self.skips(&files) {
+                self.reads.add(files.iter().map(|(target, _)| *target), &seqs);
+                return Ok(None);
             }
         }
         self.lacks_column = stripe.columns.len() < self.usable.fields.len();

@@ -55,12 +55,7 @@ impl<'a> Added<'a> {
                 ClassCodes::new((0..).zip(&found).map(|(at, code)| (at, *code, 1)), classes.end)
             }
             _ if classes.has_room_for(column.highest() + 1) => {
-                let mut pairs = classes.clone();
-                pairs.divide_by(column, rows);
-                let code = |&Class { count, example, .. }: &Class| {
-                    (classes.numbers[example], column.code(rows[example]), count)
-                };
-                ClassCodes::new(pairs.list().iter().map(code), classes.end)
+                ClassCodes::counted(column, rows, classes)
             }
             _ => {
                 let codes = classes.numbers.iter().zip(column.codes(rows));
@@ -88,6 +83,26 @@ impl ClassCodes {
             starts[number as usize] -= 1;
             codes[starts[number as usize] as usize] = (code, count);
         }
+        ClassCodes { starts, codes }
+    }
+
+    /// Counts the rows of each pair of a class and a code, in a table of all pairs.
+    fn counted(column: &Column, rows: &[Row], classes: &Classes) -> Self {
+        let width = column.highest() as usize + 1;
+        let mut counts = vec![0_u32; classes.end * width];
+        for (number, code) in classes.numbers.iter().zip(column.codes(rows)) {
+            counts[*number as usize * width + code as usize] += 1;
+        }
+        let (mut starts, mut kept) = (vec![0], 0);
+        let mut codes = vec![(NULL, 0); counts.len().min(rows.len()) + 1];
+        for of_class in counts.chunks(width) {
+            for (code, count) in (FIRST..).zip(&of_class[FIRST as usize..]) {
+                codes[kept] = (code, *count);
+                kept += usize::from(*count > 0);
+            }
+            starts.push(kept as u32);
+        }
+        codes.truncate(kept);
         ClassCodes { starts, codes }
     }
 
@@ -130,10 +145,12 @@ fn sums(numbers: &Numbers, column: &Column, rows: &[Row], classes: &Classes) -> 
             sum.decimals = sum.decimals.max(decimals(numbers.number(code)));
         }
     };
-    if classes.end == 1 {
-        let mut sum = Sum::default();
-        column.codes(rows).for_each(|code| add(&mut sum, code));
-        return vec![sum];
+    if classes.end == 1 && decimals_max == 0 && column.highest() <= u32::MAX.into() {
+        // Only the code of null is below the first one here.
+        let add = |(all, nulls), code| (all + code, nulls + u64::from(code == NULL));
+        let (all, nulls): (u64, u64) = column.codes(rows).fold((0, 0), add);
+        let (codes, count) = ((all - nulls * NULL).into(), rows.len() as u32 - nulls as u32);
+        return vec![Sum { codes, count, decimals: 0 }];
     }
     let mut sums = vec![Sum::default(); classes.end];
     let codes = classes.numbers.iter().zip(column.codes(rows));

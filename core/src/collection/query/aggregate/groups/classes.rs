@@ -8,7 +8,6 @@ use crate::collection::query::set::ByteSet;
 const CLASSES_MAX: u64 = 2 * ROWS_MAX;
 
 /// The class of each of some rows.
-#[derive(Clone)]
 pub(super) struct Classes {
     /// In the order of the rows.
     pub numbers: Vec<u32>,

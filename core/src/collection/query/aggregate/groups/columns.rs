@@ -5,7 +5,7 @@ use std::borrow::Cow;
 
 use super::added::Added;
 use super::classes::{Class, Classes};
-use super::measured::{Distinct, Measured};
+use super::measured::Measured;
 use super::{Groups, elements, put_period};
 use crate::collection::query::Reached;
 use crate::collection::query::aggregate::period::Calendar;
@@ -120,12 +120,9 @@ impl Groups<'_> {
         for ((measure, added), measured) in measures.zip(&mut self.measured) {
             match (added, measured) {
                 (Added::Codes(column, codes), Measured::Distinct(distinct)) => {
-                    for batch in codes.of(class).chunks(BATCH) {
-                        for (code, _) in batch {
-                            let of = (at, self.value_shares.current);
-                            Distinct::put_pair(&mut self.pairs, of, |to| column.encode(*code, to))?;
-                        }
-                        distinct.add(at, &mut self.pairs);
+                    for (code, _) in codes.of(class) {
+                        distinct
+                            .add(at, self.value_shares.current, |to| column.encode(*code, to))?;
                     }
                 }
                 _ if self.counts_only_values => {}

@@ -5,10 +5,13 @@ use crate::collection::query::aggregate::extreme::Extreme;
 use crate::collection::query::aggregate::share::Share;
 use crate::collection::query::aggregate::total::{Overflow, Total};
 use crate::collection::query::aggregate::{Function, Measure};
-use crate::collection::query::set::{ByteList, ByteSet};
+use crate::collection::query::set::{BATCH, ByteList, ByteSet};
 use crate::collection::query::source::Source;
 use crate::document::Value;
 use crate::error::{Error, Result};
+
+/// Long values do not wait for a whole batch.
+const WAITING_BYTES_MAX: usize = 16 << 10;
 
 pub(super) enum Measured {
     Totals(Vec<Total>),
@@ -20,37 +23,50 @@ pub(super) enum Measured {
 #[derive(Default)]
 pub(super) struct Distinct {
     /// The values of the current share: the position of a group in four bytes, and the encoding of a value.
-    pub pairs: ByteSet,
+    pairs: ByteSet,
+    /// Pairs that are added together.
+    waiting: ByteList,
     /// With those of earlier shares.
     counts: Vec<u64>,
 }
 
 impl Distinct {
-    /// Appends a value of the group `at` to `pairs`, if it belongs to `share`. `encode` appends its encoding.
+    /// Adds a value to the group `at`, if it belongs to `share`. `encode` appends its encoding.
     #[inline]
-    pub fn put_pair(
-        pairs: &mut ByteList,
-        (at, share): (usize, Share),
+    pub fn add(
+        &mut self,
+        at: usize,
+        share: Share,
         encode: impl FnOnce(&mut Vec<u8>) -> Result<()>,
     ) -> Result<()> {
-        pairs.bytes.extend_from_slice(&(at as u32).to_le_bytes());
-        encode(&mut pairs.bytes)?;
-        pairs.end_if(|pair| share.has(&pair[4..]));
+        self.waiting.bytes.extend_from_slice(&(at as u32).to_le_bytes());
+        encode(&mut self.waiting.bytes)?;
+        self.waiting.end_if(|pair| share.has(&pair[4..]));
+        if self.waiting.len() >= BATCH || self.waiting.bytes.len() > WAITING_BYTES_MAX {
+            self.add_waiting();
+        }
         Ok(())
     }
 
-    /// Adds and removes the `pairs` of the group `at`.
-    pub fn add(&mut self, at: usize, pairs: &mut ByteList) {
-        self.pairs.prefetch(pairs);
-        self.counts[at] += pairs.iter().filter(|pair| self.pairs.insert(pair).1).count() as u64;
-        pairs.clear();
+    fn add_waiting(&mut self) {
+        self.pairs.prefetch(&self.waiting);
+        for pair in self.waiting.iter() {
+            self.counts[split(pair).0] += u64::from(self.pairs.insert(pair).1);
+        }
+        self.waiting.clear();
+    }
+
+    /// Keeps only the numbers of the values of the current share.
+    pub fn end_share(&mut self) {
+        self.add_waiting();
+        self.pairs = ByteSet::default();
     }
 
     fn keep(&mut self, positions: &[Option<u32>], share: Share) {
+        self.add_waiting();
         let mut moved = Vec::new();
         for pair in std::mem::take(&mut self.pairs).list.iter() {
-            let (at, value) = pair.split_first_chunk().expect("a pair begins with its group");
-            let at = u32::from_le_bytes(*at) as usize;
+            let (at, value) = split(pair);
             let Some(new) = positions[at].filter(|_| share.has(value)) else {
                 self.counts[at] -= 1;
                 continue;
@@ -61,6 +77,13 @@ impl Distinct {
         }
         keep(&mut self.counts, positions);
     }
+}
+
+/// The group and the value of a pair.
+#[inline]
+fn split(pair: &[u8]) -> (usize, &[u8]) {
+    let (at, value) = pair.split_first_chunk().expect("a pair begins with its group");
+    (u32::from_le_bytes(*at) as usize, value)
 }
 
 /// Keeps the states of the groups that have a new position.

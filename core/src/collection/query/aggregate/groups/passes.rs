@@ -7,7 +7,6 @@ use super::measured::{Measured, keep};
 use super::{Groups, Row};
 use crate::collection::query::aggregate::extreme;
 use crate::collection::query::aggregate::share::Shares;
-use crate::collection::query::set::ByteSet;
 use crate::error::{Error, Result};
 use crate::limits::{AGGREGATE_PASSES_MAX, AGGREGATE_RESULT_BYTES_MAX};
 
@@ -25,11 +24,7 @@ impl Groups<'_> {
     /// fitted into memory. Returns `too_large` if the result is too large.
     pub fn next_pass(&mut self) -> Result<bool> {
         self.counts_only_values = self.value_shares.advance();
-        for measured in &mut self.measured {
-            if let Measured::Distinct(distinct) = measured {
-                distinct.pairs = ByteSet::default();
-            }
-        }
+        self.end_share();
         if self.counts_only_values {
             return Ok(true);
         }
@@ -37,8 +32,17 @@ impl Groups<'_> {
         Ok(self.group_shares.advance())
     }
 
+    fn end_share(&mut self) {
+        for measured in &mut self.measured {
+            if let Measured::Distinct(distinct) = measured {
+                distinct.end_share();
+            }
+        }
+    }
+
     /// Turns the groups in memory into rows, and keeps the rows that can be within the limit.
     pub(super) fn end_groups(&mut self) -> Result<()> {
+        self.end_share();
         let limit = self.aggregation.limit.and_then(|limit| usize::try_from(limit).ok());
         let limit = limit.unwrap_or(usize::MAX);
         let mut last: Option<Vec<u8>> = None;
