@@ -102,7 +102,7 @@ export const FIRST_PAGE = 100
 export const PAGE = 1000
 
 let writer = new Writer()
-/** Writers for the requests that are made while a response is still in the buffer of another one. */
+/** Writers for the requests that are made while the buffer of another one is in use. */
 const spare: Writer[] = []
 
 /** Encodes a request. The result is valid until the next request is encoded. */
@@ -111,12 +111,13 @@ export function written(
   collection: string | null = null,
   args: Argument[] = [],
 ): Written {
-  writer.begin().put(operation).put(collection)
-  for (const argument of args) writer.put(argument)
-  return writer.written
+  const own = writer.begin().put(operation).put(collection)
+  // A getter in a document can make calls of its own.
+  apart(() => args.forEach(argument => own.put(argument)))
+  return own.written
 }
 
-/** Runs code of the user while a response is being read. Its requests must not overwrite that response. */
+/** Runs code of the user while the buffer is in use. Its requests must not overwrite it. */
 export function apart<T>(run: () => T): T {
   const held = writer
   writer = spare.pop() ?? new Writer()

@@ -121,6 +121,18 @@ test('a model can read the database while the records of a query are parsed', as
   }
 })
 
+test('a getter in a document can write to the database', async t => {
+  const db = await database(t, sync)
+  const [orders, audits] = [db.createCollection('orders'), db.createCollection('audits')]
+  const order = orders.insert({
+    get audit() {
+      return audits.insert({ what: 'order' }).key
+    },
+  })
+  assert.deepEqual([orders.count(), audits.count()], [1, 1])
+  assert.equal(audits.get(orders.get(order.key).document.audit).document.what, 'order')
+})
+
 test('queries of each length return all their records, also at the same time', async t => {
   for (const module of [blockdb, sync]) {
     const db = await database(t, module)

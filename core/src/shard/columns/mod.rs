@@ -30,6 +30,7 @@ mod queue;
 #[cfg(not(explored))]
 mod tests;
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -225,16 +226,11 @@ impl OpenCollection {
         let mut kept: Vec<u64> = named.iter().map(|name| field_id(name)).collect();
         kept.extend(self.columns.demand.lock().note_erasure());
         let (files, erasures) = (self.column_files()?, self.erasures_for_table());
-        for file in files.values() {
-            let is_current = file.erased == erased_in(&erasures, &file.seqs);
-            kept.extend(
-                (is_current && !kept.contains(&file.field) && file.has_values(self))
-                    .then_some(file.field),
-            );
-            self.columns.demand.lock().has_lost_files |= !is_current;
+        for file in files.values().filter(|it| it.erased == erased_in(&erasures, &it.seqs)) {
+            if !kept.contains(&file.field) && file.has_values(self) {
+                kept.push(file.field);
+            }
         }
-        let lost = files.keys().map(|(field, _)| *field).filter(|field| !kept.contains(field));
-        self.columns.demand.lock().lost_fields.extend(lost);
         self.keep_columns(|file| kept.contains(&file.field))?;
         if self.columns.has_folder.load(Ordering::Relaxed) {
             self.columns.work.queue.add(self.id, false);
@@ -253,11 +249,19 @@ impl OpenCollection {
     /// turn.
     fn keep_columns(&self, is_wanted: impl Fn(&ColumnFile) -> bool) -> Result<()> {
         let (columns, erasures) = (&self.columns, self.erasures_for_table());
+        let mut lost = BTreeSet::new();
         for file in self.column_files()?.values() {
             let is_outdated = file.erased != erased_in(&erasures, &file.seqs);
+            lost.extend(is_outdated.then_some(file.field));
             if !is_wanted(file) || (is_outdated && !bug!("column_keeps_erased")) {
                 columns.forget(file);
             }
+        }
+        if !lost.is_empty() {
+            let (left, mut demand) = (self.column_files()?, columns.demand.lock());
+            lost.retain(|lost| left.keys().all(|(field, _)| field != lost));
+            demand.has_lost_files = true;
+            demand.lost_fields.append(&mut lost);
         }
         if !columns.has_strays.swap(false, Ordering::AcqRel) {
             return Ok(());
