@@ -32,7 +32,7 @@ pub(super) struct Demand {
     pub damaged: Vec<u64>,
     pub has_import: bool,
     pub has_lost_files: bool,
-    /// The fields that an erasure has left without files. They are offered again if the records still have them.
+    /// The fields that an erasure or a repair has left without files. They are offered again if the records still have them.
     pub lost_fields: BTreeSet<u64>,
     /// The first leaf of an import, and whether the fields of its beginning were offered.
     import: Option<(u64, bool)>,

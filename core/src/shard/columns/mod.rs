@@ -242,6 +242,11 @@ impl OpenCollection {
     pub(in crate::shard) fn remove_columns(&self) -> Result<()> {
         let _turn = self.columns.turn.lock();
         self.columns.has_strays.store(true, Ordering::Release);
+        // After a repair, the columns of an import are made again.
+        let (files, mut demand) = (self.column_files()?, self.columns.demand.lock());
+        demand.lost_fields.extend(files.keys().map(|(field, _)| *field));
+        demand.has_lost_files |= !files.is_empty();
+        drop(demand);
         self.keep_columns(|_| false)
     }
 

@@ -156,7 +156,7 @@ fn several_passes_give_the_same_groups_as_one() {
         values.by("$each(tags)").sort("sum.n").limit(20),
     ] {
         let (expected, _) = group_within(u64::MAX, &wanted).unwrap();
-        for bytes_max in [6000, 10_000] {
+        for bytes_max in [4000, 7000] {
             let (found, passes) = group_within(bytes_max, &wanted).unwrap();
             assert!(passes > 1, "{wanted:?}");
             assert_eq!(found, expected, "{wanted:?}");
@@ -184,7 +184,7 @@ fn a_limit_returns_the_first_of_all_groups() {
 #[test]
 fn groups_that_need_too_many_passes_are_refused() {
     for wanted in [Aggregate::new().by("n"), Aggregate::new().distinct("n")] {
-        let error = group_within(300, &wanted).unwrap_err();
+        let error = group_within(80, &wanted).unwrap_err();
         assert_eq!(error.code(), Code::TooLarge);
         assert!(error.detail().contains("use a filter"), "{error}");
     }

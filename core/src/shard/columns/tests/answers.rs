@@ -280,6 +280,7 @@ fn compare(revisions: bool, time: Option<&str>, seeds: std::ops::Range<u64>) {
     };
     write(0..900);
     db.settle().unwrap();
+    assert!(seeds.end - seeds.start > 80, "the writes must end before the middle");
     let mut answered = 0;
     for seed in seeds.clone() {
         if seed - seeds.start < 50 && seed % 10 == 0 {
@@ -334,6 +335,6 @@ fn columns_change_no_answer_about_revisions() {
 #[test]
 fn columns_change_no_answer_about_local_event_times() {
     for (time, first) in [("local", 2_000_000), ("day", 3_000_000)] {
-        compare(false, Some(time), first..first + u64::from(cases(400)));
+        compare(false, Some(time), first..first + u64::from(cases(1000)));
     }
 }

@@ -113,10 +113,11 @@ fn an_import_of_most_records_leaves_columns_for_its_fields() {
     assert_eq!(import("few", 400), [""; 0]);
     assert_eq!(import("most", 100), ["n", "kind"]);
 
-    // The erasure deletes the files of all stripes.
+    // Both the erasure and the repair delete the files of all stripes.
     let db = open(&disk);
     erase(&db.collection("most"), &["k1", "k300", "k599"]).unwrap();
     db.close().unwrap();
+    options(&disk, &SimClock::new(0)).repair("/db", None).unwrap();
     assert_eq!(
         used(&open(&disk).collection("most"), doc! { "kind": 7 }),
         (vec!["kind".to_owned()], 12)

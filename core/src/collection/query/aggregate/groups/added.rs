@@ -57,6 +57,17 @@ impl<'a> Added<'a> {
             _ if classes.has_room_for(column.highest() + 1) => {
                 ClassCodes::counted(column, rows, classes)
             }
+            // A value often belongs to one group, so most repetitions are found by the last class of its code.
+            (Function::Distinct, None) => {
+                let mut last = vec![u32::MAX; column.highest() as usize + 1];
+                let code = |(number, code): (&u32, u64)| {
+                    let is_known = std::mem::replace(&mut last[code as usize], *number) == *number;
+                    (*number, if is_known { NULL } else { code }, 1)
+                };
+                let codes: Vec<_> =
+                    classes.numbers.iter().zip(column.codes(rows)).map(code).collect();
+                ClassCodes::new(codes.iter().copied(), classes.end)
+            }
             _ => {
                 let codes = classes.numbers.iter().zip(column.codes(rows));
                 ClassCodes::new(codes.map(|(number, code)| (*number, code, 1)), classes.end)

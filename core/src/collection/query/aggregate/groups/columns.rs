@@ -78,15 +78,18 @@ impl Groups<'_> {
                 None => return Ok(false),
             }
         }
+        // The table of the groups will push the columns out of the processor's cache.
+        let codes = |(column, rows): &(&Column, &[Row])| -> Vec<u64> {
+            listed.iter().map(|class| column.code(rows[class.example])).collect()
+        };
+        let by: Vec<_> = by.iter().map(|one| (one.0, codes(one))).collect();
         let (mut keys, mut owners) = (ByteList::default(), Vec::new());
         for (at, class) in listed.iter().enumerate() {
             let mut put_key = |element: &[u8]| -> Result<()> {
-                for (position, (column, rows)) in by.iter().enumerate() {
+                for (position, (column, codes)) in by.iter().enumerate() {
                     match aggregation.each == Some(position) {
                         true => keys.bytes.extend_from_slice(element),
-                        false => {
-                            column.encode(column.code(rows[class.example]), &mut keys.bytes)?
-                        }
+                        false => column.encode(codes[at], &mut keys.bytes)?,
                     }
                 }
                 periods.get(at).into_iter().for_each(|start| put_period(*start, &mut keys.bytes));
@@ -94,10 +97,10 @@ impl Groups<'_> {
                     .extend(keys.end_if(|key| self.group_shares.current.has(key)).then_some(class));
                 Ok(())
             };
-            match aggregation.each.map(|each| by[each]) {
+            match aggregation.each.map(|each| &by[each]) {
                 None => put_key(&[])?,
-                Some((column, rows)) => {
-                    let array = Cow::Owned(column.value(column.code(rows[class.example]))?);
+                Some((column, codes)) => {
+                    let array = Cow::Owned(column.value(codes[at])?);
                     elements(&Reached::One(array)).iter().try_for_each(|it| put_key(it))?;
                 }
             }
