@@ -193,24 +193,32 @@ export class Writer {
     if (prototype !== Object.prototype && prototype !== null && this.#special(object)) return
     checkDepth(depth)
     const ordered = orderOf(object)
+    const head = this.#at
     let count = ordered.length
-    for (const name of ordered) if (object[name] === undefined) count--
-    if (this.#isFilter && count < ordered.length) {
-      const name = ordered.find(name => object[name] === undefined) as string
-      throw new Refusal('it is undefined, and without it the filter would match more').under(name)
-    }
     this.#head(MAP, count)
+    const fields = this.#at
     let name = ''
     try {
       for (name of ordered) {
+        // A getter runs only once.
         const value = object[name]
-        if (value === undefined) continue
-        this.#text(name)
-        this.#value(value, depth)
+        if (value !== undefined) {
+          this.#text(name)
+          this.#value(value, depth)
+        } else if (this.#isFilter) {
+          throw new Refusal('it is undefined, and without it the filter would match more')
+        } else count--
       }
     } catch (error) {
       throw error instanceof Refusal ? error.under(name) : error
     }
+    if (count === ordered.length) return
+    // The head of fewer fields can be shorter. It is written after them, and then moved to their front.
+    const end = this.#at
+    this.#head(MAP, count)
+    const first = head + this.#at - end
+    this.#bytes.copyWithin(head, end, this.#at).copyWithin(first, fields, end)
+    this.#at = first + end - fields
   }
 
   /**

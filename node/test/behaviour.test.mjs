@@ -133,6 +133,15 @@ test('a getter in a document can write to the database', async t => {
   assert.equal(audits.get(orders.get(order.key).document.audit).document.what, 'order')
 })
 
+test('undefined fields are left out of an object of any size', async t => {
+  const notes = (await database(t, sync)).createCollection('notes')
+  for (const length of [0, 22, 23, 24, 255, 256]) {
+    const fields = Object.fromEntries(Array.from({ length }, (_, n) => [`f${n}`, n]))
+    const { key } = notes.insert({ inner: { ...fields, gone: undefined }, later: 1 })
+    assert.deepEqual(notes.get(key).document, { inner: fields, later: 1 })
+  }
+})
+
 test('queries of each length return all their records, also at the same time', async t => {
   for (const module of [blockdb, sync]) {
     const db = await database(t, module)
