@@ -16,7 +16,7 @@ each data set with its default settings. DuckDB has one thread, and a table with
    it. Its time does not include the start of Python or the loading of its library.
 2. "first" is the first call of each query in a new server, and in a new connection of DuckDB. The
    queries run in order, so a call can use or pay for columns that earlier ones have needed.
-3. "later" is a call after the server has made its columns.
+3. "later" is a call after the server has made the columns that the import has left out.
 4. "no columns" is the command after the columns were turned off. DuckDB reads the JSON lines, and
    gets the types of the fields.
 
