@@ -23,12 +23,10 @@ const IMPORTS: Columns =
 const CLUSTERS: Columns = Columns { own: "cluster", peers: &[("etcd", "etcd")], unit: "/s" };
 
 /// The text of each headline, and its measured row.
-const HEADLINES: [(&str, &str, Columns); 9] = [
+const HEADLINES: [(&str, &str, Columns); 7] = [
     ("durable inserts, one writer", "write-1", ENGINES),
     ("durable inserts, eight writers", "write-8", ENGINES),
     ("bulk load, growing keys", "ingest-time", ENGINES),
-    ("bulk load, all sync each batch", "ingest-synced", ENGINES),
-    ("bulk load, all sync at the end", "ingest-unsynced", ENGINES),
     ("reads by key among a million records", "get-any", ENGINES),
     ("scan of all records", "scan-all", ENGINES),
     ("import of a CSV file", "csv", IMPORTS),
