@@ -159,6 +159,7 @@ impl ColumnFile {
         head: Hash,
         column: Builder,
     ) -> Vec<u8> {
+        self.has_values.get_or_init(|| column.has_values());
         let mut body = Vec::new();
         (Short(field.as_bytes().to_vec()), self.seqs.start, self.erased, head).put(&mut body);
         column.finish(&mut body);

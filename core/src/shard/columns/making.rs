@@ -237,6 +237,10 @@ impl OpenCollection {
             self.columns.note_folder();
         }
         for (file, bytes) in files {
+            let has_values = file.has_values(self);
+            if !self.columns.demand.lock().admits(file.field, has_values) {
+                continue;
+            }
             // A power loss may take the file away, but must not damage it.
             let path = self.column_path(&file);
             let written = Replacement::of(&path).synced(Synced::Content).write(vfs, &bytes);

@@ -222,15 +222,15 @@ impl OpenCollection {
         let _turn = self.columns.turn.lock();
         self.columns.has_strays.store(true, Ordering::Release);
         // An import takes its fields from the documents, so the name of a field can be erased data too. It stays only while
-        // another record has a value for it, or if a user has named the field.
+        // another record has a value for it, or if a setting names the field.
         let mut kept: Vec<u64> = named.iter().map(|name| field_id(name)).collect();
-        kept.extend(self.columns.demand.lock().note_erasure());
         let (files, erasures) = (self.column_files()?, self.erasures_for_table());
         for file in files.values().filter(|it| it.erased == erased_in(&erasures, &it.seqs)) {
             if !kept.contains(&file.field) && file.has_values(self) {
                 kept.push(file.field);
             }
         }
+        self.columns.demand.lock().note_erasure(&kept);
         self.keep_columns(|file| kept.contains(&file.field))?;
         if self.columns.has_folder.load(Ordering::Relaxed) {
             self.columns.work.queue.add(self.id, false);

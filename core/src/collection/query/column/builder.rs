@@ -63,6 +63,11 @@ impl Builder {
         self.push(&Reached::MISSING.into());
     }
 
+    /// Whether a record has a value.
+    pub fn has_values(&self) -> bool {
+        self.rows.ids.iter().any(|id| *id != NULL as u32)
+    }
+
     /// Adds a record with these values.
     #[inline]
     pub fn push(&mut self, found: &RowValues<'_>) {

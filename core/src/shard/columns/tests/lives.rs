@@ -144,6 +144,37 @@ fn the_name_of_an_imported_field_goes_with_its_last_record() {
 }
 
 #[test]
+fn the_name_of_a_queried_field_goes_with_its_last_record() {
+    for is_imported in [false, true] {
+        let disk = SimDisk::new();
+        let db = open(&disk);
+        let events = db.create_collection("e", CollectionOptions::new()).unwrap();
+        is_imported.then(|| events.note_import());
+        insert(&events, 200..300).unwrap();
+        let shared = |n: i64| doc! { "with": crate::Object::from_iter([(SECRET, n)]) };
+        events.insert_many((0..30).map(|n| (format!("s{n}"), shared(n)))).unwrap();
+        let path = format!("with.{SECRET}");
+        let filter = format!(r#"{{"{path}": 29}}"#);
+        let ask = || {
+            let columns = used(&events, crate::Document::from_json(&filter).unwrap()).0;
+            db.settle().map(|()| columns).unwrap()
+        };
+        assert_eq!(std::iter::repeat_with(ask).nth(2).unwrap(), [path.as_str()]);
+        let erase_some = |numbers: Range<i64>| {
+            let keys = Vec::from_iter(numbers.map(|n| format!("s{n}")));
+            erase(&events, &Vec::from_iter(keys.iter().map(String::as_str))).unwrap();
+            db.settle().map(|()| has_secret(&disk)).unwrap()
+        };
+        // One value is too rare for the offer of an import.
+        assert!(erase_some(0..29));
+        assert_eq!(ask(), [path.as_str()]);
+        assert!(!erase_some(29..30));
+        db.close().unwrap();
+        assert!(!has_secret(&disk));
+    }
+}
+
+#[test]
 fn a_stripe_without_values_changes_no_extreme_and_hides_no_unread_value() {
     let db = open(&SimDisk::new());
     let events = filled(&db, "late,$time(at)");
