@@ -10,7 +10,9 @@ use blockdb::internals::cluster::data::receiving::ReceivingFolder;
 use blockdb::internals::cluster::membership::founding;
 use blockdb::internals::cluster::peer::{client, identity_target};
 use blockdb::internals::cluster::{LogId, Member, Membership, MissingEntries, Vote};
-use blockdb::{CollectionOptions, ConnectOptions, Db, Options, Reads, VerifyOptions, doc};
+use blockdb::{
+    Collection, CollectionOptions, ConnectOptions, Db, Options, Reads, VerifyOptions, doc,
+};
 use blockdb_proto::cluster as wire;
 use blockdb_server::node::cluster::{Question, ask};
 
@@ -61,10 +63,7 @@ fn a_node_copies_the_data_again_if_its_folder_is_an_older_copy_or_a_copy_was_int
 #[test]
 fn the_folders_of_a_stopped_cluster_have_all_records_and_signatures() {
     let shell = Shell::new();
-    let mut cluster = Cluster::start(&shell.path(""), |db| {
-        db.create_collection("events", CollectionOptions::new()).unwrap();
-    });
-    let events = Db::connect(&cluster.urls()).unwrap().collection("events");
+    let (mut cluster, events) = start_all(&shell);
     (0..5).for_each(|n| drop(events.insert((n.to_string(), doc! {})).unwrap()));
     cluster.terminate();
     check_stopped_folders(&shell);
@@ -73,16 +72,33 @@ fn the_folders_of_a_stopped_cluster_have_all_records_and_signatures() {
 #[test]
 fn a_node_that_has_led_before_stores_the_last_signatures_when_it_stops() {
     let shell = Shell::new();
-    let mut cluster = Cluster::start(&shell.path(""), |db| {
-        db.create_collection("events", CollectionOptions::new()).unwrap();
-    });
-    let events = Db::connect(&cluster.urls()).unwrap().collection("events");
+    let (mut cluster, events) = start_all(&shell);
     events.insert(("0", doc! {})).unwrap();
     events.checkpoint().unwrap();
     ask(&cluster.url(cluster.leader()), Question::TransferLead(None)).unwrap();
     (1..5).for_each(|n| drop(events.insert((n.to_string(), doc! {})).unwrap()));
     cluster.terminate();
     check_stopped_folders(&shell);
+}
+
+/// Starts three nodes, and waits until each follows the leader. Writes need only two, and the leader pauses after it has tried
+/// to reach a node that had not started yet.
+fn start_all(shell: &Shell) -> (Cluster, Collection) {
+    let cluster = Cluster::start(&shell.path(""), |db| {
+        for name in ["events", "probe"] {
+            db.create_collection(name, CollectionOptions::new()).unwrap();
+        }
+    });
+    let (db, begun) = (Db::connect(&cluster.urls()).unwrap(), Instant::now());
+    db.collection("probe").insert(("0", doc! {})).unwrap();
+    for node in 1..=3 {
+        let own = ConnectOptions::new().reads(Reads::Local).connect(&cluster.url(node)).unwrap();
+        while own.collection("probe").count().ok() != Some(1) {
+            assert!(begun.elapsed() < Duration::from_secs(30), "{}", cluster.log(node));
+            std::thread::sleep(Duration::from_millis(20));
+        }
+    }
+    (cluster, db.collection("events"))
 }
 
 /// Checks that each of three nodes has the records 0 to 4, and a signed checkpoint with all of them.
