@@ -49,8 +49,6 @@ struct Used {
     has_files: bool,
     /// Whether an import has offered it, and it has had no files since.
     is_offered: bool,
-    /// Whether an erasure may have removed its last value, and with it the right to store its name.
-    may_be_erased: bool,
 }
 
 impl Demand {
@@ -69,7 +67,6 @@ impl Demand {
             let is_known = self.fields.iter().any(|used| used.target == *target);
             if is_long || is_known {
                 let used = self.entry(target);
-                used.may_be_erased &= used.is_wanted();
                 used.last_us = Some(now_us);
                 used.long_scans = used.long_scans.saturating_add(is_long.into());
                 is_wanted |= used.is_wanted();
@@ -101,38 +98,23 @@ impl Demand {
         Some(first_seq..end_seq)
     }
 
-    /// Notes an erasure. The names of all fields other than `kept` may be erased data. So their offers are withdrawn.
-    pub fn note_erasure(&mut self, kept: &[u64]) {
-        for used in &mut self.fields {
-            self.lost_fields.extend(std::mem::take(&mut used.is_offered).then(|| used.id()));
-            used.may_be_erased = !kept.contains(&used.id());
-        }
-    }
-
-    /// Whether a new file may be written. If it would store a name that may be erased, and no value, the field is no longer
-    /// wanted.
-    pub fn admits(&mut self, field: u64, has_values: bool) -> bool {
-        let doubtful = self.fields.iter_mut().find(|used| used.may_be_erased && used.id() == field);
-        let Some(used) = doubtful else { return true };
-        used.may_be_erased = !has_values;
-        if !has_values {
-            (used.long_scans, used.row_bytes) = (0, 0.0);
-        }
-        has_values
+    /// Withdraws the offers, because their names may be erased.
+    pub fn note_erasure(&mut self) {
+        let id = |used: &Used| super::field_id(used.target.as_str());
+        self.lost_fields.extend(self.fields.iter().filter(|used| used.is_offered).map(id));
+        self.fields.iter_mut().for_each(|used| used.is_offered = false);
     }
 
     /// The field with this id, if it is remembered.
     pub fn target_of(&self, field: u64) -> Option<Target> {
-        self.fields.iter().find(|used| used.id() == field).map(|used| used.target.clone())
+        let mut targets = self.fields.iter().map(|used| &used.target);
+        targets.find(|target| super::field_id(target.as_str()) == field).cloned()
     }
 
     /// Notes the fields that have files, each with their bytes for one leaf, and those that an import offers.
     pub fn note_files(&mut self, sizes: &[(Target, f64)], offered: &[Target]) {
         self.fields.iter_mut().for_each(|used| used.has_files = false);
-        for target in offered {
-            let used = self.entry(target);
-            (used.is_offered, used.may_be_erased) = (true, false);
-        }
+        offered.iter().for_each(|target| self.entry(target).is_offered = true);
         for (target, row_bytes) in sizes {
             let used = self.entry(target);
             (used.has_files, used.is_offered, used.row_bytes) = (true, false, *row_bytes);
@@ -183,7 +165,6 @@ impl Demand {
                 row_bytes,
                 has_files,
                 is_offered,
-                may_be_erased: false,
             });
             self.fields.len() - 1
         });
@@ -192,10 +173,6 @@ impl Demand {
 }
 
 impl Used {
-    fn id(&self) -> u64 {
-        super::field_id(self.target.as_str())
-    }
-
     fn is_wanted(&self) -> bool {
         self.long_scans >= SCANS_MIN || self.row_bytes > 0.0 || self.is_offered
     }

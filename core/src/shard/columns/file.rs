@@ -46,6 +46,8 @@ pub struct ColumnFile {
     bytes: OnceLock<u64>,
     checked: OnceLock<Checked>,
     has_values: OnceLock<bool>,
+    /// The bytes of a file that exists only in memory.
+    pub(super) unstored: Option<Bytes>,
 }
 
 /// What is known of a file after it was read once.
@@ -82,6 +84,7 @@ impl ColumnFile {
             bytes,
             checked,
             has_values,
+            unstored: None,
         }
     }
 
@@ -133,8 +136,9 @@ impl ColumnFile {
 
     /// The length of the file. 0 if it has been deleted.
     pub(super) fn bytes(&self, collection: &OpenCollection) -> Result<u64> {
-        if let Some(bytes) = self.bytes.get() {
-            return Ok(*bytes);
+        let unstored = self.unstored.as_ref().map(|bytes| bytes.len() as u64);
+        if let Some(bytes) = unstored.or(self.bytes.get().copied()) {
+            return Ok(bytes);
         }
         let path = collection.column_path(self);
         let file = collection.columns.work.pool.vfs().open(&path, Access::Read);
@@ -170,10 +174,7 @@ impl ColumnFile {
     /// not have. That is so after a power loss in a database that does not sync.
     pub fn read(&self, collection: &OpenCollection) -> Result<Option<Content>> {
         let path = collection.column_path(self);
-        let vfs = &**collection.columns.work.pool.vfs();
-        let Some(bytes) = read_found(vfs, &path, FILE_BYTES_MAX)?.map(Bytes::from) else {
-            return Ok(None);
-        };
+        let Some(bytes) = self.load(collection, &path)? else { return Ok(None) };
         self.header(collection).check(header_of(&bytes, &path)?, &path)?;
         let body = bytes.slice_ref(body_of(&bytes, &path)?);
         let (content, head) = self.decode(&body).ok_or_else(|| invalid(&path))?;
@@ -190,6 +191,7 @@ impl ColumnFile {
             let (range, has_nulls) =
                 (range.copied(), range.is_some() && content.column.has_nulls());
             self.checked.get_or_init(|| Checked { sum, range, has_nulls, has_others });
+            self.has_values.get_or_init(|| content.column.has_values());
         }
         Ok(Some(content))
     }
@@ -197,11 +199,19 @@ impl ColumnFile {
     /// Whether a record has a value. False if the file cannot be read. Needs no access to the ledger.
     pub(super) fn has_values(&self, collection: &OpenCollection) -> bool {
         let read = || {
-            let (path, vfs) = (collection.column_path(self), collection.columns.work.pool.vfs());
-            let bytes = Bytes::from(read_found(&**vfs, &path, FILE_BYTES_MAX).ok()??);
+            let path = collection.column_path(self);
+            let bytes = self.load(collection, &path).ok()??;
             Some(self.decode(&bytes.slice_ref(body_of(&bytes, &path).ok()?))?.0.column.has_values())
         };
         *self.has_values.get_or_init(|| read() == Some(true))
+    }
+
+    fn load(&self, collection: &OpenCollection, path: &Path) -> Result<Option<Bytes>> {
+        if self.unstored.is_some() {
+            return Ok(self.unstored.clone());
+        }
+        let vfs = &**collection.columns.work.pool.vfs();
+        Ok(read_found(vfs, path, FILE_BYTES_MAX)?.map(Bytes::from))
     }
 
     fn decode(&self, body: &Bytes) -> Option<(Content, Hash)> {

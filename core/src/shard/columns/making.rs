@@ -82,7 +82,12 @@ impl View {
             wanted.push(None);
         }
         let ids: Vec<u64> = wanted.iter().map(|one| field_id(name(one))).collect();
-        collection.keep_columns(|file| ids.contains(&file.field))?;
+        // The files in memory are made again as soon as they may be stored.
+        let storable = collection.storable_fields(&self.descriptor.settings)?;
+        collection.keep_columns(|file| {
+            ids.contains(&file.field)
+                && (file.unstored.is_none() || !storable.contains(&file.field))
+        })?;
         if is_closing && !collection.columns.are_all_due() {
             wanted.retain(|one| {
                 one.as_ref().map_or(!choice.named().is_empty(), |it| !used.contains(it))
@@ -117,7 +122,7 @@ impl View {
                     env.pool.damages().note(&error);
                     collection.columns.demand.lock().damaged.push(seqs.start);
                 }
-                files => collection.write_files(files?)?,
+                files => collection.write_files(files?, &storable)?,
             }
         }
         env.workers.advance();
@@ -230,21 +235,21 @@ impl OpenCollection {
         wanted.iter().zip(self.collect_rows(seqs, wanted, cancel)?).map(encode).collect()
     }
 
-    fn write_files(&self, files: Vec<(ColumnFile, Vec<u8>)>) -> Result<()> {
+    /// Keeps a file in memory if it has no value, unless its field is among the `storable` ones.
+    fn write_files(&self, files: Vec<(ColumnFile, Vec<u8>)>, storable: &[u64]) -> Result<()> {
         let (vfs, dir) = (&**self.columns.work.pool.vfs(), self.columns_dir());
-        if !self.columns.has_folder.load(Ordering::Relaxed) {
-            vfs.create_dir(&dir).during("create folder", &dir)?;
-            self.columns.note_folder();
-        }
-        for (file, bytes) in files {
-            let has_values = file.has_values(self);
-            if !self.columns.demand.lock().admits(file.field, has_values) {
-                continue;
+        // Users may delete the folder at any time.
+        vfs.create_dir(&dir).during("create folder", &dir)?;
+        self.columns.note_folder();
+        for (mut file, bytes) in files {
+            if storable.contains(&file.field) || file.has_values(self) {
+                // A power loss may take the file away, but must not damage it.
+                let path = self.column_path(&file);
+                let written = Replacement::of(&path).synced(Synced::Content).write(vfs, &bytes);
+                written.inspect_err(|_| self.columns.has_strays.store(true, Ordering::Release))?;
+            } else {
+                file.unstored = Some(bytes.into());
             }
-            // A power loss may take the file away, but must not damage it.
-            let path = self.column_path(&file);
-            let written = Replacement::of(&path).synced(Synced::Content).write(vfs, &bytes);
-            written.inspect_err(|_| self.columns.has_strays.store(true, Ordering::Release))?;
             let mut files = self.columns.files.lock();
             let shorter = files.get_or_insert_default().insert(file.key(), Arc::new(file));
             drop(files);

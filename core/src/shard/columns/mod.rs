@@ -11,6 +11,8 @@
 //! - Later revisions are found in the column [`REPLACES`] of later stripes.
 //! - Readers leave out the records that were erased since. The removal of their documents deletes the file.
 //!
+//! A file has the name of its field. So it stays in memory while the field has no value and no setting names it.
+//!
 //! | file | purpose |
 //! |---|---|
 //! | `file.rs` | names and contents of the files |
@@ -38,6 +40,8 @@ use std::sync::Arc;
 use imbl::OrdMap;
 
 use self::demand::Demand;
+use crate::collection::Settings;
+use crate::collection::columns::ColumnChoice;
 use crate::collection::query::Target;
 use crate::collection::query::column::Column;
 use crate::disk::found::{found, list_found, remove_found};
@@ -216,22 +220,29 @@ impl OpenCollection {
         self.columns.demand.lock().note_import(end_seq);
     }
 
-    /// Deletes the column files that may contain values of erased records. `named` are the fields that the settings name.
-    /// The deletion is durable when this returns.
-    pub(in crate::shard) fn remove_erased_columns(&self, named: &[&str]) -> Result<()> {
-        let _turn = self.columns.turn.lock();
-        self.columns.has_strays.store(true, Ordering::Release);
-        // An import takes its fields from the documents, so the name of a field can be erased data too. It stays only while
-        // another record has a value for it, or if a setting names the field.
-        let mut kept: Vec<u64> = named.iter().map(|name| field_id(name)).collect();
+    /// The ids of the fields whose names may be on the disk: those that the `settings` name, and those for which a record has a
+    /// value. Any other name may be erased data, such as an address that is a key in an object.
+    fn storable_fields(&self, settings: &Settings) -> Result<Vec<u64>> {
+        let choice = ColumnChoice::parse(settings.columns.as_deref())?;
+        let named = choice.named().iter().map(Target::as_str);
+        let named = named.chain(settings.ended_field.as_deref()).chain([REPLACES]);
+        let mut storable: Vec<u64> = named.map(field_id).collect();
         let (files, erasures) = (self.column_files()?, self.erasures_for_table());
         for file in files.values().filter(|it| it.erased == erased_in(&erasures, &it.seqs)) {
-            if !kept.contains(&file.field) && file.has_values(self) {
-                kept.push(file.field);
+            if !storable.contains(&file.field) && file.has_values(self) {
+                storable.push(file.field);
             }
         }
-        self.columns.demand.lock().note_erasure(&kept);
-        self.keep_columns(|file| kept.contains(&file.field))?;
+        Ok(storable)
+    }
+
+    /// Deletes the column files that may contain values or names of erased records. The deletion is durable when this returns.
+    pub(in crate::shard) fn remove_erased_columns(&self, settings: &Settings) -> Result<()> {
+        let _turn = self.columns.turn.lock();
+        self.columns.has_strays.store(true, Ordering::Release);
+        self.columns.demand.lock().note_erasure();
+        let storable = self.storable_fields(settings)?;
+        self.keep_columns(|file| storable.contains(&file.field))?;
         if self.columns.has_folder.load(Ordering::Relaxed) {
             self.columns.work.queue.add(self.id, false);
         }
@@ -283,7 +294,8 @@ impl OpenCollection {
         self.columns.note_folder();
         let is_kept = |name: &str| {
             let file = ColumnFile::named(name);
-            file.and_then(|file| files.get(&file.key())).is_some_and(|kept| kept.name() == name)
+            let kept = file.and_then(|file| files.get(&file.key()));
+            kept.is_some_and(|kept| kept.unstored.is_none() && kept.name() == name)
         };
         let strays = entries.iter().filter(|entry| !entry.is_dir && !is_kept(&entry.name));
         let strays: Vec<PathBuf> = strays.map(|entry| dir.join(&entry.name)).collect();

@@ -5,15 +5,13 @@ use std::ops::Range;
 use std::path::PathBuf;
 
 use super::{Check, DerivedFiles};
-use crate::collection::columns::ColumnChoice;
-use crate::collection::query::Target;
 use crate::collection::{Descriptor, Status};
 use crate::error::Result;
 use crate::host::cancel::{Cancel, CancelFlag};
 use crate::proof::Positions;
 use crate::shard::Shard;
 use crate::shard::background::paced::PacedQueue;
-use crate::shard::columns::{ColumnCheck, FOLDER, REPLACES};
+use crate::shard::columns::{ColumnCheck, FOLDER};
 use crate::shard::environment::Environment;
 use crate::shard::open_collection::OpenCollection;
 use crate::shard::state::View;
@@ -67,13 +65,7 @@ impl DerivedFiles for Columns {
     }
 
     fn erase(&self, _: &Shard, view: &View, _: &Positions, _: &dyn Cancel) -> Result<bool> {
-        let settings = &view.descriptor.settings;
-        let choice = ColumnChoice::parse(settings.columns.as_deref())?;
-        let named =
-            choice.named().iter().map(Target::as_str).chain(settings.ended_field.as_deref());
-        view.collection
-            .remove_erased_columns(&named.chain([REPLACES]).collect::<Vec<_>>())
-            .map(|()| true)
+        view.collection.remove_erased_columns(&view.descriptor.settings).map(|()| true)
     }
 
     fn clear(&self, _: &Shard, collection: &OpenCollection) -> Result<()> {

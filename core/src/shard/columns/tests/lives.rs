@@ -3,12 +3,13 @@
 use std::ops::Range;
 
 use super::{ROWS, column_files, erase, open, options, used, verify};
+use crate::disk::Vfs;
 use crate::disk::header::{HEADER_BYTES, with_body};
 use crate::disk::simulated::{CrashMode, SimDisk};
 use crate::host::cancel::CancelFlag;
 use crate::host::simulated::SimClock;
 use crate::shard::background::scope::Scope;
-use crate::{Aggregate, Code, Collection, CollectionOptions, Db, MasterKey, Result, doc};
+use crate::{Aggregate, Code, Collection, CollectionOptions, Db, Document, MasterKey, Result, doc};
 
 const RECORDS: i64 = 600;
 const SECRET: &str = "name-0123";
@@ -156,7 +157,7 @@ fn the_name_of_a_queried_field_goes_with_its_last_record() {
         let path = format!("with.{SECRET}");
         let filter = format!(r#"{{"{path}": 29}}"#);
         let ask = || {
-            let columns = used(&events, crate::Document::from_json(&filter).unwrap()).0;
+            let columns = used(&events, Document::from_json(&filter).unwrap()).0;
             db.settle().map(|()| columns).unwrap()
         };
         assert_eq!(std::iter::repeat_with(ask).nth(2).unwrap(), [path.as_str()]);
@@ -169,9 +170,49 @@ fn the_name_of_a_queried_field_goes_with_its_last_record() {
         assert!(erase_some(0..29));
         assert_eq!(ask(), [path.as_str()]);
         assert!(!erase_some(29..30));
+        assert_eq!(std::iter::repeat_with(ask).nth(2).unwrap(), [path.as_str()]);
         db.close().unwrap();
         assert!(!has_secret(&disk));
     }
+}
+
+#[test]
+fn the_name_of_a_field_is_stored_only_with_a_value_or_a_setting() {
+    for is_named in [false, true] {
+        let disk = SimDisk::new();
+        let db = open(&disk);
+        let events = db.create_collection("e", CollectionOptions::new()).unwrap();
+        insert(&events, 200..RECORDS).unwrap();
+        let with = |n: i64| Document::from_json(&format!(r#"{{"{SECRET}": {n}}}"#)).unwrap();
+        let ask = |events: &Collection| used(events, with(7));
+        let ask_later = || db.settle().map(|()| ask(&events)).unwrap();
+        let (columns, read) = std::iter::repeat_with(ask_later).nth(3).unwrap();
+        assert!(columns == [SECRET] && read < ROWS / 4, "{columns:?}, {read}");
+        assert_eq!((has_secret(&disk), faults(&db)), (false, vec![]));
+        if is_named {
+            events.configure(&[("columns".into(), SECRET.into())]).unwrap();
+        } else {
+            events.insert(("first", with(8))).unwrap();
+            insert(&events, RECORDS..RECORDS + ROWS as i64).unwrap();
+        }
+        db.settle().unwrap();
+        db.close().unwrap();
+        let reader = options(&disk, &SimClock::new(0)).read_only(true).open("/db").unwrap();
+        let (columns, read) = ask(&reader.collection("e"));
+        assert!(columns == [SECRET] && read < ROWS, "{columns:?}, {read}");
+    }
+}
+
+#[test]
+fn columns_return_after_their_folder_was_deleted() {
+    let disk = SimDisk::new();
+    let db = open(&disk);
+    let (events, files) = (filled(&db, "kind"), column_files(&disk));
+    files.iter().for_each(|file| disk.unlink(file).unwrap());
+    disk.remove_dir(files[0].parent().unwrap()).unwrap();
+    used(&events, doc! { "kind": 7 });
+    db.settle().unwrap();
+    assert_eq!(column_files(&disk).len(), files.len());
 }
 
 #[test]
@@ -297,7 +338,7 @@ fn a_file_that_has_missed_an_erasure_is_deleted_at_the_next_opening() {
     erase(&events, &["k123"]).unwrap();
     db.close().unwrap();
     // A release that does not know columns leaves them alone.
-    column_files(&disk).iter().for_each(|file| crate::disk::Vfs::unlink(&disk, file).unwrap());
+    column_files(&disk).iter().for_each(|file| disk.unlink(file).unwrap());
     disk.write_file(&first, bytes);
     let db = open(&disk);
     assert_eq!(db.collection("e").find(doc! { "name": SECRET }).unwrap().count().unwrap(), 0);
