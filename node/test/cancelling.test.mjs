@@ -1,7 +1,7 @@
 // Contended writes with random aborts. `BLOCKDB_FULL=1` makes 100,000 of them.
 
 import assert from 'node:assert/strict'
-import { mkdtempSync, rmSync } from 'node:fs'
+import { existsSync, mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import test from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -59,13 +59,19 @@ test('an aborted restore does not lock out the next call', async t => {
   t.after(() => rmSync(folder, { recursive: true }))
   await db.collection().insertMany(Array.from({ length: 500 }, (_, n) => ({ n })))
   await db.backup(`${folder}/backup`)
-  await blockdb
-    .restore(`${folder}/backup`, `${folder}/new`, { signal: AbortSignal.timeout(5) })
-    .catch(error => assert.equal(error.name, 'AbortError'))
-  const restored = await blockdb.open(`${folder}/new`)
-  // A restore that had not begun has no effect.
-  assert.ok([0, 500].includes(await restored.collection().count()))
-  await restored.close()
+  for (const when of [queueMicrotask, setImmediate, setTimeout]) {
+    const [path, controller] = [`${folder}/${when.name}`, new AbortController()]
+    when(() => controller.abort())
+    await blockdb
+      .restore(`${folder}/backup`, path, { signal: controller.signal })
+      .catch(error => assert.equal(error.name, 'AbortError'))
+    // A restore that had not begun creates no folder. Any other one is complete.
+    const restored = existsSync(path) ? 500 : 0
+    const next = await blockdb.open(path)
+    await next.collection().insert({})
+    assert.equal(await next.collection().count(), restored + 1)
+    await next.close()
+  }
 })
 
 test('a timeout that is too long for a timer does not end a call', async t => {
