@@ -33,13 +33,14 @@ if (program === undefined) {
   process.exit(1)
 }
 
-const child = spawn(program, process.argv.slice(2), { stdio: 'inherit' })
+// The handlers come first. Otherwise an early signal would end this process and leave the program running.
 const signals = ['SIGTERM', 'SIGHUP'] as const
 for (const signal of signals) process.on(signal, () => child.kill(signal))
 // A terminal also sends Ctrl-C to the program, and a second signal would end it without waiting for its calls. Process
 // managers and containers send the signal to this process only.
 const hasTerminal = process.platform === 'win32' || [0, 1, 2].some(isatty)
 process.on('SIGINT', () => hasTerminal || child.kill('SIGINT'))
+const child = spawn(program, process.argv.slice(2), { stdio: 'inherit' })
 child.on('exit', (status, signal) => {
   // Shells report the end by a signal in the same way.
   process.exit(signal === null ? status : 128 + constants.signals[signal])
