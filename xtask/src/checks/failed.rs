@@ -1,4 +1,4 @@
-//! The Rust tests that have failed, for the last table. Their own output can be thousands of lines earlier.
+//! The Rust tests and the parts that have failed, for the last table. Their own output can be thousands of lines earlier.
 
 use std::io::ErrorKind;
 use std::path::PathBuf;
@@ -8,6 +8,8 @@ use crate::workspace;
 
 /// Number of lines that are shown of each failure.
 const LINES_MAX: usize = 6;
+/// Number of lines that are shown of a failed part. Test runners list their failures last.
+const PART_LINES_MAX: usize = 60;
 /// Number of characters that are shown of each line.
 const LINE_MAX: usize = 300;
 
@@ -32,7 +34,12 @@ pub fn during(run: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<()> {
     ran
 }
 
-/// Returns the name and the first lines of each failure that was noted since the last call.
+/// Notes the end of the `output` of a part that has failed.
+pub fn note_part(name: &str, output: &str) {
+    NOTED.lock().unwrap_or_else(PoisonError::into_inner).push(ending(name, output));
+}
+
+/// Returns the name and some lines of each failure that was noted since the last call.
 pub fn take() -> Vec<String> {
     std::mem::take(&mut NOTED.lock().unwrap_or_else(PoisonError::into_inner))
 }
@@ -45,14 +52,23 @@ fn failures(report: &str) -> Vec<String> {
         let (tag, rest) = failure.split_once('>')?;
         let text =
             if tag.ends_with('/') { tag.trim_end_matches('/') } else { rest.split('<').next()? };
-        let mut shown = format!("{} {}", value("classname")?, value("name")?);
-        for line in unescaped(text).trim().lines().take(LINES_MAX) {
-            shown.push_str("\n          ");
-            shown.extend(line.chars().take(LINE_MAX));
-        }
-        Some(shown)
+        let title = format!("{} {}", value("classname")?, value("name")?);
+        Some(indented(title, unescaped(text).trim().lines().take(LINES_MAX)))
     };
     report.split("<testcase").skip(1).filter_map(failure).collect()
+}
+
+fn ending(name: &str, output: &str) -> String {
+    let earlier = output.lines().count().saturating_sub(PART_LINES_MAX);
+    indented(format!("{name} has ended with:"), output.lines().skip(earlier))
+}
+
+fn indented<'a>(mut title: String, lines: impl Iterator<Item = &'a str>) -> String {
+    for line in lines {
+        title.push_str("\n          ");
+        title.extend(line.chars().take(LINE_MAX));
+    }
+    title
 }
 
 fn unescaped(text: &str) -> String {
@@ -64,6 +80,14 @@ fn unescaped(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_failed_part_is_shown_with_its_last_lines() {
+        let shown = ending("node", &format!("first\n{}the cause\n", "passed\n".repeat(100)));
+        assert!(shown.starts_with("node has ended with:\n          passed\n"), "{shown}");
+        assert!(shown.ends_with("\n          the cause"), "{shown}");
+        assert_eq!(shown.lines().count(), 1 + PART_LINES_MAX);
+    }
 
     #[test]
     fn only_failed_tests_are_named_with_their_cause() {

@@ -203,8 +203,12 @@ fn in_pairs(parts: &[Part]) -> anyhow::Result<Vec<Spent>> {
         let note = format!("(its output follows at its end; until then see {})", file.display());
         terminal::begin(&part.name(), &note);
         let spent = terminal::collect(&file, || spend(*part, run_part))?;
-        for test in skipped::of_pytest(&String::from_utf8_lossy(&std::fs::read(&file)?)) {
+        let output = String::from_utf8_lossy(&std::fs::read(&file)?).into_owned();
+        for test in skipped::of_pytest(&output) {
             skipped::note(&format!("in {}", part.name()), test);
+        }
+        if spent.outcome == Outcome::Failed {
+            failed::note_part(&part.name(), &output);
         }
         Ok(spent)
     })
