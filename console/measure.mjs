@@ -85,10 +85,10 @@ try {
   const now = () => page.evaluate(() => performance.now())
   if (await cancelled.isVisible()) {
     const ended = await now()
-    row('cancelling a slow question', ms(ended - clicked))
+    row('cancelling a slow query', ms(ended - clicked))
     await page.goBack()
     row(
-      'first rows of the next question',
+      'first rows of the next query',
       ms((await appearance(page, '.results tbody tr')) - ended),
     )
   } else {
