@@ -87,10 +87,7 @@ try {
     const ended = await now()
     row('cancelling a slow query', ms(ended - clicked))
     await page.goBack()
-    row(
-      'first rows of the next query',
-      ms((await appearance(page, '.results tbody tr')) - ended),
-    )
+    row('first rows of the next query', ms((await appearance(page, '.results tbody tr')) - ended))
   } else {
     row('cancelling a slow question', 'not measured: the question ended first')
   }
