@@ -63,7 +63,9 @@ fn the_leader_keeps_a_document_for_a_lost_node_only_for_some_time_and_says_so() 
         (status.stdout + &status.stderr).contains(&format!("node {leader}: erased documents"))
     });
     await_that("the time limit ends", || metrics().contains("\nblockdb_removals_waiting 0"));
-    assert!((1..=3).all(|node| !has_mark(&shell, node)));
+    assert!(!has_mark(&shell, leader));
+    // The metric covers only the files of the leader.
+    await_that("no node has the document", || (1..=3).all(|node| !has_mark(&shell, node)));
 
     let again = users.erase(&["ada"], &options).unwrap_err();
     assert_eq!(again.code(), Code::NotFound);

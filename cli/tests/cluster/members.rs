@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use blockdb::{CollectionOptions, ConnectOptions, Db, Reads, VerifyOptions, doc};
 use blockdb_server::node::cluster::{Question, ask};
 
+use crate::erasing::await_that;
 use crate::shell::Shell;
 use crate::shell::cluster::{Cluster, free_ports};
 use crate::shell::server::Server;
@@ -93,6 +94,9 @@ fn a_node_joins_takes_the_lead_and_leaves_and_nothing_is_lost() {
         std::thread::sleep(Duration::from_millis(20));
     }
 
+    // A majority does not need the new node, so it can learn of a leader after the first write.
+    let known_leader = || ask(&joined.url, Question::Status).unwrap().leader;
+
     // Writes continue immediately after a planned change of the leader.
     for to in [4, cluster.leader()] {
         events.insert((format!("to-{to}"), doc! {})).unwrap();
@@ -100,7 +104,7 @@ fn a_node_joins_takes_the_lead_and_leaves_and_nothing_is_lost() {
         let handed = Instant::now();
         events.insert((format!("on-{to}"), doc! {})).unwrap();
         println!("written {:?} after node {to} took the lead", handed.elapsed());
-        assert_eq!(ask(&joined.url, Question::Status).unwrap().leader, to);
+        await_that("the new node knows the leader", || known_leader() == to);
     }
     assert_eq!(Db::connect(&joined.url).unwrap().collection("events").count().unwrap(), 5004);
 
@@ -110,9 +114,8 @@ fn a_node_joins_takes_the_lead_and_leaves_and_nothing_is_lost() {
     let handed = Instant::now();
     events.insert(("after the drain", doc! {})).unwrap();
     println!("written {:?} after node {drained} was drained", handed.elapsed());
-    let leader = ask(&joined.url, Question::Status).unwrap().leader;
-    assert_ne!(leader, drained);
-    if leader == 4 {
+    await_that("another node leads", || ![0, drained].contains(&known_leader()));
+    if known_leader() == 4 {
         let other = (1..=3).find(|node| *node != drained);
         ask(&joined.url, Question::TransferLead(other)).unwrap();
     }

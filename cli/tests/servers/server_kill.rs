@@ -13,6 +13,7 @@ use std::time::Duration;
 use blockdb::internals::host::simulated::Dice;
 use blockdb::{CollectionOptions, Db, VerifyOptions, doc};
 
+use crate::shell::PATIENCE;
 use crate::shell::server::Server;
 
 fn variable(name: &str, default: u64) -> u64 {
@@ -68,7 +69,7 @@ fn clients_of_a_killed_server_lose_nothing_and_do_nothing_twice() {
     let dbs: Vec<Db> = (0..clients.div_ceil(SHARING)).map(|_| connect(&url)).collect();
     // The feed starts before the first record.
     let mut watch = db.collection("events").watch(None).unwrap();
-    let (told, seen, _server) = std::thread::scope(|scope| {
+    let (told, mut seen, _server) = std::thread::scope(|scope| {
         let writers: Vec<_> = (0..clients)
             .map(|client| {
                 scope.spawn({
@@ -78,7 +79,7 @@ fn clients_of_a_killed_server_lose_nothing_and_do_nothing_twice() {
             })
             .collect();
         let watcher = scope.spawn({
-            let over = &over;
+            let (over, watch) = (&over, &mut watch);
             move || {
                 let mut seen = Vec::new();
                 loop {
@@ -117,6 +118,11 @@ fn clients_of_a_killed_server_lose_nothing_and_do_nothing_twice() {
         let history = db.collection("counters").history(&client.to_string()).unwrap();
         assert_eq!(history.len() as u64, put, "client {client}: lost or doubled revisions");
         sum += inserted + put;
+    }
+    // The watcher ends at a pause, which can come before the last writes.
+    while seen.last() < seqs.last() {
+        let event = watch.next_within(PATIENCE).expect("goes on");
+        seen.push(event.expect("the last records arrive").record.seq);
     }
     assert_eq!(seen, seqs, "a watcher missed something or saw it twice");
     let report = db.verify(&VerifyOptions::default(), &|_, _| {}).unwrap();

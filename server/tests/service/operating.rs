@@ -95,8 +95,10 @@ fn slow_and_silent_clients_are_given_up_while_others_are_served() {
     let quiet_ms = begun.elapsed().as_millis();
     assert!(slow_ms >= 300 && quiet_ms >= 1500, "given up after {slow_ms} and {quiet_ms} ms");
     dribbling.join().unwrap();
-    let figures = served.fetch("/metrics");
-    assert!(figures.contains(r#"connections_lost_total{reason="slow_header"} 2"#), "{figures}");
+    // A connection is counted after its shutdown.
+    wait_until("the two slow clients were not counted", || {
+        served.fetch("/metrics").contains(r#"connections_lost_total{reason="slow_header"} 2"#)
+    });
 }
 
 #[test]

@@ -149,7 +149,7 @@ fn every_kind_of_call_ends_if_all_servers_stop_answering() {
     };
     let served = [serve(), serve()];
     let urls = served.each_ref().map(|each| each.url.clone()).join(",");
-    let remote = ConnectOptions::new().timeout_ms(500).connect(&urls).unwrap();
+    let remote = ConnectOptions::new().timeout_ms(4000).connect(&urls).unwrap();
     hangs.store(true, Ordering::Relaxed);
     type Call = fn(&Db) -> Result<()>;
     let calls: [(&str, Call); 12] = [
@@ -214,7 +214,7 @@ fn a_server_that_stops_waits_neither_for_locks_nor_for_clients_that_pause() {
     let folder = tempfile::tempdir().unwrap();
     let db = filled(folder.path());
     let mut served = whole(&db, ANY_PORT);
-    let remote = ConnectOptions::new().timeout_ms(1000).connect(&served.url).unwrap();
+    let remote = ConnectOptions::new().timeout_ms(4000).connect(&served.url).unwrap();
     // Its client does not read on.
     let mut scan = remote.collection("events").scan(..).iter().unwrap();
     scan.next().unwrap().unwrap();

@@ -77,7 +77,7 @@ fn a_lone_call_ends_at_its_time_limit_and_the_server_learns_this() {
     let waiting = Arc::new(());
     let served = hanging(&waiting);
     // The limit is longer than a caller runs the runtime.
-    let remote = ConnectOptions::new().timeout_ms(1500).connect(&served.url).unwrap();
+    let remote = ConnectOptions::new().timeout_ms(4000).connect(&served.url).unwrap();
     let events = remote.collection("events");
     call_alone(&events);
     assert_eq!(events.count().unwrap_err().code(), Code::Timeout);

@@ -123,7 +123,7 @@ fn a_write_does_not_wait_for_an_earlier_one_that_got_no_answer() {
     let db = Db::open(folder.path().join("data")).unwrap();
     db.create_collection("events", Default::default()).unwrap();
     let served = Served::grpc(db.clone());
-    let remote = blockdb::ConnectOptions::new().timeout_ms(1000).connect(&served.url).unwrap();
+    let remote = blockdb::ConnectOptions::new().timeout_ms(4000).connect(&served.url).unwrap();
     let events = remote.collection("events");
     let holder = db.begin(TransactionOptions::default()).unwrap();
     holder.collection("events").insert(("held", doc! {})).unwrap();

@@ -32,7 +32,10 @@ fn each_new_checkpoint_is_copied_and_stays() {
             found.is_ok_and(|report| report.checkpoints >= number)
         });
     }
-    assert!(served.metric("blockdb_published_checkpoints_total") >= Some(2.0));
+    // A copy is counted after it is stored.
+    wait_until("the copies were not counted", || {
+        served.metric("blockdb_published_checkpoints_total") >= Some(2.0)
+    });
     assert!(served.metric("blockdb_last_published_seconds") > Some(1e9));
     served.stop();
 }
