@@ -225,10 +225,9 @@ test('a write that was given up while it waited for a lock is not committed', as
   after(t, () => served.close())
   for (const db of [local, served]) {
     const notes = await db.createCollection('notes', { revisions: true })
-    for (const limit of [
-      () => ({ timeoutMs: 100 }),
-      () => ({ signal: AbortSignal.timeout(100) }),
-    ]) {
+    // Only a write that was sent prevents the commit, so it needs time to begin.
+    const ms = db === local ? 100 : 3000
+    for (const limit of [() => ({ timeoutMs: ms }), () => ({ signal: AbortSignal.timeout(ms) })]) {
       const [holder, tx] = [await db.begin(), await db.begin()]
       await holder.collection(notes).put('a', { by: 'holder' })
       await assert.rejects(tx.collection(notes).put('a', { by: 'late' }, limit()))

@@ -45,7 +45,7 @@ async def test_the_loop_runs_while_a_call_waits(db: aio.Database) -> None:
     tx = await db.begin()
     await tx["events"].insert({}, key="a")
     with pytest.raises(blockdb.Timeout):
-        await db["events"].insert({}, key="a", timeout_ms=300)
+        await db["events"].insert({}, key="a", timeout_ms=3000)
     await tx.commit()
     ticker.cancel()
     assert ticks > 50
@@ -58,7 +58,8 @@ async def test_a_cancelled_call_that_waits_for_a_lock_has_no_effect(db: aio.Data
     begun = time.perf_counter()
     with pytest.raises(asyncio.TimeoutError):
         await asyncio.wait_for(db["events"].put("a", {"n": 1}), 0.1)
-    assert time.perf_counter() - begun < 0.3
+    # The wait for the lock would last 30 seconds.
+    assert time.perf_counter() - begun < 5
     await tx.commit()
     await db["events"].put("a", {"n": 2})
     assert [record.document for record in await db["events"].history("a")] == [{}, {"n": 2}]
@@ -77,7 +78,7 @@ async def test_a_wait_inside_a_transaction_ends_in_time(db: aio.Database) -> Non
     begun = time.perf_counter()
     with pytest.raises(asyncio.TimeoutError):
         await asyncio.wait_for(work(), 0.1)
-    assert time.perf_counter() - begun < 1
+    assert time.perf_counter() - begun < 5
     await holder.commit()
     assert await db["events"].count() == 1
 

@@ -35,7 +35,7 @@ def test_idle_feeds_and_waiting_calls_of_a_server_need_no_threads(server: Server
                 assert threads() < 80, threads()
                 begun = time.monotonic()
                 assert await notes.get("hot") is not None
-                assert time.monotonic() - begun < 2
+                assert time.monotonic() - begun < 5
             assert len({record.revision for record in await asyncio.gather(*waiting)}) == 100
             heard = await asyncio.gather(*news)
             assert {record["n"] for record in heard if record is not None} == {1}

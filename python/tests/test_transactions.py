@@ -487,8 +487,10 @@ def test_a_write_that_was_cancelled_while_it_waited_for_a_lock_is_not_committed(
             notes = await db.create_collection("notes", revisions=True)
             holder, tx = await db.begin(), await db.begin()
             await holder[notes].put("a", {"by": "holder"})
+            # Only a write that was sent prevents the commit, so it needs time to begin.
+            limit = 3 if is_remote else 0.1
             with pytest.raises(asyncio.TimeoutError):
-                await asyncio.wait_for(tx[notes].put("a", {"by": "late"}), 0.1)
+                await asyncio.wait_for(tx[notes].put("a", {"by": "late"}), limit)
             await holder.commit()
             if is_remote:
                 with pytest.raises(blockdb.InvalidArgument, match="nothing was committed"):

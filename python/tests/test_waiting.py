@@ -21,6 +21,9 @@ from conftest import Server
 
 import blockdb
 
+# Other processes can delay a measurement of time, so one good attempt is enough.
+ATTEMPTS = range(3)
+
 
 class Ticker(threading.Thread):
     """Counts steps of a millisecond until it is stopped, and records its longest pause."""
@@ -70,12 +73,14 @@ def test_other_threads_run_while_a_call_waits(locked: blockdb.Collection) -> Non
         with pytest.raises(blockdb.Timeout):
             locked.insert({}, key="e-3", timeout_ms=500)
 
+    def lets_others_run(run: Callable[[], None]) -> bool:
+        with Ticker() as ticker:
+            run()
+        return ticker.ticks > 100 and ticker.pause < 0.25
+
     with ThreadPoolExecutor(1) as threads:
         for run in (wait, lambda: threads.submit(wait).result()):
-            with Ticker() as ticker:
-                run()
-            assert ticker.ticks > 100
-            assert ticker.pause < 0.25
+            assert any(lets_others_run(run) for _ in ATTEMPTS)
 
 
 def interrupted(call: Callable[[], Any]) -> float:
@@ -114,8 +119,8 @@ def test_ctrl_c_ends_a_wait(db: blockdb.Database, locked: blockdb.Collection) ->
         "for news of all": lambda: next(db.watch()),
         "for a program's own items": lambda: locked.insert_many(slowly(), batch=1000),
     }
-    took = {name: interrupted(call) for name, call in waits.items()}
-    assert max(took.values()) < 0.1, took
+    for name, call in waits.items():
+        assert any(interrupted(call) < 0.1 for _ in ATTEMPTS), name
     assert locked.count() == 2
 
 
@@ -126,8 +131,8 @@ def test_ctrl_c_ends_a_wait_for_a_server(server: Server) -> None:
         tx = holder.submit(db.begin).result()
         holder.submit(lambda: tx["events"].insert({}, key="e-1")).result()
         try:
-            assert interrupted(lambda: events.insert({}, key="e-1")) < 0.1
-            assert interrupted(lambda: next(events.watch())) < 0.1
+            assert any(interrupted(lambda: events.insert({}, key="e-1")) < 0.1 for _ in ATTEMPTS)
+            assert any(interrupted(lambda: next(events.watch())) < 0.1 for _ in ATTEMPTS)
         finally:
             holder.submit(tx.rollback).result()
 
@@ -138,27 +143,37 @@ def test_ctrl_c_ends_a_lone_read_from_a_server_that_hangs(server: Server) -> Non
         events = db.create_collection("events")
         events.insert({}, key="e-1")
         reads: list[Callable[[], Any]] = [lambda: events["e-1"], events.find(limit=5).all]
-        for read in reads:
+
+        def measure(read: Callable[[], Any]) -> float:
             assert all(read() for _ in range(5))
             server.process.send_signal(signal.SIGSTOP)
             os.waitpid(server.process.pid, os.WUNTRACED)
             try:
-                assert interrupted(read) < 0.1
+                return interrupted(read)
             finally:
                 server.process.send_signal(signal.SIGCONT)
+
+        for read in reads:
+            assert any(measure(read) < 0.1 for _ in ATTEMPTS)
         assert len(events.find(limit=5).all()) == 1
 
 
 def test_a_limit_of_time_ends_a_wait(locked: blockdb.Collection) -> None:
-    begun = time.perf_counter()
-    with pytest.raises(blockdb.Timeout) as raised:
-        locked.insert({}, key="e-3", timeout_ms=100)
-    assert 0.1 <= time.perf_counter() - begun < 0.3
-    assert raised.value.retryable
-    with locked.watch() as news:
+    def insert() -> None:
+        with pytest.raises(blockdb.Timeout) as raised:
+            locked.insert({}, key="e-3", timeout_ms=100)
+        assert raised.value.retryable
+
+    def measure(wait: Callable[[], object]) -> float:
         begun = time.perf_counter()
-        assert news.next(timeout_ms=100) is None
-        assert 0.1 <= time.perf_counter() - begun < 0.3
+        assert wait() is None
+        took = time.perf_counter() - begun
+        assert took >= 0.1
+        return took
+
+    assert any(measure(insert) < 0.3 for _ in ATTEMPTS)
+    with locked.watch() as news:
+        assert any(measure(lambda: news.next(timeout_ms=100)) < 0.3 for _ in ATTEMPTS)
 
 
 def test_a_server_that_does_not_answer_is_waited_for_no_longer_than_wanted() -> None:

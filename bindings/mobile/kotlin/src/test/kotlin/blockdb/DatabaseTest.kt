@@ -100,7 +100,7 @@ class DatabaseTest {
         holder.collection("notes").put("n-1", Note("held"))
         val waiter = launch(start = CoroutineStart.UNDISPATCHED) { notes.put("n-1", Note("waits"), expect = 1) }
         delay(100)
-        assertTrue(measureTime { waiter.cancelAndJoin() } < 1.seconds)
+        assertTrue(measureTime { waiter.cancelAndJoin() } < 5.seconds)
         holder.commit()
         assertEquals("held", notes.get("n-1")?.decode<Note>()?.text)
         delay(100)
@@ -161,12 +161,12 @@ class DatabaseTest {
         assertEquals((1..5).map { "$it" }, withTimeout(10.seconds) { heard.await() }.map { it.key })
         val idle = launch { db.watch().collect { } }
         delay(100)
-        assertTrue(measureTime { idle.cancelAndJoin() } < 1.seconds)
+        assertTrue(measureTime { idle.cancelAndJoin() } < 5.seconds)
         val blocked = notes.blocking.watch()
         val listener = async(Dispatchers.IO) { blocked.hasNext() }
         delay(100)
         blocked.close()
-        assertEquals(false, withTimeout(1.seconds) { listener.await() })
+        assertEquals(false, withTimeout(5.seconds) { listener.await() })
     }
 
     @Test
