@@ -335,3 +335,25 @@ fn a_restore_names_a_damaged_object_and_does_not_advise_a_verification() {
         "{messages}"
     );
 }
+
+#[test]
+fn a_backup_fails_while_the_folder_with_the_earlier_ones_is_gone() {
+    let shell = Shell::new();
+    let place = shell.path("mounted");
+    shell.write("server.toml", format!("[backup]\nplace = '{}'\n", place.display()));
+    let server = Server::start_with(&shell.path(""), &["--config", "server.toml"]);
+    Db::connect(&server.url).unwrap().collection("default").insert(("kept", doc! {})).unwrap();
+    let now = format!("blockdb --db {} backup --now", server.url);
+    shell.ok(&now);
+
+    std::fs::remove_dir_all(&place).unwrap();
+    let ran = shell.run(&now);
+    assert!(ran.status == 1 && ran.stderr.contains("mount it again"), "{ran:?}");
+    assert!(!place.exists());
+    assert!(shell.ok(&format!("blockdb --db {} stats", server.url)).contains("is gone"));
+
+    std::fs::create_dir(&place).unwrap();
+    let ran = shell.run(&now);
+    assert!(ran.status == 0 && ran.stderr.contains("on the disk of the database"), "{ran:?}");
+    shell.ok("blockdb --db again restore mounted; blockdb --db again get default kept");
+}

@@ -3,7 +3,7 @@
 
 use std::path::PathBuf;
 
-use blockdb::{Db, Error};
+use blockdb::{Db, Error, ScheduledBackups};
 use blockdb_transfer::files::check_output;
 use clap::Args;
 
@@ -48,7 +48,7 @@ impl Backup {
         let report = cli.write(|db| {
             let report = db.backup(&dir)?;
             if self.now {
-                note(cli.output, &describe_place(db));
+                describe_place(db).iter().for_each(|text| note(cli.output, text));
             }
             Ok(report)
         })?;
@@ -64,14 +64,14 @@ impl Backup {
     }
 }
 
-/// Names the place of a scheduled backup that was just made. A token may have the right to make one, but not to read the statistics.
-fn describe_place(db: &Db) -> String {
-    match db.stats().map(|stats| stats.backup.and_then(|backup| backup.place)) {
-        Ok(Some(place)) => format!("the backup is in {place}"),
-        Ok(None) => "the backup is in the `backup.place` of the server".to_owned(),
-        Err(error) => format!(
-            "the backup is in the `backup.place` of the server, which cannot be shown: {}",
-            error.detail()
-        ),
+/// Names the place of a scheduled backup that was just made, and its risk. A token may have the right to make one, but not to read the statistics.
+fn describe_place(db: &Db) -> Vec<String> {
+    const SETTING: &str = "the backup is in the `backup.place` of the server";
+    match db.stats().map(|stats| stats.backup) {
+        Ok(Some(ScheduledBackups { place: Some(place), warning, .. })) => {
+            [format!("the backup is in {place}")].into_iter().chain(warning).collect()
+        }
+        Ok(_) => vec![SETTING.to_owned()],
+        Err(error) => vec![format!("{SETTING}, which cannot be shown: {}", error.detail())],
     }
 }

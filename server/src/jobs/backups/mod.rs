@@ -205,8 +205,16 @@ impl Backups {
             // This fails only if the sender was dropped. Then the server has ended.
             let _ = is_stopping.wait_for(|is_stopping| *is_stopping).await;
         };
+        let has_earlier = self.lock().last_us.is_some();
+        let work = async {
+            if has_earlier {
+                plan.require_folder().await?;
+            }
+            self.warn_if_local(database).await;
+            plan.run(database, stored).await
+        };
         let done = tokio::select! {
-            done = plan.run(database, stored) => done,
+            done = work => done,
             () = stopping => Err(Error::new(Code::Unavailable, "the server is stopping")),
         };
         if let Some(warning) = done.as_ref().ok().and_then(|(report, _)| report.warning()) {
@@ -221,15 +229,16 @@ impl Backups {
         }
     }
 
-    /// Warns once after a start or a change of the settings. A mounted folder can hang, so the start does not wait for this.
+    /// Warns when the place is first found on the disk of the database, for example after a mount was lost. A mounted folder
+    /// can hang, so the start does not wait for this.
     async fn warn_if_local(&self, database: &Database) {
-        let Some(State { settings, is_local: None, .. }) = self.state() else { return };
+        let Some(State { settings, .. }) = self.state() else { return };
         let (place, dir) = (settings.place.clone(), Hosted(database).dir().to_owned());
         let is_local = spawn_blocking(move || is_next_to(&place, &dir)).await.ok();
-        if is_local == Some(true) {
+        let mut state = self.lock();
+        if is_local == Some(true) && state.is_local != is_local {
             tracing::warn!(place = %settings.place, "{LOCAL_BACKUPS}");
         }
-        let mut state = self.lock();
         state.is_local = is_local.filter(|_| state.settings == settings);
     }
 
@@ -386,7 +395,9 @@ pub async fn run(running: Arc<Running>) {
         sleep(LOOK).await;
         let database = running.database();
         let rank = running.cluster.as_ref().map_or(0, |cluster| rank(&cluster.status()));
-        running.app.backups.warn_if_local(database).await;
+        if running.app.backups.lock().is_local.is_none() {
+            running.app.backups.warn_if_local(database).await;
+        }
         running.app.backups.run_if_due(database, rank).await;
     }
 }

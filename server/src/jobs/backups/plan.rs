@@ -117,6 +117,23 @@ impl Plan {
         matches!(&self.target, Target::Folder(own) if own.as_path() == dir)
     }
 
+    /// Fails if the folder of the backups does not exist. A new one could be on the disk below a lost mount.
+    pub async fn require_folder(&self) -> Result<()> {
+        let Target::Folder(dir) = &self.target else { return Ok(()) };
+        let dir = dir.clone();
+        blocking(move || {
+            if dir.try_exists().map_err(|error| Error::storage("read", &dir, error))? {
+                return Ok(());
+            }
+            let detail = format!(
+                "{} had the earlier backups, and is gone; mount it again, or create this folder to begin without them",
+                dir.display()
+            );
+            Err(Error::new(Code::PreconditionFailed, detail))
+        })
+        .await
+    }
+
     /// Returns when the newest backup was made, in microseconds since 1970, and the groups that it lacks. `None` if the place has no backup.
     /// Fails if the place has the backups of another database.
     pub async fn newest(&self, database: &Arc<Database>) -> Result<Option<(i64, Vec<u32>)>> {
