@@ -328,3 +328,25 @@ fn evidence_waits_for_the_witnesses_while_the_collection_gets_writes() {
         assert_eq!(lines[0]["complete"].is_object(), n < 2, "{lines:?}");
     }
 }
+
+#[test]
+fn evidence_names_only_the_witnesses_that_its_reader_finds() {
+    let shell = database();
+    shell.ok("cp log.key logs.txt");
+    let keys = shell.ok("blockdb witness serve witness --name w1.example --print-key");
+    let serve = shell.blockdb("witness serve witness --logs logs.txt --listen 127.0.0.1:0");
+    let witness = Server::with_own_log_format(serve);
+    let asked = format!("{} {}", witness.url, keys.lines().next().unwrap());
+    let expect = |names: &[&str]| {
+        let made = shell.json("evidence payments --limit 1 -o e.html", 0);
+        assert_eq!(made[0]["witnesses"], serde_json::json!(names));
+        shell.write("reader.key", shell.ok("blockdb verifier-key") + &keys);
+        let checked = shell.run("blockdb check e.html --verifier-key reader.key --witnesses 1");
+        assert_eq!(checked.status != 0, names.is_empty(), "{checked:?}");
+    };
+    expect(&[]);
+    shell.ok(&format!("blockdb witness ask payments --witness '{asked}'"));
+    expect(&["w1.example"]);
+    shell.ok("blockdb key rotate --overlap-days 0");
+    expect(&[]);
+}

@@ -84,7 +84,10 @@ fn the_example_of_the_guide_works_and_shows_no_password() {
     postgres.psql("\\c shop\nUPDATE orders SET total = 12.50");
     wait(&shell, || shell.ok(&format!("blockdb {history}")).contains("12.50"));
     assert_eq!(shell.ok(&format!("blockdb {compare}")), "tables: 2, rows: 1, differences: 0\n");
+    let notes = || shell.run("blockdb evidence orders --all-revisions -o 42.html").stderr;
+    assert!(!notes().contains("another program"));
     shell.ok(r#"blockdb put orders 42 '{"id":42,"total":"25"}'"#);
+    assert!(notes().contains("another program than follow has written 1 of these records"));
     let compared = shell.run(&format!("blockdb {compare}"));
     assert_eq!(
         (compared.status, compared.stdout.lines().next()),

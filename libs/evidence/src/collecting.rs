@@ -1,9 +1,11 @@
 //! Makes an evidence file: finds the records, requests their answer and their receipts, and checks these as the reader of the
 //! file will.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 
 use blockdb::api::witnessed::{Waited, WitnessWait};
+use blockdb::proof::answer::followed::{GAPS_KEY, committed};
+use blockdb::proof::timestamp::is_timestamp;
 use blockdb::proof::{
     CheckOptions, Checkpoint, ConsistencyProof, Note, Receipt, TlogProof, VerifierKeys,
 };
@@ -80,6 +82,10 @@ pub struct Evidence {
     pub is_stale: bool,
     /// Whether the witnesses of the collection have not signed in time.
     pub lacks_witnesses: bool,
+    /// The names of the witnesses whose signatures are in each proof of the file. Only a reader with their keys verifies them.
+    pub witnesses: BTreeSet<String>,
+    /// The positions of the records that name no commit of PostgreSQL. In a followed collection, another program has written them.
+    pub without_commit: Vec<u64>,
 }
 
 /// Makes the evidence file for the selected records of the collection `name`. `now` is stated as the time of making.
@@ -154,6 +160,7 @@ pub(crate) fn complete(
     };
     let held = answered.as_ref().ok().map(|answered| &answered.head.checkpoint[..]);
     let (receipts, link) = prove_all(&collection, &records, held)?;
+    let witnesses = common_witnesses(&receipts, held)?;
     let room = RECEIPTS_BYTES_MAX - receipts.iter().map(Vec::len).sum::<usize>();
     let answer = answered.map(|answered| answered.encode(link)).and_then(|answer| {
         if answer.len() <= room { Ok(answer) } else { Err(Unanswered::by_size()) }
@@ -163,9 +170,13 @@ pub(crate) fn complete(
     let check_one = |receipt: &[u8], options: CheckOptions<'_>| check_with(receipt, &keys, options);
     let included = answer.as_deref().ok();
     let findings = examine(&receipts, included, &keys, CheckOptions::default(), check_one)?;
+    let mut without_commit = Vec::new();
     for (found, proven) in records.iter().zip(&findings.records) {
         if found.seq != proven.record.seq || found.document != proven.record.document {
             return Err(removed(found));
+        }
+        if found.key != GAPS_KEY && committed(&found.document)?.is_none() {
+            without_commit.push(found.seq);
         }
     }
     Ok(Evidence {
@@ -175,7 +186,28 @@ pub(crate) fn complete(
         unanswered: answer.err(),
         is_stale,
         lacks_witnesses,
+        witnesses,
+        without_commit,
     })
+}
+
+/// The witnesses that have signed the checkpoints of all receipts, and the checkpoint `other`.
+fn common_witnesses(receipts: &[Vec<u8>], other: Option<&str>) -> Result<BTreeSet<String>> {
+    let mut notes = BTreeSet::from_iter(other.map(str::to_owned));
+    for receipt in receipts {
+        notes.insert(TlogProof::parse(&Receipt::decode(receipt)?.proof)?.checkpoint);
+    }
+    let each = notes.iter().map(|note| witnesses_of(note)).collect::<Result<Vec<_>>>()?;
+    Ok(each.into_iter().reduce(|common, names| &common & &names).unwrap_or_default())
+}
+
+/// The names of the witnesses in a signed checkpoint. Lines that carry leaves have our own names.
+fn witnesses_of(note: &str) -> Result<BTreeSet<String>> {
+    let note = Note::parse(note)?;
+    let origin = Checkpoint::parse_text(note.text())?.origin;
+    let lines = note.signatures().iter().filter(|line| !is_timestamp(line));
+    let names = lines.map(|line| line.name.clone());
+    Ok(names.filter(|name| *name != origin && !name.starts_with("blockdb/")).collect())
 }
 
 /// Reads the records of a selection. It stops at the first record beyond a limit.

@@ -105,7 +105,9 @@ impl Evidence {
         let explain = |db: &Db, made| {
             let source = Source::of(db, &self.name, cli.output)?;
             source.note_missing(LogBound::Open, self.moment.read()?)?;
-            self.explain(db, &selection, made, cli)
+            let made = self.explain(db, &selection, made, cli)?;
+            source.note_other_writers(&made.without_commit);
+            Ok::<_, blockdb::Error>(made)
         };
         // A missing signature or statement needs write access.
         let already = |db: &Db| match collect(db) {
@@ -127,7 +129,7 @@ impl Evidence {
         if output.is_json() {
             let (records, fingerprints) = (evidence.records, evidence.fingerprints);
             let file = path.to_string_lossy();
-            let summary = serde_json::json!({ "file": file, "records": records, "fingerprints": fingerprints, "complete": is_complete });
+            let summary = serde_json::json!({ "file": file, "records": records, "fingerprints": fingerprints, "complete": is_complete, "witnesses": evidence.witnesses });
             return Ok(output.object(&summary)?);
         }
         let mut rows = vec![
@@ -137,6 +139,11 @@ impl Evidence {
         rows.extend(
             evidence.fingerprints.into_iter().map(|key| vec!["key fingerprint".to_owned(), key]),
         );
+        let witnesses = match evidence.witnesses.is_empty() {
+            true => "none has signed this file".to_owned(),
+            false => Vec::from_iter(evidence.witnesses).join(", "),
+        };
+        rows.push(vec!["witnesses".to_owned(), witnesses]);
         if is_complete {
             let says = "the file has the proof that no other record matches";
             rows.push(vec!["complete".to_owned(), says.to_owned()]);

@@ -36,6 +36,18 @@ impl Source {
         Ok(())
     }
 
+    /// Warns of the records at `seqs`, which name no commit of the source.
+    #[cfg(feature = "server")]
+    pub fn note_other_writers(&self, seqs: &[u64]) {
+        if let Some(first) = seqs.iter().min().filter(|_| self.is_followed()) {
+            let sentence = format!(
+                "another program than follow has written {} of these records, the first at seq {first}; they are not changes of PostgreSQL",
+                seqs.len()
+            );
+            note(self.1, &sentence);
+        }
+    }
+
     pub fn note_erasure(&self, name: &str) {
         if self.0.is_some() {
             let sentence = format!(
