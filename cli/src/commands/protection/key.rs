@@ -18,6 +18,7 @@ use crate::output::{Output, note};
 const HEADINGS: [&str; 5] = ["number", "id", "created", "overlap", "state"];
 /// One hundred years, as a sanity limit.
 const OVERLAP_DAYS_MAX: u64 = 36_500;
+const RENEW_COPY: &str = "renew your copy of the keys on another machine, because a restore of later backups needs the new key";
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -161,6 +162,7 @@ impl Key {
                 })?;
                 let what = "the new master key opens the database from now on";
                 note(cli.output, &format!("{what}; earlier backups still need the previous one"));
+                note(cli.output, RENEW_COPY);
                 note(
                     cli.output,
                     "to protect the existing files from the previous key too, run `blockdb encrypt`",
@@ -198,6 +200,13 @@ impl Key {
                     cli.output,
                     &format!("{what}; the old keys also sign for {overlap_days} days"),
                 );
+                note(
+                    cli.output,
+                    "each witness must add them to its logs.txt before this time ends",
+                );
+                if new_signing_command.is_none() {
+                    note(cli.output, RENEW_COPY);
+                }
                 Ok(())
             }
             Act::Revoke { id } => {

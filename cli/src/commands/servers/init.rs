@@ -13,7 +13,7 @@ use crate::output::{Output, note, printable};
 /// What the operator does with each part of the folder.
 const PARTS: [(&str, &str); 5] = [
     ("recovery", "move it to another machine: keys, and the administrator's token"),
-    ("tokens", "app.token for your programs, operator.token for backups and metrics"),
+    ("tokens", "app.token for your programs, operator.token for backups, keys and metrics"),
     ("certs/ca.crt", "give it to all clients (BLOCKDB_CA)"),
     ("logs.txt", "give it to each witness"),
     ("auditor", "give it to the auditor"),
