@@ -152,7 +152,8 @@ fn calls(
     let clock = Stopwatch::start();
     let run = || -> Result<(u64, Vec<u64>)> {
         let (mut count, mut latencies) = (0, Vec::new());
-        while clock.elapsed() < time {
+        // A thread can start after the time is over.
+        while latencies.is_empty() || clock.elapsed() < time {
             let begun = clock.elapsed();
             count += call(records)?;
             latencies.push((clock.elapsed() - begun).as_micros() as u64);
