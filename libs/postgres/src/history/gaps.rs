@@ -2,7 +2,7 @@
 
 use blockdb::Result;
 
-use super::followed::Followed;
+use super::followed::{Followed, Rows};
 use super::journal::Journal;
 use crate::client::{Address, Connection};
 use crate::lsn::Lsn;
@@ -75,7 +75,12 @@ impl Replication {
         if let Some(gap) = self.failover_gap(server, journal) {
             return Some(gap);
         }
-        let stored = journal.position.lsn?;
+        let Some(stored) = journal.position.lsn else {
+            // The follower clears the position only for a removal, or together with a gap in each table.
+            let is_continued = source.active().any(|it| it.rows > Rows::AfterGap);
+            return (is_continued && source.publication.is_some())
+                .then(|| "the position in the journal was overwritten".to_owned());
+        };
         let Some(slot) = &self.slot else {
             return Some(format!(
                 "the slot {name} does not exist, for example after a failover or a restore"

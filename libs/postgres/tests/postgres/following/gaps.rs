@@ -208,3 +208,14 @@ fn a_server_that_was_reset_to_a_copy_of_its_disk_is_a_gap() {
     assert_eq!([pair.ops("t", "3"), pair.ops("t", "4")], ["insert snapshot", "snapshot"]);
     assert_eq!(pair.gaps(), ["lost", "t"]);
 }
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_position_that_another_program_has_cleared_is_a_gap() {
+    let pair = Pair::with(SCHEMA);
+    drop(pair.follow("t"));
+    pair.released();
+    pair.sql("UPDATE t SET v = 1");
+    pair.falsify(JOURNAL, "position", serde_json::json!({}));
+    assert_gap(&pair, "was overwritten");
+}
