@@ -346,13 +346,15 @@ fn a_backup_fails_while_the_folder_with_the_earlier_ones_is_gone() {
     let now = format!("blockdb --db {} backup --now", server.url);
     shell.ok(&now);
 
-    std::fs::remove_dir_all(&place).unwrap();
-    let ran = shell.run(&now);
-    assert!(ran.status == 1 && ran.stderr.contains("mount it again"), "{ran:?}");
-    assert!(!place.exists());
-    assert!(shell.ok(&format!("blockdb --db {} stats", server.url)).contains("is gone"));
+    for loss in ["mv mounted away", "mkdir mounted"] {
+        shell.ok(loss);
+        let ran = shell.run(&now);
+        assert!(ran.status == 1 && ran.stderr.contains("mount it again"), "{ran:?}");
+    }
+    assert!(shell.ok(&format!("blockdb --db {} stats", server.url)).contains("are gone"));
 
-    std::fs::create_dir(&place).unwrap();
+    std::fs::remove_dir(&place).unwrap();
+    shell.ok("mv away mounted");
     let ran = shell.run(&now);
     assert!(ran.status == 0 && ran.stderr.contains("on the disk of the database"), "{ran:?}");
     shell.ok("blockdb --db again restore mounted; blockdb --db again get default kept");

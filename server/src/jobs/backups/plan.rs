@@ -117,16 +117,21 @@ impl Plan {
         matches!(&self.target, Target::Folder(own) if own.as_path() == dir)
     }
 
-    /// Fails if the folder of the backups does not exist. A new one could be on the disk below a lost mount.
+    /// Fails if the folder of the backups is missing or empty, as it is below a lost mount.
     pub async fn require_folder(&self) -> Result<()> {
         let Target::Folder(dir) = &self.target else { return Ok(()) };
         let dir = dir.clone();
         blocking(move || {
-            if dir.try_exists().map_err(|error| Error::storage("read", &dir, error))? {
+            let is_gone = match RealVfs.list(&dir) {
+                Ok(entries) => entries.is_empty(),
+                Err(error) if error.kind() == ErrorKind::NotFound => true,
+                Err(error) => return Err(Error::storage("read", &dir, error)),
+            };
+            if !is_gone {
                 return Ok(());
             }
             let detail = format!(
-                "{} had the earlier backups, and is gone; mount it again, or create this folder to begin without them",
+                "the earlier backups in {} are gone; mount it again. To begin without them, set another backup.place or restart the server",
                 dir.display()
             );
             Err(Error::new(Code::PreconditionFailed, detail))
