@@ -300,3 +300,21 @@ fn reads_use_the_times_and_users_of_postgresql_and_notes_name_what_can_be_missin
     let erased = shell.run("blockdb erase t 1 --all-revisions --reason request --yes");
     assert!(erased.status == 0 && erased.stderr.contains("can bring the data back"), "{erased:?}");
 }
+
+#[test]
+fn an_earlier_state_warns_if_an_erased_revision_may_have_replaced_it() {
+    let shell = Shell::new();
+    shell.ok("blockdb create t --revisions && blockdb configure t ended_field=_change.ended");
+    for day in 1..=3 {
+        let change = format!(r#"{{"time":{{"$timestamp":"2020-01-0{day}T00:00:00Z"}}}}"#);
+        shell.ok(&format!(r#"blockdb put t 1 '{{"_change":{change}}}'"#));
+    }
+    let warns = |day: u8| {
+        let ran = shell.run(&format!("blockdb get t 1 --as-of 2020-01-0{day}T12:00:00Z"));
+        assert_eq!(ran.status, 0, "{ran:?}");
+        ran.stderr.contains("revision 2 is erased")
+    };
+    assert!(!warns(2));
+    shell.ok("blockdb erase t 1 --revision 2 --reason asked --yes");
+    assert!(warns(2) && !warns(3));
+}

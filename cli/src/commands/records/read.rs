@@ -36,6 +36,8 @@ impl Get {
         let collection = db.collection(&self.name);
         let as_of = super::source::moment(&db, &self.name, self.moment.read()?, output.format())?;
         let found = collection.get_given(&self.key, self.revision, as_of)?;
+        let row = (self.name.as_str(), self.key.as_str());
+        super::source::note_erased_successor(&db, row, found.as_ref(), as_of, output.format())?;
         match (found, self.revision) {
             (Some(record), _) => output.record(&record),
             (None, None) if as_of != LogBound::Open => {

@@ -2,7 +2,7 @@
 
 #[cfg(not(feature = "server"))]
 use absent::Origin;
-use blockdb::{Db, LogBound, Place, Result, Timestamp};
+use blockdb::{Code, Db, LogBound, Place, Record, Result, Timestamp};
 #[cfg(feature = "server")]
 use blockdb_postgres::Origin;
 
@@ -69,6 +69,28 @@ pub fn moment(db: &Db, name: &str, moment: LogBound, format: Format) -> Result<L
         Source::of(db, name, format)?.note_missing(moment, moment)?;
     }
     Ok(moment)
+}
+
+/// Warns if the state of a row at `moment` can be a later revision than `found`. An erasure also removes PostgreSQL's time.
+pub fn note_erased_successor(
+    db: &Db,
+    (name, key): (&str, &str),
+    found: Option<&Record>,
+    moment: LogBound,
+    format: Format,
+) -> Result<()> {
+    if time_of(moment).is_none() || !Source::of(db, name, format)?.is_followed() {
+        return Ok(());
+    }
+    let next = found.map_or(1, |record| record.revision + 1);
+    match db.collection(name).get_given(key, Some(next), LogBound::Open) {
+        Err(error) if error.code() == Code::Erased => {
+            let doubt = "so it is unknown whether PostgreSQL had already committed it then";
+            note(format, &format!("revision {next} is erased, {doubt}"));
+            Ok(())
+        }
+        other => other.map(drop),
+    }
 }
 
 /// A build without `follow` knows no sources.
