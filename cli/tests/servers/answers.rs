@@ -348,5 +348,6 @@ fn evidence_names_only_the_witnesses_that_its_reader_finds() {
     shell.ok(&format!("blockdb witness ask payments --witness '{asked}'"));
     expect(&["w1.example"]);
     shell.ok("blockdb key rotate --overlap-days 0");
+    shell.ok("blockdb insert payments --key later '{}' && blockdb checkpoint payments");
     expect(&[]);
 }

@@ -217,6 +217,10 @@ impl Key {
                 verifier_key::print(output, &keys)?;
                 let what = "send these lines to everyone who checks receipts now";
                 note(cli.output, &format!("{what}; without them, {id} is still trusted"));
+                note(
+                    cli.output,
+                    "make a backup now, because the restore of an earlier one does not know of this revocation",
+                );
                 Ok(())
             }
         }
