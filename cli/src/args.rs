@@ -180,7 +180,9 @@ where
 
 /// A path, a name or a key as one word of a shell command.
 pub fn quoted(text: &str) -> String {
-    let is_plain = |c: char| c.is_alphanumeric() || "/.,:_-@%+=[]".contains(c);
+    // The shells of Windows do not run a path in single quotes.
+    let is_plain =
+        |c: char| c.is_alphanumeric() || std::path::is_separator(c) || ".,:_-@%+=[]".contains(c);
     match !text.is_empty() && text.chars().all(is_plain) {
         true => text.to_owned(),
         false => format!("'{}'", text.replace('\'', r"'\''")),

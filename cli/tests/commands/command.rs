@@ -22,10 +22,13 @@ fn the_commands_at_the_end_of_the_demo_prove_a_record_of_the_users_file() {
     let shell = Shell::new();
     shell.write("own.csv", "id,cents\np-1,1200\np-2,50\n");
     let demo = shell.ok("blockdb demo");
-    let commands = demo.lines().filter(|line| line.starts_with("  blockdb "));
+    // On Windows, the shell of the tests calls the program by its path.
+    let arguments =
+        |line| str::strip_prefix(line, "  blockdb ").or(line.split("blockdb.exe ").nth(1));
+    let commands = demo.lines().filter_map(arguments).map(|words| format!("blockdb {words}"));
     let filled =
         |line: &str| line.replace("FILE", "own.csv").replace("FIELD", "id").replace("KEY", "p-1");
-    let outputs: Vec<String> = commands.map(|line| shell.ok(filled(line).trim())).collect();
+    let outputs: Vec<String> = commands.map(|line| shell.ok(filled(&line).trim())).collect();
     assert_eq!(outputs.len(), 6, "{demo}");
     assert!(outputs[1].contains("1200") && outputs[4].contains("p-1"), "{outputs:?}");
 }

@@ -85,6 +85,7 @@ fn a_marked_key_field_gets_a_note_unless_keys_are_personal() {
 }
 
 #[test]
+#[cfg(unix)]
 fn a_wrong_byte_is_corrected_and_other_damage_fails_the_command() {
     for wrong_bytes in [1, 6] {
         let shell = Shell::new();

@@ -215,10 +215,13 @@ fn a_witness_that_has_not_signed_is_a_warning_or_prevents_success() {
 fn a_wrapped_key_is_read_and_the_command_writes_the_checker() {
     let shell = payments();
     put(&shell, "data", "p-1", 17, 1000);
-    shell.ok("blockdb prove pay p-1 -o receipt && fold -w 72 log.key > mailed.key");
+    shell.ok("blockdb prove pay p-1 -o receipt");
+    let key = shell.read("log.key");
+    let lines = key.split(|byte| *byte == b'\n').flat_map(|line| line.chunks(72));
+    shell.write("mailed.key", lines.collect::<Vec<_>>().join(&b'\n'));
     check(&shell, "receipt --verifier-key mailed.key", 0, "verdict\tproven");
     check(&shell, "--write-checker checker.html", 0, "open it in a browser");
-    shell.ok("grep -q 'BlockDB checker' checker.html");
+    shell.ok("grep -c 'BlockDB checker' checker.html");
 }
 
 #[test]

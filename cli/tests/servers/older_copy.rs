@@ -12,7 +12,9 @@ fn records_that_are_in_no_block_do_not_hide_a_rollback() {
     db.create_collection("o", CollectionOptions::new().set("seal_interval_ms", 0)).unwrap();
     db.close().unwrap();
     shell.ok("cp -R data newer");
-    shell.ok("for n in 1 2 3; do blockdb --db newer insert o '{}'; done");
+    for _ in 0..3 {
+        shell.ok("blockdb --db newer insert o '{}'");
+    }
     shell.ok("blockdb --db newer checkpoint o > o.checkpoint");
 
     let server = Server::start_with(&shell.path(""), &[]);
@@ -36,6 +38,6 @@ fn a_path_that_imitates_a_skipped_comparison_does_not_change_the_verdict() {
     let shell = Shell::new();
     shell.ok("blockdb --db 'a given of b' create o");
     shell.ok("touch 'a given of b/global_metadata/keys/foreign'");
-    let printed = shell.ok("blockdb --db 'a given of b' verify");
+    let printed = shell.ok("blockdb --db 'a given of b' verify").replace('\\', "/");
     assert!(printed.contains(" given of b/") && printed.contains("clean: "), "{printed}");
 }

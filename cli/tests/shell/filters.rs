@@ -17,7 +17,7 @@ pub struct Call {
 /// A command. It returns its output and its exit status.
 pub type Filter = fn(Call) -> (Vec<u8>, i32);
 
-pub const FILTERS: [(&str, Filter); 15] = [
+pub const FILTERS: [(&str, Filter); 16] = [
     ("cat", cat),
     ("cmp", cmp),
     ("cut", cut),
@@ -31,6 +31,7 @@ pub const FILTERS: [(&str, Filter); 15] = [
     ("tail", tail),
     ("tee", tee),
     ("touch", touch),
+    ("tr", tr),
     ("wc", wc),
     ("zcat", zcat),
 ];
@@ -73,7 +74,10 @@ fn joined(lines: impl IntoIterator<Item = impl AsRef<str>>) -> Vec<u8> {
 
 /// The command of the shell itself would wait forever in front of a full pipe.
 fn cat(call: Call) -> (Vec<u8>, i32) {
-    (call.bytes(), 0)
+    if call.words.is_empty() {
+        return (call.bytes(), 0);
+    }
+    (call.words.iter().flat_map(|file| std::fs::read(call.folder.join(file)).unwrap()).collect(), 0)
 }
 
 fn cmp(call: Call) -> (Vec<u8>, i32) {
@@ -124,7 +128,10 @@ fn grep(mut call: Call) -> (Vec<u8>, i32) {
     (if counts { joined([found.len().to_string()]) } else { joined(found) }, status)
 }
 
-fn gzip(call: Call) -> (Vec<u8>, i32) {
+fn gzip(mut call: Call) -> (Vec<u8>, i32) {
+    if call.flag("-dc") {
+        return zcat(call);
+    }
     let mut packed = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::default());
     packed.write_all(&call.bytes()).unwrap();
     (packed.finish().unwrap(), 0)
@@ -192,6 +199,11 @@ fn touch(call: Call) -> (Vec<u8>, i32) {
         std::fs::File::options().append(true).create(true).open(call.folder.join(file)).unwrap();
     }
     (Vec::new(), 0)
+}
+
+fn tr(mut call: Call) -> (Vec<u8>, i32) {
+    assert_eq!(call.value("-d").as_deref(), Some(r"\r"), "unknown options");
+    (call.input().replace('\r', "").into_bytes(), 0)
 }
 
 fn wc(mut call: Call) -> (Vec<u8>, i32) {
