@@ -281,6 +281,16 @@ def test_concurrent_async_sessions_keep_their_users(
     assert dict(postgres.authors()) == expected
 
 
+def test_an_engine_at_the_address_of_a_freed_one_is_tracked() -> None:
+    dialects: list[Any] = []
+    for _ in range(200):
+        engine = sqlalchemy.create_engine("postgresql+psycopg://")
+        track(engine)
+        track(engine)
+        dialects.append(engine.dialect)
+    assert {len(dialect.dispatch.do_execute) for dialect in dialects} == {1}
+
+
 def test_sqlalchemy_leaves_other_databases_alone() -> None:
     engine = sqlalchemy.create_engine("sqlite://")
     track(engine)

@@ -6,7 +6,7 @@ Call `track(engine)` once, and run statements in a block of `acting_as`.
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
-from weakref import WeakKeyDictionary
+from weakref import WeakKeyDictionary, WeakSet
 
 from sqlalchemy import Engine, event
 
@@ -21,6 +21,9 @@ __all__ = ["acting_as", "track"]
 _PLACEHOLDERS = {"psycopg": "%s", "psycopg2": "%s", "asyncpg": "$1"}
 #: By connection of the driver. `Connection.info` does not exist yet for an engine's first queries.
 _announcers: WeakKeyDictionary[object, Announcer] = WeakKeyDictionary()
+#: The dialects that have the listeners. `event.contains` compares addresses, so it can take a new
+#: engine for one that was freed.
+_tracked: WeakSet[object] = WeakSet()
 
 
 def track(engine: Engine | AsyncEngine) -> None:
@@ -37,9 +40,10 @@ def track(engine: Engine | AsyncEngine) -> None:
         raise ValueError(
             f"the driver {engine.driver} is not supported; use psycopg, psycopg2 or asyncpg"
         )
-    for name, listener in _LISTENERS.items():
-        if not event.contains(engine, name, listener):
+    if engine.dialect not in _tracked:
+        for name, listener in _LISTENERS.items():
             event.listen(engine, name, listener)
+        _tracked.add(engine.dialect)
 
 
 def _listener(name: str) -> Any:
