@@ -121,7 +121,7 @@ fn clients_of_a_killed_server_lose_nothing_and_do_nothing_twice() {
     }
     // The watcher ends at a pause, which can come before the last writes.
     while seen.last() < seqs.last() {
-        let event = watch.next_within(PATIENCE).expect("goes on");
+        let event = watch.next_within(PATIENCE).expect("the feed continues");
         seen.push(event.expect("the last records arrive").record.seq);
     }
     assert_eq!(seen, seqs, "a watcher missed something or saw it twice");
