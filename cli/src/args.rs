@@ -180,11 +180,14 @@ where
 
 /// A path, a name or a key as one word of a shell command.
 pub fn quoted(text: &str) -> String {
-    // The shells of Windows do not run a path in single quotes.
     let is_plain =
         |c: char| c.is_alphanumeric() || std::path::is_separator(c) || ".,:_-@%+=[]".contains(c);
+    // cmd knows only double quotes. Other characters, or a final backslash, have a meaning in them there or in PowerShell.
+    let fits_double_quotes = text.chars().all(|c| (is_plain(c) && c != '%') || " '()~".contains(c))
+        && !text.ends_with('\\');
     match !text.is_empty() && text.chars().all(is_plain) {
         true => text.to_owned(),
+        false if cfg!(windows) && fits_double_quotes => format!("\"{text}\""),
         false => format!("'{}'", text.replace('\'', r"'\''")),
     }
 }
@@ -369,9 +372,13 @@ mod tests {
 
     #[test]
     fn a_folder_in_an_advised_command_is_one_word() {
-        let words = ["./data", "http://[::1]:7420,b", "my data", "it's"];
-        let expected = ["./data", "http://[::1]:7420,b", "'my data'", r"'it'\''s'"];
-        assert_eq!(words.map(quoted), expected);
+        let words = ["./data", "http://[::1]:7420,b", "$a", r"a b\"];
+        assert_eq!(words.map(quoted), ["./data", "http://[::1]:7420,b", "'$a'", r"'a b\'"]);
+        let expected = match cfg!(windows) {
+            true => [r#""C:\my data""#, r#""it's""#],
+            false => [r"'C:\my data'", r"'it'\''s'"],
+        };
+        assert_eq!([r"C:\my data", "it's"].map(quoted), expected);
     }
 
     #[test]
