@@ -296,6 +296,19 @@ fn a_server_can_demand_certificates_of_its_clients() {
 }
 
 #[test]
+fn a_renewal_without_the_key_of_the_authority_names_the_option_that_finds_it() {
+    let shell = Shell::new();
+    shell.ok("blockdb certs certs");
+    shell.ok("mkdir safe && cp certs/ca.crt safe && mv certs/ca.key safe");
+    let (authority, first) = (shell.read("certs/ca.crt"), shell.read("certs/server.crt"));
+    let refused = shell.run("blockdb certs certs --renew");
+    assert!(refused.status != 0 && refused.stderr.contains("with --authority"), "{refused:?}");
+    shell.ok("blockdb certs certs --renew --authority safe");
+    assert_eq!(shell.read("certs/ca.crt"), authority);
+    assert_ne!(shell.read("certs/server.crt"), first);
+}
+
+#[test]
 fn a_renewed_certificate_keeps_its_names() {
     let shell = Shell::new();
     let names = || blockdb_server::names_of("server.crt", &shell.read("certs/server.crt")).unwrap();

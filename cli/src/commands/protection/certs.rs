@@ -68,7 +68,7 @@ fn authority(folder: &Path, is_own: bool, now: Timestamp) -> Result<Authority> {
     }
     if certificate.exists() || !is_own {
         return Err(Error::invalid(format!(
-            "the CA key {} is missing; restore it, or choose another folder to create a new CA",
+            "the CA key {} is missing; name its folder with --authority (`init` stores it in `recovery`)",
             key.display()
         )));
     }
