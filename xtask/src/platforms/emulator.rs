@@ -66,8 +66,15 @@ impl Emulator {
         let mut shell = shell.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
         let output = shell.stdout.as_mut().context("the shell has no output")?;
         let outcome = output.read_exact(&mut [0]).map_err(Into::into).and_then(|()| act());
+        let stopped = self.stop();
         shell.wait_with_output()?;
-        outcome
+        outcome.and_then(|value| stopped.map(|()| value))
+    }
+
+    /// Ends the programs of this Windows. The console of a killed program can stay behind, and would keep wine running.
+    fn stop(&self) -> anyhow::Result<()> {
+        let Emulator::Wine(prefix) = self else { return Ok(()) };
+        Step::cargo("wine stop", ["-k"]).program("wineserver").env("WINEPREFIX", word(prefix)).run()
     }
 
     /// The words before a program in its command line.
