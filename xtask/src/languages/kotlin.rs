@@ -10,7 +10,7 @@
 
 use std::path::{Path, PathBuf};
 
-use anyhow::bail;
+use anyhow::{bail, ensure};
 
 use crate::step::Step;
 use crate::workspace::word;
@@ -68,8 +68,18 @@ fn example(folder: &Path) -> anyhow::Result<()> {
     folders::copy(&source, &elsewhere)?;
     let pom = elsewhere.join("pom.xml");
     let ran = maven("kotlin example", &pom, folder).arg("compile").arg("exec:java").run();
+    let proven = ran.and_then(|()| prove(&elsewhere, folder));
     std::fs::remove_dir_all(&elsewhere)?;
-    ran
+    proven
+}
+
+/// Lets the example store a note, prove it and check the proof. It prints the key of the proven record, or the code of an error.
+fn prove(example: &Path, folder: &Path) -> anyhow::Result<()> {
+    let app = maven("kotlin proof", &example.join("pom.xml"), folder).within(example);
+    let steps = "-Dexec.args=data write=milk pack=backup prove=backup";
+    let printed = app.arg("exec:java").arg(steps).output()?;
+    ensure!(printed.contains("milk"), "the example has printed {printed:?} instead of \"milk\"");
+    Ok(())
 }
 
 /// The step that generates the sources for a language.
