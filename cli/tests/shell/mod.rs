@@ -9,23 +9,21 @@
 
 pub mod cluster;
 #[cfg(windows)]
+mod ctrl_c;
+#[cfg(windows)]
 mod filters;
 #[cfg(unix)]
 pub mod golden;
 #[cfg(windows)]
 mod portable;
-pub mod process;
-pub mod server;
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::time::Duration;
 
+use blockdb_test_support::server::Server;
+use blockdb_test_support::{ports, process};
 use serde_json::Value;
-
-/// How long a test waits for something that must happen. It takes far less time, also on a busy machine.
-pub const PATIENCE: Duration = Duration::from_secs(120);
 
 /// The environment variables that a shell sets.
 type Variables = [(&'static str, OsString); 2];
@@ -34,7 +32,7 @@ type Variables = [(&'static str, OsString); 2];
 pub struct Shell {
     folder: tempfile::TempDir,
     /// The server that the commands connect to. Without one, they open `data` directly.
-    server: Option<server::Server>,
+    server: Option<Server>,
 }
 
 /// The result of a command.
@@ -53,7 +51,7 @@ impl Shell {
     /// A shell whose commands connect to a server for `data`.
     pub fn served() -> Self {
         let folder = tempfile::tempdir().unwrap();
-        let server = Some(server::Server::start(folder.path(), "127.0.0.1:0"));
+        let server = Some(Server::start(folder.path(), ports::ANY));
         Shell { folder, server }
     }
 

@@ -1,20 +1,14 @@
 //! Runs `blockdb serve` or `blockdb witness serve` as a process, and kills it at the end of the test.
-#![allow(
-    clippy::disallowed_methods,
-    clippy::unwrap_used,
-    dead_code,
-    reason = "a part of tests, which look at processes themselves; not each uses all of it"
-)]
 
 use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
 
-use super::{PATIENCE, process};
+use crate::{ports, process, wait};
 
+/// A running server. Dropping it kills the process.
 pub struct Server {
     child: Child,
     /// The URL of the server, with `http://` or `https://`.
@@ -45,7 +39,7 @@ impl Server {
         command.args(["--db", "data", "serve"]).args(arguments).current_dir(folder);
         command.envs(variables.iter().copied());
         if !arguments.contains(&"--listen") {
-            command.args(["--listen", "127.0.0.1:0"]);
+            command.args(["--listen", ports::ANY]);
         }
         let mut server = Server::of(command);
         if arguments.contains(&"--certs") {
@@ -108,18 +102,16 @@ impl Server {
 
     /// Waits for a log line that contains `words`. The next call searches the lines after it.
     pub fn next_line_with(&mut self, words: &str) -> String {
-        let begun = Instant::now();
-        loop {
+        wait::until_ok(&format!("the log has {words:?}"), || {
             let log = self.log();
             for line in log.lines().skip(self.passed_lines) {
                 self.passed_lines += 1;
                 if line.contains(words) {
-                    return line.to_owned();
+                    return Ok(line.to_owned());
                 }
             }
-            assert!(begun.elapsed() < PATIENCE, "the log lacks {words:?}: {log}");
-            std::thread::sleep(Duration::from_millis(20));
-        }
+            Err(log)
+        })
     }
 
     /// Waits until the server ends by itself, and returns its log.
@@ -143,6 +135,7 @@ impl Server {
         line.trim().trim_end_matches(" kB").parse::<u64>().unwrap() << 10
     }
 
+    /// Sends a signal to the process.
     #[cfg(unix)]
     pub fn signal(&self, signal: process::Signal) {
         process::signal(&self.child, signal);

@@ -1,22 +1,19 @@
-//! A private PostgreSQL for one test, with `wal_level = logical`, on a free loopback port.
+//! A private PostgreSQL for one test, with `wal_level = logical`, on a reserved loopback port.
 //!
-//! The file needs only `tempfile`, so that other crates can include it with `#[path]`. The superuser
-//! is `postgres`, and it needs no password until a test calls [`Server::authenticate`].
-#![cfg(unix)]
-#![allow(dead_code, reason = "each test program uses a part of this file")]
-#![allow(clippy::disallowed_methods, clippy::unwrap_used, reason = "a real server for tests")]
+//! The superuser is `postgres`, and it needs no password until a test calls [`Server::authenticate`].
 
 use std::io::Write;
-use std::net::TcpListener;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::Mutex;
-use std::time::{Duration, Instant};
-use std::{env, fs, thread};
+use std::time::Duration;
+use std::{env, fs};
 
 use tempfile::TempDir;
+
+use crate::{ports, wait};
 
 /// PostgreSQL refuses to run as root. Linux systems have this user and group, without rights.
 const UNPRIVILEGED: u32 = 65534;
@@ -25,6 +22,8 @@ const WATCHED: &str = r#"exec 3<&0; (read -r line <&3 || kill -QUIT $$) & exec "
 /// Without `fsync`, commits still survive the death of all processes of the server.
 const SETTINGS: &str = "wal_level = logical\nlisten_addresses = '127.0.0.1'\nfsync = off\n\
     shared_buffers = 32MB\nmax_connections = 40\ndynamic_shared_memory_type = mmap\n";
+/// An orderly shutdown waits for replication clients, which may never respond. After this time, the server is ended at once.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A running or stopped server. Dropping it ends the server and deletes its files.
 pub struct Server {
@@ -44,20 +43,15 @@ impl Server {
     pub fn start_with(settings: &[&str]) -> Server {
         let programs =
             programs().expect("PostgreSQL is missing; install it, or set BLOCKDB_POSTGRES_BIN");
-        let mut server = Server { programs, folder: private_folder(), port: 0, process: None };
+        let mut server =
+            Server { programs, folder: private_folder(), port: ports::reserve(), process: None };
         let template = template(&server.programs);
         run(as_owner("cp").arg("-Rp").arg(template).arg(server.data()));
         let sockets = format!("unix_socket_directories = '{}'", server.folder().display());
         server.configure(&[SETTINGS, &sockets]);
         server.configure(settings);
-        // Another test can take the port before the server binds it.
-        for _ in 0..5 {
-            server.port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
-            if server.launch() {
-                return server;
-            }
-        }
-        panic!("PostgreSQL did not start:\n{}", server.log());
+        assert!(server.launch(), "PostgreSQL did not start:\n{}", server.log());
+        server
     }
 
     /// Replaces all data by a copy of `primary`, and starts as its standby. From version 17 on, it copies failover slots.
@@ -173,8 +167,8 @@ impl Server {
     pub fn restart(&mut self) {
         self.stop();
         // Killed processes hold the shared memory for a moment.
-        let started = (0..50).any(|_| self.launch());
-        assert!(started, "PostgreSQL did not start again:\n{}", self.log());
+        let started = wait::within(wait::TIMEOUT, || self.launch().then_some(()).ok_or(()));
+        assert!(started.is_ok(), "PostgreSQL did not start again:\n{}", self.log());
     }
 
     /// Returns whether the server became ready.
@@ -187,39 +181,49 @@ impl Server {
         command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(log);
         let state = self.data().join("postmaster.pid");
         let process = self.process.insert(command.spawn().unwrap());
-        let (id, begun) = (process.id().to_string(), Instant::now());
-        while begun.elapsed() < Duration::from_secs(120) {
-            thread::sleep(Duration::from_millis(10));
-            // `try_wait` leaves standard input open.
-            if process.try_wait().unwrap().is_some() {
+        let id = process.id();
+        let is_ready = wait::within(wait::TIMEOUT, || {
+            if has_ended(process) {
+                return Ok(false);
+            }
+            accepts_connections(&state, id).then_some(true).ok_or(())
+        });
+        match is_ready {
+            Ok(true) => true,
+            Ok(false) => {
                 release(process);
                 self.process = None;
-                return false;
+                false
             }
-            let state = fs::read_to_string(&state).unwrap_or_default();
-            let lines: Vec<&str> = state.lines().map(str::trim).collect();
-            if lines.first() == Some(&id.as_str())
-                && matches!(lines.get(7), Some(&("ready" | "standby")))
-            {
-                return true;
-            }
+            Err(()) => panic!("PostgreSQL has not become ready:\n{}", self.log()),
         }
-        panic!("PostgreSQL is not ready after two minutes:\n{}", self.log());
     }
 
+    /// Sends the signal `name`, and waits until the server has ended.
     fn end(&mut self, name: &str) {
         let Some(mut process) = self.process.take() else { return };
         signal(name, &[process.id()]);
-        let begun = Instant::now();
-        while process.try_wait().unwrap().is_none() {
-            // An orderly shutdown waits for replication clients, which may never answer.
-            if begun.elapsed() > Duration::from_secs(30) {
-                signal("-QUIT", &[process.id()]);
-            }
-            thread::sleep(Duration::from_millis(5));
+        let ended =
+            wait::within(SHUTDOWN_TIMEOUT, || has_ended(&mut process).then_some(()).ok_or(()));
+        if ended.is_err() {
+            signal("-QUIT", &[process.id()]);
+            wait::until("PostgreSQL has ended", || has_ended(&mut process));
         }
         release(&mut process);
     }
+}
+
+/// Unlike `Child::wait`, this leaves standard input open.
+fn has_ended(process: &mut Child) -> bool {
+    process.try_wait().unwrap().is_some()
+}
+
+/// Whether the file `postmaster.pid` at `path` belongs to the process `id`, and reports that it is ready.
+fn accepts_connections(path: &Path, id: u32) -> bool {
+    let state = fs::read_to_string(path).unwrap_or_default();
+    let lines: Vec<&str> = state.lines().map(str::trim).collect();
+    lines.first() == Some(&id.to_string().as_str())
+        && matches!(lines.get(7), Some(&("ready" | "standby")))
 }
 
 impl Drop for Server {
@@ -250,8 +254,8 @@ fn children(parent: u32) -> Vec<u32> {
     fs::read_dir("/proc").into_iter().flatten().flatten().filter_map(child).collect()
 }
 
-/// The folder of PostgreSQL's programs.
-fn programs() -> Option<PathBuf> {
+/// The folder of PostgreSQL's programs, or `None` if this machine has none.
+pub fn programs() -> Option<PathBuf> {
     if let Some(folder) = env::var_os("BLOCKDB_POSTGRES_BIN") {
         return Some(folder.into());
     }
