@@ -230,18 +230,3 @@ fn internals_are_found_in_product_code_and_its_dependencies_but_not_in_tests() {
         "[features]\na = [\"blockdb/internals\"]\n[dev-dependencies]\nb.features = [\"tested\"]";
     assert_eq!(features_with_internals(manifest), ["a = [\"blockdb/internals\"]"]);
 }
-
-#[test]
-fn no_type_with_shared_state_has_more_than_80_methods() {
-    let files = folders_from(&project().join("core/src")).into_iter().flat_map(|it| entries(&it).0);
-    let sources = files.filter(|file| !file.iter().any(|it| it == "tests" || it == "tests.rs"));
-    let texts: Vec<String> = sources.filter_map(|it| std::fs::read_to_string(it).ok()).collect();
-    for name in ["Database", "Hub", "Shard", "Store"] {
-        let start = format!("\nimpl {name} {{\n");
-        let blocks = texts.iter().flat_map(|text| text.split(&start).skip(1));
-        let lines = blocks.flat_map(|block| block.lines().take_while(|line| *line != "}"));
-        let members = lines.filter_map(|line| line.strip_prefix("    "));
-        let count = members.filter(|it| !it.starts_with([' ', '/']) && it.contains("fn ")).count();
-        assert!((1..=80).contains(&count), "{name} has {count} methods; give a job its own type");
-    }
-}

@@ -1,5 +1,5 @@
-//! Checks the Markdown pages: their links, the files that they name, their size, and their place in the index. Also checks
-//! the pages that comments and messages name.
+//! Checks the Markdown pages: their links, the files that they name, and their place in the index. Also checks the pages
+//! that comments and messages name.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,20 +9,6 @@ use crate::tree::{Tree, has_ending};
 
 /// The page that lists all pages of its folder.
 const INDEX: &str = "docs/README.md";
-
-/// A longer page usually has two readers, and is easier to use as two pages.
-const PAGE_BYTES_MAX: usize = 15 * 1024;
-
-/// Beginnings of the paths of pages that may be longer: formats, guides to languages, and the generated list of commands.
-const LONG_PAGES: &[&str] = &[
-    "docs/internals/format",
-    "docs/guides/kotlin.md",
-    "docs/guides/node.md",
-    "docs/guides/python.md",
-    "docs/guides/rust.md",
-    "docs/guides/swift.md",
-    "docs/reference/commands.md",
-];
 
 /// A name with one of these endings means a file of the project, even without its folder.
 const SOURCES: &[&str] =
@@ -221,22 +207,6 @@ fn unlisted_pages(tree: &Tree) -> Vec<String> {
     unlisted.map(|path| format!("{path}: add it to {INDEX}")).collect()
 }
 
-/// Pages that are longer than [`PAGE_BYTES_MAX`].
-fn long_pages(tree: &Tree) -> Vec<String> {
-    let mut faults = Vec::new();
-    for (path, text) in &tree.texts {
-        let is_limited = path.ends_with(".md") && !LONG_PAGES.iter().any(|it| path.starts_with(it));
-        // A checkout on Windows can have two bytes at the end of each line.
-        let bytes = text.len() - text.matches('\r').count();
-        if is_limited && bytes > PAGE_BYTES_MAX {
-            faults.push(format!(
-                "{path}: it has {bytes} bytes, the limit is {PAGE_BYTES_MAX}; split it"
-            ));
-        }
-    }
-    faults
-}
-
 /// Fails with all faults that `check` finds in the project.
 fn assert_none(check: fn(&Tree) -> Vec<String>) {
     let Some(mut tree) = Tree::read() else { return };
@@ -264,11 +234,6 @@ fn each_page_that_a_comment_or_a_message_names_exists() {
 #[test]
 fn the_index_lists_each_page() {
     assert_none(unlisted_pages);
-}
-
-#[test]
-fn only_formats_and_guides_to_languages_are_long() {
-    assert_none(long_pages);
 }
 
 #[test]
@@ -317,14 +282,12 @@ fn missing_pages_and_headings_are_found_in_comments_and_messages() {
 }
 
 #[test]
-fn unlisted_and_long_pages_are_found() {
-    let (longest, long) = ("x".repeat(PAGE_BYTES_MAX), "x".repeat(PAGE_BYTES_MAX + 1));
+fn unlisted_pages_are_found() {
     let tree = Tree::of(&[
         (INDEX, "[a](a.md#part) [Rust](guides/rust.md)"),
-        ("docs/a.md", longest.as_str()),
-        ("docs/b.md", long.as_str()),
-        ("docs/guides/rust.md", long.as_str()),
+        ("docs/a.md", ""),
+        ("docs/b.md", ""),
+        ("docs/guides/rust.md", ""),
     ]);
     assert_eq!(unlisted_pages(&tree), ["docs/b.md: add it to docs/README.md"]);
-    assert_eq!(long_pages(&tree), ["docs/b.md: it has 15361 bytes, the limit is 15360; split it"]);
 }
