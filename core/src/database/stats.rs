@@ -141,6 +141,9 @@ pub struct DatabaseStats {
     pub slowdowns: EffortStats,
     /// Open transactions, and the outcomes of the others since the database was opened.
     pub transactions: TransactionStats,
+    /// Calls that wait for a lock now.
+    #[serde(default)]
+    pub waiting_for_locks: u64,
     /// How far commit times are ahead of the machine's clock, in milliseconds. Negative if the
     /// clock jumped ahead; commit times then follow slowly. Usually close to zero.
     #[serde(default)]
@@ -190,6 +193,7 @@ impl Database {
             stalls: env.efforts.stalls.stats(),
             slowdowns: env.efforts.slowdowns.stats(),
             transactions: self.shard.sessions.stats(),
+            waiting_for_locks: self.locks.figures().waiting as u64,
             times_ahead_ms: self.shard.clock().times_ahead_ms(),
             clock_doubt_ms: self.shard.purges.clock_doubt_ms(&self.shard),
             expired_records: self.shard.trace.total().records,

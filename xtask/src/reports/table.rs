@@ -190,6 +190,7 @@ pub const REPORTS: &[Row] = &[
         Added("clock_doubt_ms"),
         Added("expired_records"),
         Added("purged_collections"),
+        Added("waiting_for_locks"),
     ]),
     ("EffortStats", "DatabaseStats.flushes", &[STATISTICS, Doc("Background work of the engine.")]),
     ("TransactionStats", "DatabaseStats.transactions", &[STATISTICS]),

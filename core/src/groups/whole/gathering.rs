@@ -277,6 +277,7 @@ pub fn add_stats(whole: &mut DatabaseStats, part: &DatabaseStats) {
     whole.clock_doubt_ms = whole.clock_doubt_ms.max(part.clock_doubt_ms);
     whole.expired_records += part.expired_records;
     whole.purged_collections += part.purged_collections;
+    whole.waiting_for_locks += part.waiting_for_locks;
     whole.log_bytes += part.log_bytes;
     whole.memtable_bytes += part.memtable_bytes;
     whole.pending_bytes += part.pending_bytes;

@@ -875,6 +875,8 @@ class DatabaseStats:
     purged_collections: int = 0
     """Dropped collections that were purged after their retention time, since the database was
     opened."""
+    waiting_for_locks: int = 0
+    """Calls that wait for a lock now."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -77,6 +77,7 @@ impl Figures {
         page.count("expired_records", about, stats.expired_records)?;
         let about = "Dropped collections that were purged after their retention time";
         page.count("purged_collections", about, stats.purged_collections)?;
+        page.gauge("waiting_for_locks", "Calls that wait for a lock", stats.waiting_for_locks)?;
         page.gauge("transactions_open", "Open transactions", stats.transactions.active)?;
         if let Ok(Some(free)) = Hosted(&self.app.engine).free_bytes() {
             page.gauge("disk_free_bytes", "Free disk space for the database", free)?;
