@@ -28,7 +28,7 @@ use clap::{Parser, Subcommand};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use crate::checks::{Part, compiler, quick, schema, soak, sql, suites, upgrade};
+use crate::checks::{Part, compiler, plan, quick, schema, soak, sql, suites, upgrade};
 use crate::languages::{bundlers, console, node, python, swift, verifier};
 use crate::release::target::Target;
 use crate::release::{archives, sql_package};
@@ -62,7 +62,10 @@ enum Task {
         /// Run all other checks and tests of CI instead
         #[arg(long, group = "instead")]
         rest: bool,
-        /// Run only these parts of `--rest`
+        /// Run the checks of other platforms and with third-party programs instead, which CI leaves out
+        #[arg(long, group = "instead")]
+        compatibility: bool,
+        /// Run only these parts of `--rest` and `--compatibility`
         #[arg(long, value_enum, value_delimiter = ',', group = "instead")]
         only: Vec<Part>,
         /// Test the Swift package instead. Needs Linux, root, debootstrap, and 3 GB for a separate Debian
@@ -91,7 +94,7 @@ enum Task {
     },
     /// Build and test `blockdb-sql`, also with psql, JDBC, pandas and the driver of Grafana (the first build takes long)
     Sql,
-    /// Run one suite with large counts, or `bugs`, which checks that every seeded defect is detected
+    /// Run one suite with large counts, the suites with seeded defects (`bugs`), or the tests with processes under load (`processes`)
     Soak(soak::Arguments),
     /// Open the golden folders of every released format, or write one for the current format
     Golden {
@@ -190,16 +193,18 @@ fn run(task: Task) -> anyhow::Result<()> {
         Task::Test { package: Some(Package::Python), args, .. } => python::test(args),
         Task::Test { package: Some(Package::Node), args, .. } => node::test(args),
         Task::Test { package: Some(Package::Console), args, .. } => console::test(args),
-        Task::Test { rest: false, only, .. } if only.is_empty() => quick::run(),
-        Task::Test { only, .. } => checks::run(&only),
-        Task::Lint => checks::run(&[Part::Lint]),
+        Task::Test { rest: true, .. } => checks::run(&plan::REST),
+        Task::Test { compatibility: true, .. } => checks::run(&plan::COMPATIBILITY),
+        Task::Test { only, .. } if only.is_empty() => quick::run(),
+        Task::Test { only, .. } => checks::run_only(&only),
+        Task::Lint => checks::run_only(&[Part::Lint]),
         Task::Bench { page: true, .. } => bench::write_page(),
         Task::Bench { args, .. } => bench::compare(args),
         Task::Sql => sql::run(),
         Task::Soak(arguments) => soak::run(&arguments),
         Task::Golden { write } => golden(write.as_deref()),
         Task::Upgrade { revision } => upgrade::run(&revision),
-        Task::Foreign => checks::run(&[Part::Foreign]),
+        Task::Foreign => checks::run_only(&[Part::Foreign]),
         Task::Package { language, platform, program } => package(language, platform, program),
         Task::Release { folder } => release::complete(&std::path::absolute(folder)?),
         Task::Platforms { only } => platforms::run(&only),

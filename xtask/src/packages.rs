@@ -7,8 +7,8 @@ use std::process::Command;
 use anyhow::{Context, bail};
 
 use crate::step::Step;
-use crate::workspace;
 use crate::workspace::word;
+use crate::{tools, workspace};
 
 /// A set of packages. It is installed again only if the pins have changed.
 struct Packages {
@@ -101,22 +101,43 @@ impl Python {
     }
 
     /// Creates a virtual environment with the packages pinned in the file `pins`, and returns its interpreter.
-    fn with(&self, folder: &str, pins: &Path) -> anyhow::Result<PathBuf> {
+    fn with(&self, folder: &str, pins: &Path, installer: Installer) -> anyhow::Result<PathBuf> {
         let packages = Packages::new(folder, pins)?;
-        let own = interpreter(&packages.folder.join("venv"));
-        packages.install(&self.version, |folder| {
-            let environment = self.run("python venv", ["-m", "venv"]);
-            let environment = environment.arg(word(&folder.join("venv")));
-            let install = ["-m", "pip", "install", "--quiet", "--disable-pip-version-check"];
-            // Most modules are never imported, so compiling all of them would take longer than the tests.
-            let install = Step::cargo("python packages", install)
-                .args(["--no-compile", "--only-binary=:all:", "-r"].map(str::to_owned))
-                .arg(word(pins))
-                .program(&own);
-            Ok(vec![environment, install])
+        let environment = packages.folder.join("venv");
+        let own = interpreter(&environment);
+        packages.install(&self.version, |_| {
+            let create = self.run("python venv", ["-m", "venv"]).arg(word(&environment));
+            let (create, install) = match installer {
+                Installer::Pip => (create, pip_install(&own)),
+                Installer::Uv => (create.arg("--without-pip"), uv_install(&own)?),
+            };
+            Ok(vec![create, install.arg("--only-binary=:all:").arg("-r").arg(word(pins))])
         })?;
         Ok(own)
     }
+}
+
+/// The program that fills a virtual environment.
+#[derive(Clone, Copy)]
+enum Installer {
+    /// For the tools that build packages, so that users need nothing but Python and its settings.
+    Pip,
+    /// For the large environments of tests. It needs a tenth of the processor time.
+    Uv,
+}
+
+fn pip_install(python: &Path) -> Step {
+    // Most modules are never imported, so compiling all of them would take longer than using them.
+    let install =
+        ["-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--no-compile"];
+    Step::cargo("python packages", install).program(python)
+}
+
+fn uv_install(python: &Path) -> anyhow::Result<Step> {
+    let uv = python_with_tools("tools/python", &tools::pins())?.with_file_name("uv");
+    let install = Step::cargo("python packages", ["pip", "install", "--quiet", "--python"]);
+    let cache = workspace::target().join("tools").join("uv-cache");
+    Ok(install.program(uv).arg(word(python)).arg("--cache-dir").arg(word(&cache)))
 }
 
 /// The environment variable that selects a pyenv version.
@@ -161,11 +182,16 @@ pub fn npm_program(name: &str) -> String {
 
 /// Returns an interpreter with the packages pinned in the file `pins`, installed in `folder` below the build folder.
 pub fn python_with(folder: &str, pins: &Path) -> anyhow::Result<PathBuf> {
-    Python::find()?.with(folder, pins)
+    Python::find()?.with(folder, pins, Installer::Uv)
+}
+
+/// Like [`python_with`], for a few tools. It installs them with pip.
+pub fn python_with_tools(folder: &str, pins: &Path) -> anyhow::Result<PathBuf> {
+    Python::find()?.with(folder, pins, Installer::Pip)
 }
 
 /// Like [`python_with`], but for free-threaded Python. Returns `None` if it is not installed.
 pub fn free_threaded_python_with(folder: &str, pins: &Path) -> anyhow::Result<Option<PathBuf>> {
     let python = Python::first_of(&["python3.15t", "python3.14t"]);
-    python.map(|python| python.with(folder, pins)).transpose()
+    python.map(|python| python.with(folder, pins, Installer::Pip)).transpose()
 }

@@ -33,16 +33,21 @@ pub fn each<T: Sync, R: Send>(
 mod tests {
     use super::*;
     use anyhow::bail;
-    use std::time::Duration;
+    use blockdb_test_support::wait;
 
     #[test]
     fn results_have_the_order_of_the_items() {
         let items: Vec<u64> = (0..20).rev().collect();
-        let slept = each(&items, |item| {
-            thread::sleep(Duration::from_millis(item % 3));
+        let ended = AtomicUsize::new(0);
+        let results = each(&items, |item| {
+            if *item == items[0] {
+                let others = items.len() - 1;
+                wait::until("all other jobs have ended", || ended.load(Ordering::SeqCst) == others);
+            }
+            ended.fetch_add(1, Ordering::SeqCst);
             Ok(*item)
         });
-        assert_eq!(slept.unwrap(), items);
+        assert_eq!(results.unwrap(), items);
         let failed = each(&items, |item| match item {
             7 => bail!("seven"),
             _ => Ok(()),

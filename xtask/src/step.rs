@@ -9,7 +9,7 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use crate::checks::compiler::{self, Lints};
-use crate::checks::{leftovers, postponed};
+use crate::checks::{leftovers, postponed, scratch};
 use crate::{terminal, workspace};
 
 thread_local! {
@@ -63,9 +63,9 @@ impl Step {
         step.args(args.map(str::to_owned))
     }
 
-    /// Compiles to the same files as [`Step::tree`], but postpones the lints.
-    pub fn linted_later(mut self) -> Self {
-        self.lints = Some(Lints::Later);
+    /// Compiles to the same files as [`Step::tree`], and runs the lints now or later.
+    pub fn linted(mut self, lints: Lints) -> Self {
+        self.lints = Some(lints);
         self
     }
 
@@ -151,6 +151,7 @@ impl Step {
             command.stdout(output.try_clone()?).stderr(output);
         }
         leftovers::mark(&mut command);
+        scratch::assign(&mut command);
         // Tests start some large Python programs many times. Their compiled modules are kept below the build folder, also on
         // machines that forbid writing them next to the sources.
         command.env_remove("PYTHONDONTWRITEBYTECODE");

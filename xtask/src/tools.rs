@@ -9,11 +9,16 @@ use std::process::{Command, Stdio};
 
 use anyhow::Context;
 
-use crate::packages::python_with;
+use crate::packages::python_with_tools;
 use crate::step::Step;
 use crate::workspace;
 
 const PINS: &str = include_str!("../tools.txt");
+
+/// The file with the versions of the tools.
+pub fn pins() -> PathBuf {
+    workspace::root().join("xtask").join("tools.txt")
+}
 
 /// Returns the path of the tool `name`, and installs it if it is missing.
 pub fn tool(name: &str) -> anyhow::Result<PathBuf> {
@@ -25,11 +30,11 @@ pub fn tool(name: &str) -> anyhow::Result<PathBuf> {
     {
         return Ok(found);
     }
-    let pins = workspace::root().join("xtask").join("tools.txt");
-    let installed =
-        python_with("tools/python", &pins).map(|python| python.with_file_name(name)).inspect_err(
-            |error| crate::terminal::row(false, &format!("no ready-made {name}: {error:#}")),
-        );
+    let installed = python_with_tools("tools/python", &pins())
+        .map(|python| python.with_file_name(name))
+        .inspect_err(|error| {
+            crate::terminal::row(false, &format!("no ready-made {name}: {error:#}"))
+        });
     if let Some(installed) = installed.ok().filter(|path| is(path, version)) {
         return Ok(installed);
     }

@@ -10,14 +10,11 @@ pub fn root() -> PathBuf {
     xtask.parent().map_or_else(|| xtask.clone(), Path::to_path_buf)
 }
 
-/// All crates with all features. The other selections for unoptimised builds enable the same features of dependencies,
+/// All crates with all features, except the generator for Kotlin and Swift, which takes minutes to compile.
+/// The other selections for unoptimised builds enable the same features of dependencies,
 /// through the packages in `xtask/features`. Otherwise cargo would compile these dependencies again.
-pub const TREE: [&str; 4] = [
-    "--workspace",
-    "--locked",
-    "--features",
-    "blockdb/tested,blockdb-mobile/bindgen,blockdb-server/otel",
-];
+pub const TREE: [&str; 4] =
+    ["--workspace", "--locked", "--features", "blockdb/tested,blockdb-server/otel"];
 
 /// Selects the command as `cargo xtask demo` builds it: without the server, because new users wait for this build.
 pub const DEMO: [&str; 6] =

@@ -1,5 +1,5 @@
 // Builds the files in libs/evidence/pages, which are committed so that cargo needs neither Node nor
-// a compiler for WebAssembly. `cargo xtask pages` and the part `verifier` of the tests run this.
+// a compiler for WebAssembly. `cargo xtask pages` and the parts `verifier` and `wasm` run this.
 //
 //   (no option)      fail if a committed page is out of date
 //   --wasm FILE      also fail if the committed verifier differs from this newly compiled one

@@ -9,7 +9,7 @@
 use std::path::PathBuf;
 use std::process::Command;
 
-use super::skipped;
+use super::summary::skipped;
 use crate::packages::{node_with, python_with};
 use crate::step::Step;
 use crate::workspace;

@@ -1,4 +1,4 @@
-//! What `cargo xtask test --rest` needs of the machine. It names all that is missing before it compiles anything.
+//! What `cargo xtask test --rest` and `--compatibility` need of the machine. Each names all that is missing before it compiles anything.
 //!
 //! A Rust test with a [`Need`] has the attribute `#[ignore = "needs PostgreSQL"]`, or that of another need, and fails if it runs
 //! without it. So no runner counts it as passed by mistake. The part `machine` runs those whose need is met.
@@ -8,21 +8,24 @@ use std::process::Command;
 
 use anyhow::{bail, ensure};
 
-use super::{network, skipped};
+use super::summary::skipped;
+use super::{Part, is_ci, network};
 use crate::languages::verifier;
 use crate::{packages, terminal, tools, workspace};
 
 /// The programs without which the run cannot end, and how to get each on Debian.
-const PROGRAMS: [(&str, &str); 8] = [
+const PROGRAMS: [(&str, &str); 6] = [
     ("cargo-clippy", "rustup component add clippy"),
     ("rustfmt", "rustup component add rustfmt"),
     ("git", "apt-get install git"),
     ("strip", "apt-get install binutils"),
     ("node", "install Node 20 or later"),
     ("npm", "install Node 20 or later"),
-    ("javac", "apt-get install default-jdk-headless"),
-    ("mvn", "apt-get install maven"),
 ];
+
+/// The same for the part `kotlin`.
+const PROGRAMS_FOR_KOTLIN: [(&str, &str); 2] =
+    [("javac", "apt-get install default-jdk-headless"), ("mvn", "apt-get install maven")];
 
 /// The folders with Rust tests that have a need.
 const FOLDERS: [&str; 3] = ["cli/tests", "libs", "server/tests"];
@@ -70,7 +73,7 @@ impl Need {
 
     /// Notes that the tests with this need are skipped. In CI, returns an error if a package would have met it.
     pub fn lacking(self) -> anyhow::Result<()> {
-        self.lacking_in(std::env::var_os("CI").is_some_and(|value| !value.is_empty()))
+        self.lacking_in(is_ci())
     }
 
     fn lacking_in(self, is_ci: bool) -> anyhow::Result<()> {
@@ -82,24 +85,30 @@ impl Need {
     }
 }
 
-/// Returns an error that lists each missing program. Otherwise says what will be skipped and installed.
-pub fn check() -> anyhow::Result<()> {
-    let missing = PROGRAMS.iter().filter(|(name, _)| !tools::is_installed(name));
+/// Returns an error that lists each program that `parts` need and the machine lacks. Otherwise says what will be skipped and
+/// installed.
+pub fn check(parts: &[Part]) -> anyhow::Result<()> {
+    let for_kotlin = PROGRAMS_FOR_KOTLIN.iter().filter(|_| parts.contains(&Part::Kotlin));
+    let missing = PROGRAMS.iter().chain(for_kotlin).filter(|(name, _)| !tools::is_installed(name));
     let mut missing: Vec<String> =
         missing.map(|(name, remedy)| format!("{name} is missing; {remedy}")).collect();
     if let Err(error) = packages::python_step("python", []) {
         missing.push(format!("{error}; apt-get install python3-venv"));
     }
-    let lacking = Need::ALL.into_iter().filter(|need| !need.is_met());
-    missing.extend(lacking.filter_map(|need| Some(need.lacking().err()?.to_string())));
+    if parts.contains(&Part::Machine) {
+        let lacking = Need::ALL.into_iter().filter(|need| !need.is_met());
+        missing.extend(lacking.filter_map(|need| Some(need.lacking().err()?.to_string())));
+    }
     if !missing.is_empty() {
         bail!("nothing was run, because this machine lacks programs:\n  {}", missing.join("\n  "));
     }
     terminal::text(&format!(
-        "The run installs pinned tools and packages for Rust, Python, Node, Go and Maven below {} and in the\n\
-         folders node_modules. It adds the standard library for Windows on ARM with rustup. Go 1.25 is optional.\n",
+        "The run installs pinned tools and packages below {} and in the folders node_modules.",
         workspace::target().display()
     ));
+    if parts.contains(&Part::Cross) {
+        terminal::text("It adds the standard libraries for Windows and WebAssembly with rustup.");
+    }
     Ok(())
 }
 
@@ -139,14 +148,15 @@ fn tests_in(source: &str) -> impl Iterator<Item = (Need, String)> {
     })
 }
 
-/// Looks in the same places as `libs/postgres/tests/postgres/server.rs`.
+#[cfg(unix)]
 fn has_postgres() -> bool {
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let debian = subfolders("/usr/lib/postgresql").map(|version| version.join("bin"));
-    let mut folders = std::env::split_paths(&path).chain(debian);
-    std::env::var_os("BLOCKDB_POSTGRES_BIN").is_some()
-        || folders
-            .any(|it| ["postgres", "initdb", "psql"].iter().all(|name| it.join(name).exists()))
+    blockdb_test_support::postgres::programs().is_some()
+}
+
+/// The tests start PostgreSQL only on Unix.
+#[cfg(not(unix))]
+fn has_postgres() -> bool {
+    false
 }
 
 fn subfolders(folder: &str) -> impl Iterator<Item = std::path::PathBuf> {

@@ -3,7 +3,7 @@
 
 use std::process::Command;
 
-use super::skipped::Skipped;
+use super::summary::skipped::Skipped;
 use crate::languages::python;
 use crate::step::Step;
 use crate::workspace::word;

@@ -5,7 +5,7 @@
 
 use std::path::PathBuf;
 
-use super::skipped;
+use super::summary::skipped;
 use crate::step::Step;
 use crate::workspace::word;
 use crate::{packages, products, workspace};

@@ -1,4 +1,4 @@
-//! The lints that `cargo xtask test` postpones. That command must work without clippy, and with later versions of it. So the
+//! The lints that `cargo xtask test` postpones, except in CI. That command must work without clippy, and with later versions of it. So the
 //! compiler wrapper only stores its arguments for each crate. The next build with lints checks these crates first, without
 //! generating their code again.
 
@@ -42,7 +42,7 @@ pub fn run() -> anyhow::Result<()> {
     let mut is_done = IS_DONE.lock().unwrap_or_else(PoisonError::into_inner);
     if !*is_done && !files()?.is_empty() {
         // The sources may have changed, and each crate needs the current results of its dependencies.
-        quick::build().run()?;
+        quick::build().linted(compiler::Lints::Later).run()?;
         terminal::begin("lints", "clippy and rustdoc for the crates of `cargo xtask test`");
         each(&files()?, |file| check(file))?;
     }

@@ -6,6 +6,7 @@ use std::time::Instant;
 
 use anyhow::{Context, ensure};
 
+use super::compiler::Lints;
 use crate::parallel::each;
 use crate::step::Step;
 use crate::{terminal, workspace};
@@ -129,7 +130,9 @@ fn run_program(program: &str, seed: u64) -> anyhow::Result<(Counts, Option<Strin
 }
 
 fn cargo_test(name: &str) -> Step {
-    Step::cargo(name, ["test"]).args(PACKAGES.map(str::to_owned)).linted_later()
+    // CI has the right version of clippy, and saves a second pass over these crates.
+    let lints = if super::is_ci() { Lints::Now } else { Lints::Later };
+    Step::cargo(name, ["test"]).args(PACKAGES.map(str::to_owned)).linted(lints)
 }
 
 fn selection(program: &str) -> Vec<String> {

@@ -1,17 +1,17 @@
 //! Runs suites with large counts: `cargo xtask soak crash --seconds 3600`. BLOCKDB_FULL selects the counts. The suites
 //! also read BLOCKDB_SOAK_SECONDS (duration) and BLOCKDB_SEED (first seed), and print the seed of each failure. `bugs`
-//! tests the test suites themselves.
+//! tests the test suites themselves, and `processes` whether tests depend on the speed of the machine.
 
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use super::{bugs, suites};
+use super::{bugs, loaded, suites};
 
 /// Arguments of `soak`.
 #[derive(clap::Args)]
 pub struct Arguments {
-    /// A suite of tests/ or cli/tests/ (crash, kill, model, …), `unit`, `schedules`, `tenants`, or `bugs`
+    /// A suite of tests/ or cli/tests/ (crash, kill, model, …), `unit`, `schedules`, `tenants`, `bugs`, or `processes`
     suite: String,
-    /// Duration; without it, `bugs` uses the default counts of the suites
+    /// Duration; without it, `bugs` uses the default counts of the suites, and `processes` runs ten rounds
     #[arg(long)]
     seconds: Option<u64>,
     /// First seed; by default it is derived from the clock and printed
@@ -30,6 +30,10 @@ pub fn run(arguments: &Arguments) -> anyhow::Result<()> {
         return bugs::run(&arguments.only, arguments.seconds, arguments.seed);
     }
     anyhow::ensure!(arguments.only.is_empty(), "--only can only be used with `bugs`");
+    if arguments.suite == "processes" {
+        anyhow::ensure!(arguments.seed.is_none(), "`processes` has no --seed; set BLOCKDB_SEED");
+        return loaded::run(arguments.seconds.map(Duration::from_secs));
+    }
     suites::step(&arguments.suite)?
         .env("BLOCKDB_SOAK_SECONDS", arguments.seconds.unwrap_or(SECONDS_DEFAULT).to_string())
         .env("BLOCKDB_SEED", arguments.seed.unwrap_or_else(seed_from_clock).to_string())

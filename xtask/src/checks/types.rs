@@ -1,10 +1,9 @@
 //! Checks the types of the code that the build of the workspace leaves out: `sql/`, and the code for Windows and ARM.
 //!
-//! Both checks need other dependencies than the workspace, so each has its own build folder. They run with a low priority,
-//! and so a full run gives them mostly the processor time that its other parts leave unused.
+//! Both checks need other dependencies than the workspace, so each has its own build folder.
 
-use super::skipped::Skipped;
 use super::sql;
+use super::summary::skipped::Skipped;
 use crate::step::Step;
 use crate::workspace::word;
 use crate::{tools, workspace};
@@ -15,16 +14,6 @@ const TARGET: &str = "aarch64-pc-windows-msvc";
 /// The `links` values of the dependencies with C code. Cargo omits the build script of a dependency if its configuration has a
 /// result for this value. So the check needs no C compiler for the target.
 const C_LIBRARIES: [&str; 3] = ["mimalloc", "ring_core_0_17_14_", "zstd"];
-
-/// With the lowest priority, the checks would end after all tests, and leave one processor idle meanwhile.
-const NICENESS: &str = "12";
-
-/// Downloads the dependencies of both checks. With their low priority, they would hold Cargo's lock on downloads for long.
-pub fn packages() -> anyhow::Result<()> {
-    ["Cargo.toml", sql::MANIFEST].into_iter().try_for_each(|manifest| {
-        Step::cargo("crates", ["fetch", "--locked", "--quiet", "--manifest-path", manifest]).run()
-    })
-}
 
 /// Checks the program `blockdb-sql`.
 pub fn sql() -> anyhow::Result<()> {
@@ -47,12 +36,8 @@ pub fn windows_and_arm() -> anyhow::Result<()> {
 }
 
 fn check(name: &str) -> Step {
-    let step = match cfg!(unix) {
-        true => Step::cargo(name, ["-n", NICENESS, "cargo", "check"]).program("nice"),
-        false => Step::cargo(name, ["check"]),
-    };
     let folder = workspace::target().join("types").join(name);
-    step.args(["--locked", "--quiet", "--target-dir"].map(str::to_owned))
+    Step::cargo(name, ["check", "--locked", "--quiet", "--target-dir"])
         .arg(word(&folder))
         .compiles()
 }

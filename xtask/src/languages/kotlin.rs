@@ -82,8 +82,10 @@ fn prove(example: &Path, folder: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The step that generates the sources for a language.
+/// Builds the generator, and returns the step that generates the sources for a language.
 pub fn bindgen(language: &str, library: &Path, out: &Path) -> anyhow::Result<Step> {
+    let generator = ["--features", "blockdb-mobile/bindgen", "--bin", "uniffi-bindgen"];
+    Step::tree("uniffi-bindgen", ["build"], generator).compiles().run()?;
     let program = workspace::target().join("debug").join("uniffi-bindgen");
     let name = format!("{language} sources");
     let step = Step::cargo(&name, ["generate", "--no-format", "--language"]).program(program);

@@ -36,7 +36,7 @@ pub fn python() -> anyhow::Result<PathBuf> {
 /// The interpreter of an environment with only the tools that pack a wheel.
 fn packer() -> anyhow::Result<PathBuf> {
     std::fs::create_dir_all(folder())?;
-    packages::python_with("tools/wheels", &source().join("requirements-packing.txt"))
+    packages::python_with_tools("tools/wheels", &source().join("requirements-packing.txt"))
 }
 
 /// Runs a module with `python`, outside the source tree.

@@ -2,14 +2,14 @@
 //! native part is `bindings/web`, compiled to WebAssembly.
 //!
 //! That part and the pages are committed in `libs/evidence/pages`. `cargo xtask pages` writes them, and all other tasks
-//! use the committed files. The tests compile them again, and fail if a byte differs.
+//! use the committed files. The part `wasm` compiles them again, and fails if a byte differs.
 
 use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 
 use crate::checks::needs::Need;
-use crate::checks::skipped;
+use crate::checks::summary::skipped::Skipped;
 use crate::languages::{node, webassembly};
 use crate::step::Step;
 use crate::workspace::word;
@@ -22,13 +22,17 @@ fn source() -> PathBuf {
     workspace::root().join("node").join("verifier")
 }
 
+/// Compiles the native part again, and fails if the committed one differs.
+pub fn compare_with_sources() -> anyhow::Result<()> {
+    let built = webassembly::build()?;
+    if !webassembly::is_reproducible_here() {
+        return Err(Skipped("the comparison needs Linux on x86-64".to_owned()).into());
+    }
+    pages("verifier rebuilt")?.arg("--wasm").arg(word(&built)).run()
+}
+
 /// Builds, tests and packs the package, and tests the pages in Chromium.
 pub fn run() -> anyhow::Result<()> {
-    let built = webassembly::build()?;
-    match webassembly::is_reproducible_here() {
-        true => pages("verifier rebuilt")?.arg("--wasm").arg(word(&built)).run()?,
-        false => skipped::note("the comparison of the verifier", "it needs Linux on x86-64"),
-    }
     make(&workspace::target().join("verifier"))?;
     let types = Step::cargo("verifier page types", ["-p"]).program(node::tool("tsc"));
     types.arg(word(&source().join("page"))).run()?;

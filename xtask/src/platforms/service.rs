@@ -2,16 +2,14 @@
 
 use std::net::TcpListener;
 use std::path::Path;
-use std::time::{Duration, Instant};
 
 use anyhow::ensure;
+use blockdb_test_support::{ports, wait};
 
 use super::command::Blockdb;
 use super::emulator::{Emulator, in_windows};
 use crate::terminal;
 use crate::workspace::word;
-
-const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Starts the service, stores a record, and stops it. The service must close its database.
 pub fn run(blockdb: &Blockdb, wine: &Emulator, folder: &Path) -> anyhow::Result<()> {
@@ -19,38 +17,25 @@ pub fn run(blockdb: &Blockdb, wine: &Emulator, folder: &Path) -> anyhow::Result<
     let sc = |words: &[&str]| {
         wine.step("sc", "sc").args(words.iter().map(|word| (*word).to_owned())).output()
     };
-    let address = TcpListener::bind("127.0.0.1:0")?.local_addr()?;
+    let address = ports::reserve_address();
     let (program, folder) = (in_windows(blockdb.program()), in_windows(db));
     let line = format!(r#""{program}" --db "{folder}" serve --listen {address}"#);
     sc(&["create", "blockdb", "binPath=", &line])?;
     sc(&["start", "blockdb"])?;
     let url = format!("http://{address}");
-    until(|| blockdb.on(&url, ["health"]).output())?;
+    wait::within(wait::TIMEOUT, || blockdb.on(&url, ["health"]).output())?;
     blockdb.on(&url, ["create", "events"]).output()?;
     blockdb.on(&url, ["insert", "events", "--key", "e-1", r#"{"n":1}"#]).output()?;
     let restart_point = || std::fs::read(db.join("shard/0/restart"));
     let before = restart_point()?;
     sc(&["stop", "blockdb"])?;
-    until(|| Ok(TcpListener::bind(address).map(drop)?))?;
+    wait::within(wait::TIMEOUT, || TcpListener::bind(&address).map(drop))?;
     // Closing the database writes a last restart point. A killed service would not.
-    until(|| {
+    wait::within(wait::TIMEOUT, || {
         ensure!(restart_point()? != before, "the service has not closed its database");
         blockdb.on(&word(db), ["insert", "events", "--key", "e-2", r#"{"n":2}"#]).output()
     })?;
     blockdb.on(&word(db), ["get", "events", "e-1"]).output()?;
     terminal::row(true, "windows-x64: a service starts and stops");
     Ok(())
-}
-
-/// Repeats `attempt` until it succeeds. Returns its last error after [`PATIENCE`].
-fn until<T>(attempt: impl Fn() -> anyhow::Result<T>) -> anyhow::Result<T> {
-    let started = Instant::now();
-    loop {
-        match attempt() {
-            Err(_) if started.elapsed() < PATIENCE => {
-                std::thread::sleep(Duration::from_millis(200))
-            }
-            outcome => return outcome,
-        }
-    }
 }

@@ -214,7 +214,7 @@ impl Target {
 
 /// Installs zig, and returns the Python interpreter that runs it.
 fn zig() -> anyhow::Result<PathBuf> {
-    packages::python_with("tools/zig", &workspace::root().join("xtask").join("zig.txt"))
+    packages::python_with_tools("tools/zig", &workspace::root().join("xtask").join("zig.txt"))
 }
 
 #[cfg(test)]

@@ -8,5 +8,6 @@ mod guarantees;
 mod messages;
 mod pages;
 mod promises;
+mod sleeps;
 mod tree;
 mod wording;

@@ -1,10 +1,8 @@
 //! The Rust tests and the parts that have failed, for the last table. Their own output can be thousands of lines earlier.
 
-use std::io::ErrorKind;
-use std::path::PathBuf;
 use std::sync::{Mutex, PoisonError};
 
-use crate::workspace;
+use crate::checks::nextest;
 
 /// Number of lines that are shown of each failure.
 const LINES_MAX: usize = 6;
@@ -15,23 +13,9 @@ const LINE_MAX: usize = 300;
 
 static NOTED: Mutex<Vec<String>> = Mutex::new(Vec::new());
 
-/// The report of nextest, as `.config/nextest.toml` names it. It does not depend on the build folder.
-fn report() -> PathBuf {
-    workspace::root().join("target/nextest/default/junit.xml")
-}
-
-/// Runs nextest with `run`, and notes the tests that fail.
-pub fn during(run: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<()> {
-    match std::fs::remove_file(report()) {
-        Err(error) if error.kind() != ErrorKind::NotFound => return Err(error.into()),
-        _ => {}
-    }
-    let ran = run();
-    // Without a report, no test has run, and `ran` has the reason.
-    if let Ok(text) = std::fs::read_to_string(report()) {
-        NOTED.lock().unwrap_or_else(PoisonError::into_inner).extend(failures(&text));
-    }
-    ran
+/// Notes the tests that have failed according to a JUnit report of nextest.
+pub fn note_tests(report: &str) {
+    NOTED.lock().unwrap_or_else(PoisonError::into_inner).extend(failures(report));
 }
 
 /// Notes the end of the `output` of a part that has failed.
@@ -46,16 +30,13 @@ pub fn take() -> Vec<String> {
 
 fn failures(report: &str) -> Vec<String> {
     let failure = |case: &str| {
-        let value =
-            |name: &str| Some(case.split_once(&format!(" {name}=\""))?.1.split_once('"')?.0);
         let (_, failure) = case.split_once("<failure").or_else(|| case.split_once("<error"))?;
         let (tag, rest) = failure.split_once('>')?;
         let text =
             if tag.ends_with('/') { tag.trim_end_matches('/') } else { rest.split('<').next()? };
-        let title = format!("{} {}", value("classname")?, value("name")?);
-        Some(indented(title, unescaped(text).trim().lines().take(LINES_MAX)))
+        Some(indented(nextest::title(case)?, unescaped(text).trim().lines().take(LINES_MAX)))
     };
-    report.split("<testcase").skip(1).filter_map(failure).collect()
+    nextest::cases(report).filter_map(failure).collect()
 }
 
 fn ending(name: &str, output: &str) -> String {

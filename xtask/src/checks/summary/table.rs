@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use anyhow::anyhow;
 
 use super::skipped::Skipped;
-use super::{Part, leftovers};
+use crate::checks::{Part, leftovers};
 use crate::{step, terminal};
 
 /// How a part has ended.

@@ -19,12 +19,16 @@ impl fmt::Display for Skipped {
 impl std::error::Error for Skipped {}
 
 /// The checks that no full run includes, and the commands that run them.
-pub const ON_REQUEST: [(&str, &str); 6] = [
+pub const ON_REQUEST: [(&str, &str); 7] = [
     ("swift", "it needs a separate Debian of 3 GB; run `cargo xtask test --swift`"),
     ("sql tests", "they are slow to build; run `cargo xtask sql`"),
     ("platforms", "tests of other systems need emulators; run `cargo xtask platforms`"),
     ("peers", "benchmarks of RocksDB and fjall are slow to build; run `cargo xtask bench`"),
     ("upgrade", "it needs the build of an earlier commit; run `cargo xtask upgrade REVISION`"),
+    (
+        "under load",
+        "ten rounds of the tests with processes take hours; run `cargo xtask soak processes`",
+    ),
     ("seeded defects", "they need a second build; run `cargo xtask soak bugs`"),
 ];
 

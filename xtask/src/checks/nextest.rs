@@ -1,0 +1,110 @@
+//! Runs selections of the Rust tests with nextest: each test in a process of its own, and the tests of all crates at once.
+//! `.config/nextest.toml` has their order and their time limits.
+
+use std::io::ErrorKind;
+use std::path::PathBuf;
+
+use super::summary::{failed, skipped, slowest};
+use super::{needs, quick, seed};
+use crate::step::Step;
+use crate::{tools, workspace};
+
+/// The package that compiles the engine's unit tests once more, with other synchronisation primitives (`host::sync`).
+/// Only the tests of thread schedules run on them.
+const ENGINE_AGAIN: &str = "package(blockdb-schedules)";
+
+/// Selects the tests of thread schedules.
+const EXPLORED: &str = "(package(blockdb-schedules) and test(schedules::))";
+
+/// Runs the tests that `cargo xtask test` leaves out.
+pub fn rest() -> anyhow::Result<()> {
+    let filter = format!("not ({ENGINE_AGAIN} or {}) or {EXPLORED}", quick::filter());
+    run("tests", "default", &["-E", &filter])
+}
+
+/// Runs the tests of all crates except the suites.
+pub fn unit() -> anyhow::Result<()> {
+    run("unit", "default", &["-E", &format!("not (package(blockdb-tests) or {ENGINE_AGAIN})")])
+}
+
+/// Runs the suites in `tests/`.
+pub fn suites() -> anyhow::Result<()> {
+    run("suites", "default", &["-E", "package(blockdb-tests)"])
+}
+
+/// Runs the tests of thread schedules.
+pub fn schedules() -> anyhow::Result<()> {
+    run("schedules", "default", &["-E", EXPLORED])
+}
+
+/// Runs the tests that start the command, or a server on a real port.
+pub fn processes() -> anyhow::Result<()> {
+    let filter = "(package(blockdb-cli) and kind(test)) or package(blockdb-server)";
+    run("processes", "default", &["-E", filter])
+}
+
+/// Runs the ignored tests whose need this machine meets.
+pub fn with_needs() -> anyhow::Result<()> {
+    let names = needs::tests()?;
+    if names.is_empty() {
+        return Err(skipped::Skipped("this machine can run none of its tests".to_owned()).into());
+    }
+    let filter = format!("test(/(^|::)({})$/)", names.join("|"));
+    run("machine", "machine", &["--run-ignored=only", "-E", &filter])
+}
+
+/// Compiles all tests, runs those of `selection`, and notes the failed and the slow ones for the last table. Parts that run at
+/// the same time need different profiles, because each profile has one report.
+fn run(name: &str, profile: &str, selection: &[&str]) -> anyhow::Result<()> {
+    let targets = ["--lib", "--bins", "--tests", "--keep-going"];
+    Step::tree(&format!("{name}: compile"), ["build"], targets).compiles().run()?;
+
+    let report = report_of(profile);
+    match std::fs::remove_file(&report) {
+        Err(error) if error.kind() != ErrorKind::NotFound => return Err(error.into()),
+        _ => {}
+    }
+    // `--tests` includes the unit tests of libraries and programs. `--lib` would also build test programs for the native parts
+    // of the Python and Node packages, which have no tests.
+    let threads = tests_at_once().to_string();
+    let options = ["--tests", "--no-tests=fail", "--profile", profile, "--test-threads", &threads];
+    let ran = Step::tree(name, ["nextest", "run"], options)
+        .args(selection.iter().map(|word| (*word).to_owned()))
+        .program(tools::tool("cargo-nextest")?)
+        .env("BLOCKDB_SEED", seed().to_string())
+        .run();
+
+    // Without a report, no test has run, and `ran` has the reason.
+    if let Ok(text) = std::fs::read_to_string(report) {
+        failed::note_tests(&text);
+        slowest::note(&text);
+    }
+    ran
+}
+
+/// The JUnit report of a profile. Its place does not depend on the build folder.
+fn report_of(profile: &str) -> PathBuf {
+    workspace::root().join("target/nextest").join(profile).join("junit.xml")
+}
+
+/// Three tests for two processors, because tests of servers and clusters wait for timers most of the time.
+fn tests_at_once() -> usize {
+    let processors = std::thread::available_parallelism().map_or(1, usize::from);
+    processors + processors.div_ceil(2)
+}
+
+/// The test cases of a JUnit report. Each text begins with the attributes of the case.
+pub fn cases(report: &str) -> impl Iterator<Item = &str> {
+    report.split("<testcase").skip(1)
+}
+
+/// The value of an attribute of a test case.
+pub fn attribute<'a>(case: &'a str, name: &str) -> Option<&'a str> {
+    let (_, rest) = case.split_once(&format!(" {name}=\""))?;
+    Some(rest.split_once('"')?.0)
+}
+
+/// The test program and the name of a test case.
+pub fn title(case: &str) -> Option<String> {
+    Some(format!("{} {}", attribute(case, "classname")?, attribute(case, "name")?))
+}

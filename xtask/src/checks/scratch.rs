@@ -1,0 +1,64 @@
+//! Puts the temporary folders of tests into memory, on Linux.
+//!
+//! Tests of the command and the server create, sync and delete many small files, and each sync of a virtual disk takes
+//! milliseconds. They lose nothing by it: a killed process keeps its cached writes on a disk too, and the suites simulate the
+//! loss of power. `cargo xtask test`, which has the tests of the engine's real files, stays on the disk.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::{Mutex, PoisonError};
+
+use crate::terminal;
+
+/// The file system in memory that Linux systems have.
+const MEMORY: &str = "/dev/shm";
+
+/// The temporary folder of the steps, while [`during`] runs.
+static FOLDER: Mutex<Option<PathBuf>> = Mutex::new(None);
+
+/// Runs `work`, whose steps get a temporary folder in memory if the machine has one. Deletes the folder afterwards.
+pub fn during<T>(work: impl FnOnce() -> T) -> anyhow::Result<T> {
+    if !is_usable(Path::new(MEMORY)) {
+        terminal::text(&format!("{MEMORY} is missing, small or noexec, so tests use the disk.\n"));
+        return Ok(work());
+    }
+    let folder = tempfile::Builder::new().prefix("blockdb-").tempdir_in(MEMORY)?;
+    open_to_all(folder.path())?;
+    set(Some(folder.path().to_owned()));
+    let result = work();
+    set(None);
+    folder.close()?;
+    Ok(result)
+}
+
+/// Gives `command` the temporary folder of the run, if there is one.
+pub fn assign(command: &mut Command) {
+    if let Some(folder) = &*FOLDER.lock().unwrap_or_else(PoisonError::into_inner) {
+        command.env("TMPDIR", folder);
+    }
+}
+
+fn set(folder: Option<PathBuf>) {
+    *FOLDER.lock().unwrap_or_else(PoisonError::into_inner) = folder;
+}
+
+/// Containers often have only 64 MB there, and forbid running programs from it.
+#[cfg(target_os = "linux")]
+fn is_usable(memory: &Path) -> bool {
+    /// Servers warn of a full disk well before it is full.
+    const FREE_BYTES_MIN: u64 = 8 << 30;
+    rustix::fs::statvfs(memory).is_ok_and(|found| {
+        let runs_programs = !found.f_flag.contains(rustix::fs::StatVfsMountFlags::NOEXEC);
+        runs_programs && found.f_bavail * found.f_frsize >= FREE_BYTES_MIN
+    })
+}
+
+#[cfg(not(target_os = "linux"))]
+fn is_usable(_: &Path) -> bool {
+    false
+}
+
+/// Gives the folder the permissions of `/tmp`, because tests run PostgreSQL as another user.
+fn open_to_all(folder: &Path) -> std::io::Result<()> {
+    std::fs::set_permissions(folder, std::fs::metadata(MEMORY)?.permissions())
+}

@@ -1,0 +1,65 @@
+//! The slowest Rust tests of a run, which it prints before its last table. Work on a shorter CI begins with them.
+
+use std::sync::{Mutex, PoisonError};
+
+use crate::checks::nextest;
+use crate::terminal;
+
+/// Number of tests that are shown.
+const SHOWN: usize = 30;
+
+/// A test and its duration.
+#[derive(Debug, PartialEq)]
+struct Timed {
+    title: String,
+    seconds: f64,
+}
+
+static NOTED: Mutex<Vec<Timed>> = Mutex::new(Vec::new());
+
+/// Notes the tests in a JUnit report of nextest.
+pub fn note(report: &str) {
+    NOTED.lock().unwrap_or_else(PoisonError::into_inner).extend(durations(report));
+}
+
+/// Prints the slowest of the noted tests, if there are any.
+pub fn print() {
+    let tests = slowest(std::mem::take(&mut NOTED.lock().unwrap_or_else(PoisonError::into_inner)));
+    if tests.is_empty() {
+        return;
+    }
+    terminal::begin("slowest", "the Rust tests that took longest, next to other tests");
+    for Timed { title, seconds } in tests {
+        terminal::text(&format!("{seconds:>7.1} s  {title}"));
+    }
+    terminal::text("");
+}
+
+fn durations(report: &str) -> Vec<Timed> {
+    let timed = |case| {
+        let seconds = nextest::attribute(case, "time")?.parse().ok()?;
+        Some(Timed { title: nextest::title(case)?, seconds })
+    };
+    nextest::cases(report).filter_map(timed).collect()
+}
+
+fn slowest(mut tests: Vec<Timed>) -> Vec<Timed> {
+    tests.sort_by(|one, other| other.seconds.total_cmp(&one.seconds));
+    tests.truncate(SHOWN);
+    tests
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_slowest_tests_come_first() {
+        let case = |n| format!(r#"<testcase name="t{n}" classname="a::b" time="{n}.5"/>"#);
+        let cases: String = (0..40).map(case).collect();
+        let tests = slowest(durations(&format!(r#"<testsuite time="999">{cases}</testsuite>"#)));
+        assert_eq!(tests.len(), SHOWN);
+        assert_eq!(tests[0], Timed { title: "a::b t39".to_owned(), seconds: 39.5 });
+        assert_eq!(tests[SHOWN - 1].title, "a::b t10");
+    }
+}
