@@ -12,8 +12,7 @@ import { delimiter, join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import axe from 'axe-core'
 import { chromium } from 'playwright-core'
-
-const PATIENCE_MS = 30_000
+import { TIMEOUT_MS, waitUntil } from '../../node/test/support/waiting.mjs'
 
 export const COMMAND =
   process.env.BLOCKDB_COMMAND ??
@@ -57,19 +56,18 @@ export async function start(...args) {
   }
   endings.push(stop)
   let output = ''
-  const url = await new Promise((resolve, reject) => {
-    const fail = what => reject(new Error(`blockdb ${args.join(' ')} ${what}:\n${output}`))
-    for (const stream of [child.stdout, child.stderr]) {
-      stream.on('data', data => {
-        output += data
-        const found = /(?:ready address=|^http:\/\/)(127\.0\.0\.1:\S+)\s/m.exec(output)
-        if (found) resolve(`http://${found[1]}`)
-      })
-    }
-    closed.then(() => fail('has ended'), reject)
-    setTimeout(() => fail('has printed no address'), 4 * PATIENCE_MS).unref()
+  for (const stream of [child.stdout, child.stderr]) {
+    stream.on('data', data => (output += data))
+  }
+  let hasEnded = false
+  child.once('close', () => (hasEnded = true))
+  const command = `blockdb ${args.join(' ')}`
+  const address = await waitUntil(`${command} has printed an address`, () => {
+    const found = /(?:ready address=|^http:\/\/)(127\.0\.0\.1:\S+)\s/m.exec(output)
+    assert.ok(found || !hasEnded, `${command} has ended:\n${output}`)
+    return found?.[1]
   })
-  return { url, stop, output }
+  return { url: `http://${address}`, stop, output }
 }
 
 /**
@@ -115,7 +113,7 @@ function browser() {
 export async function open(url, { token, ...options } = {}) {
   const viewport = { width: 1280, height: 860 }
   const context = await (await browser()).newContext({ viewport, ...options })
-  context.setDefaultTimeout(PATIENCE_MS)
+  context.setDefaultTimeout(TIMEOUT_MS)
   const pages = process.env.CONSOLE_PAGES
   if (pages) {
     await context.route(/\/console\/console\.(js|css)$/, route =>

@@ -3,6 +3,7 @@
 
 import assert from 'node:assert/strict'
 import { spawn, spawnSync } from 'node:child_process'
+import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
 import { cp, mkdir, mkdtemp, rename, rm, writeFile } from 'node:fs/promises'
 import { createServer } from 'node:net'
@@ -112,19 +113,29 @@ test('@vercel/nft finds all files of a program', () =>
     await proves(folder, 'program.mjs')
   }))
 
-/** Returns a free port of this machine. */
-async function freePort() {
-  const server = createServer().listen(0, '127.0.0.1')
-  await once(server, 'listening')
-  const { port } = server.address()
-  server.close()
-  await once(server, 'close')
-  return port
+/**
+ * Reserves a port until the process ends, because the server of Next.js cannot listen on port 0. This is the rule of
+ * `node/test/support/ports.mjs`, which a copy of this folder cannot import.
+ */
+async function reservePort() {
+  for (let port = 21_000; port < 32_000; port++) {
+    const reservation = createSocket('udp4').unref()
+    const probe = createServer()
+    try {
+      await once(reservation.bind(port, '127.0.0.1'), 'listening')
+      await once(probe.listen(port, '127.0.0.1'), 'listening')
+      await once(probe.close(), 'close')
+      return port
+    } catch {
+      reservation.close()
+    }
+  }
+  throw new Error('no port is free')
 }
 
 /** Runs the server that Next.js has built in `folder`. Returns its response. */
 async function served(folder) {
-  const port = await freePort()
+  const port = await reservePort()
   const server = spawn(process.execPath, [join(folder, 'server.js')], {
     env: { ...env, HOSTNAME: '127.0.0.1', PORT: `${port}`, DATA: join(folder, 'data') },
     stdio: ['ignore', 'pipe', 'inherit'],

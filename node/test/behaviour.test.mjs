@@ -6,7 +6,6 @@ import { once } from 'node:events'
 import { createRequire } from 'node:module'
 import { monitorEventLoopDelay } from 'node:perf_hooks'
 import test from 'node:test'
-import { setTimeout as sleep } from 'node:timers/promises'
 import { inspect } from 'node:util'
 import { Worker } from 'node:worker_threads'
 import * as blockdb from 'blockdb'
@@ -15,12 +14,12 @@ import { readInfo } from '../dist/info.js'
 import { line } from '../dist/direct.js'
 import { root } from '../dist/native.js'
 import { database, folder } from './support/after.mjs'
+import { abortWhenWaiting, waitForLockWaiters } from './support/locks.mjs'
+import { letTimePass, TIMEOUT_MS, waitUntil } from './support/waiting.mjs'
 
 const isFull = process.env.BLOCKDB_FULL === '1'
 
-/**
- * Runs a module in a new process. Returns its output, its exit status, and the time from its last output to its end.
- */
+/** Runs a module in a new process. Returns its output, its exit status, and the time from its last output to its end. */
 async function run(program, ...args) {
   const child = spawn(process.execPath, ['--input-type=module', '-e', program, ...args], {
     cwd: import.meta.dirname,
@@ -35,15 +34,13 @@ async function run(program, ...args) {
   return { output, status, idleMs: performance.now() - last }
 }
 
-/** Opens a database that another thread is about to close. */
-async function openSoon(path) {
-  for (;;) {
-    try {
-      return await blockdb.open(path)
-    } catch (error) {
-      if (error.code !== 'locked') throw error
-      await sleep(10)
-    }
+/** Opens a database, or returns `null` if its folder is locked. */
+async function openUnlessLocked(path) {
+  try {
+    return await blockdb.open(path)
+  } catch (error) {
+    if (error.code !== 'locked') throw error
+    return null
   }
 }
 
@@ -70,22 +67,40 @@ test('the event loop stays free during an import', async t => {
   const db = await database(t, blockdb)
   const events = await db.createCollection('events')
   const count = isFull ? 1_000_000 : 50_000
+  let taken = 0
+  // The documents that were taken since other code could last run.
+  let inOneStep = 0
+  let inOneStepMax = 0
   function* documents() {
-    for (let n = 0; n < count; n++)
+    for (let n = 0; n < count; n++) {
+      if (inOneStep === 0) queueMicrotask(() => (inOneStep = 0))
+      taken++
+      inOneStep++
+      inOneStepMax = Math.max(inOneStepMax, inOneStep)
       yield { user: `u${n % 1000}`, action: 'document.updated', n, tags: ['a', 'b'] }
+    }
   }
+  // The import cannot pass a document that would change the result of this query.
+  const holder = await db.begin()
+  await holder.collection('events').count({ n: 0 })
   const delay = monitorEventLoopDelay({ resolution: 1 })
   delay.enable()
-  const { inserted } = await events.insertMany(documents())
+  const importing = events.insertMany(documents())
+  // Only the event loop can see the wait and end it.
+  await waitForLockWaiters(db)
+  assert.ok(taken < count, `${taken} documents were taken`)
+  await holder.commit()
+  const { inserted } = await importing
   delay.disable()
   assert.equal(inserted, count)
+  assert.ok(inOneStepMax <= 1000, `${inOneStepMax} documents were taken in one step`)
   const ms = ns => ns / 1e6
   const [median, most, max] = [delay.percentile(50), delay.percentile(99), delay.max].map(ms)
   t.diagnostic(
     `${count} documents, event loop delay in ms: median ${median}, 99 % ${most}, max ${max}`,
   )
-  // The goal is 10 ms. The default run allows more, because other work on the machine can delay any process.
-  assert.ok((isFull ? most : median) < (isFull ? 10 : 25))
+  // Only the full run measures speed, because it needs a quiet machine.
+  if (isFull) assert.ok(most < 10)
   const seen = await events.scan().all()
   assert.equal(seen.length, count)
 })
@@ -95,7 +110,8 @@ test('timers run while a program awaits only reads', async t => {
   const events = await db.createCollection('events')
   await events.insert({}, { key: 'a' })
   let hasFired = false
-  setTimeout(() => (hasFired = true), 1)
+  // This timer is the subject of the test.
+  letTimePass(1).then(() => (hasFired = true))
   for (let count = 0; !hasFired; count++) {
     assert.equal((await events.get('a')).key, 'a')
     assert.ok(count < 100_000)
@@ -166,18 +182,14 @@ test('an aborted call ends at once, and one that takes too long in time', async 
   const notes = await db.createCollection('notes', { revisions: true })
   const tx = await db.begin()
   await tx.collection('notes').put('n-1', { text: 'locked' })
-  const controller = new AbortController()
-  const waiting = notes.put('n-1', { text: 'waits' }, { signal: controller.signal })
-  setTimeout(() => controller.abort('enough'), 50)
-  const started = performance.now()
-  await assert.rejects(waiting, { name: 'AbortError', code: 'ABORT_ERR', cause: 'enough' })
+  await abortWhenWaiting(db, options => notes.put('n-1', { text: 'waits' }, options))
   await assert.rejects(notes.put('n-1', {}, { timeoutMs: 50 }), {
     code: 'timeout',
     retryable: true,
   })
-  assert.ok(performance.now() - started < 5000)
   await assert.rejects(notes.get('n-1', { signal: AbortSignal.abort() }), { code: 'ABORT_ERR' })
-  await tx.rollback()
+  // This fails if a call has waited for its whole time; see `support/locks.mjs`.
+  await tx.commit()
   // Each aborted write was applied completely or not at all. None of them blocks later writes.
   await notes.put('n-1', { text: 'last' })
   assert.deepEqual((await notes.get('n-1')).document, { text: 'last' })
@@ -189,8 +201,8 @@ test('any number of calls wait for a lock, and hold up no other call', async t =
   const tx = await db.begin()
   await tx.collection('notes').put('n-1', {})
   const waiting = Array.from({ length: 1100 }, () => notes.put('n-1', {}))
-  await sleep(100)
-  assert.equal(await notes.get('n-2', { timeoutMs: 5000 }), null)
+  await waitForLockWaiters(db, 1100)
+  assert.equal(await notes.get('n-2', { timeoutMs: TIMEOUT_MS }), null)
   await tx.collection('notes').put('n-2', {})
   await tx.commit()
   await Promise.all(waiting)
@@ -307,7 +319,8 @@ test('a program ends by itself, closed or not, and soon after close', async t =>
     const program = end === '' ? begin.replace('events.watch().next()', 'events.watch()') : begin
     const { output, status, idleMs } = await run(`${program}\n${end}`, path)
     assert.deepEqual([output, status], [`${count}\n`, 0], end)
-    assert.ok(idleMs < (isFull ? 1000 : 5000), `${idleMs} ms`)
+    // Only the full run measures speed, because it needs a quiet machine.
+    if (isFull) assert.ok(idleMs < 1000, `${idleMs} ms`)
   }
   const { status } = await run(`${begin}\nprocess.exit(7)`, path)
   assert.equal(status, 7)
@@ -334,10 +347,11 @@ test('worker threads have databases of their own, and may be ended at any time',
     const workerData = await folder(t)
     const worker = new Worker(program, { workerData })
     assert.deepEqual(await once(worker, 'message'), [1])
-    await sleep(round * 5)
+    // Each round terminates the worker at another moment.
+    await letTimePass(round * 5)
     await worker.terminate()
     // The database of a terminated thread is closed, and can soon be opened again.
-    const db = await openSoon(workerData)
+    const db = await waitUntil('the folder is unlocked', () => openUnlessLocked(workerData))
     assert.ok((await db.collection('events').count()) > 0)
     await db.close()
   }

@@ -4,9 +4,10 @@ import assert from 'node:assert/strict'
 import { existsSync, mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import test from 'node:test'
-import { setTimeout as sleep } from 'node:timers/promises'
 import * as blockdb from 'blockdb'
 import { database } from './support/after.mjs'
+import { timeOutWhenWaiting, waitForLockWaiters } from './support/locks.mjs'
+import { letTimePass } from './support/waiting.mjs'
 
 const WRITES = process.env.BLOCKDB_FULL === '1' ? 100_000 : 600
 const CALLERS = [0, 1, 2, 3]
@@ -45,8 +46,8 @@ test('an erasure that is abandoned while it waits for a lock erases nothing', as
   const notes = await db.createCollection('notes', { revisions: true })
   const holder = await db.begin()
   await holder.collection('notes').put('n', { text: 'kept' })
-  const erasure = notes.erase('n', { reason: 'request', allRevisions: true, timeoutMs: 100 })
-  await assert.rejects(erasure, { code: 'timeout' })
+  const erase = options => notes.erase('n', { reason: 'request', allRevisions: true, ...options })
+  await timeOutWhenWaiting(t, db, erase)
   await holder.commit()
   // This write gets the lock after the erasure.
   await notes.put('n', { text: 'new' })
@@ -79,15 +80,18 @@ test('a timeout that is too long for a timer does not end a call', async t => {
   const notes = await db.createCollection('notes', { revisions: true })
   const holder = await db.begin()
   await holder.collection('notes').put('n', {})
-  const [record] = await Promise.all([
-    notes.put('n', {}, { timeoutMs: 2 ** 31 }),
-    sleep(50).then(() => holder.commit()),
-  ])
-  assert.equal(record.revision, 2)
+  const writing = notes.put('n', {}, { timeoutMs: 2 ** 31 })
+  await waitForLockWaiters(db)
+  // A timer that overflows fires after 1 ms, and so before this one.
+  await letTimePass(1)
+  await holder.commit()
+  assert.equal((await writing).revision, 2)
 })
 
 test('close awaits the writes that were started', async t => {
   const db = await database(t, blockdb)
+  // The clock stands still. After a pause of the machine, `close` would take the writes for stuck.
+  t.mock.method(performance, 'now', () => 0)
   const calls = Array.from({ length: 200 }, (_, n) => db.collection().insert({ n }))
   await db.close()
   assert.equal((await Promise.all(calls)).length, 200)

@@ -5,9 +5,9 @@ import { randomBytes } from 'node:crypto'
 import { readdir, readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import test from 'node:test'
-import { setTimeout } from 'node:timers/promises'
 import { open } from 'blockdb'
 import { folder } from './support/after.mjs'
+import { waitUntil } from './support/waiting.mjs'
 
 const marked = '7qXw-Zk3vBn9-hT5mRc1'
 const newKey = () => randomBytes(32).toString('base64')
@@ -32,7 +32,7 @@ test('a database is encrypted and gets another master key', async t => {
   await writeFile(keys, `${first}\n`)
   db = await open(path, { masterKey: keys })
   await db.encrypt()
-  while ((await db.encryption()).filesLeft > 0) await setTimeout(20)
+  await waitUntil('all files are encrypted', async () => (await db.encryption()).filesLeft === 0)
   const before = (await db.encryption()).masterKey
   await writeFile(keys, `${first}\n${second}\n`)
   assert.notEqual((await db.rotateMasterKey()).masterKey, before)

@@ -6,6 +6,7 @@ import test from 'node:test'
 import * as blockdb from 'blockdb'
 import { after, folder } from './support/after.mjs'
 import { serve } from './support/server.mjs'
+import { TIMEOUT_MS } from './support/waiting.mjs'
 
 test('a read-only database takes places that it does not see yet, and follows the writer', async t => {
   const path = await folder(t)
@@ -18,7 +19,7 @@ test('a read-only database takes places that it does not see yet, and follows th
   after(t, () => reader.close())
   const { seq } = await db.collection('events').insert({}, { key: 'seen' })
   assert.deepEqual(await reader.collection('events').changes({ after: seq }).all(), [])
-  const feed = reader.collection('events').watch({ after: seq, timeoutMs: 20_000 })
+  const feed = reader.collection('events').watch({ after: seq, timeoutMs: TIMEOUT_MS })
   await db.collection('events').insert({}, { key: 'new' })
   assert.equal((await feed.next()).value.record.key, 'new')
   await feed.return()
@@ -30,7 +31,7 @@ test('a client can have hundreds of feeds', async t => {
   const db = await blockdb.connect(url)
   after(t, () => db.close())
   const events = await db.createCollection('events')
-  const feeds = Array.from({ length: 250 }, () => events.watch({ timeoutMs: 20_000 }))
+  const feeds = Array.from({ length: 250 }, () => events.watch({ timeoutMs: TIMEOUT_MS }))
   await Promise.all(feeds.map(feed => feed.started))
   await events.insert({}, { key: 'a' })
   assert.equal((await events.get('a')).key, 'a')

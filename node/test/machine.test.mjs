@@ -9,6 +9,7 @@ import test from 'node:test'
 import * as sync from 'blockdb/sync'
 import { after, database, folder } from './support/after.mjs'
 import { command } from './support/server.mjs'
+import { TIMEOUT_MS } from './support/waiting.mjs'
 
 const skip = process.platform !== 'linux' && 'Linux counts and limits this'
 
@@ -17,7 +18,7 @@ const run = (program, path) =>
   spawnSync(process.execPath, ['--input-type=module', '-e', program, path], {
     cwd: import.meta.dirname,
     encoding: 'utf8',
-    timeout: 30_000,
+    timeout: TIMEOUT_MS,
   })
 
 /** The number of bytes that this process has written to disks. */
@@ -61,7 +62,7 @@ test('writers are slowed while compaction is late', async t => {
   const events = db.createCollection('events', { flushBytes: 4096 })
   const begun = performance.now()
   while (db.stats().slowdowns.count === 0) {
-    assert.ok(performance.now() - begun < 60_000)
+    assert.ok(performance.now() - begun < TIMEOUT_MS)
     const items = Array.from({ length: 2000 }, () => [randomBytes(8).toString('hex'), {}])
     events.insertMany(items, { batch: 100 })
   }

@@ -35,7 +35,8 @@ test('a server with TLS is used with a token and an authority', async t => {
 })
 
 test('writes continue when the leader is killed', async t => {
-  const { urls, leader, stop } = await cluster(join(await folder(t), 'cluster'))
+  const path = join(await folder(t), 'cluster')
+  const { urls, leader, stop } = await cluster(path, { electionMs: 500 })
   after(t, stop)
   const db = await blockdb.connect(urls)
   after(t, () => db.close())

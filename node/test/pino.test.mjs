@@ -7,13 +7,13 @@ import { mkdir, readFile, symlink, writeFile } from 'node:fs/promises'
 import { connect, createServer } from 'node:net'
 import { join } from 'node:path'
 import test from 'node:test'
-import { setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
 import * as blockdb from 'blockdb'
 import transport, { durable } from 'blockdb/pino'
 import pino from 'pino'
 import { after, folder } from './support/after.mjs'
 import { run, serve } from './support/server.mjs'
+import { letTimePass, TIMEOUT_MS, waitUntil } from './support/waiting.mjs'
 
 const range = count => Array.from({ length: count }, (_, index) => index)
 const documents = async db => (await db.collection('logs').scan().all()).map(it => it.document)
@@ -37,7 +37,7 @@ async function project(t) {
 async function execute(cwd, program, name = 'start.mjs') {
   await writeFile(join(cwd, name), program)
   return new Promise(resolve => {
-    const options = { cwd, timeout: 60_000 }
+    const options = { cwd, timeout: TIMEOUT_MS }
     execFile(process.execPath, [name], options, (_error, _stdout, stderr) => resolve(stderr))
   })
 }
@@ -166,9 +166,10 @@ test('processes that share a folder keep their last lines, however they end', as
   const waiting = `require('blockdb/pino').durable({ db: 'data' })`
   const file = `{ target: 'pino/file', options: { destination: 'file.log' } }`
   const kill = `process.kill(process.pid, 'SIGKILL')`
+  const fail = `() => { log.info({ end, n: 200 }); throw new Error() }`
   const ends = {
     exit: [single, 'process.exit(3)'],
-    exception: [single, `setTimeout(() => { log.info({ end, n: 200 }); throw new Error() }, 500)`],
+    exception: [single, `log.flush(() => setImmediate(${fail}))`],
     targets: [`{ transport: { targets: [${target}, ${file}] } }`, 'process.exit()'],
     flush: [single, `log.flush(() => ${kill})`],
     durable: [waiting, kill],
@@ -200,7 +201,11 @@ test('a flush ends although lines keep coming, and a small buffer drops none', a
   let [count, isFlushed] = [0, false]
   while (count < 500) log.info({ n: count++ })
   log.flush(() => (isFlushed = true))
-  for (; !isFlushed; await sleep(1)) log.info({ n: count++ })
+  while (!isFlushed) {
+    log.info({ n: count++ })
+    // This is the pace of the program that logs.
+    await letTimePass(1)
+  }
   await once(stream.end(), 'close')
   assert.deepEqual(
     (await storedIn(data)).map(it => it.n),
@@ -221,8 +226,8 @@ test('lines wait for a server, dropped ones are reported, and none is doubled', 
   for (const n of range(500)) log.info({ n })
   await stream.flush()
   relay.isAway = false
-  while ((await logs.count({ name: 'blockdb' })) === 0) await sleep(20)
-  while ((await logs.count({ n: 1 })) === 0) await sleep(20)
+  await waitUntil('the dropped lines are reported', () => logs.count({ name: 'blockdb' }))
+  await waitUntil('the kept lines are stored', () => logs.count({ n: 1 }))
   await stream.flush()
 
   relay.losesAnswer = () => logs.count({ n: 500 })

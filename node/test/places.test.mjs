@@ -6,6 +6,7 @@ import test from 'node:test'
 import * as blockdb from 'blockdb'
 import * as sync from 'blockdb/sync'
 import { after, database, folder } from './support/after.mjs'
+import { letTimePassBlocking } from './support/waiting.mjs'
 
 const refused = { code: 'precondition_failed', message: /start again/ }
 
@@ -51,7 +52,7 @@ test('a transaction that has expired is not told as committed', async t => {
       db.transaction(
         tx => {
           const put = tx.collection('notes').put('n', { n: 1 })
-          Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 300)
+          letTimePassBlocking(300) // The transaction expires.
           return put
         },
         { timeoutMs: 50 },
@@ -64,7 +65,7 @@ test('a transaction that has expired is not told as committed', async t => {
 test('a call of blockdb/sync that would wait for its own transaction is refused at once', async t => {
   const db = await database(t, sync)
   const notes = db.createCollection('notes', { revisions: true })
-  const begun = performance.now()
+  // The commit fails if a call is refused only after a wait; see `support/locks.mjs`.
   db.transaction(tx => {
     tx.collection('notes').put('n', { n: 1 })
     assert.throws(() => notes.put('n', { n: 2 }), {
@@ -72,6 +73,5 @@ test('a call of blockdb/sync that would wait for its own transaction is refused 
       message: /own handle/,
     })
   })
-  assert.ok(performance.now() - begun < 10_000)
   assert.deepEqual(notes.get('n').document, { n: 1 })
 })

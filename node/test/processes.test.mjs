@@ -9,6 +9,7 @@ import { connect, open } from 'blockdb'
 import * as sync from 'blockdb/sync'
 import { after, folder } from './support/after.mjs'
 import { serve } from './support/server.mjs'
+import { TIMEOUT_MS } from './support/waiting.mjs'
 
 // `BLOCKDB_FULL=1` sends 1,000 requests in each combination.
 const isFull = process.env.BLOCKDB_FULL === '1'
@@ -16,7 +17,7 @@ const isFull = process.env.BLOCKDB_FULL === '1'
 /** Runs a program of `support`, with its arguments. */
 const run = (program, ...words) => {
   const file = fileURLToPath(new URL(`support/${program}`, import.meta.url))
-  const timeout = isFull ? 600_000 : 100_000
+  const timeout = isFull ? 600_000 : TIMEOUT_MS
   return spawnSync(process.execPath, [file, ...words], { encoding: 'utf8', timeout })
 }
 
@@ -36,7 +37,7 @@ test('an error names the option to a process that needs the folder alone', async
   const { stderr } = spawnSync(process.execPath, ['--input-type=module', '-e', alone, path], {
     cwd: import.meta.dirname,
     encoding: 'utf8',
-    timeout: 60_000,
+    timeout: TIMEOUT_MS,
   })
   assert.match(stderr, /locked.*option `shared`/)
   await db.close()

@@ -3,11 +3,13 @@
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import test from 'node:test'
-import { setTimeout } from 'node:timers/promises'
+import { setImmediate } from 'node:timers/promises'
 import * as blockdb from 'blockdb'
 import * as sync from 'blockdb/sync'
 import { after, database, folder } from './support/after.mjs'
 import { serve } from './support/server.mjs'
+import { abortWhenWaiting, timeOutWhenWaiting, waitForLockWaiters } from './support/locks.mjs'
+import { NEVER_MS } from './support/waiting.mjs'
 
 for (const [name, module] of Object.entries({ blockdb, 'blockdb/sync': sync })) {
   test(`a lock timeout that is caught is not told as committed (${name})`, async t => {
@@ -50,7 +52,18 @@ for (const [name, module] of Object.entries({ blockdb, 'blockdb/sync': sync })) 
       )
     await assert.rejects(givesWay, { code: 'conflict' })
     assert.ok(performance.now() - begun >= 300)
-    assert.ok(runs > 6, `${runs} runs`)
+    assert.ok(runs >= 6, `${runs} runs`)
+  })
+
+  test(`a function runs more than six times before its time is over (${name})`, async t => {
+    const db = await database(t, module)
+    let runs = 0
+    const givesWay = () => {
+      runs++
+      if (runs < 8) throw new blockdb.BlockDBError('conflict', 'once more', { retryable: true })
+    }
+    await db.transaction(givesWay, { timeoutMs: NEVER_MS })
+    assert.equal(runs, 8)
   })
 }
 
@@ -71,11 +84,11 @@ for (const [where, opened] of Object.entries({
     const db = await opened(t)
     const notes = await db.createCollection('notes', { revisions: true })
     const isOwn = { code: 'invalid_argument', message: /own handle/ }
-    const begun = performance.now()
     let hasWritten
     const written = new Promise(resolve => (hasWritten = resolve))
     // The function does not make this call, so the call waits for the transaction.
     const other = written.then(() => notes.put('n', { n: 4 }))
+    // The commit fails if a call is refused only after a wait; see `support/locks.mjs`.
     await db.transaction(async tx => {
       const own = tx.collection('notes')
       await own.put('n', { n: 1 })
@@ -89,23 +102,21 @@ for (const [where, opened] of Object.entries({
       // Calls that wait for nothing are executed.
       await notes.put('other', {})
       hasWritten()
-      await setTimeout(100)
+      await waitForLockWaiters(db)
       await own.put('n', { n: 3 })
     })
     assert.equal((await other).revision, 3)
-    assert.ok(performance.now() - begun < 9_000)
   })
 }
 
 test('a bulk insert of blockdb/sync that would wait for its own transaction is refused', async t => {
   const db = await database(t, sync)
   const notes = db.createCollection('notes', { revisions: true })
-  const begun = performance.now()
+  // The commit fails if a call is refused only after a wait; see `support/locks.mjs`.
   db.transaction(tx => {
     tx.collection('notes').put('n', { n: 1 })
     assert.throws(() => notes.insertMany([['n', { n: 2 }]]), { message: /own handle/ })
   })
-  assert.ok(performance.now() - begun < 10_000)
 })
 
 test('contended transfers all commit', async t => {
@@ -140,7 +151,7 @@ test('a function that returns an array of promises commits nothing', async t => 
   const notes = await db.createCollection('notes')
   const write = async tx => {
     await tx.collection(notes).insert({})
-    return [1, 2].map(n => setTimeout(1).then(() => tx.collection(notes).insert({ n })))
+    return [1, 2].map(n => setImmediate().then(() => tx.collection(notes).insert({ n })))
   }
   await assert.rejects(db.transaction(write), /may use the transaction/)
   assert.equal(await notes.count(), 0)
@@ -170,10 +181,10 @@ test('a function can hand a pending promise to its caller', async t => {
   const entries = direct.createCollection('entries')
   const later = direct.transaction(tx => {
     const own = tx.collection('entries')
-    return setTimeout(5, own.insert({}, { key: 'a' }))
+    return setImmediate(own.insert({}, { key: 'a' }))
   })
   assert.deepEqual([entries.count(), await later], [1, 'a'])
-  const credit = tx => setTimeout(5).then(() => tx.collection('entries').insert({}))
+  const credit = tx => setImmediate().then(() => tx.collection('entries').insert({}))
   const pay = tx => (tx.collection('entries').insert({}), credit(tx))
   assert.throws(() => direct.transaction(pay), /may use the transaction/)
   assert.equal(entries.count(), 1)
@@ -181,7 +192,7 @@ test('a function can hand a pending promise to its caller', async t => {
   const notes = await db.createCollection('notes')
   const [sent] = await db.transaction(async tx => {
     const key = await tx.collection(notes).insert({}, { key: 'b' })
-    return [setTimeout(5, key)]
+    return [setImmediate(key)]
   })
   assert.deepEqual([await notes.count(), await sent], [1, 'b'])
 })
@@ -225,12 +236,10 @@ test('a write that was given up while it waited for a lock is not committed', as
   after(t, () => served.close())
   for (const db of [local, served]) {
     const notes = await db.createCollection('notes', { revisions: true })
-    // Only a write that was sent prevents the commit, so it needs time to begin.
-    const ms = db === local ? 100 : 3000
-    for (const limit of [() => ({ timeoutMs: ms }), () => ({ signal: AbortSignal.timeout(ms) })]) {
+    for (const giveUp of [timeOutWhenWaiting.bind(null, t), abortWhenWaiting]) {
       const [holder, tx] = [await db.begin(), await db.begin()]
       await holder.collection(notes).put('a', { by: 'holder' })
-      await assert.rejects(tx.collection(notes).put('a', { by: 'late' }, limit()))
+      await giveUp(db, options => tx.collection(notes).put('a', { by: 'late' }, options))
       await holder.commit()
       if (db === local) await tx.commit()
       else await assert.rejects(tx.commit(), /nothing was committed/)

@@ -4,11 +4,11 @@ import assert from 'node:assert/strict'
 import { mkdir, readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import test from 'node:test'
-import { setTimeout as sleep } from 'node:timers/promises'
 import * as blockdb from 'blockdb'
 import * as sync from 'blockdb/sync'
 import { after, database, folder } from './support/after.mjs'
 import { serve } from './support/server.mjs'
+import { waitForLockWaiters } from './support/locks.mjs'
 
 const BORN = new Date('1815-12-10T00:00:00Z')
 
@@ -152,11 +152,14 @@ test('the event loop runs during an import, and an aborted one is resumed at onc
   const file = await written(t, 'a.jsonl', numbers(0, 3000))
   const [state, abort] = [`${file}.state`, new AbortController()]
   const counted = await db.createCollection('c')
+  // The import cannot pass a document that would change the result of this query.
+  const holder = await db.begin()
+  await holder.collection('c').count({ n: 10 })
   const first = db.importFiles('c', file, { state, batch: 1, signal: abort.signal })
-  while ((await counted.count()) === 0) await sleep(1)
+  await waitForLockWaiters(db)
   abort.abort()
   await assert.rejects(first, { name: 'AbortError' })
-  const { inserted } = await db.importFiles('c', file, { state })
+  const [{ inserted }] = await Promise.all([db.importFiles('c', file, { state }), holder.commit()])
   assert.ok(inserted > 0 && inserted < 3000, `${inserted}`)
   assert.equal(await counted.count(), 3000)
 })

@@ -4,9 +4,9 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import { open } from 'blockdb'
 import * as sync from 'blockdb/sync'
-import { setTimeout } from 'node:timers/promises'
 import { z } from 'zod'
 import { folder } from './support/after.mjs'
+import { waitUntil } from './support/waiting.mjs'
 
 test('concurrent updates take turns and run their function once', async t => {
   const db = await open(await folder(t))
@@ -98,7 +98,9 @@ test('the items of a stream are stored while it waits', async t => {
   const log = await db.createCollection('log')
   async function* lines() {
     for (let n = 0; n < 1006; n++) {
-      if (n === 3 || n === 1003) while ((await log.count()) < n) await setTimeout(20)
+      if (n === 3 || n === 1003) {
+        await waitUntil(`${n} items are stored`, async () => (await log.count()) >= n)
+      }
       yield [`l-${n}`, { n }]
     }
   }

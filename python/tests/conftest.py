@@ -4,9 +4,7 @@ from __future__ import annotations
 
 import json
 import os
-import random
 import re
-import socket
 import subprocess
 import threading
 from collections.abc import Iterator
@@ -14,6 +12,10 @@ from importlib.util import find_spec
 from pathlib import Path
 
 import pytest
+from ports import DEV_CLUSTER_OFFSETS, reserve_port
+from waiting import (
+    TIMEOUT,
+)
 
 import blockdb
 
@@ -63,33 +65,28 @@ class Server:
         self.process.wait()
 
 
-def free_port() -> int:
-    """The first of six free ports that `blockdb dev` uses for three nodes."""
-    while True:
-        # Stay below the range that systems assign to client connections.
-        port = random.randrange(20_000, 32_000)
-        try:
-            for offset in (0, 1, 2, 10, 11, 12):
-                socket.create_server(("127.0.0.1", port + offset)).close()
-        except OSError:
-            continue
-        return port
-
-
 class Cluster:
-    """Three nodes on this machine, started by `blockdb dev`. Call `stop` to end them."""
+    """Three nodes on this machine, started by `blockdb dev`. Call `stop` to end them.
 
-    def __init__(self, folder: Path) -> None:
-        port = free_port()
+    By default, elections begin so late that a busy machine causes none.
+    """
+
+    def __init__(self, folder: Path, election_ms: int = 2000) -> None:
+        port = reserve_port(DEV_CLUSTER_OFFSETS)
         self.urls = ",".join(f"http://127.0.0.1:{port + node}" for node in range(3))
         arguments = [str(command()), "--db", "cluster", "dev", "--port", str(port)]
         self.process = subprocess.Popen(
-            arguments, cwd=folder, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True
+            arguments,
+            cwd=folder,
+            env={**os.environ, "BLOCKDB_CLUSTER_ELECTION_MS": str(election_ms)},
+            stdout=subprocess.PIPE,
+            stderr=subprocess.DEVNULL,
+            text=True,
         )
         assert self.process.stdout is not None
         # Without this timer, reading would block forever if no leader is elected.
-        patience = threading.Timer(60, self.process.terminate)
-        patience.start()
+        watchdog = threading.Timer(TIMEOUT, self.process.terminate)
+        watchdog.start()
         processes = {}
         for line in self.process.stdout:
             if started := re.match(r"node (\d) \| process (\d+)", line):
@@ -98,8 +95,8 @@ class Cluster:
                 self.leader = processes[leads[1]]
                 break
         else:
-            raise RuntimeError("the cluster had no leader within a minute")
-        patience.cancel()
+            raise RuntimeError(f"the cluster had no leader within {TIMEOUT} s")
+        watchdog.cancel()
         threading.Thread(target=self.process.stdout.read, daemon=True).start()
 
     def stop(self) -> None:

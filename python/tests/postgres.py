@@ -6,16 +6,18 @@ import json
 import os
 import re
 import shutil
-import socket
 import subprocess
 import tempfile
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
 import pytest
+from ports import reserve_port
+from waiting import (
+    wait_until,
+)
 
 # PostgreSQL refuses to run as root.
 OWNER: dict[str, Any] = {"user": 65534, "group": 65534} if os.getuid() == 0 else {}
@@ -60,8 +62,7 @@ def programs() -> Path:
 
 @contextmanager
 def running() -> Iterator[Postgres]:
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        server = Postgres(programs(), free.getsockname()[1])
+    server = Postgres(programs(), reserve_port())
     with tempfile.TemporaryDirectory() as folder:
         if OWNER:
             os.chown(folder, OWNER["user"], OWNER["group"])
@@ -74,8 +75,6 @@ def running() -> Iterator[Postgres]:
         with subprocess.Popen(
             ["sh", "-c", WATCHED, "sh", *start], cwd=folder, stdin=subprocess.PIPE, **OWNER
         ):
-            deadline = time.monotonic() + 60
-            while subprocess.run([server.programs / "pg_isready", "-qd", server.url]).returncode:
-                assert time.monotonic() < deadline, "PostgreSQL did not start"
-                time.sleep(0.05)
+            probe = [str(server.programs / "pg_isready"), "-qd", server.url]
+            wait_until("PostgreSQL is ready", lambda: subprocess.run(probe).returncode == 0)
             yield server

@@ -15,6 +15,10 @@ from typing import Any
 
 import pytest
 from conftest import CHECKOUT, command
+from waiting import (
+    TIMEOUT,
+    wait_until_async,
+)
 
 import blockdb
 
@@ -29,9 +33,10 @@ class Shop:
         self.db, self.server = db, runpy.run_path(str(EXAMPLE))["shop"](db)
         self.seen: list[list[str]] = []
 
-        async def look(order: str, sleep_s: float = 0) -> str:
+        async def look(order: str, hangs: bool = False) -> str:
             self.seen.append([it["event"] for it in self.records()])
-            await asyncio.sleep(sleep_s)
+            if hangs:
+                await asyncio.Event().wait()
             return order
 
         self.server.add_tool(look)
@@ -68,7 +73,7 @@ def test_the_example_of_the_guide_runs_as_printed(folder: Path) -> None:
     shutil.copy(EXAMPLE, folder)
 
     def run(*words: str) -> str:
-        return subprocess.check_output(words, cwd=folder, text=True, timeout=120)
+        return subprocess.check_output(words, cwd=folder, text=True, timeout=TIMEOUT)
 
     assert program.endswith(f"# {run(sys.executable, '-c', program)}")
     commands = re.findall(r"^\$ blockdb (.*)", text, re.M)
@@ -105,14 +110,12 @@ def test_a_cancelled_call_has_an_outcome(shop: Shop) -> None:
 
     async def cancel() -> None:
         async with Client(shop.server) as client:
-            call = asyncio.create_task(client.call_tool("look", {"order": "o", "sleep_s": 60}))
-            while not shop.seen:
-                await asyncio.sleep(0.01)
+            call = asyncio.create_task(client.call_tool("look", {"order": "o", "hangs": True}))
+            await wait_until_async("the tool runs", lambda: shop.seen)
             call.cancel()
-            while len(shop.records()) < 2:
-                await asyncio.sleep(0.01)
+            await wait_until_async("the outcome is stored", lambda: len(shop.records()) >= 2)
 
-    asyncio.run(asyncio.wait_for(cancel(), 30))
+    asyncio.run(asyncio.wait_for(cancel(), TIMEOUT))
     assert shop.records()[1]["status"] == "cancelled"
 
 

@@ -3,26 +3,36 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import os
 import subprocess
 import sys
+import threading
 import time
 from collections.abc import Awaitable, Callable, Iterator
 from pathlib import Path
 
 import pytest
+from locks import cancel_when_waiting, wait_for_lock_waiters_async
+from waiting import (
+    NEVER_MS,
+    TIMEOUT,
+    let_time_pass_async,
+    wait_until_async,
+    yield_to_loop,
+)
 
 import blockdb
 from blockdb import aio
 
 
 def awaits(test: Callable[[aio.Database], Awaitable[None]]) -> Callable[[Path], None]:
-    """Runs the test with a database that has the collection `events`, for at most 30 seconds."""
+    """Runs the test with a database that has the collection `events`, and ends it if it hangs."""
 
     async def run(folder: Path) -> None:
         async with aio.open(folder / "data", durability="none") as db:
             await db.create_collection("events", revisions=True)
-            await asyncio.wait_for(test(db), 30)
+            await asyncio.wait_for(test(db), TIMEOUT)
 
     def play(folder: Path) -> None:
         asyncio.run(run(folder))
@@ -33,40 +43,30 @@ def awaits(test: Callable[[aio.Database], Awaitable[None]]) -> Callable[[Path], 
 
 @awaits
 async def test_the_loop_runs_while_a_call_waits(db: aio.Database) -> None:
-    ticks = 0
-
-    async def tick() -> None:
-        nonlocal ticks
-        while True:
-            await asyncio.sleep(0.001)
-            ticks += 1
-
-    ticker = asyncio.create_task(tick())
-    tx = await db.begin()
-    await tx["events"].insert({}, key="a")
+    holder = await db.begin()
+    await holder["events"].insert({}, key="a")
+    waiter = asyncio.create_task(db["events"].insert({"n": 1}, key="a", timeout_ms=NEVER_MS))
+    # Only this task can see the wait and end it.
+    await wait_for_lock_waiters_async(db)
     with pytest.raises(blockdb.Timeout):
-        await db["events"].insert({}, key="a", timeout_ms=3000)
-    await tx.commit()
-    ticker.cancel()
-    assert ticks > 50
+        await db["events"].insert({}, key="a", timeout_ms=50)
+    assert not waiter.done()
+    await holder.rollback()
+    assert (await waiter).document == {"n": 1}
 
 
 @awaits
 async def test_a_cancelled_call_that_waits_for_a_lock_has_no_effect(db: aio.Database) -> None:
     tx = await db.begin()
     await tx["events"].insert({}, key="a")
-    begun = time.perf_counter()
-    with pytest.raises(asyncio.TimeoutError):
-        await asyncio.wait_for(db["events"].put("a", {"n": 1}), 0.1)
-    # The wait for the lock would last 30 seconds.
-    assert time.perf_counter() - begun < 5
+    await cancel_when_waiting(db, asyncio.create_task(db["events"].put("a", {"n": 1})))
     await tx.commit()
     await db["events"].put("a", {"n": 2})
     assert [record.document for record in await db["events"].history("a")] == [{}, {"n": 2}]
 
 
 @awaits
-async def test_a_wait_inside_a_transaction_ends_in_time(db: aio.Database) -> None:
+async def test_a_wait_inside_a_transaction_ends_when_it_is_cancelled(db: aio.Database) -> None:
     holder = await db.begin()
     await holder["events"].put("a", {})
 
@@ -75,10 +75,7 @@ async def test_a_wait_inside_a_transaction_ends_in_time(db: aio.Database) -> Non
             await tx["events"].put("b", {})
             await tx["events"].put("a", {})
 
-    begun = time.perf_counter()
-    with pytest.raises(asyncio.TimeoutError):
-        await asyncio.wait_for(work(), 0.1)
-    assert time.perf_counter() - begun < 5
+    await cancel_when_waiting(db, asyncio.create_task(work()))
     await holder.commit()
     assert await db["events"].count() == 1
 
@@ -86,21 +83,35 @@ async def test_a_wait_inside_a_transaction_ends_in_time(db: aio.Database) -> Non
 @awaits
 async def test_a_cancelled_bulk_insert_ends_after_its_batch(db: aio.Database) -> None:
     taken = 0
+    is_cancelled = threading.Event()
+    is_released = threading.Event()
 
     def items() -> Iterator[dict[str, int]]:
         nonlocal taken
-        while True:
-            taken += 1
-            time.sleep(0.001)
-            yield {"n": taken}
+        try:
+            while True:
+                taken += 1
+                if taken == 25:
+                    is_cancelled.wait(TIMEOUT)
+                yield {"n": taken}
+        finally:
+            is_released.set()
 
-    with pytest.raises(asyncio.TimeoutError):
-        await asyncio.wait_for(db["events"].insert_many(items(), batch=10), 0.1)
-    await asyncio.sleep(0.2)
-    before = taken
-    await asyncio.sleep(0.1)
-    assert taken == before
-    assert await db["events"].count() <= taken
+    def has_ended() -> bool:
+        # The exception of the cancelled task refers to the generator in a cycle.
+        gc.collect()
+        return is_released.is_set()
+
+    task = asyncio.create_task(db["events"].insert_many(items(), batch=10))
+    await wait_until_async("the insert is in its third batch", lambda: taken == 25)
+    task.cancel()
+    await asyncio.wait([task])
+    assert task.cancelled()
+    del task
+    is_cancelled.set()
+    await wait_until_async("the insert has released its generator", has_ended)
+    assert taken == 25
+    assert await db["events"].count() == 20
 
 
 @awaits
@@ -111,7 +122,7 @@ async def test_a_cancelled_transaction_leaves_nothing(db: aio.Database) -> None:
         async with db.transaction() as tx:
             await tx["events"].insert({}, key="a")
             begun.set()
-            await asyncio.sleep(60)
+            await asyncio.Event().wait()
 
     task = asyncio.create_task(work())
     await begun.wait()
@@ -136,11 +147,12 @@ async def test_calls_that_wait_for_a_lock_hold_up_no_other_call(db: aio.Database
     async with db.transaction() as tx:
         await add(tx)
         waiting = [asyncio.create_task(db["events"].put("sum", {"n": 0})) for _ in range(1000)]
-        await asyncio.sleep(0.2)
+        await wait_for_lock_waiters_async(db, 1000)
         # The holder may read through the database, and other calls run.
-        assert await asyncio.wait_for(db["events"].get("other"), 5) is None
-        await asyncio.wait_for(db["events"].put("other", {}), 5)
-        assert threads() < 200
+        assert await db["events"].get("other") is None
+        await db["events"].put("other", {})
+        # On a busy machine, a burst of calls starts more threads. They end when they are idle.
+        await wait_until_async("the waiting calls have no threads", lambda: threads() < 200)
     await asyncio.gather(*waiting)
     for _ in range(10):
         await asyncio.gather(*(db.transaction(add) for _ in range(4)))
@@ -149,15 +161,25 @@ async def test_calls_that_wait_for_a_lock_hold_up_no_other_call(db: aio.Database
     assert sums.document == {"n": 40}
 
 
+async def begin_waits(db: aio.Database) -> None:
+    """Returns when the tasks that were created for `Watch.next` have begun their native calls."""
+    # Each of these tasks creates another one, which starts the call.
+    await yield_to_loop()
+    await yield_to_loop()
+    # Threads take calls in the order of their start.
+    await db.stats()
+
+
 @awaits
 async def test_idle_watches_need_no_threads(db: aio.Database) -> None:
     watches = [await db["events"].watch() for _ in range(200)]
     waiting = [asyncio.create_task(watch.next()) for watch in watches]
-    await asyncio.sleep(0.1)
+    await begin_waits(db)
+    await wait_until_async("the watches have no threads", lambda: threads() < 100)
+    # This measures processor time, which a busy machine does not increase.
     used = time.process_time()
-    await asyncio.sleep(0.5)
+    await let_time_pass_async(0.5)
     assert time.process_time() - used < 0.05
-    assert threads() < 100
     await db["events"].insert({}, key="a")
     assert {record.key for record in await asyncio.gather(*waiting) if record} == {"a"}
 
@@ -168,7 +190,7 @@ async def test_a_watch_that_is_cancelled_loses_nothing(db: aio.Database) -> None
     async with events.watch() as news:
         for n in range(20):
             waiting = asyncio.create_task(news.next())
-            await asyncio.sleep(0)
+            await yield_to_loop()
             waiting.cancel()
             await events.insert({}, key=f"{n:02}")
         assert [(await news.__anext__()).key for _ in range(20)] == [f"{n:02}" for n in range(20)]
@@ -191,17 +213,33 @@ async def test_records_come_in_pages(db: aio.Database) -> None:
 async def test_closing_ends_a_watch_that_waits(db: aio.Database) -> None:
     news = await db["events"].watch()
     waiting = asyncio.create_task(news.next())
-    await asyncio.sleep(0.05)
+    await begin_waits(db)
     await news.close()
-    assert await asyncio.wait_for(waiting, 5) is None
+    assert await waiting is None
+
+
+def run_program(program: str, folder: Path) -> subprocess.CompletedProcess[str]:
+    """Runs a program that can import the modules of the tests. Its argument is a new database."""
+    arguments = [sys.executable, "-c", program, str(folder / "data")]
+    tests = Path(__file__).parent
+    return subprocess.run(arguments, cwd=tests, capture_output=True, text=True, timeout=TIMEOUT)
 
 
 def test_a_program_ends_although_its_loop_was_closed_over_waiting_calls(folder: Path) -> None:
     program = """
-import asyncio, sys
+import asyncio, atexit, sys
+# This runs after the exit handlers of the package. If they waited for the calls, the transaction
+# would have expired.
+atexit.register(lambda: print(tx.state))
 from blockdb import aio
+from waiting import wait_until_async
 
 async def main():
+    global tx
+
+    async def are_waiting():
+        return (await db.stats()).waiting_for_locks == 100
+
     db = await aio.open(sys.argv[1], durability="none")
     events = await db.create_collection("events")
     watches = [asyncio.create_task(events.watch().next()) for _ in range(3)]
@@ -209,27 +247,25 @@ async def main():
     tx = await db.begin()
     await tx["events"].insert({}, key="a")
     calls += [asyncio.create_task(events.insert({}, key="a")) for _ in range(100)]
-    await asyncio.sleep(0.1)
+    await wait_until_async("100 calls wait for the lock", are_waiting)
 
 asyncio.run(main())
-print("done")
 """
-    arguments = [sys.executable, "-c", program, str(folder / "data")]
-    begun = time.perf_counter()
-    done = subprocess.run(arguments, capture_output=True, text=True, timeout=30, check=False)
-    assert (done.returncode, done.stdout, done.stderr) == (0, "done\n", "")
-    assert time.perf_counter() - begun < 5
+    done = run_program(program, folder)
+    assert (done.returncode, done.stdout, done.stderr) == (0, "active\n", "")
 
 
 def test_a_program_ends_after_the_thread_that_delivers_the_last_result(folder: Path) -> None:
     program = """
-import asyncio, os, sys, time
+import asyncio, os, sys
 from blockdb import aio
+from waiting import let_time_pass
 
 class Loop(asyncio.SelectorEventLoop):
     def call_soon_threadsafe(self, *arguments, **options):
         handle = super().call_soon_threadsafe(*arguments, **options)
-        time.sleep(0.05)
+        # The thread is slow, so that the main thread reaches the end of the program first.
+        let_time_pass(0.05)
         os.write(1, b"delivered\\n")
         return handle
 
@@ -241,8 +277,7 @@ loop = Loop()
 loop.run_until_complete(main())
 loop.close()
 """
-    arguments = [sys.executable, "-c", program, str(folder / "data")]
-    done = subprocess.run(arguments, capture_output=True, text=True, timeout=30, check=False)
+    done = run_program(program, folder)
     assert (done.returncode, done.stdout, done.stderr) == (0, "delivered\n" * 2, "")
 
 

@@ -4,21 +4,21 @@ from __future__ import annotations
 
 import asyncio
 import sys
-import time
 from collections.abc import AsyncIterator, Iterator
 from typing import Any
 
 import pytest
+from waiting import (
+    let_time_pass,
+    wait_until,
+)
 
 import blockdb
 from blockdb import aio
 
 
 def wait_for_count(events: blockdb.Collection, count: int) -> None:
-    deadline = time.monotonic() + 30
-    while events.count() < count:
-        assert time.monotonic() < deadline, f"{events.count()} of {count} items are stored"
-        time.sleep(0.02)
+    wait_until(f"{count} items are stored", lambda: events.count() >= count)
 
 
 def test_items_are_stored_while_their_generator_waits(db: blockdb.Database) -> None:
@@ -40,7 +40,8 @@ def test_a_chosen_batch_is_not_split(db: blockdb.Database) -> None:
     def lines() -> Iterator[dict[str, Any]]:
         yield from ({"n": n} for n in range(3))
         wait_for_count(events, 2)
-        time.sleep(0.6)
+        # The source is slow. Without `batch`, a pause of 250 ms would end the batch.
+        let_time_pass(0.6)
         yield {"n": {3}}
 
     with pytest.raises(blockdb.InvalidArgument):

@@ -6,11 +6,18 @@ import asyncio
 import contextlib
 import os
 import random
+from functools import partial
 from pathlib import Path
 from urllib.parse import urlsplit
 
 import pytest
 from conftest import Server
+from waiting import (
+    TIMEOUT,
+    let_time_pass_async,
+    wait_until_async,
+    yield_to_loop,
+)
 
 import blockdb
 from blockdb import Closed, aio
@@ -28,7 +35,8 @@ async def write(notes: aio.Collection, caller: int) -> None:
         else:
             call = asyncio.ensure_future(notes.update(key, lambda it, new=note: new, {}))  # type: ignore[misc]
         if chance.random() < 0.5:
-            await asyncio.sleep(chance.choice([0, 0, 0.0005]))
+            # The call is cancelled at a random moment.
+            await let_time_pass_async(chance.choice([0, 0, 0.0005]))
             call.cancel()
         await asyncio.wait([call])
         assert call.cancelled() or call.result()["number"] == number
@@ -52,20 +60,33 @@ def test_a_cancelled_write_never_follows_a_later_one_of_its_caller(
 ) -> None:
     async def main() -> None:
         async with aio.open(folder / "db") if place == "folder" else aio.connect(server.url) as db:
-            await asyncio.wait_for(contend(db, place == "folder"), 60 + WRITES / 50)
+            await asyncio.wait_for(contend(db, place == "folder"), TIMEOUT + WRITES / 50)
 
     asyncio.run(main())
 
 
-def test_close_awaits_the_calls_that_were_started(folder: Path) -> None:
+def test_close_awaits_the_calls_that_were_started(
+    folder: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # After a pause of the machine, `close` would take the calls for stuck.
+    monkeypatch.setattr("blockdb._calls.CLOSE_PATIENCE_S", TIMEOUT)
+
     async def main() -> None:
         db = await aio.open(folder / "db")
         calls = [asyncio.ensure_future(db["default"].insert({"n": n})) for n in range(200)]
-        await asyncio.sleep(0)
+        await yield_to_loop()
         await db.close()
         assert len(await asyncio.gather(*calls)) == 200
 
     asyncio.run(main())
+
+
+async def is_closed(db: aio.Database) -> bool:
+    try:
+        await db.collections()
+    except Closed:
+        return True
+    return False
 
 
 def test_a_cancelled_close_still_unlocks_the_folder(folder: Path) -> None:
@@ -73,13 +94,10 @@ def test_a_cancelled_close_still_unlocks_the_folder(folder: Path) -> None:
         for _ in range(10):
             db = await aio.open(folder / "db")
             closing = asyncio.ensure_future(db.close())
-            await asyncio.sleep(0)
+            await yield_to_loop()
             closing.cancel()
             await asyncio.wait([closing])
-            with pytest.raises(Closed):
-                for _ in range(3000):
-                    await db.collections()
-                    await asyncio.sleep(0.01)
+            await wait_until_async("the database is closed", partial(is_closed, db))
 
     asyncio.run(main())
 
@@ -91,7 +109,7 @@ def test_a_cancelled_restore_does_not_lock_out_the_next_call(tmp_path: Path) -> 
 
     async def main() -> None:
         restoring = asyncio.create_task(aio.restore(tmp_path / "backup", tmp_path / "new"))
-        await asyncio.sleep(0.002)
+        await yield_to_loop()
         restoring.cancel()
         await asyncio.wait([restoring])
         async with aio.open(tmp_path / "new", create=False) as db:
@@ -100,25 +118,44 @@ def test_a_cancelled_restore_does_not_lock_out_the_next_call(tmp_path: Path) -> 
     asyncio.run(main())
 
 
+def ended_streams(frames: bytes) -> set[int]:
+    """The HTTP/2 streams whose request or response is complete in `frames` (RFC 9113, 4.1)."""
+    data, headers, end_stream = 0, 1, 1
+    streams = set()
+    while len(frames) >= 9 + (length := int.from_bytes(frames[:3], "big")):
+        if frames[3] in (data, headers) and frames[4] & end_stream:
+            streams.add(int.from_bytes(frames[5:9], "big"))
+        frames = frames[9 + length :]
+    return streams
+
+
 class Link:
-    """A connection to a server that can hold back what its client sends."""
+    """A connection to a server that can hold back what its two ends send."""
 
     def __init__(self, client: asyncio.StreamWriter, server: asyncio.StreamWriter) -> None:
-        self.client, self.server = client, server
-        self.held: list[bytes] | None = None
+        self.client = client
+        self.server = server
+        self.is_holding = False
+        self.held_requests = b""
+        self.held_responses = b""
 
     async def relay(self, source: asyncio.StreamReader, target: asyncio.StreamWriter) -> None:
         with contextlib.suppress(ConnectionError):
             while data := await source.read(65536):
-                if self.held is None:
+                if not self.is_holding:
                     target.write(data)
                 elif target is self.server:
-                    self.held.append(data)
+                    self.held_requests += data
+                else:
+                    self.held_responses += data
 
 
 @pytest.mark.parametrize("later", ["update", "erase", "put"])
 def test_a_cancelled_write_that_arrives_late_is_refused(later: str, server: Server) -> None:
     links: list[Link] = []
+
+    def count_held_requests() -> int:
+        return sum(len(ended_streams(link.held_requests)) for link in links)
 
     async def accept(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         answers, requests = await asyncio.open_connection("127.0.0.1", urlsplit(server.url).port)
@@ -132,24 +169,23 @@ def test_a_cancelled_write_that_arrives_late_is_refused(later: str, server: Serv
         await notes.put("a", {"text": "first"})
         broken = links[:]
         for link in broken:
-            link.held = []
+            link.is_holding = True
         call = asyncio.ensure_future(
             notes.erase("a", reason="cancelled", all_revisions=True)
             if later == "put"
             else notes.put("a", {"text": "cancelled"})
         )
-        while not any(b"cancelled" in b"".join(link.held or []) for link in broken):
-            await asyncio.sleep(0.01)
-        late = [(link, b"".join(link.held or [])) for link in broken]
+        await wait_until_async("the write is sent", count_held_requests)
+        [late_link] = [link for link in broken if b"cancelled" in link.held_requests]
+        late_request = late_link.held_requests
         # Many more writes are cancelled after it.
         others = [asyncio.ensure_future(notes.put(f"other-{n}", {})) for n in range(50)]
-        await asyncio.sleep(0.1)
+        await wait_until_async("all writes are sent", lambda: count_held_requests() == 51)
         for each in [call, *others]:
             each.cancel()
             await asyncio.wait([each])
         for link in broken:
             link.client.close()
-        await asyncio.sleep(0.1)
         assert await notes.count() == 1
         if later == "update":
             await notes.update("a", lambda _: {"text": "later"})
@@ -157,9 +193,11 @@ def test_a_cancelled_write_that_arrives_late_is_refused(later: str, server: Serv
             await notes.put("a", {"text": "later"})
         else:
             await notes.erase("a", reason="request", all_revisions=True)
-        for link, data in late:
-            link.server.write(data)
-        await asyncio.sleep(0.5)
+        late_link.server.write(late_request)
+        await wait_until_async(
+            "the server has responded to the late write",
+            lambda: ended_streams(late_request) <= ended_streams(late_link.held_responses),
+        )
         assert await notes.count({"text": "cancelled"}) == 0
         assert await notes.count({"text": "later"}) == (later != "erase")
         await db.close()
@@ -168,4 +206,4 @@ def test_a_cancelled_write_that_arrives_late_is_refused(later: str, server: Serv
             link.server.close()
             link.client.close()
 
-    asyncio.run(asyncio.wait_for(play(), 60))
+    asyncio.run(asyncio.wait_for(play(), TIMEOUT))

@@ -15,6 +15,9 @@ from typing import Any
 import pytest
 from conftest import CHECKOUT, Server
 from scenario import Command, Scenario, document, part, same, scenarios, told
+from waiting import (
+    TIMEOUT,
+)
 
 import blockdb
 from blockdb import aio
@@ -89,7 +92,7 @@ class Play:
             fields = arguments.pop("set")
             arguments["function"] = lambda document: {**document, **fields}
         if operation == "next":
-            arguments["timeout_ms"] = 10_000
+            arguments["timeout_ms"] = TIMEOUT * 1000
         if operation in ("check", "check_answer"):
             arguments.setdefault("verifier_key", self.key)
         if operation == "page":

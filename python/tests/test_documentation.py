@@ -43,7 +43,7 @@ def test_an_example_prints_its_documented_output(
     example.globs = {"blockdb": blockdb, "db": db, "events": events}
     options = doctest.ELLIPSIS | doctest.NORMALIZE_WHITESPACE
     printed: list[str] = []
-    doctest.DocTestRunner(optionflags=options).run(example, out=printed.append)
+    doctest.DocTestRunner(optionflags=options, verbose=False).run(example, out=printed.append)
     assert not printed, "".join(printed)
 
 

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import base64
 import os
-import time
 from pathlib import Path
 
 import pytest
+from waiting import (
+    wait_until,
+)
 
 import blockdb
 
@@ -31,10 +33,7 @@ def test_a_database_is_encrypted_and_gets_another_master_key(folder: Path) -> No
     keys.write_text(f"{first}\n")
     with blockdb.open(path, master_key=str(keys)) as db:
         db.encrypt()
-        end = time.monotonic() + 60
-        while db.encryption().files_left > 0:
-            assert time.monotonic() < end
-            time.sleep(0.02)
+        wait_until("all files are encrypted", lambda: db.encryption().files_left == 0)
         before = db.encryption().master_key
         keys.write_text(f"{first}\n{second}\n")
         assert db.rotate_master_key().master_key not in (None, before)

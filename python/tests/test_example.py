@@ -12,6 +12,9 @@ from urllib.request import Request, urlopen
 
 import pytest
 from conftest import CHECKOUT
+from waiting import (
+    TIMEOUT,
+)
 
 import blockdb
 
@@ -33,7 +36,7 @@ def url(db: blockdb.Database) -> Iterator[str]:
 
 
 def ask(url: str) -> Any:
-    with urlopen(url, timeout=10) as answer:
+    with urlopen(url, timeout=TIMEOUT) as answer:
         return json.loads(answer.read())
 
 
@@ -41,12 +44,12 @@ def test_a_change_is_recorded_reported_and_proven(db: blockdb.Database, url: str
     for value, user in ((10, "ada"), (20, "bo")):
         headers = {"X-User": user, "Content-Type": "application/json"}
         change = Request(f"{url}/limit", json.dumps(value).encode(), headers, method="PUT")
-        with urlopen(change, timeout=10) as answer:
+        with urlopen(change, timeout=TIMEOUT) as answer:
             assert answer.status == 201
     assert ask(f"{url}/limit") == 20
     history = ask(f"{url}/limit/history")
     assert [(each["value"], each["user"]) for each in history] == [(10, "ada"), (20, "bo")]
-    with urlopen(f"{url}/limit/receipt", timeout=10) as answer:
+    with urlopen(f"{url}/limit/receipt", timeout=TIMEOUT) as answer:
         receipt = answer.read()
     checked = blockdb.check(receipt, verifier_key=db.verifier_key())
     assert (checked.collection, checked.record.key) == ("settings", "limit")

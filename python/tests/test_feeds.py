@@ -5,6 +5,9 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
+from waiting import (
+    TIMEOUT,
+)
 
 import blockdb
 
@@ -17,7 +20,7 @@ def test_a_reader_accepts_a_position_that_it_does_not_see_yet(folder: Path) -> N
         assert list(reader["events"].changes(after=seen.seq)) == []
         with reader["events"].watch(after=seen.seq) as feed:
             db["events"].insert({}, key="new")
-            record = feed.next(timeout_ms=20_000)
+            record = feed.next(timeout_ms=TIMEOUT * 1000)
             assert record is not None and record.key == "new"
 
 
@@ -27,7 +30,7 @@ def test_a_cursor_over_many_collections_is_refused_after_a_restore(
     db.backup(folder / "backup")
     with db.watch() as feed:
         events.insert({}, key="lost")
-        lost = feed.next(timeout_ms=5000)
+        lost = feed.next(timeout_ms=TIMEOUT * 1000)
     assert lost is not None and lost.cursor is not None
     assert list(db.changes(cursor=lost.cursor)) == []
     blockdb.restore(folder / "backup", folder / "restored")

@@ -9,13 +9,16 @@ import subprocess
 import sys
 import tempfile
 import threading
-import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
 import pytest
 from conftest import Server
+from waiting import (
+    NEVER_MS,
+    TIMEOUT,
+)
 
 import blockdb
 from blockdb import aio
@@ -30,12 +33,12 @@ as_root = pytest.mark.skipif(
 
 
 def in_child(act: Callable[[], Any]) -> str:
-    """Runs `act` in a forked process. Returns its result or error, or "" after 30 seconds."""
+    """Runs `act` in a forked process. Returns its result or error, or "" if it hangs."""
     reader, writer = os.pipe()
     child = os.fork()
     if child == 0:
         signal.signal(signal.SIGALRM, signal.SIG_DFL)
-        signal.alarm(30)
+        signal.alarm(TIMEOUT)
         try:
             said = repr(act())
         except BaseException as error:
@@ -146,7 +149,7 @@ def test_a_child_is_not_harmed_by_threads_that_waited_in_its_parent(folder: Path
     def work(name: str) -> int:
         with blockdb.open(folder / name, durability="none") as own:
             threads = [
-                threading.Thread(target=lambda: own["default"].insert({}, timeout_ms=20_000))
+                threading.Thread(target=lambda: own["default"].insert({}, timeout_ms=NEVER_MS))
                 for _ in range(8)
             ]
             for thread in threads:
@@ -168,13 +171,24 @@ def test_a_child_is_not_harmed_by_threads_that_waited_in_its_parent(folder: Path
 
 def test_a_child_of_the_owner_does_not_delay_a_takeover(folder: Path) -> None:
     program = """
-import os, sys, blockdb
+import contextlib, os, socket, sys, blockdb
+
+def count_named_sockets():
+    count = 0
+    for descriptor in range(3, 256):
+        with contextlib.suppress(OSError):
+            found = socket.socket(fileno=descriptor)
+            count += found.family == socket.AF_UNIX and bool(found.getsockname())
+            found.detach()
+    return count
+
 db = blockdb.open(sys.argv[1], shared=True)
 print(flush=True)
 input()
+print(count_named_sockets(), flush=True)
 child = os.fork()
 if child == 0:
-    print(flush=True)
+    print(count_named_sockets(), flush=True)
 sys.stdin.read()
 os._exit(0)
 """
@@ -186,13 +200,14 @@ os._exit(0)
             db["default"].insert({})
             owner.stdin.write(b"\n")
             owner.stdin.flush()
-            owner.stdout.readline()
+            # The owner has the socket of the folder, and a connection to this process. If the child
+            # kept them open, only the failure of a ping would show that the owner has ended.
+            assert int(owner.stdout.readline()) >= 2
+            assert int(owner.stdout.readline()) == 0
             owner.kill()
             owner.wait()
-            begun = time.monotonic()
             db["default"].insert({})
-            # Pings would notice the end of the owner after five seconds.
-            assert time.monotonic() - begun < 4.5
+            assert db["default"].count() == 2
 
 
 def as_user(user: int, group: int, act: Callable[[], Any]) -> str:
@@ -249,5 +264,5 @@ os.wait()
 def test_a_daemon_that_has_closed_its_descriptors_is_refused(folder: Path) -> None:
     """A new connection would otherwise read from one of the daemon's own."""
     words = [sys.executable, "-c", DAEMON]
-    ran = subprocess.run(words, cwd=folder, capture_output=True, text=True, timeout=120)
+    ran = subprocess.run(words, cwd=folder, capture_output=True, text=True, timeout=TIMEOUT)
     assert "has closed the file descriptors" in ran.stdout, ran.stderr

@@ -13,20 +13,23 @@ import os
 import signal
 import subprocess
 import sys
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
-from conftest import CHECKOUT, Server, free_port
+from conftest import CHECKOUT, Server
+from ports import reserve_port
+from waiting import (
+    TIMEOUT,
+    wait_until,
+)
 
 import blockdb
 
 IS_FULL = os.environ.get("BLOCKDB_FULL") == "1"
 KEYS = [f"o-{number:04}" for number in range(1000 if IS_FULL else 60)]
 HALVES = (KEYS[: len(KEYS) // 2], KEYS[len(KEYS) // 2 :])
-PATIENCE_S = 600 if IS_FULL else 120
 PROGRAMS = CHECKOUT / "target/python/frameworks"
 
 GUNICORN = "-m gunicorn --workers 2 --bind 127.0.0.1:{port} shop:wsgi"
@@ -77,7 +80,7 @@ def shop(place: str, folder: Path, python_path: str) -> Iterator[dict[str, str]]
     finally:
         if server:
             server.stop()
-    with blockdb.open(folder / "data", wait_ms=PATIENCE_S * 1000) as db:
+    with blockdb.open(folder / "data", wait_ms=TIMEOUT * 1000) as db:
         assert [record.key for record in db["orders"].scan()] == KEYS
         assert sorted(record["message"] for record in db["logs"].scan()) == KEYS
 
@@ -89,22 +92,15 @@ def running(words: list[str], folder: Path, environment: dict[str, str]) -> Iter
     try:
         yield process.pid
         process.terminate()
-        process.wait(PATIENCE_S)
+        process.wait(TIMEOUT)
     finally:
         with contextlib.suppress(ProcessLookupError):
             os.killpg(process.pid, signal.SIGKILL)
         process.wait()
 
 
-def until(condition: Callable[[], bool]) -> None:
-    end = time.monotonic() + PATIENCE_S
-    while not condition():
-        assert time.monotonic() < end
-        time.sleep(0.1)
-
-
 def is_ordered(port: int, key: str) -> bool:
-    connection = http.client.HTTPConnection("127.0.0.1", port, timeout=PATIENCE_S)
+    connection = http.client.HTTPConnection("127.0.0.1", port, timeout=TIMEOUT)
     with contextlib.closing(connection), contextlib.suppress(ConnectionError):
         connection.request("GET", f"/{key}")
         return connection.getresponse().status == 200
@@ -118,12 +114,12 @@ def test_a_web_server_stores_everything_once(
     name: str, place: str, folder: Path, python_path: str
 ) -> None:
     pytest.importorskip("gunicorn")
-    port = free_port()
+    port = reserve_port()
     program = "uwsgi" if name == "uwsgi" else sys.executable
     words = [program, *SERVERS[name].format(port=port).split()]
 
     def send(key: str) -> None:
-        until(lambda: is_ordered(port, key))
+        wait_until(f"order {key} is accepted", lambda: is_ordered(port, key))
 
     with shop(place, folder, python_path) as environment, ThreadPoolExecutor(8) as clients:
         with running(words, folder, environment) as process:
@@ -139,7 +135,7 @@ if IS_FULL:
     def test_a_job_queue_stores_everything_once(
         name: str, place: str, folder: Path, python_path: str
     ) -> None:
-        port, (worker, sender) = free_port(), QUEUES[name]
+        port, (worker, sender) = reserve_port(), QUEUES[name]
         url = f"redis://127.0.0.1:{port}"
         redis = ["redis-server", "--bind", "127.0.0.1", "--port", str(port), "--save", ""]
         words = [sys.executable, *worker.format(url=url).split()]
@@ -160,5 +156,8 @@ if IS_FULL:
             for keys in HALVES:
                 with running(words, folder, environment):
                     subprocess.run([*send, *keys], env=environment, check=True)
-                    count = KEYS.index(keys[-1]) + 1
-                    until(functools.partial(has_line, environment["SHOP_DB"], count))
+                    # All jobs together can take longer than one wait allows.
+                    for key in keys[49::50]:
+                        count = KEYS.index(key) + 1
+                        is_logged = functools.partial(has_line, environment["SHOP_DB"], count)
+                        wait_until(f"{count} lines are stored", is_logged)

@@ -9,18 +9,20 @@ import socket
 import subprocess
 import sys
 import threading
-import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
 from conftest import CHECKOUT, Server, command
+from waiting import (
+    TIMEOUT,
+    wait_until,
+)
 
 import blockdb
 from blockdb.logging import Handler
 
-PATIENCE_S = 60
 unix = pytest.mark.skipif(sys.platform == "win32", reason="needs fork and signals")
 
 
@@ -34,13 +36,6 @@ def documents(db: blockdb.Database) -> list[dict[str, Any]]:
     return [record.document for record in db["logs"].scan()]
 
 
-def until(condition: Callable[[], object]) -> None:
-    end = time.monotonic() + PATIENCE_S
-    while not condition():
-        assert time.monotonic() < end
-        time.sleep(0.02)
-
-
 def run(folder: Path, *arguments: str) -> str:
     words = [str(command()), "--db", "data", *arguments]
     return subprocess.run(words, cwd=folder, check=True, capture_output=True, text=True).stdout
@@ -52,7 +47,7 @@ def messages_of(folder: Path, program: str, status: int = 0) -> list[str]:
     setup += "logging.basicConfig(level='INFO', handlers=[handler := Handler('data')])\n"
     (folder / "program.py").write_text(program.replace("SETUP\n", setup))
     ended = subprocess.run(
-        [sys.executable, "program.py"], cwd=folder, capture_output=True, timeout=PATIENCE_S
+        [sys.executable, "program.py"], cwd=folder, capture_output=True, timeout=TIMEOUT
     )
     assert ended.returncode == status and b"blockdb" not in ended.stderr, ended.stderr
     with blockdb.open(folder / "data") as db:
@@ -122,13 +117,13 @@ def test_a_line_is_written_without_a_further_call(db: blockdb.Database) -> None:
     db.create_collection("logs")
     log, _ = logger(db, wait=False)
     log.info("line")
-    until(db["logs"].count)
+    wait_until("the line is stored", db["logs"].count)
 
 
 def test_a_new_collection_has_the_time_of_the_call_as_event_time(db: blockdb.Database) -> None:
     log, handler = logger(db, wait=False)
     log.info("line")
-    assert handler.drain(PATIENCE_S)
+    assert handler.drain(TIMEOUT)
     assert db["logs"].count({"time": {"$gte": "2020-01-01"}}) == 1
 
 
@@ -143,7 +138,7 @@ def test_threads_lose_nothing_in_a_small_buffer(db: blockdb.Database) -> None:
     for act in (threading.Thread.start, threading.Thread.join):
         for thread in threads:
             act(thread)
-    assert handler.drain(PATIENCE_S)
+    assert handler.drain(TIMEOUT)
     for name in range(4):
         assert [it["n"] for it in documents(db) if it["by"] == name] == list(range(200))
 
@@ -158,7 +153,7 @@ def test_lines_wait_for_a_server_and_dropped_ones_are_reported(
             log.info("line", extra={"n": number})
         assert not handler.drain(0.1)
         relay.is_away = False
-        assert handler.drain(PATIENCE_S)
+        assert handler.drain(TIMEOUT)
         log.info("line", extra={"n": 500})
         handler.close()
         lines = documents(db)
@@ -182,15 +177,17 @@ def test_a_refused_token_is_reported_and_a_lost_answer_doubles_nothing(
         with relay_to(server) as relay, blockdb.connect(server.url, token=reader, ca=ca) as db:
             log, handler = logger(relay.url, token=token, ca=ca, wait=False)
             log.info("first")
-            until(lambda: "permission_denied" in capfd.readouterr().err)
+            wait_until(
+                "the refusal is printed", lambda: "permission_denied" in capfd.readouterr().err
+            )
             token.write_text(appender)
-            assert handler.drain(PATIENCE_S)
+            assert handler.drain(TIMEOUT)
 
             relay.loses_answer = lambda: db["logs"].count() == 2
             log.info("second")
-            assert handler.drain(PATIENCE_S) and relay.loses_answer is None
+            assert handler.drain(TIMEOUT) and relay.loses_answer is None
             log.info("third")
-            assert handler.drain(PATIENCE_S)
+            assert handler.drain(TIMEOUT)
             handler.close()
             assert [it["message"] for it in documents(db)] == ["first", "second", "third"]
     finally:
@@ -204,7 +201,7 @@ def test_refused_lines_are_kept_as_text_and_do_not_affect_others(db: blockdb.Dat
     for number in range(150):
         for value in (number, f"text {number}", number):
             log.info("line", extra={"n": value})
-    assert handler.drain(PATIENCE_S)
+    assert handler.drain(TIMEOUT)
     assert [it["n"] for it in documents(db) if "n" in it] == list(range(150))
     refused = [it["refused"]["line"] for it in documents(db) if "refused" in it]
     assert len(refused) == 300 and '"n":"text 149"' in refused[-2]
@@ -226,7 +223,7 @@ def test_a_repeated_write_keeps_a_line_that_a_unique_index_refuses_also_without_
         log, handler = logger(server.url, token=folder / "app.token", ca=folder / "certs/ca.crt")
         log.info("second", extra={"n": 1})
         (folder / "app.token").write_text(token)
-        assert handler.drain(PATIENCE_S)
+        assert handler.drain(TIMEOUT)
         handler.close()
     finally:
         server.stop()
@@ -240,9 +237,9 @@ def test_a_line_whose_notice_is_refused_too_is_printed(
     db.create_collection("logs", schema={"required": ["user"]})
     log, handler = logger(db, wait=True)
     log.info("anonymous")
-    assert not handler.drain(PATIENCE_S)
+    assert not handler.drain(TIMEOUT)
     log.info("named", extra={"user": "ada"})
-    assert handler.drain(PATIENCE_S)
+    assert handler.drain(TIMEOUT)
     assert [it["message"] for it in documents(db)] == ["named"]
     assert re.search('this line is not stored .*"anonymous"', capfd.readouterr().err)
 
@@ -261,7 +258,7 @@ def test_a_wrong_option_is_refused_at_once(folder: Path, wrong: dict[str, Any]) 
 
 def test_lines_are_stored_until_the_end_of_the_process(folder: Path) -> None:
     program = """
-import asyncio, atexit, threading, time
+import asyncio, atexit, threading
 atexit.register(lambda: logging.info("last"))
 SETUP
 import logging.config
@@ -324,7 +321,7 @@ jobs = db.create_collection("jobs")
 logging.info("start")
 for job in range(3):
     if {fork}() == 0:
-        signal.alarm(30)
+        signal.alarm({TIMEOUT})
         logging.info(jobs.insert({{}}, key=str(job)).key)
         os._exit(0)
     assert os.wait()[1] == 0

@@ -13,6 +13,9 @@ from pathlib import Path
 
 import pytest
 from conftest import command
+from waiting import (
+    TIMEOUT,
+)
 
 import blockdb
 
@@ -52,7 +55,9 @@ except blockdb.Unavailable as error:
     with tempfile.TemporaryDirectory() as folder:
         os.chmod(folder, 0o777)
         arguments = [sys.executable, "-c", program, f"{folder}/db"]
-        done = subprocess.run(arguments, capture_output=True, text=True, timeout=30, check=True)
+        done = subprocess.run(
+            arguments, capture_output=True, text=True, timeout=TIMEOUT, check=True
+        )
         assert "limit of threads" in done.stdout
 
 
@@ -61,7 +66,7 @@ def test_writers_are_slowed_while_compaction_is_late(folder: Path) -> None:
     with blockdb.open(folder / "db", durability="none") as db:
         events = db.create_collection("events", flush_bytes=4096)
         while not ((slowed := db.stats().slowdowns) and slowed.count):
-            assert time.monotonic() - begun < 60
+            assert time.monotonic() - begun < TIMEOUT
             keys = (f"{chance.getrandbits(64):016x}" for _ in range(2000))
             events.insert_many(((key, {}) for key in keys), batch=100)
 
@@ -96,7 +101,7 @@ with blockdb.open(sys.argv[1], read_only=True) as db:
             with blockdb.open(Path(folder) / "db") as db:
                 db.create_collection("events").insert({"user": "ada"}, key="e-1")
             arguments = [sys.executable, "-c", program, f"{folder}/db"]
-            done = subprocess.run(arguments, capture_output=True, text=True, timeout=30)
+            done = subprocess.run(arguments, capture_output=True, text=True, timeout=TIMEOUT)
             assert done.stdout == "ada\n", done.stderr
     finally:
         os.umask(before)
@@ -109,7 +114,9 @@ events = blockdb.open(sys.argv[1]).create_collection("events")
 events.insert_many({"n": n} for n in range(1500))
 os.kill(os.getpid(), signal.SIGKILL)
 """
-    subprocess.run([sys.executable, "-c", program, str(folder / "db")], timeout=30, check=False)
+    subprocess.run(
+        [sys.executable, "-c", program, str(folder / "db")], timeout=TIMEOUT, check=False
+    )
     with blockdb.open(folder / "db", read_only=True) as db:
         assert db["events"].count() == 1500
         verified = {each.name: each.records for each in db.verify().collections}

@@ -52,7 +52,7 @@ def test_a_server_with_tls_is_used_with_a_token_and_an_authority(
 
 
 def test_writes_continue_when_the_leader_is_killed(folder: Path) -> None:
-    cluster = Cluster(folder)
+    cluster = Cluster(folder, election_ms=500)
     try:
         with blockdb.connect(cluster.urls) as db:
             events = db.create_collection("events")

@@ -5,13 +5,16 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
+from waiting import (
+    TIMEOUT,
+)
 
 import blockdb
 
 
 def test_a_watch_can_resume_after_a_watched_record(events: blockdb.Collection) -> None:
     with events.watch(after=0) as feed:
-        first = feed.next(timeout_ms=5000)
+        first = feed.next(timeout_ms=TIMEOUT * 1000)
     assert first is not None and first.cursor is not None
     for place in (first.cursor, f"{first.seq}@{first.timestamp.isoformat()}", str(first.seq)):
         assert [record.key for record in events.changes(after=place)] == ["e-2"]
@@ -44,5 +47,5 @@ def test_a_watch_on_a_database_opened_read_only_follows_the_writer(folder: Path)
     with blockdb.open(folder / "db") as db, blockdb.open(folder / "db", read_only=True) as reader:
         with reader["events"].watch() as feed:
             db["events"].insert({}, key="e-1")
-            record = feed.next(timeout_ms=20_000)
+            record = feed.next(timeout_ms=TIMEOUT * 1000)
             assert record is not None and record.key == "e-1"

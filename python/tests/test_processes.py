@@ -11,6 +11,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from waiting import (
+    TIMEOUT,
+)
 
 import blockdb
 from blockdb import aio
@@ -55,7 +58,7 @@ if os.fork() == 0:
 os.wait()
 """
     arguments = [sys.executable, "-W", "ignore", "-c", program, str(folder / "db")]
-    done = subprocess.run(arguments, stdout=subprocess.PIPE, text=True, timeout=60)
+    done = subprocess.run(arguments, stdout=subprocess.PIPE, text=True, timeout=TIMEOUT)
     assert (done.returncode, done.stdout) == (-9, "3\n")
 
 
@@ -63,7 +66,7 @@ def test_an_error_names_the_option_to_a_process_that_needs_the_folder_alone(fold
     program = "import sys, blockdb; blockdb.open(sys.argv[1])"
     arguments = [sys.executable, "-c", program, str(folder / "db")]
     with blockdb.open(folder / "db", shared=True):
-        done = subprocess.run(arguments, capture_output=True, text=True, timeout=60)
+        done = subprocess.run(arguments, capture_output=True, text=True, timeout=TIMEOUT)
         assert "blockdb.Locked" in done.stderr and "`shared`" in done.stderr, done.stderr
     with pytest.raises(blockdb.InvalidArgument):
         blockdb.open(folder / "db", shared=True, read_only=True)

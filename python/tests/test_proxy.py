@@ -8,17 +8,20 @@ import json
 import shutil
 import socket
 import subprocess
-import time
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from conftest import Server, free_port
+from conftest import Server
+from ports import reserve_port
+from waiting import (
+    TIMEOUT,
+    wait_until,
+)
 
 import blockdb
 
 CONNECTIONS = 1000
-PATIENCE_S = 60
 SETTINGS = """
 daemon off; master_process off; pid nginx.pid;
 events {{ worker_connections 4096; }}
@@ -39,17 +42,17 @@ def proxy(server: Server, folder: Path) -> Iterator[int]:
     resource = pytest.importorskip("resource")
     limits = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (max(limits[0], 4096), limits[1]))
-    port = free_port()
+    port = reserve_port()
     (folder / "nginx.conf").write_text(SETTINGS.format(port=port, url=server.url))
     nginx = subprocess.Popen(["nginx", "-p", str(folder), "-c", "nginx.conf", "-e", "stderr"])
+
+    def is_listening() -> bool:
+        assert nginx.poll() is None, "nginx has ended"
+        with socket.socket() as probe:
+            return probe.connect_ex(("127.0.0.1", port)) == 0
+
     try:
-        end = time.monotonic() + PATIENCE_S
-        while True:
-            with socket.socket() as probe:
-                if probe.connect_ex(("127.0.0.1", port)) == 0:
-                    break
-            assert nginx.poll() is None and time.monotonic() < end
-            time.sleep(0.05)
+        wait_until("nginx listens", is_listening)
         yield port
     finally:
         nginx.kill()
@@ -63,7 +66,7 @@ def test_a_thousand_feeds_get_a_record_through_nginx(server: Server, proxy: int)
     with contextlib.ExitStack() as connections:
 
         def request(path: str, accept: str, body: str | None = None) -> http.client.HTTPResponse:
-            connection = http.client.HTTPConnection("127.0.0.1", proxy, timeout=PATIENCE_S)
+            connection = http.client.HTTPConnection("127.0.0.1", proxy, timeout=TIMEOUT)
             connections.callback(connection.close)
             headers = {"Accept": accept, "Content-Type": "application/json"}
             connection.request("POST" if body else "GET", path, body, headers)

@@ -4,13 +4,18 @@ from __future__ import annotations
 
 import asyncio
 import os
-import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
 import pytest
 from conftest import Server
+from locks import cancel_when_waiting, wait_for_lock_waiters_async
+from waiting import (
+    TIMEOUT,
+    wait_until_async,
+    yield_to_loop,
+)
 
 import blockdb
 from blockdb import aio
@@ -30,12 +35,17 @@ def test_idle_feeds_and_waiting_calls_of_a_server_need_no_threads(server: Server
             async with db.transaction() as tx:
                 await tx["notes"].put("hot", {"n": 1})
                 waiting = [asyncio.ensure_future(notes.put("hot", {"n": n})) for n in range(100)]
-                await asyncio.sleep(0.5)
-                # A burst of calls starts some threads, which then wait for others.
-                assert threads() < 80, threads()
-                begun = time.monotonic()
+                await wait_for_lock_waiters_async(db, 100)
+
+                async def has_few_threads() -> bool:
+                    # This call keeps the server from ending the transaction as idle.
+                    await tx["notes"].get("hot")
+                    return threads() < 80
+
+                # A burst of calls starts some threads, which end when they are idle.
+                await wait_until_async("the waiting calls have no threads", has_few_threads)
                 assert await notes.get("hot") is not None
-                assert time.monotonic() - begun < 5
+                assert not any(call.done() for call in waiting)
             assert len({record.revision for record in await asyncio.gather(*waiting)}) == 100
             heard = await asyncio.gather(*news)
             assert {record["n"] for record in heard if record is not None} == {1}
@@ -44,12 +54,12 @@ def test_idle_feeds_and_waiting_calls_of_a_server_need_no_threads(server: Server
 
 
 def test_a_client_can_have_hundreds_of_feeds(server: Server) -> None:
-    with blockdb.connect(server.url, timeout_ms=10_000) as db:
+    with blockdb.connect(server.url, timeout_ms=TIMEOUT * 1000) as db:
         events = db.create_collection("events")
         feeds = [events.watch() for _ in range(250)]
         events.insert({}, key="a")
         assert "a" in events
-        heard = [feed.next(timeout_ms=10_000) for feed in feeds]
+        heard = [feed.next(timeout_ms=TIMEOUT * 1000) for feed in feeds]
         assert {record.key for record in heard if record is not None} == {"a"}
         assert None not in heard
 
@@ -60,12 +70,8 @@ def test_a_cancelled_call_of_a_server_ends_at_once(server: Server) -> None:
             notes = await db.create_collection("notes", revisions=True)
             async with db.transaction() as tx:
                 await tx["notes"].put("hot", {"n": 1})
-                begun = time.monotonic()
                 # A task of its own, because a transaction must not wait for itself.
-                other = asyncio.ensure_future(notes.put("hot", {"n": 2}))
-                with pytest.raises(asyncio.TimeoutError):
-                    await asyncio.wait_for(other, 0.3)
-                assert time.monotonic() - begun < 5
+                await cancel_when_waiting(db, asyncio.create_task(notes.put("hot", {"n": 2})))
 
     asyncio.run(run())
 
@@ -105,7 +111,7 @@ def test_updates_of_tasks_take_turns(
 
     async def add(counter: dict[str, Any]) -> dict[str, Any]:
         runs.append(1)
-        await asyncio.sleep(0)
+        await yield_to_loop()
         return {"n": counter["n"] + 1}
 
     async def run() -> None:

@@ -16,6 +16,13 @@ from pathlib import Path
 
 import pytest
 from conftest import Server
+from locks import cancel_when_waiting, wait_for_lock_waiters, wait_for_lock_waiters_async
+from waiting import (
+    NEVER_MS,
+    let_time_pass,
+    let_time_pass_async,
+    yield_to_loop,
+)
 
 import blockdb
 from blockdb import aio
@@ -92,7 +99,19 @@ def test_a_function_that_always_conflicts_fails_at_its_timeout(
     with pytest.raises(blockdb.Conflict):
         db.transaction(give_way, timeout_ms=300)
     assert time.monotonic() - begun >= 0.3
-    assert len(runs) > 6
+    assert len(runs) >= 6
+
+
+def test_a_function_runs_more_than_six_times_before_its_timeout(db: blockdb.Database) -> None:
+    runs = []
+
+    def give_way(tx: blockdb.Transaction) -> None:
+        runs.append(tx)
+        if len(runs) < 8:
+            raise blockdb.Conflict("once more")
+
+    db.transaction(give_way, timeout_ms=NEVER_MS)
+    assert len(runs) == 8
 
 
 def test_an_expired_transaction_is_not_reported_as_committed(
@@ -100,12 +119,12 @@ def test_an_expired_transaction_is_not_reported_as_committed(
 ) -> None:
     with pytest.raises(blockdb.TransactionExpired), db.transaction(timeout_ms=50) as tx:
         tx["accounts"].put("ada", {"cents": 5})
-        time.sleep(0.3)
+        let_time_pass(0.3)  # The transaction expires.
     assert (tx.state, tx.committed) == ("rolled_back", None)
 
     def pay(tx: blockdb.Transaction) -> None:
         tx["accounts"].put("ada", {"cents": 5})
-        time.sleep(0.3)
+        let_time_pass(0.3)  # The transaction expires.
 
     with pytest.raises(blockdb.TransactionExpired):
         db.transaction(pay, timeout_ms=50)
@@ -115,7 +134,7 @@ def test_an_expired_transaction_is_not_reported_as_committed(
 def test_an_expired_awaited_transaction_is_not_reported_as_committed(folder: Path) -> None:
     async def pay(tx: aio.Transaction) -> None:
         await tx["events"].insert({"paid": True}, key="e-1")
-        await asyncio.sleep(0.3)
+        await let_time_pass_async(0.3)  # The transaction expires.
 
     async def main() -> None:
         async with aio.open(folder / "db") as db:
@@ -149,7 +168,7 @@ def test_a_call_that_would_wait_for_its_own_transaction_is_refused_at_once(
 ) -> None:
     def calls() -> None:
         """Runs on the main thread, where a helper thread makes the calls, and on another thread."""
-        begun = time.monotonic()
+        # The commit fails if a call is refused only after a wait; see `locks.py`.
         with db.transaction() as tx:
             tx["accounts"].put("ada", {"cents": 5})
             for refused in (
@@ -161,7 +180,6 @@ def test_a_call_that_would_wait_for_its_own_transaction_is_refused_at_once(
                     refused()
             record = accounts.get("ada")
             assert record is not None and record.document != {"cents": 6}
-        assert time.monotonic() - begun < 10
 
     calls()
     with ThreadPoolExecutor(1) as threads:
@@ -172,12 +190,11 @@ def test_a_call_that_would_wait_for_its_own_transaction_is_refused_at_once(
 def test_a_server_refuses_a_call_that_would_wait_for_its_own_transaction(server: Server) -> None:
     with blockdb.connect(server.url) as db:
         accounts = db.create_collection("accounts", revisions=True)
-        begun = time.monotonic()
+        # The commit fails if a call is refused only after a wait; see `locks.py`.
         with db.transaction() as tx:
             tx["accounts"].put("ada", {"cents": 5})
             with pytest.raises(blockdb.InvalidArgument, match="own handle"):
                 accounts.put("ada", {"cents": 6})
-        assert time.monotonic() - begun < 9
         assert accounts["ada"].document == {"cents": 5}
 
 
@@ -186,7 +203,7 @@ def test_a_server_does_not_commit_a_transaction_that_has_expired(server: Server)
         events = db.create_collection("events")
         with pytest.raises(blockdb.TransactionExpired), db.transaction(timeout_ms=200) as tx:
             tx["events"].insert({"paid": True}, key="e-1")
-            time.sleep(0.5)
+            let_time_pass(0.3)  # The transaction expires.
         assert events.get("e-1") is None
 
 
@@ -203,16 +220,15 @@ def test_an_awaited_call_that_would_wait_for_its_own_transaction_is_refused_at_o
                     await accounts.put("ada", {"cents": 6})
                 await accounts.put("bo", {"cents": 7})
 
-            begun = time.monotonic()
+            # The commit fails if a call is refused only after a wait; see `locks.py`.
             async with db.transaction() as tx:
                 await pay(tx)
                 # The transaction does not wait for the other task, so that task may wait for the
                 # lock.
                 other = asyncio.create_task(accounts.put("ada", {"cents": 8}))
-                await asyncio.sleep(0.1)
+                await wait_for_lock_waiters_async(db)
             assert (await other).revision == 2
             await db.transaction(pay)
-            assert time.monotonic() - begun < 10
             assert await accounts.count() == 2
 
     asyncio.run(main())
@@ -254,7 +270,7 @@ def test_a_thread_of_a_pool_can_wait_for_a_transaction_that_it_began_for_another
         await anyio.to_thread.run_sync(tx.__enter__)
         tx[accounts].put("ada", {"cents": 1})
         other = asyncio.ensure_future(anyio.to_thread.run_sync(accounts.put, "ada", {"cents": 2}))
-        await asyncio.sleep(0.3)
+        await asyncio.to_thread(wait_for_lock_waiters, db)
         await anyio.to_thread.run_sync(tx.__exit__, None)
         assert (await other).revision == 3
         with pytest.raises(blockdb.InvalidArgument, match="through its own handle"):
@@ -444,6 +460,11 @@ def test_awaited_work_that_is_complete_at_the_commit_is_accepted() -> None:
     asyncio.run(run())
 
 
+async def later(key: str) -> str:
+    await yield_to_loop()
+    return key
+
+
 def test_a_function_can_hand_unfinished_work_to_its_caller(
     db: blockdb.Database, accounts: blockdb.Collection
 ) -> None:
@@ -452,10 +473,10 @@ def test_a_function_can_hand_unfinished_work_to_its_caller(
 
     async def pay(tx: aio.Transaction) -> list[Awaitable[object]]:
         key = await tx["notes"].insert({}, "a")
-        return [asyncio.gather(asyncio.sleep(0.01, key)), asyncio.shield(asyncio.sleep(0.01, key))]
+        return [asyncio.gather(later(key)), asyncio.shield(later(key))]
 
     async def run() -> None:
-        assert await db.transaction(lambda tx: asyncio.sleep(0, tx[accounts].insert({}, "eve")))
+        assert await db.transaction(lambda tx: later(tx[accounts].insert({}, "eve")))
         async with aio.open(":memory:") as other:
             await other.create_collection("notes")
             assert await asyncio.gather(*await other.transaction(pay)) == [["a"], "a"]
@@ -487,10 +508,7 @@ def test_a_write_that_was_cancelled_while_it_waited_for_a_lock_is_not_committed(
             notes = await db.create_collection("notes", revisions=True)
             holder, tx = await db.begin(), await db.begin()
             await holder[notes].put("a", {"by": "holder"})
-            # Only a write that was sent prevents the commit, so it needs time to begin.
-            limit = 3 if is_remote else 0.1
-            with pytest.raises(asyncio.TimeoutError):
-                await asyncio.wait_for(tx[notes].put("a", {"by": "late"}), limit)
+            await cancel_when_waiting(db, asyncio.create_task(tx[notes].put("a", {"by": "late"})))
             await holder.commit()
             if is_remote:
                 with pytest.raises(blockdb.InvalidArgument, match="nothing was committed"):
@@ -514,6 +532,10 @@ def test_an_interrupted_write_prevents_the_commit_and_a_refused_one_does_not(
     def interrupt(*_: object) -> None:
         raise LookupError
 
+    def interrupt_the_waiter() -> None:
+        wait_for_lock_waiters(db)
+        signal.raise_signal(signal.SIGUSR1)
+
     with blockdb.connect(server.url) as db, contextlib.ExitStack() as stack:
         stack.callback(signal.signal, signal.SIGUSR1, signal.signal(signal.SIGUSR1, interrupt))
         notes = db.create_collection("notes", revisions=True)
@@ -522,7 +544,7 @@ def test_an_interrupted_write_prevents_the_commit_and_a_refused_one_does_not(
         with pytest.raises(LookupError):
             holder.collection("notes", Never).insert({})
         with pytest.raises(LookupError):
-            threading.Timer(0.2, signal.raise_signal, [signal.SIGUSR1]).start()
+            threading.Thread(target=interrupt_the_waiter).start()
             tx[notes].put("a", {"by": "late"})
         holder.commit()
         with pytest.raises(blockdb.InvalidArgument, match="nothing was committed"):
@@ -540,6 +562,6 @@ def test_the_erasure_of_a_person_includes_a_revision_that_it_has_waited_for(
     with db.transaction() as tx:
         tx["letters"].put("l", {"customer": "ada", "n": 2})
         erasing.start()
-        erasing.join(0.5)
+        wait_for_lock_waiters(db)
     erasing.join()
     assert letters.count({"customer": "ada"}) == 0

@@ -8,7 +8,6 @@ import os
 import signal
 import sys
 import threading
-import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime, timedelta, timezone
@@ -18,6 +17,11 @@ from zoneinfo import ZoneInfo
 
 import pytest
 from conftest import Server
+from locks import wait_for_lock_waiters, wait_for_lock_waiters_async
+from waiting import (
+    TIMEOUT,
+    wait_until,
+)
 
 import blockdb
 from blockdb import aio, results
@@ -233,9 +237,8 @@ def test_an_import_that_waits_for_a_lock_stores_each_document_once(
         with db.transaction() as tx:
             tx["c"].get("15", for_update=True)
             report = other.submit(db.import_files, "c", file, batch=10)
-            while counted.count() < 10 and not report.done():
-                time.sleep(0.01)
-            time.sleep(0.1)
+            wait_for_lock_waiters(db)
+            assert counted.count() == 10
         assert report.result().inserted == counted.count() == 20
 
 
@@ -250,11 +253,13 @@ def test_other_threads_run_during_an_import_and_ctrl_c_ends_it(
         with (folder / "pipe").open("w") as pipe:
             pipe.write(numbers(0, 100))
             pipe.flush()
-            while not has_records(db, "c"):
-                if has_ended.wait(0.01):
-                    return
+            wait_until(
+                "the import has stored records", lambda: has_ended.is_set() or has_records(db, "c")
+            )
+            if has_ended.is_set():
+                return
             os.kill(os.getpid(), signal.SIGINT)
-            has_ended.wait(30)
+            has_ended.wait(TIMEOUT)
 
     # The signal is ignored if the tests run in the background, so install the default handler.
     before = signal.signal(signal.SIGINT, signal.default_int_handler)
@@ -294,11 +299,13 @@ def test_a_cancelled_awaited_import_is_resumed_at_once(folder: Path) -> None:
     async def run() -> None:
         async with aio.open(folder / "db") as db:
             counted = await db.create_collection("c")
-            task = asyncio.create_task(db.import_files("c", file, state=state, batch=1))
-            while await counted.count() == 0 and not task.done():
-                await asyncio.sleep(0.001)
-            task.cancel()
-            rest = await db.import_files("c", file, state=state)
+            # The import cannot pass a document that would change the result of this query.
+            holder = await db.begin()
+            await holder["c"].count({"n": 10})
+            first = asyncio.create_task(db.import_files("c", file, state=state, batch=1))
+            await wait_for_lock_waiters_async(db)
+            first.cancel()
+            rest, _ = await asyncio.gather(db.import_files("c", file, state=state), holder.commit())
             assert 0 < rest.inserted < await counted.count() == 3000
 
     asyncio.run(run())

@@ -16,6 +16,9 @@ from types import MappingProxyType
 from typing import Any
 
 import pytest
+from waiting import (
+    TIMEOUT,
+)
 
 import blockdb
 from blockdb.tables import arrow_table
@@ -306,7 +309,7 @@ def test_a_record_is_a_mapping_of_its_document(events: blockdb.Collection) -> No
 
 def test_records_can_be_pickled_and_copied(events: blockdb.Collection) -> None:
     with events.watch(after=0) as feed:
-        for record in (events["e-1"], feed.next(timeout_ms=5000)):
+        for record in (events["e-1"], feed.next(timeout_ms=TIMEOUT * 1000)):
             assert record is not None
             for again in (pickle.loads(pickle.dumps(record)), copy.deepcopy(record)):
                 assert again == record

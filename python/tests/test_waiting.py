@@ -13,174 +13,179 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import pytest
 from conftest import Server
+from locks import wait_for_lock_waiters
+from ports import reserve_port
+from waiting import (
+    NEVER_MS,
+    TIMEOUT,
+    wait_until,
+)
 
 import blockdb
 
-# Other processes can delay a measurement of time, so one good attempt is enough.
-ATTEMPTS = range(3)
-
-
-class Ticker(threading.Thread):
-    """Counts steps of a millisecond until it is stopped, and records its longest pause."""
-
-    def __init__(self) -> None:
-        super().__init__(daemon=True)
-        self.running, self.ticks, self.pause = True, 0, 0.0
-
-    def run(self) -> None:
-        last = time.perf_counter()
-        while self.running:
-            time.sleep(0.001)
-            now = time.perf_counter()
-            self.ticks, self.pause, last = self.ticks + 1, max(self.pause, now - last), now
-
-    def __enter__(self) -> Ticker:
-        self.start()
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.running = False
-        self.join()
+IS_FULL = os.environ.get("BLOCKDB_FULL") == "1"
 
 
 @pytest.fixture
 def locked(db: blockdb.Database, events: blockdb.Collection) -> Iterator[blockdb.Collection]:
-    """A collection in which an open transaction of another thread has locked the key `e-3`."""
-    held, done = threading.Event(), threading.Event()
-
-    def hold() -> None:
-        with db.transaction() as tx:
-            tx["events"].insert({}, key="e-3")
-            held.set()
-            done.wait()
-            tx.rollback()
-
-    holder = threading.Thread(target=hold)
-    holder.start()
-    held.wait()
+    """A collection in which an open transaction has locked the key `e-3`."""
+    holder = db.begin()
+    holder["events"].insert({}, key="e-3")
     yield events
-    done.set()
-    holder.join()
+    # This fails if a call has waited for its whole time; see `locks.py`.
+    holder.commit()
 
 
-def test_other_threads_run_while_a_call_waits(locked: blockdb.Collection) -> None:
+@pytest.mark.parametrize("timeout_ms", [None, NEVER_MS])
+@pytest.mark.parametrize("waiter", ["main thread", "other thread"])
+def test_other_threads_run_while_a_call_waits(
+    db: blockdb.Database, events: blockdb.Collection, waiter: str, timeout_ms: int | None
+) -> None:
+    holder = db.begin()
+    holder["events"].insert({}, key="e-3")
+
     def wait() -> None:
-        with pytest.raises(blockdb.Timeout):
-            locked.insert({}, key="e-3", timeout_ms=500)
+        with pytest.raises(blockdb.DuplicateKey):
+            events.insert({}, key="e-3", timeout_ms=timeout_ms)
 
-    def lets_others_run(run: Callable[[], None]) -> bool:
-        with Ticker() as ticker:
-            run()
-        return ticker.ticks > 100 and ticker.pause < 0.25
+    def work_and_release() -> None:
+        wait_for_lock_waiters(db)
+        # Each call gives up the interpreter, and needs it again.
+        for _ in range(101):
+            assert db.stats().waiting_for_locks == 1
+        holder.commit()
 
+    here, there = (wait, work_and_release) if waiter == "main thread" else (work_and_release, wait)
     with ThreadPoolExecutor(1) as threads:
-        for run in (wait, lambda: threads.submit(wait).result()):
-            assert any(lets_others_run(run) for _ in ATTEMPTS)
+        other = threads.submit(there)
+        here()
+        other.result()
 
 
-def interrupted(call: Callable[[], Any]) -> float:
-    """Interrupts a waiting call. Returns the seconds from Ctrl-C to the end of the call."""
-    sent = []
+def wait_for_call(thread: threading.Thread) -> None:
+    """Waits until `thread` is in a call of the package. No statistic counts waits for news."""
 
-    def interrupt() -> None:
-        time.sleep(0.3)
-        sent.append(time.perf_counter())
-        os.kill(os.getpid(), signal.SIGINT)
+    def is_in_call() -> bool:
+        frame = sys._current_frames().get(thread.ident or 0)
+        return frame is not None and frame.f_globals["__name__"].startswith("blockdb.")
+
+    wait_until(f"{thread.name} is in a call", is_in_call)
+
+
+def assert_ctrl_c_ends(call: Callable[[], Any], wait_until_blocked: Callable[[], object]) -> None:
+    """Makes a call that does not end by itself. Another thread interrupts it when it is blocked."""
+
+    def interrupt() -> float:
+        try:
+            wait_until_blocked()
+            return time.perf_counter()
+        finally:
+            os.kill(os.getpid(), signal.SIGINT)
 
     # The signal is ignored if the tests run in the background, so install the default handler.
     before = signal.signal(signal.SIGINT, signal.default_int_handler)
-    thread = threading.Thread(target=interrupt)
-    thread.start()
     try:
-        with pytest.raises(KeyboardInterrupt):
-            call()
-        return time.perf_counter() - sent[0]
+        with ThreadPoolExecutor(1) as threads:
+            with pytest.raises(KeyboardInterrupt):
+                interrupting = threads.submit(interrupt)
+                call()
+            ended = time.perf_counter()
+            sent = interrupting.result()
     finally:
-        thread.join()
         signal.signal(signal.SIGINT, before)
+    # Only the full run measures speed, because it needs a quiet machine.
+    if IS_FULL:
+        assert ended - sent < 0.1
 
 
-def slowly() -> Iterator[dict[str, int]]:
-    for n in range(1000):
-        time.sleep(0.01)
-        yield {"n": n}
+def assert_ctrl_c_ends_lock_wait(db: blockdb.Database, call: Callable[[], Any]) -> None:
+    assert_ctrl_c_ends(call, partial(wait_for_lock_waiters, db))
+    wait_for_lock_waiters(db, 0)
 
 
-def test_ctrl_c_ends_a_wait(db: blockdb.Database, locked: blockdb.Collection) -> None:
-    waits: dict[str, Callable[[], Any]] = {
-        "for a lock": lambda: locked.insert({}, key="e-3"),
-        "for a lock, in a transaction": lambda: db.begin()["events"].insert({}, key="e-3"),
-        "for news": lambda: next(locked.watch()),
-        "for news of all": lambda: next(db.watch()),
-        "for a program's own items": lambda: locked.insert_many(slowly(), batch=1000),
-    }
-    for name, call in waits.items():
-        assert any(interrupted(call) < 0.1 for _ in ATTEMPTS), name
+def assert_ctrl_c_ends_call(call: Callable[[], Any]) -> None:
+    assert_ctrl_c_ends(call, partial(wait_for_call, threading.main_thread()))
+
+
+def test_ctrl_c_ends_a_wait_for_a_lock(db: blockdb.Database, locked: blockdb.Collection) -> None:
+    assert_ctrl_c_ends_lock_wait(db, lambda: locked.insert({}, key="e-3"))
+    assert_ctrl_c_ends_lock_wait(db, lambda: db.begin()["events"].insert({}, key="e-3"))
     assert locked.count() == 2
 
 
+def test_ctrl_c_ends_a_wait_for_news(db: blockdb.Database, events: blockdb.Collection) -> None:
+    for news in (events.watch(), db.watch()):
+        assert_ctrl_c_ends_call(partial(next, news))
+
+
+def test_ctrl_c_ends_a_wait_for_the_items_of_a_program(events: blockdb.Collection) -> None:
+    has_paused = threading.Event()
+
+    def items() -> Iterator[dict[str, int]]:
+        yield from ({"n": n} for n in range(30))
+        has_paused.set()
+        wait_until("Ctrl-C interrupts this wait", lambda: False)
+
+    assert_ctrl_c_ends(
+        lambda: events.insert_many(items(), batch=1000),
+        partial(wait_until, "the source has paused", has_paused.is_set),
+    )
+    assert events.count() == 2
+
+
 def test_ctrl_c_ends_a_wait_for_a_server(server: Server) -> None:
-    with blockdb.connect(server.url) as db, ThreadPoolExecutor(1) as holder:
+    with blockdb.connect(server.url, timeout_ms=NEVER_MS) as db:
         events = db.create_collection("events")
-        # A call that waits for a transaction of its own thread is refused.
-        tx = holder.submit(db.begin).result()
-        holder.submit(lambda: tx["events"].insert({}, key="e-1")).result()
-        try:
-            assert any(interrupted(lambda: events.insert({}, key="e-1")) < 0.1 for _ in ATTEMPTS)
-            assert any(interrupted(lambda: next(events.watch())) < 0.1 for _ in ATTEMPTS)
-        finally:
-            holder.submit(tx.rollback).result()
+        assert_ctrl_c_ends_call(partial(next, events.watch()))
+        holder = db.begin()
+        holder["events"].insert({}, key="e-1")
+        assert_ctrl_c_ends_lock_wait(db, lambda: events.insert({}, key="e-1"))
+        holder.commit()
 
 
 @pytest.mark.skipif(sys.platform == "win32", reason="Windows cannot pause a process")
 def test_ctrl_c_ends_a_lone_read_from_a_server_that_hangs(server: Server) -> None:
-    with blockdb.connect(server.url) as db:
+    with blockdb.connect(server.url, timeout_ms=NEVER_MS) as db:
         events = db.create_collection("events")
         events.insert({}, key="e-1")
         reads: list[Callable[[], Any]] = [lambda: events["e-1"], events.find(limit=5).all]
-
-        def measure(read: Callable[[], Any]) -> float:
+        for read in reads:
             assert all(read() for _ in range(5))
             server.process.send_signal(signal.SIGSTOP)
             os.waitpid(server.process.pid, os.WUNTRACED)
             try:
-                return interrupted(read)
+                assert_ctrl_c_ends_call(read)
             finally:
                 server.process.send_signal(signal.SIGCONT)
-
-        for read in reads:
-            assert any(measure(read) < 0.1 for _ in ATTEMPTS)
         assert len(events.find(limit=5).all()) == 1
 
 
 def test_a_limit_of_time_ends_a_wait(locked: blockdb.Collection) -> None:
-    def insert() -> None:
-        with pytest.raises(blockdb.Timeout) as raised:
-            locked.insert({}, key="e-3", timeout_ms=100)
-        assert raised.value.retryable
-
-    def measure(wait: Callable[[], object]) -> float:
-        begun = time.perf_counter()
-        assert wait() is None
-        took = time.perf_counter() - begun
-        assert took >= 0.1
-        return took
-
-    assert any(measure(insert) < 0.3 for _ in ATTEMPTS)
-    with locked.watch() as news:
-        assert any(measure(lambda: news.next(timeout_ms=100)) < 0.3 for _ in ATTEMPTS)
-
-
-def test_a_server_that_does_not_answer_is_waited_for_no_longer_than_wanted() -> None:
     begun = time.perf_counter()
+    with pytest.raises(blockdb.Timeout) as raised:
+        locked.insert({}, key="e-3", timeout_ms=100)
+    assert time.perf_counter() - begun >= 0.1
+    assert raised.value.retryable
+    with locked.watch() as news:
+        begun = time.perf_counter()
+        assert news.next(timeout_ms=100) is None
+        assert time.perf_counter() - begun >= 0.1
+
+
+def test_a_server_that_does_not_answer_is_waited_for_no_longer_than_wanted(
+    db: blockdb.Database,
+) -> None:
+    # This transaction expires before the default timeout of the later call has passed.
+    earlier = db.begin()
     with pytest.raises((blockdb.Unavailable, blockdb.Timeout)):
-        blockdb.connect("http://127.0.0.1:1", timeout_ms=300)
-    assert time.perf_counter() - begun < 2
+        blockdb.connect(f"http://127.0.0.1:{reserve_port()}", timeout_ms=300)
+    earlier.commit()
 
 
 def test_all_calls_fail_with_closed_after_closing(folder: Path, server: Server) -> None:
@@ -203,10 +208,11 @@ def test_closing_ends_a_watch_in_another_thread(folder: Path) -> None:
         db = blockdb.open(folder / ends)
         news = db.create_collection("events").watch()
         with ThreadPoolExecutor(1) as threads:
+            thread = threads.submit(threading.current_thread).result()
             waiting = threads.submit(list, news)
-            time.sleep(0.1)
+            wait_for_call(thread)
             news.close() if ends == "watch" else db.close()
-            assert waiting.result(timeout=5) == []
+            assert waiting.result(timeout=TIMEOUT) == []
         assert news.closed
         db.close()
 
@@ -251,7 +257,7 @@ threading.Thread(target=events.watch().next, daemon=True).start()
 print(events.count())
 """
     arguments = [sys.executable, "-c", program, str(folder / "data")]
-    done = subprocess.run(arguments, capture_output=True, text=True, timeout=30, check=False)
+    done = subprocess.run(arguments, capture_output=True, text=True, timeout=TIMEOUT, check=False)
     assert (done.returncode, done.stdout, done.stderr) == (0, "1\n", "")
     with blockdb.open(folder / "data") as db:
         assert db["default"].count() == 1

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import re
 import subprocess
-import time
 from collections.abc import AsyncIterator, Iterator
 from typing import Any
 
@@ -21,6 +20,10 @@ from django.urls import path
 from postgres import Postgres, running
 from sqlalchemy import orm, text
 from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
+from waiting import (
+    wait_until,
+    wait_until_async,
+)
 
 import blockdb
 import blockdb.django
@@ -88,8 +91,11 @@ def site(started: Postgres) -> Iterator[Any]:
         order.objects.create(note=note)
         return HttpResponse(status=200 if note != "fail" else 1 // 0)
 
+    arrived: list[str] = []
+
     async def waiting(request: Any, note: str) -> Any:
-        await asyncio.sleep(0.01)
+        arrived.append(note)
+        await wait_until_async("two requests run at the same time", lambda: len(arrived) >= 2)
         await order.objects.acreate(note=note)
 
         async def parts() -> AsyncIterator[str]:
@@ -303,10 +309,11 @@ def test_the_examples_of_the_guide_give_revisions_with_users(
     postgres: Postgres, site: Any, server: Server
 ) -> None:
     def wait_for(count: int) -> list[Any]:
-        deadline = time.monotonic() + 60
-        while not db.collections("orders") or db["orders"].count() < count:
-            assert follower.poll() is None and time.monotonic() < deadline
-            time.sleep(0.05)
+        def has_revisions() -> bool:
+            assert follower.poll() is None, "the command has ended"
+            return bool(db.collections("orders")) and db["orders"].count() >= count
+
+        wait_until(f"{count} revisions are stored", has_revisions)
         return [record.document["_change"] for record in db["orders"].changes()]
 
     postgres.psql(INSERT + "('old')")

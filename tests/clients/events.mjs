@@ -11,6 +11,7 @@ import { mkdtempSync, rmSync } from "node:fs";
 import { createServer, request as send } from "node:http";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { waitUntil } from "../../node/test/support/waiting.mjs";
 
 const [url, collection, browser] = process.argv.slice(2);
 const server = new URL(url);
@@ -28,7 +29,6 @@ function follow(origin, path) {
 }
 
 const reports = [];
-let reported = () => {};
 const followed = [];
 let cut;
 
@@ -37,7 +37,6 @@ function answer(target) {
   if (target === "/page") return `<!doctype html><script>(${follow})(origin, "${path}")</script>`;
   if (!target.startsWith("/report?")) return undefined;
   reports.push(JSON.parse(decodeURIComponent(target.slice("/report?".length))));
-  reported();
   return "";
 }
 
@@ -68,12 +67,9 @@ const origin = `http://127.0.0.1:${relay.address().port}`;
 
 // Waits until there are `count` reports of this type, and returns them.
 function events(type, count) {
-  return new Promise((resolve) => {
-    reported = () => {
-      const found = reports.filter((event) => event.type === type);
-      if (found.length >= count) resolve(found);
-    };
-    reported();
+  return waitUntil(`there are ${count} reports of the type ${type}`, () => {
+    const found = reports.filter((event) => event.type === type);
+    return found.length >= count && found;
   });
 }
 
@@ -108,9 +104,6 @@ async function check() {
   assert.equal(followed[1]["last-event-id"], second.lastEventId);
 }
 
-const late = new Promise((_, reject) => {
-  setTimeout(() => reject(new Error(`not done after 20 s: ${JSON.stringify(reports)}`)), 20_000);
-});
 if (browser) {
   const profile = mkdtempSync(join(tmpdir(), "blockdb-browser-"));
   // The sandbox of Chromium does not work for root. The only page is the one above.
@@ -121,7 +114,7 @@ if (browser) {
   running.stderr.resume();
   const ended = new Promise((resolve) => running.on("close", resolve));
   try {
-    await Promise.race([check(), late]);
+    await check();
   } finally {
     running.kill();
     await ended;
@@ -129,6 +122,6 @@ if (browser) {
   }
 } else {
   follow(origin, path);
-  await Promise.race([check(), late]);
+  await check();
 }
 process.exit(0);

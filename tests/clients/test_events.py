@@ -11,7 +11,7 @@ import pytest
 def follow(url: str, collection: str, *browser: str) -> None:
     program = str(Path(__file__).with_name("events.mjs"))
     node = ["node", "--no-warnings", "--experimental-eventsource"]
-    # The program ends after 20 seconds at the latest, and ends the browser.
+    # The program ends by itself if an event is missing, and ends the browser.
     subprocess.run([*node, program, url, collection, *browser], check=True)
 
 

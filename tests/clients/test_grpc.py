@@ -21,6 +21,7 @@ from grpc_reflection.v1alpha.proto_reflection_descriptor_database import (
 )
 from grpc_status import rpc_status
 from grpc_tools import protoc
+from waiting import TIMEOUT
 
 PROTO = Path(__file__).parents[2] / "proto"
 # Requests documents as JSON. The default is CBOR.
@@ -139,13 +140,18 @@ def test_a_feed_follows_commits_until_its_deadline(
     item = v1.Item(key="a", document=v1.Document(json="{}"))
     inserted = blockdb.Insert(v1.InsertRequest(collection=collection, item=item))
     request = v1.FeedRequest(collection=collection, after=v1.Place(seq=0), follow=True)
-    feed = blockdb.Feed(request, timeout=1)
+    patient = blockdb.Feed(request, timeout=TIMEOUT)
+    assert next(event.record for answer in patient for event in answer.events) == inserted
+    patient.cancel()
+
+    feed = blockdb.Feed(request, timeout=0.5)
     records = []
     with pytest.raises(grpc.RpcError) as caught:
         for answer in feed:
             records += [event.record for event in answer.events]
     assert caught.value.code() == grpc.StatusCode.DEADLINE_EXCEEDED
-    assert records == [inserted]
+    # On a busy machine, the deadline can pass before the record arrives.
+    assert records in ([], [inserted])
 
 
 def test_reflection_describes_the_service_well_enough_to_call_it(

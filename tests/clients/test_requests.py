@@ -11,6 +11,7 @@ from urllib.parse import quote
 import pytest
 import requests
 from conftest import KEYS
+from waiting import TIMEOUT
 
 
 @pytest.fixture
@@ -150,7 +151,7 @@ def test_a_repeated_request_is_carried_out_once(session: requests.Session, recor
 # `requests` usually notices a closed connection before it sends the next request, but not always.
 def test_a_refusal_before_the_body_announces_that_the_connection_closes(url: str) -> None:
     host, port = url.removeprefix("http://").split(":")
-    with socket.create_connection((host, int(port)), timeout=10) as connection:
+    with socket.create_connection((host, int(port)), timeout=TIMEOUT) as connection:
         head = b"POST /v1/absent HTTP/1.1\r\nhost: localhost\r\ncontent-length: 2\r\n\r\n"
         connection.sendall(head)  # the body never comes
         answer = http.client.HTTPResponse(connection)

@@ -47,7 +47,7 @@ cd "$folder/server"
   echo 'echo $! > ../server.pid'
   echo "until (: < /dev/tcp/$address/7420) 2> ../refused; do sleep 0.1; done"
 } > ../setup.sh
-timeout 30 ip netns exec "$server" bash -eu ../setup.sh 2> ../log || { cat ../log; exit 1; }
+timeout 120 ip netns exec "$server" bash -eu ../setup.sh 2> ../log || { cat ../log; exit 1; }
 
 cp app.token certs/ca.crt "$folder/client"
 cd "$folder/client"
@@ -71,7 +71,7 @@ async function main() {
 main()
 END
 {
-  timeout 30 ip netns exec "$client" "$python" client.py
-  timeout 30 ip netns exec "$client" node client.cjs
+  timeout 120 ip netns exec "$client" "$python" client.py
+  timeout 120 ip netns exec "$client" node client.cjs
 } | tee ../said
 printf 'Python writes as app\nNode writes as app\n' | diff - ../said

@@ -6,7 +6,6 @@ succeeded. The programs for Node and Go do the same.
 """
 
 import sys
-import time
 from collections.abc import Callable, Sequence
 from importlib import import_module
 from typing import Any
@@ -25,8 +24,6 @@ def observed(exporter: Any, line: Callable[[Any], str]) -> Any:
         result = export(records)
         if result.name == "SUCCESS":
             sys.stdout.write("".join(f"{line(record)}\n" for record in records))
-        else:
-            time.sleep(0.2)
         return result
 
     exporter.export = export_and_print

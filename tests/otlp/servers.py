@@ -3,7 +3,6 @@
 import json
 import os
 import subprocess
-import time
 from pathlib import Path
 from typing import Any
 
@@ -13,9 +12,9 @@ from opentelemetry.proto.collector.logs.v1.logs_service_pb2 import (
     ExportLogsServiceRequest,
     ExportLogsServiceResponse,
 )
+from waiting import TIMEOUT, wait_until
 
 COMMAND = os.environ["BLOCKDB_COMMAND"]
-PATIENCE_S = 120
 LOGS_METHOD = "/opentelemetry.proto.collector.logs.v1.LogsService/Export"
 # The settings of the machine must not send a request anywhere else.
 ENVIRONMENT = {
@@ -54,15 +53,19 @@ class Server:
                 env=ENVIRONMENT | {"BLOCKDB_LOG_FORMAT": "json"} | self.settings,
                 stderr=log,
             )
-        end = time.monotonic() + PATIENCE_S
-        while self.process.poll() is None and time.monotonic() < end:
-            for line in self.log.read_text().split("\n")[:-1]:
-                if line.startswith("{") and (address := json.loads(line).get("address")):
-                    self.address, self.url = address, f"http://{address}"
-                    return
-            time.sleep(0.01)
-        self.kill()
-        raise AssertionError(f"the server did not start: {self.log.read_text()}")
+        try:
+            self.address = wait_until("the server has logged its address", self.logged_address)
+        except AssertionError:
+            self.kill()
+            raise
+        self.url = f"http://{self.address}"
+
+    def logged_address(self) -> str | None:
+        assert self.process.poll() is None, f"the server has ended: {self.log.read_text()}"
+        for line in self.log.read_text().split("\n")[:-1]:
+            if line.startswith("{") and (address := json.loads(line).get("address")):
+                return str(address)
+        return None
 
     def kill(self) -> None:
         self.process.kill()
@@ -94,7 +97,7 @@ def post(
     with requests.Session() as session:
         session.trust_env = False
         headers = {"content-type": "application/x-protobuf"} | (headers or {})
-        return session.post(url + path, data=body, headers=headers, timeout=PATIENCE_S)
+        return session.post(url + path, data=body, headers=headers, timeout=TIMEOUT)
 
 
 def call(
@@ -107,7 +110,7 @@ def call(
     options = [("grpc.enable_http_proxy", 0)]
     with grpc.insecure_channel(address, options, compression) as channel:
         metadata = list((headers or {}).items())
-        answer = channel.unary_unary(method)(body, metadata=metadata, timeout=PATIENCE_S)
+        answer = channel.unary_unary(method)(body, metadata=metadata, timeout=TIMEOUT)
         return ExportLogsServiceResponse.FromString(answer)
 
 

@@ -1,37 +1,42 @@
 """Every node of a cluster accepts requests, also with several groups and after a node is killed."""
 
-import socket
-import time
 from collections.abc import Callable
 from pathlib import Path
 
 import grpc
-from servers import PATIENCE_S, Server, bearer, blockdb, call, logs, post
+from ports import reserve_port
+from servers import Server, bearer, blockdb, call, logs, post
+from waiting import wait_until
 
 
-def free_address() -> str:
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        return f"127.0.0.1:{listener.getsockname()[1]}"
+def reserve_address() -> str:
+    return f"127.0.0.1:{reserve_port()}"
 
 
 def export(node: Server, body: bytes, token: str) -> None:
     """Sends over both protocols, and repeats only after the statuses that OTLP names."""
-    end = time.monotonic() + PATIENCE_S
-    while (answer := post(node.url, body, bearer(token))).status_code != 200:
-        assert answer.status_code in (503, 504) and time.monotonic() < end, answer.content
-        time.sleep(0.1)
-    assert answer.content == b""
-    while True:
+
+    def is_accepted_over_http() -> bool:
+        answer = post(node.url, body, bearer(token))
+        if answer.status_code in (503, 504):
+            return False
+        assert (answer.status_code, answer.content) == (200, b"")
+        return True
+
+    def is_accepted_over_grpc() -> bool:
         try:
             assert call(node.address, body, bearer(token)).ByteSize() == 0
-            return
         except grpc.RpcError as error:
-            assert error.code() == grpc.StatusCode.UNAVAILABLE and time.monotonic() < end, error
-            time.sleep(0.1)
+            assert error.code() == grpc.StatusCode.UNAVAILABLE, error
+            return False
+        return True
+
+    wait_until("the node accepts the request over HTTP", is_accepted_over_http)
+    wait_until("the node accepts the request over gRPC", is_accepted_over_grpc)
 
 
 def test_a_request_to_any_node_is_stored_once(serve: Callable[..., Server], tmp_path: Path) -> None:
-    folder, listen, peer = tmp_path / "first", free_address(), free_address()
+    folder, listen, peer = tmp_path / "first", reserve_address(), reserve_address()
     blockdb(folder, "create", "other")
     blockdb(folder, "tenant", "set", "acme")
     roles = ["--role", "writer", "--role", "operator", "--role", "admin"]
@@ -40,8 +45,8 @@ def test_a_request_to_any_node_is_stored_once(serve: Callable[..., Server], tmp_
     blockdb(folder, "cluster", "init", "--listen", listen, "--peer-listen", peer)
     nodes = [serve("--auth", name="first", listen=listen)]
     for name in ("second", "third"):
-        options = ("--auth", "--join", peer, "--peer-listen", free_address())
-        nodes.append(serve(*options, name=name, listen=free_address(), BLOCKDB_TOKEN=token))
+        options = ("--auth", "--join", peer, "--peer-listen", reserve_address())
+        nodes.append(serve(*options, name=name, listen=reserve_address(), BLOCKDB_TOKEN=token))
     for node in nodes:
         node.token = token
         export(node, logs("a", "a"), token)

@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 from servers import ENVIRONMENT, Server, blockdb
+from waiting import TIMEOUT
 
 HERE = Path(__file__).parent
 RECORDS = int(os.environ.get("BLOCKDB_OTLP_RECORDS", "240"))
@@ -107,6 +108,8 @@ def test_each_acknowledged_record_is_stored_once(
     settings = {
         "OTEL_EXPORTER_OTLP_ENDPOINT": relay.url,
         "OTEL_EXPORTER_OTLP_COMPRESSION": compression,
+        # An export must outlast a restart of the server. Python takes this for seconds.
+        "OTEL_EXPORTER_OTLP_TIMEOUT": str(TIMEOUT * 1000),
         "OTEL_SERVICE_NAME": "agent",
     }
     with relay.listener, (tmp_path / "acknowledged").open("w+") as output:

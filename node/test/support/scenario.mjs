@@ -5,6 +5,7 @@ import assert from 'node:assert/strict'
 import { readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { Timestamp } from 'blockdb'
+import { TIMEOUT_MS } from './waiting.mjs'
 
 const folder = new URL('../../../tests/conformance/', import.meta.url)
 
@@ -193,7 +194,7 @@ export class Play {
       case 'changes':
         return new Many((await db.changes(options).all()).map(({ record: found }) => record(found)))
       case 'watch':
-        return watching(db.watch({ ...options, timeoutMs: 10_000 }))
+        return watching(db.watch({ ...options, timeoutMs: TIMEOUT_MS }))
       case 'begin':
       case 'close':
         return db[operation](options)
@@ -260,7 +261,7 @@ export class Play {
       case 'aggregate':
         return new Many(await on.aggregate({ ...options, ...(filter && { filter }) }))
       case 'watch':
-        return watching(on.watch({ ...options, ...(filter && { filter }), timeoutMs: 10_000 }))
+        return watching(on.watch({ ...options, ...(filter && { filter }), timeoutMs: TIMEOUT_MS }))
       case 'block':
         return info(await on.block(args.id))
       case 'prove':

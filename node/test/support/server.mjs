@@ -3,9 +3,9 @@
 import { execFileSync, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { existsSync } from 'node:fs'
-import { createServer } from 'node:net'
 import { createInterface } from 'node:readline'
 import { fileURLToPath } from 'node:url'
+import { reservePort } from './ports.mjs'
 
 const built = fileURLToPath(new URL('../../../target/debug/blockdb', import.meta.url))
 
@@ -48,27 +48,17 @@ export async function serve(data, certs) {
   throw new Error(`the server ended before it answered:\n${log.join('\n')}`)
 }
 
-/** Whether a port of this machine is free. */
-const isFree = port =>
-  new Promise(resolve => {
-    const server = createServer()
-    server.once('error', () => resolve(false))
-    server.listen(port, '127.0.0.1', () => server.close(() => resolve(true)))
-  })
+/** The distances from its `--port` of the six ports that `blockdb dev` uses for three nodes. */
+const DEV_CLUSTER_OFFSETS = [0, 1, 2, 10, 11, 12]
 
-/** Returns the first of six free ports that `blockdb dev` uses for three nodes. */
-async function freePort() {
-  for (;;) {
-    const port = 20000 + Math.floor(Math.random() * 12000)
-    const free = await Promise.all([0, 1, 2, 10, 11, 12].map(offset => isFree(port + offset)))
-    if (free.every(Boolean)) return port
-  }
-}
-
-/** Starts three nodes with their data in `folder`. `leader` is the process id of the leader. */
-export async function cluster(folder) {
-  const port = await freePort()
+/**
+ * Starts three nodes with their data in `folder`. `leader` is the process id of the leader. By default, elections begin
+ * so late that a busy machine causes none.
+ */
+export async function cluster(folder, { electionMs = 2000 } = {}) {
+  const port = await reservePort(DEV_CLUSTER_OFFSETS)
   const child = spawn(command, ['--db', folder, 'dev', '--port', `${port}`], {
+    env: { ...process.env, BLOCKDB_CLUSTER_ELECTION_MS: `${electionMs}` },
     stdio: ['ignore', 'pipe', 'ignore'],
   })
   const ended = once(child, 'exit')

@@ -9,12 +9,18 @@ const { BasicTracerProvider, BatchSpanProcessor } = require("@opentelemetry/sdk-
 const PACKAGES = { grpc: "grpc", protobuf: "proto", json: "http" };
 const SUCCESS = 0;
 
+/** Pauses after a failed export, as a program does whose exporter does not repeat requests. */
+async function backOff() {
+  const { letTimePass } = await import("../../../node/test/support/waiting.mjs");
+  await letTimePass(200);
+}
+
 /** Lets `exporter` print a line for each record that the server has acknowledged. */
 function observed(exporter, line) {
   const send = exporter.export.bind(exporter);
   exporter.export = (records, done) =>
     send(records, (result) => {
-      if (result.code !== SUCCESS) return void setTimeout(done, 200, result);
+      if (result.code !== SUCCESS) return void backOff().then(() => done(result));
       writeSync(1, records.map((record) => `${line(record)}\n`).join(""));
       done(result);
     });

@@ -15,7 +15,7 @@ final class AppTests: XCTestCase {
                     var finished: [Int64] = []
                     for n in 0..<count {
                         let write = Task { try await notes.put("n-\(writer % 2)", ["writer": writer, "n": n]) }
-                        try await Task.sleep(nanoseconds: .random(in: 0..<1_000_000))
+                        try await letTimePass(.nanoseconds(Int.random(in: 0..<1_000_000)))
                         if Int.random(in: 0..<4) > 0 { write.cancel() }
                         do {
                             _ = try await write.value
@@ -40,7 +40,8 @@ final class AppTests: XCTestCase {
             let notes = try await db.createCollection("notes", revisions: true)
             for n in 0..<10 {
                 let write = Task { try await notes.put("n-\(n)", ["text": String(repeating: "x", count: 300_000)]) }
-                try await Task.sleep(for: .milliseconds(n * 10))
+                // Each round cancels the write at another moment.
+                try await letTimePass(.milliseconds(n * 10))
                 write.cancel()
                 try await notes.put("n-\(n)", ["text": "new"])
                 _ = await write.result
@@ -57,7 +58,8 @@ final class AppTests: XCTestCase {
             let update = Task {
                 try await notes.update("n") { _ in
                     begin.finish()
-                    try await Task.sleep(for: .milliseconds(200))
+                    // The function is slow, so that `close` could pass it.
+                    try await letTimePass(.milliseconds(200))
                     return ["n": 1]
                 }
             }
@@ -256,7 +258,8 @@ final class AppTests: XCTestCase {
         let posts = try await db.createCollection("posts", revisions: true)
         _ = try await posts.setSchema(["properties": ["user": ["x-subject": true]]])
         let slow: @Sendable (Record?) async throws -> [String: String] = { _ in
-            try await Task.sleep(for: .milliseconds(100))
+            // The function is slow, so that a later write could pass it.
+            try await letTimePass(.milliseconds(100))
             return ["user": "ada"]
         }
         var writes = [Task { _ = try await posts.update("p", slow) }]

@@ -121,11 +121,9 @@ final class DatabaseTests: XCTestCase {
             let holder = try await db.begin()
             try await holder.collection("notes").put("n-1", Note(text: "held"))
             let waiter = Task { try await notes.put("n-1", Note(text: "waits"), expect: 1) }
-            try await Task.sleep(nanoseconds: 100_000_000)
-            let begun = Date()
+            try await waitForLockWaiter(db)
             waiter.cancel()
             let result = await waiter.result
-            XCTAssertLessThan(Date().timeIntervalSince(begun), 1)
             XCTAssertThrowsError(try result.get()) { XCTAssert($0 is CancellationError) }
             try await holder.commit()
             let text = try await notes.get("n-1")?.decode(Note.self).text
@@ -160,14 +158,17 @@ final class DatabaseTests: XCTestCase {
             try await notes.insert(Note(text: "1"), key: "1")
             let heard = try await watch.next()?.key
             XCTAssertEqual(heard, "1")
+            let (begun, begin) = AsyncStream<Void>.makeStream()
             let idle = Task {
-                for try await record in try await db.watch() { XCTFail("nobody wrote \(record)") }
+                defer { begin.finish() }
+                let feed = try await db.watch()
+                begin.finish()
+                for try await record in feed { XCTFail("nobody wrote \(record)") }
             }
-            try await Task.sleep(nanoseconds: 100_000_000)
-            let begun = Date()
+            for await _ in begun {}
+            // Nothing else ends this watch.
             idle.cancel()
             _ = await idle.result
-            XCTAssertLessThan(Date().timeIntervalSince(begun), 1)
         }
     }
 

@@ -67,10 +67,7 @@ final class MachineTests: XCTestCase {
                 process.environment = environment.merging([variable: "\(folder)/data"]) { $1 }
                 process.standardOutput = try FileHandle(forWritingTo: printed)
                 try process.run()
-                let begun = Date()
-                while process.isRunning && Date().timeIntervalSince(begun) < 60 {
-                    try await Task.sleep(nanoseconds: 20_000_000)
-                }
+                try? await waitUntil("the process has ended") { !process.isRunning }
                 if process.isRunning {
                     kill(process.processIdentifier, SIGKILL)
                     XCTFail("it hangs")
@@ -108,7 +105,7 @@ final class MachineTests: XCTestCase {
             let notes = try await db.createCollection("notes", flushBytes: 4096)
             let begun = Date()
             var slowdowns: Int64 = 0
-            while slowdowns == 0 && Date().timeIntervalSince(begun) < 60 {
+            while slowdowns == 0 && Date().timeIntervalSince(begun) < timeoutSeconds {
                 let items = (0..<2000).map { (key: UUID().uuidString as String?, document: ["n": $0]) }
                 try await notes.insertMany(items, batch: 100)
                 let stats = try await db.stats()

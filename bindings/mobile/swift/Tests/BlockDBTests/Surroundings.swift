@@ -63,15 +63,14 @@ final class Server {
         process.standardOutput = FileHandle.nullDevice
         process.standardError = try FileHandle(forWritingTo: log)
         try process.run()
-        while true {
-            let text = try String(contentsOf: log, encoding: .utf8)
-            if let address = text.firstMatch(of: /"address":"([^"]+)"/)?.output.1 {
-                url = "http://\(address)"
-                return
-            }
-            guard process.isRunning else { throw ServerEnded(log: text) }
-            try await Task.sleep(nanoseconds: 20_000_000)
+        let started = process
+        try await waitUntil("the server has logged its address") { () async throws -> Bool in
+            let logged = try String(contentsOf: log, encoding: .utf8)
+            return logged.firstMatch(of: /"address":"([^"]+)"/) != nil || !started.isRunning
         }
+        let text = try String(contentsOf: log, encoding: .utf8)
+        guard let address = text.firstMatch(of: /"address":"([^"]+)"/)?.output.1 else { throw ServerEnded(log: text) }
+        url = "http://\(address)"
     }
 
     deinit { kill(process.processIdentifier, SIGKILL) }
@@ -91,13 +90,16 @@ final class Cluster {
             let port = Int.random(in: 20_000..<32_000)
             try Data().write(to: log)
             let process = try command(["--db", "\(folder)/cluster-\(attempt)", "dev", "--port", "\(port)"])
+            // Elections begin so late that a busy machine causes none.
+            process.environment = environment.merging(["BLOCKDB_CLUSTER_ELECTION_MS": "2000"]) { $1 }
             process.standardOutput = try FileHandle(forWritingTo: log)
             process.standardError = process.standardOutput
             try process.run()
-            repeat {
-                try await Task.sleep(nanoseconds: 20_000_000)
-                text = try String(contentsOf: log, encoding: .utf8)
-            } while process.isRunning && !text.contains("this node leads")
+            try await waitUntil("the cluster has a leader") { () async throws -> Bool in
+                let logged = try String(contentsOf: log, encoding: .utf8)
+                return logged.contains("this node leads") || !process.isRunning
+            }
+            text = try String(contentsOf: log, encoding: .utf8)
             if process.isRunning {
                 self.process = process
                 urls = (0...2).map { "http://127.0.0.1:\(port + $0)" }.joined(separator: ",")

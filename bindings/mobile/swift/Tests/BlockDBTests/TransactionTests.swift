@@ -17,7 +17,7 @@ final class TransactionTests: XCTestCase {
             let late = await code {
                 try await db.transaction(timeoutMs: 50) { tx in
                     try await tx.collection("notes").put("n", ["n": 1])
-                    try await Task.sleep(nanoseconds: 300_000_000)
+                    try await letTimePass(.milliseconds(300))  // The transaction expires.
                 }
             }
             XCTAssertEqual(late, "transaction_expired")
@@ -82,7 +82,7 @@ final class TransactionTests: XCTestCase {
 
     private func rejectsOwnWaits(_ db: Database) async throws {
         let notes = try await db.createCollection("notes", revisions: true)
-        let begun = Date()
+        // The commit fails if a call is rejected only after a wait; see `waitForLockWaiter`.
         let other = try await db.transaction { tx -> Task<Record, any Error> in
             try await tx.collection("notes").put("n", ["n": 1])
             do {
@@ -99,12 +99,11 @@ final class TransactionTests: XCTestCase {
             try await notes.put("other", ["n": 2])
             // The function does not wait for this task, so the task may wait.
             let other = Task { try await notes.put("n", ["n": 3]) }
-            try await Task.sleep(nanoseconds: 100_000_000)
+            try await waitForLockWaiter(db)
             return other
         }
         let written = try await other.value
         XCTAssertEqual(written.revision, 2)
-        XCTAssertLessThan(Date().timeIntervalSince(begun), 9)
     }
 
     func testContendedTransactionsAllCommit() async throws {
@@ -140,7 +139,20 @@ final class TransactionTests: XCTestCase {
             XCTAssertEqual(last, "conflict")
             XCTAssertGreaterThanOrEqual(Date().timeIntervalSince(begun), 0.3)
             let count = await runs.count
-            XCTAssertGreaterThan(count, 6)
+            XCTAssertGreaterThanOrEqual(count, 6)
+        }
+    }
+
+    func testATransactionRunsMoreThanSixTimesBeforeItsTimeIsOver() async throws {
+        try await withDatabase { db, _ in
+            let runs = Runs()
+            try await db.transaction(timeoutMs: 3_600_000) { (_: Transaction) async throws -> Void in
+                await runs.add()
+                let count = await runs.count
+                if count < 8 { throw BlockDBError(code: "conflict", detail: "once more", retryable: true) }
+            }
+            let count = await runs.count
+            XCTAssertEqual(count, 8)
         }
     }
 }

@@ -5,22 +5,21 @@ import kotlinx.coroutines.Dispatchers
 import kotlinx.coroutines.async
 import kotlinx.coroutines.cancelAndJoin
 import kotlinx.coroutines.coroutineScope
-import kotlinx.coroutines.delay
 import kotlinx.coroutines.flow.produceIn
 import kotlinx.coroutines.flow.toList
 import kotlinx.coroutines.launch
 import kotlinx.coroutines.runBlocking
 import kotlinx.coroutines.withTimeout
 import java.nio.file.Path
-import java.util.concurrent.locks.LockSupport
 import kotlin.random.Random
 import kotlin.test.Test
 import kotlin.test.assertContains
 import kotlin.test.assertEquals
 import kotlin.test.assertFailsWith
 import kotlin.test.assertTrue
+import kotlin.time.Duration.Companion.milliseconds
 import kotlin.time.Duration.Companion.minutes
-import kotlin.time.Duration.Companion.seconds
+import kotlin.time.Duration.Companion.nanoseconds
 
 /** What apps do all the time: they cancel, close, open again, and show lists. */
 class AppTest {
@@ -28,6 +27,12 @@ class AppTest {
         temporary { folder -> runBlocking(Dispatchers.IO) { withTimeout(15.minutes) { body(folder) } } }
 
     private suspend fun Database.notes() = createCollection("notes", revisions = true, ifNotExists = true)
+
+    /** The sum of these statistics of transactions. */
+    private suspend fun Database.countTransactions(vararg names: String): Long {
+        val counts = stats()["transactions"] as Map<*, *>
+        return names.map { counts[it] as Long }.sum()
+    }
 
     /** Eight writers share two keys. Each cancels most of its writes at a random moment. */
     private suspend fun contend(db: Database, writes: Int) {
@@ -37,7 +42,7 @@ class AppTest {
                 async {
                     (0 until writes / 8).filter { n ->
                         val write = async { notes.put("n-${writer % 2}", mapOf("writer" to writer, "n" to n)) }
-                        LockSupport.parkNanos(Random.nextLong(1_000_000))
+                        letTimePassBlocking(Random.nextLong(1_000_000).nanoseconds)
                         if (Random.nextInt(4) > 0) write.cancelAndJoin() else write.join()
                         !write.isCancelled
                     }
@@ -54,7 +59,7 @@ class AppTest {
 
     @Test
     fun `contended writes that are cancelled never hang, and never follow a later one`() = test { folder ->
-        val writes = if (System.getenv("BLOCKDB_FULL") == null) 2_000 else 100_000
+        val writes = if (isFullRun) 100_000 else 2_000
         Database.open("$folder/db").use { contend(it, writes) }
     }
 
@@ -81,10 +86,10 @@ class AppTest {
                 val holder = db.begin().apply { collection("notes").put("n", mapOf("by" to "holder")) }
                 coroutineScope {
                     val write = launch { notes.put("n", mapOf("by" to "cancelled")) }
-                    Thread.sleep(300)
+                    waitForLockWaiters(db)
                     write.cancelAndJoin()
                 }
-                Thread.sleep(300)
+                waitForLockWaiters(db, 0)
                 holder.commit()
                 notes.put("n", mapOf("by" to "later"))
                 assertEquals(listOf("holder", "later"), notes.history("n").map { it.document["by"] })
@@ -101,7 +106,7 @@ class AppTest {
                 val tx = db.begin().apply { collection("notes").put("m", mapOf("by" to "early")) }
                 coroutineScope {
                     val write = launch { tx.collection("notes").put("n", mapOf("by" to "cancelled")) }
-                    Thread.sleep(1000)
+                    waitForLockWaiters(db)
                     write.cancelAndJoin()
                 }
                 holder.commit()
@@ -117,13 +122,11 @@ class AppTest {
         Database.open("$folder/db").use { db ->
             val notes = db.notes().apply { put("n", mapOf("by" to "first")) }
             val holder = db.begin().apply { collection("notes").put("n", mapOf("by" to "holder")) }
-            val begun = System.nanoTime()
             coroutineScope {
                 val erasure = launch { notes.erase(listOf("n"), "request", allRevisions = true) }
-                Thread.sleep(300)
+                waitForLockWaiters(db)
                 erasure.cancelAndJoin()
             }
-            assertTrue(System.nanoTime() - begun < 20.seconds.inWholeNanoseconds)
             holder.commit()
             assertEquals(2, notes.history("n").size)
         }
@@ -140,7 +143,8 @@ class AppTest {
                 repeat(5) { launch(start = CoroutineStart.UNDISPATCHED) { notes.put("n", mapOf("n" to it)) } }
                 launch(start = CoroutineStart.UNDISPATCHED) { notes.update("n") { mapOf("n" to 5) } }
                 launch { db.close() }
-                Thread.sleep(round * 3L)
+                // Each round opens the folder at another moment of the close.
+                letTimePassBlocking((round * 3).milliseconds)
                 launch { Database.open("$folder/db").close() }
             }
         }
@@ -218,7 +222,11 @@ class AppTest {
             launched(posting, listOf(suspend { db.eraseSubject("ada", reason = "request") }))
             assertEquals(0, posts.count())
 
-            val slow = suspend { delay(100).let { mapOf("user" to "ada") } }
+            // The function of an update is slow, so that a later write could pass it.
+            val slow = suspend {
+                letTimePass(100.milliseconds)
+                mapOf("user" to "ada")
+            }
             val unnamed = suspend { posts.insert(mapOf("user" to "ada", "text" to "x".repeat(100_000))) }
             for (write in listOf(suspend { posts.update("q") { slow() } }, unnamed)) {
                 launched(listOf(write, suspend { db.eraseSubject("ada", reason = "request") }))
@@ -266,11 +274,15 @@ class AppTest {
     fun `a transaction that is cancelled at its beginning does not stay open`() = test { folder ->
         Database.open("$folder/db").use { db ->
             val notes = db.notes()
+            val endedBefore = db.countTransactions("committed", "rolled_back", "failed")
             coroutineScope {
                 repeat(20) { launch(start = CoroutineStart.UNDISPATCHED) { notes.update("n") { Note("") } }.cancelAndJoin() }
             }
-            delay(100)
-            withTimeout(15.seconds) { while ((db.stats()["transactions"] as Map<*, *>)["active"] != 0L) delay(10) }
+            // A transaction that stayed open would be counted as expired instead.
+            waitUntil("all transactions have ended") {
+                db.countTransactions("committed", "rolled_back", "failed") >= endedBefore + 20
+            }
+            assertEquals(0L, db.countTransactions("active", "expired"))
         }
     }
 

@@ -1,12 +1,13 @@
 package blockdb
 
+import kotlinx.coroutines.CompletableDeferred
 import kotlinx.coroutines.CoroutineScope
 import kotlinx.coroutines.CoroutineStart
 import kotlinx.coroutines.Dispatchers
+import kotlinx.coroutines.Job
 import kotlinx.coroutines.async
 import kotlinx.coroutines.awaitAll
 import kotlinx.coroutines.cancelAndJoin
-import kotlinx.coroutines.delay
 import kotlinx.coroutines.flow.first
 import kotlinx.coroutines.flow.take
 import kotlinx.coroutines.flow.toList
@@ -23,7 +24,6 @@ import kotlin.test.assertNull
 import kotlin.test.assertTrue
 import kotlin.time.Duration.Companion.seconds
 import kotlin.time.TimeSource
-import kotlin.time.measureTime
 
 @Serializable
 data class Note(val text: String, val done: Boolean = false)
@@ -34,6 +34,14 @@ data class Counter(val n: Long)
 class DatabaseTest {
     private fun withDatabase(test: suspend CoroutineScope.(Database, Path) -> Unit): Unit = temporary { folder ->
         runBlocking { Database.open("$folder/data").use { db -> test(db, folder) } }
+    }
+
+    /** Writes to [notes] until a watch completes [heard]. A flow has no other sign that it has begun. */
+    private suspend fun waitForWatch(notes: Collection, heard: Job) {
+        waitUntil("the watch has heard a note") {
+            notes.insert(Note("probe"))
+            heard.isCompleted
+        }
     }
 
     @Test
@@ -99,11 +107,11 @@ class DatabaseTest {
         val holder = db.begin()
         holder.collection("notes").put("n-1", Note("held"))
         val waiter = launch(start = CoroutineStart.UNDISPATCHED) { notes.put("n-1", Note("waits"), expect = 1) }
-        delay(100)
-        assertTrue(measureTime { waiter.cancelAndJoin() } < 5.seconds)
+        waitForLockWaiters(db)
+        waiter.cancelAndJoin()
+        waitForLockWaiters(db, 0)
         holder.commit()
         assertEquals("held", notes.get("n-1")?.decode<Note>()?.text)
-        delay(100)
         assertEquals(2, notes.history("n-1").size)
     }
 
@@ -112,13 +120,15 @@ class DatabaseTest {
         val notes = db.createCollection("notes", revisions = true)
         val holder = db.begin()
         holder.collection("notes").put("n-1", Note("held"))
-        val waiting = (0 until 300).map { async(Dispatchers.Default) { notes.put("n-1", Note("$it")) } }
-        delay(200)
-        withTimeout(10.seconds) {
-            assertNull(notes.get("n-2"))
-            holder.collection("notes").put("n-2", Note("free"))
-            holder.commit()
+        val waiting = (0 until 300).map { n ->
+            async(Dispatchers.Default, CoroutineStart.UNDISPATCHED) { notes.put("n-1", Note("$n")) }
         }
+        // The first write waits for the lock, and the others wait for their turn behind it.
+        waitForLockWaiters(db)
+        assertNull(notes.get("n-2"))
+        holder.collection("notes").put("n-2", Note("free"))
+        assertTrue(waiting.all { it.isActive })
+        holder.commit()
         waiting.awaitAll()
         assertEquals(301, notes.history("n-1").size)
     }
@@ -158,15 +168,24 @@ class DatabaseTest {
         val first = notes.insert(Note("0"), key = "0")
         val heard = async { notes.watch(after = first.seq).take(5).toList() }
         (1..5).forEach { notes.insert(Note("$it"), key = "$it") }
-        assertEquals((1..5).map { "$it" }, withTimeout(10.seconds) { heard.await() }.map { it.key })
-        val idle = launch { db.watch().collect { } }
-        delay(100)
-        assertTrue(measureTime { idle.cancelAndJoin() } < 5.seconds)
+        assertEquals((1..5).map { "$it" }, withTimeout(TIMEOUT) { heard.await() }.map { it.key })
+
+        val idleHasHeard = CompletableDeferred<Unit>()
+        val idle = launch { db.watch().collect { idleHasHeard.complete(Unit) } }
+        waitForWatch(notes, idleHasHeard)
+        withTimeout(TIMEOUT) { idle.cancelAndJoin() }
+
         val blocked = notes.blocking.watch()
-        val listener = async(Dispatchers.IO) { blocked.hasNext() }
-        delay(100)
+        val listenerThread = CompletableDeferred<Thread>()
+        val listener = async(Dispatchers.IO) {
+            listenerThread.complete(Thread.currentThread())
+            blocked.hasNext()
+        }
+        waitUntil("the listener waits for a page") {
+            listenerThread.await().stackTrace.any { it.methodName.startsWith("nextPage") }
+        }
         blocked.close()
-        assertEquals(false, withTimeout(5.seconds) { listener.await() })
+        assertEquals(false, withTimeout(TIMEOUT) { listener.await() })
     }
 
     @Test
@@ -174,10 +193,12 @@ class DatabaseTest {
         val served = folder.resolve("served").toFile().apply { mkdir() }.toPath()
         Server(served).use { server ->
             for (open in listOf(db, Database.connect(server.url))) {
-                val watching = async { runCatching { open.watch().collect { } } }
-                delay(200)
+                val notes = open.createCollection("notes")
+                val heard = CompletableDeferred<Unit>()
+                val watching = async { runCatching { open.watch().collect { heard.complete(Unit) } } }
+                waitForWatch(notes, heard)
                 open.close()
-                val ended = withTimeout(5.seconds) { watching.await() }
+                val ended = withTimeout(TIMEOUT) { watching.await() }
                 assertTrue(ended.isSuccess, "$ended")
             }
         }
@@ -218,8 +239,8 @@ class DatabaseTest {
                 begun.elapsedNow().also { db.close() }
             }
             println("reopened, with a first read, in $reopened")
-            // An optimized library takes a few milliseconds. The limit allows for a debug build on a busy machine.
-            assertTrue(reopened < 1.seconds, "reopening took $reopened")
+            // An optimized library takes a few milliseconds. The limit allows for a debug build.
+            if (isFullRun) assertTrue(reopened < 1.seconds, "reopening took $reopened")
         }
     }
 }

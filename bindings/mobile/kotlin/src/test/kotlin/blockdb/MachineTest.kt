@@ -10,7 +10,6 @@ import java.util.concurrent.TimeUnit
 import kotlin.test.Test
 import kotlin.test.assertEquals
 import kotlin.test.assertTrue
-import kotlin.time.Duration.Companion.seconds
 import kotlin.time.TimeSource
 
 /** Tests the use of system resources: bytes written, threads, file permissions, compaction. */
@@ -50,7 +49,7 @@ class MachineTest {
             val process = ProcessBuilder(listOf("$java", "-XX:+UseSerialGC") + program + "$folder")
                 .redirectErrorStream(true).start()
             try {
-                assertTrue(process.waitFor(60, TimeUnit.SECONDS), "it hangs")
+                assertTrue(process.waitFor(TIMEOUT.inWholeSeconds, TimeUnit.SECONDS), "it hangs")
                 val printed = process.inputStream.bufferedReader().readText()
                 for (call in listOf("blocking", "suspending")) {
                     assertTrue(Regex("$call: .*unavailable: .*limit of threads") in printed, printed)
@@ -67,7 +66,7 @@ class MachineTest {
             val notes = db.createCollection("notes", flushBytes = 4096)
             val begun = TimeSource.Monotonic.markNow()
             while ((db.stats()["slowdowns"] as Map<*, *>)["count"] == 0L) {
-                assertTrue(begun.elapsedNow() < 60.seconds)
+                assertTrue(begun.elapsedNow() < TIMEOUT)
                 notes.insertMany(List(2000) { UUID.randomUUID().toString() to mapOf("n" to it) }, batch = 100)
             }
         }

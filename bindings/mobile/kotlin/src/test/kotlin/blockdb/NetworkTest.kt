@@ -44,7 +44,7 @@ class NetworkTest {
 
     @Test
     fun `writes continue when the leader is killed`() = temporary { folder ->
-        Cluster(folder).use { cluster ->
+        Cluster(folder, electionMs = 500).use { cluster ->
             runBlocking {
                 Database.connect(cluster.urls).use { db ->
                     val events = db.createCollection("events")

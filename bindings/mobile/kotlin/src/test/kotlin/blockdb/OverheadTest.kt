@@ -10,6 +10,7 @@ import kotlin.time.measureTime
 
 /**
  * Measures the cost of a call into the native library, without the work of the engine. A scan pays it once per page.
+ * Only the full run measures it, because it needs a quiet machine.
  */
 class OverheadTest {
     private inline fun median(call: () -> Unit): Duration {
@@ -19,6 +20,7 @@ class OverheadTest {
 
     @Test
     fun `a call costs some microseconds`(): Unit = temporary { folder ->
+        if (!isFullRun) return@temporary
         runBlocking {
             Database.open("$folder/data").use { db ->
                 val notes = db.createCollection("notes")

@@ -4,16 +4,16 @@ import kotlinx.serialization.json.Json
 import kotlinx.serialization.json.JsonObject
 import kotlinx.serialization.json.JsonPrimitive
 import java.io.File
-import java.net.InetAddress
-import java.net.ServerSocket
 import java.nio.file.Files
 import java.nio.file.Path
 import kotlin.concurrent.thread
-import kotlin.random.Random
 
 /** The root of the source tree, which has the scenarios and the test vectors. */
 internal val sources: Path = generateSequence(Path.of("").toAbsolutePath(), Path::getParent)
     .first { Files.exists(it.resolve("tests/conformance")) }
+
+/** Whether tests use their full counts and assert speed, which needs a quiet machine. */
+internal val isFullRun: Boolean = System.getenv("BLOCKDB_FULL") != null
 
 /** Runs [test] with a new folder in [parent], and deletes the folder afterwards. */
 internal inline fun <T> temporary(parent: Path = Path.of(System.getProperty("java.io.tmpdir")), test: (Path) -> T): T {
@@ -69,10 +69,10 @@ internal class Server(folder: Path, private val certs: Path? = null) : AutoClose
     }
 }
 
-/** Three nodes on this machine, started by `blockdb dev`. */
-internal class Cluster(folder: Path) : AutoCloseable {
-    private val port = generateSequence { Random.nextInt(20_000, 32_000) }
-        .first { port -> listOf(0, 1, 2, 10, 11, 12).all { isFree(port + it) } }
+/** Three nodes on this machine, started by `blockdb dev`. By default, elections begin so late that a busy machine causes none. */
+internal class Cluster(folder: Path, electionMs: Int = 2000) : AutoCloseable {
+    /** The first of the six ports that the command uses. */
+    private val port = reservePorts(listOf(0, 1, 2, 10, 11, 12))
 
     /** The URLs of all nodes, separated by commas. */
     val urls: String = (0..2).joinToString(",") { "http://127.0.0.1:${port + it}" }
@@ -80,6 +80,7 @@ internal class Cluster(folder: Path) : AutoCloseable {
     private val process: Process = ProcessBuilder(command, "--db", "cluster", "dev", "--port", "$port")
         .directory(folder.toFile())
         .redirectError(ProcessBuilder.Redirect.DISCARD)
+        .apply { environment()["BLOCKDB_CLUSTER_ELECTION_MS"] = "$electionMs" }
         .start()
 
     /** The process of the leader. */
@@ -95,9 +96,6 @@ internal class Cluster(folder: Path) : AutoCloseable {
         leader = ProcessHandle.of(processes.getValue(node)).get()
         thread(isDaemon = true) { runCatching { lines.forEachLine { } } }
     }
-
-    private fun isFree(port: Int): Boolean =
-        runCatching { ServerSocket(port, 1, InetAddress.getLoopbackAddress()).close() }.isSuccess
 
     override fun close() {
         // `Process.destroy` would also close the pipe to which `dev` prints while its nodes end.

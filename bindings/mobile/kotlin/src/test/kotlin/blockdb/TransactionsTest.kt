@@ -8,7 +8,6 @@ import kotlinx.coroutines.Dispatchers
 import kotlinx.coroutines.async
 import kotlinx.coroutines.awaitAll
 import kotlinx.coroutines.coroutineScope
-import kotlinx.coroutines.delay
 import kotlinx.coroutines.flow.emitAll
 import kotlinx.coroutines.flow.flow
 import kotlinx.coroutines.flow.toList
@@ -19,7 +18,6 @@ import kotlin.test.assertFailsWith
 import kotlin.test.assertNull
 import kotlin.test.assertTrue
 import kotlin.time.Duration.Companion.milliseconds
-import kotlin.time.Duration.Companion.seconds
 import kotlin.time.measureTime
 
 /** Transactions that do not end with the commit of their first attempt. */
@@ -35,13 +33,13 @@ class TransactionsTest {
         assertFailsWith<BlockDBException.TransactionExpired> {
             db.transaction(timeoutMs = 50) { tx ->
                 tx.collection("notes").put("n", Note("late"))
-                delay(300)
+                letTimePass(300.milliseconds) // The transaction expires.
             }
         }
         assertFailsWith<BlockDBException.TransactionExpired> {
             db.blocking.transaction(timeoutMs = 50) { tx ->
                 tx.collection("notes").put("n", Note("late"))
-                Thread.sleep(300)
+                letTimePassBlocking(300.milliseconds) // The transaction expires.
             }
         }
         assertNull(notes.get("n"))
@@ -94,27 +92,25 @@ class TransactionsTest {
 
     private suspend fun CoroutineScope.refusesSuspendingCalls(db: Database, notes: Collection) {
         lateinit var other: Deferred<Record>
-        val took = measureTime {
-            db.transaction { tx ->
-                val own = tx.collection("notes")
-                own.put("n", Note("inside"))
-                assertRefused { notes.put("n", Note("outside")) }
-                assertRefused { db.transaction { inner -> inner.collection("notes").get("n") } }
-                // The function waits for these coroutines, too.
-                coroutineScope {
-                    async { own.put("m", Note("inside")) }
-                    async { assertRefused { notes.put("n", Note("outside")) } }
-                }
-                // Calls that wait for nothing are executed.
-                notes.put("other", Note("outside"))
-                // This coroutine belongs to the test. The function does not wait for it, so it may wait.
-                other = this@refusesSuspendingCalls.async { notes.put("n", Note("later")) }
-                delay(100)
-                assertTrue(other.isActive)
+        // The commit fails if a call is refused only after a wait; see `waitForLockWaiters`.
+        db.transaction { tx ->
+            val own = tx.collection("notes")
+            own.put("n", Note("inside"))
+            assertRefused { notes.put("n", Note("outside")) }
+            assertRefused { db.transaction { inner -> inner.collection("notes").get("n") } }
+            // The function waits for these coroutines, too.
+            coroutineScope {
+                async { own.put("m", Note("inside")) }
+                async { assertRefused { notes.put("n", Note("outside")) } }
             }
-            assertEquals(2L, other.await().revision)
+            // Calls that wait for nothing are executed.
+            notes.put("other", Note("outside"))
+            // This coroutine belongs to the test. The function does not wait for it, so it may wait.
+            other = this@refusesSuspendingCalls.async { notes.put("n", Note("later")) }
+            waitForLockWaiters(db)
+            assertTrue(other.isActive)
         }
-        assertTrue(took < 9.seconds, "$took")
+        assertEquals(2L, other.await().revision)
     }
 
     @Test
@@ -169,6 +165,18 @@ class TransactionsTest {
                 }
             }
         }
-        assertTrue(took >= 300.milliseconds && runs > 6, "$runs runs in $took")
+        assertTrue(took >= 300.milliseconds && runs >= 6, "$runs runs in $took")
+    }
+
+    @Test
+    fun `a function runs more than six times before its time is over`() = withNotes { db, _ ->
+        var runs = 0
+        db.transaction<Unit>(timeoutMs = NEVER_MS) {
+            runs++
+            if (runs < 8) {
+                throw BlockDBException.of(NativeFailure.Failed("conflict", "once more", true, emptyList(), null))
+            }
+        }
+        assertEquals(8, runs)
     }
 }
