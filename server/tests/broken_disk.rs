@@ -1,21 +1,28 @@
 //! Tests that the server stops after a storage failure. The test has a program of its own, because `run` installs the
 //! global logger and panic hook.
 
-use std::time::Duration;
+use std::io::{Read, Write};
+use std::net::TcpStream;
 
 use blockdb::{Code, Db, Error};
 use blockdb_server::Sources;
+use blockdb_test_support::{ports, wait};
 
 #[test]
 fn a_fatal_storage_failure_ends_the_process_with_status_1() {
     let dir = tempfile::tempdir().unwrap();
     let db = Db::open(dir.path().join("data")).unwrap();
     let engine = db.clone();
-    let sources = Sources { listen: Some("127.0.0.1:0".to_owned()), ..Sources::default() };
+    let address = ports::reserve_address();
+    let sources = Sources { listen: Some(address.clone()), ..Sources::default() };
     let config = sources.load().unwrap();
     let server = std::thread::spawn(move || blockdb_server::run(db, &sources, config));
-    #[allow(clippy::disallowed_methods, reason = "the server runs in real time")]
-    std::thread::sleep(Duration::from_millis(300));
+    let mut stream = wait::until_ok("the server listens", || TcpStream::connect(&address));
+    write!(stream, "GET /health/live HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n")
+        .unwrap();
+    let mut response = String::new();
+    stream.read_to_string(&mut response).unwrap();
+    assert!(response.starts_with("HTTP/1.1 200"), "{response}");
     assert!(!server.is_finished(), "the server ended by itself");
     // The status is 1 even for a corrupt file, because status 3 is reserved for commands that check files for
     // corruption.

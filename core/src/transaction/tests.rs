@@ -4,6 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use blockdb_test_support::wait;
+
 use super::locks::{Deadline, LockFigures, LockManager, Mode, Scanned, lock_of};
 use super::{Draft, Item, check_batches};
 use crate::collection::CollectionOptions;
@@ -44,11 +46,10 @@ impl Room {
     }
 
     fn until_waiting(&self, count: usize) {
-        let patience = self.locks().deadline_in_ms(30_000);
-        while self.locks().figures().waiting != count {
-            assert!(patience > self.locks().deadline_in_ms(0), "{:?}", self.locks().figures());
-            std::thread::yield_now();
-        }
+        wait::until_ok(&format!("{count} calls wait"), || {
+            let figures = self.locks().figures();
+            if figures.waiting == count { Ok(()) } else { Err(figures) }
+        });
     }
 
     /// Whether the collection's gate can be acquired exclusively.

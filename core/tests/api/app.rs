@@ -4,13 +4,13 @@
 
 use std::sync::Arc;
 use std::sync::mpsc::channel;
-use std::time::Duration;
 
 use blockdb::api::calls::Calls;
 use blockdb::internals::disk::simulated::{Fault, SimDisk};
 use blockdb::internals::host::Host;
 use blockdb::internals::host::simulated::SimClock;
 use blockdb::{Code, Collection, CollectionOptions, Db, MasterKey, Options, VerifyOptions, doc};
+use blockdb_test_support::wait;
 
 const START_US: i64 = 1_790_000_000_000_000;
 const DAY_US: i64 = 86_400_000_000;
@@ -62,8 +62,9 @@ fn an_open_waits_for_the_close_of_another_thread() {
             let each = db.create_collection(&format!("c{round}-{n}"), Default::default());
             each.unwrap().insert(doc! {}).unwrap();
         }
+        let locks = db.database().locks.clone();
         let closing = std::thread::spawn(move || db.close().unwrap());
-        std::thread::sleep(Duration::from_millis(2));
+        wait::until("the close has begun", || locks.is_closing());
         let again = Db::open(dir.path()).unwrap();
         assert_eq!(again.collections("").unwrap().len(), 40 * (round + 1));
         closing.join().unwrap();

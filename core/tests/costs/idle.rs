@@ -3,9 +3,13 @@
 #![cfg(target_os = "linux")]
 #![allow(clippy::disallowed_methods, clippy::unwrap_used)] // A test looks at threads itself.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use blockdb::{CollectionOptions, Db, doc};
+use blockdb_test_support::wait;
+
+/// How long no thread may wake. The timers that end pending work are much shorter.
+const QUIET: Duration = Duration::from_secs(7);
 
 /// How often the threads of this process that belong to a database have gone to sleep, and how many
 /// there are.
@@ -38,17 +42,20 @@ fn no_thread_wakes_while_nothing_is_pending() {
     let stopper = news.stopper().unwrap();
     let listener = std::thread::Builder::new().name("blockdb-listener".to_owned());
     let listener = listener.spawn(move || news.next().is_none()).unwrap();
-    // Wait until the inserted records are sealed, signed and flushed.
+    // The threads wake until the inserted records are sealed, signed and flushed.
     let mut before = sleeps();
-    let quiet = (0..60).any(|_| {
-        std::thread::sleep(Duration::from_secs(2));
+    let mut quiet_since = Instant::now();
+    wait::until("no thread wakes for seven seconds", || {
+        let is_long_enough = quiet_since.elapsed() >= QUIET;
         let now = sleeps();
-        std::mem::replace(&mut before, now) == now
+        if now != before {
+            before = now;
+            quiet_since = Instant::now();
+            return false;
+        }
+        is_long_enough
     });
-    assert!(quiet, "its threads woke every two seconds for two minutes");
     assert!(before.1 >= 4, "only {} threads were looked at", before.1);
-    std::thread::sleep(Duration::from_secs(5));
-    assert_eq!(sleeps(), before);
     stopper.stop();
     assert!(listener.join().unwrap());
 }

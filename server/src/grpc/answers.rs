@@ -200,25 +200,27 @@ pub async fn tallied_records(
 
 #[cfg(test)]
 mod tests {
+    use std::pin::pin;
     use std::time::Duration;
 
     use blockdb::{Code, Db, Error};
+    use tokio::time::timeout;
 
     use super::*;
 
-    #[tokio::test]
+    /// The paused clock jumps ahead when the operations have ended and all tasks wait.
+    #[tokio::test(start_paused = true)]
     async fn results_of_operations_are_not_refused_if_too_many_streams_are_open() {
         let folder = tempfile::tempdir().unwrap();
         let app = App::new(Db::open(folder.path()).unwrap(), 1, 1);
         let places: Vec<_> = std::iter::from_fn(|| app.place_for_stream().ok()).collect();
-        let results = parts(&app, |_| Ok((0..3).map(Ok::<u8, Error>)));
-        let end_others = async {
-            // The operations are carried out meanwhile.
-            tokio::time::sleep(Duration::from_millis(200)).await;
-            assert_eq!(app.place_for_stream().unwrap_err().code(), Code::RateLimited);
-            drop(places);
-        };
-        let (results, ()) = tokio::join!(results, end_others);
+        let mut results = pin!(parts(&app, |_| Ok((0..3).map(Ok::<u8, Error>))));
+        assert!(timeout(Duration::from_secs(1), &mut results).await.is_err(), "the results wait");
+        assert_eq!(app.place_for_stream().unwrap_err().code(), Code::RateLimited);
+        drop(places);
+        // A running clock does not jump to the timeout of the stream.
+        tokio::time::resume();
+        let results = results.await;
         let results: Result<Vec<u8>, Status> = results.unwrap().into_inner().collect().await;
         assert_eq!(results.unwrap(), [0, 1, 2]);
     }

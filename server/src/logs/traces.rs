@@ -73,9 +73,9 @@ mod tests {
     use std::io::Read;
     use std::net::TcpListener;
     use std::sync::mpsc::{self, Sender};
-    use std::time::Duration;
 
     use axum::http::HeaderValue;
+    use blockdb_test_support::{ports, wait};
     use opentelemetry::trace::SpanKind;
     use opentelemetry_sdk::error::OTelSdkResult;
     use opentelemetry_sdk::trace::SpanData;
@@ -108,7 +108,7 @@ mod tests {
             continue_trace(&span, &headers);
             span.in_scope(|| {});
         });
-        let span = spans.recv_timeout(Duration::from_secs(10)).unwrap();
+        let span = spans.recv_timeout(wait::TIMEOUT).unwrap();
         let trace = span.span_context.trace_id().to_string();
         assert_eq!(trace, "4bf92f3577b34da6a3ce929d0e0e4736");
         assert_eq!(span.parent_span_id.to_string(), "00f067aa0ba902b7");
@@ -117,7 +117,7 @@ mod tests {
 
     #[test]
     fn a_span_is_sent_to_the_collector() {
-        let collector = TcpListener::bind("127.0.0.1:0").unwrap();
+        let collector = TcpListener::bind(ports::ANY).unwrap();
         let endpoint = format!("http://{}", collector.local_addr().unwrap());
         let runtime = tokio::runtime::Runtime::new().unwrap();
         let _entered = runtime.enter();
@@ -126,8 +126,8 @@ mod tests {
         tracing::subscriber::with_default(subscriber, || {
             tracing::info_span!("request").in_scope(|| {});
         });
-        // The collector never answers, so sending needs its own thread and a short timeout.
-        std::thread::spawn(move || traces.0.shutdown_with_timeout(Duration::from_secs(1)));
+        // The collector never answers, so sending needs its own thread.
+        std::thread::spawn(move || traces.0.shutdown_with_timeout(wait::TIMEOUT));
         let (mut stream, _) = collector.accept().unwrap();
         let mut greeting = [0; 14];
         stream.read_exact(&mut greeting).unwrap();

@@ -240,18 +240,15 @@ impl App {
 mod tests {
     use std::sync::Arc;
     use std::sync::mpsc::channel;
-    use std::time::Duration;
 
     use axum::http::Extensions;
     use blockdb::Db;
+    use blockdb_test_support::wait;
     use tokio::time::timeout;
 
     use super::*;
     use crate::config::BackupSettings;
     use crate::requests::front::Presence;
-
-    /// Long enough for a busy machine.
-    const PATIENCE: Duration = Duration::from_secs(60);
 
     /// An app that runs one call at a time, its folder, and the same app for a request of this client.
     fn app(client: &Arc<Presence>) -> (App, tempfile::TempDir, App) {
@@ -276,11 +273,11 @@ mod tests {
         let (app, _dir, of_client) = app(&client);
         let reading = tokio::spawn(async move { of_client.call(read_for_ever).await });
         for _ in 0..3 {
-            assert_eq!(timeout(PATIENCE, app.call(|_| Ok(7))).await.unwrap().unwrap(), 7);
+            assert_eq!(timeout(wait::TIMEOUT, app.call(|_| Ok(7))).await.unwrap().unwrap(), 7);
         }
         assert!(!reading.is_finished());
         client.leave();
-        let ended = timeout(PATIENCE, reading).await.unwrap().unwrap();
+        let ended = timeout(wait::TIMEOUT, reading).await.unwrap().unwrap();
         assert_eq!(ended.unwrap_err().code(), Code::Unavailable);
     }
 
@@ -290,10 +287,8 @@ mod tests {
         let (go_on, held) = channel::<()>();
         // The call waits for something without telling the engine.
         let busy = tokio::spawn(async move { other.call(move |_| Ok(held.recv())).await });
-        while app.shares.load().try_run().is_some() {
-            tokio::task::yield_now().await;
-        }
-        assert_eq!(timeout(PATIENCE, app.administer(|_| Ok(7))).await.unwrap().unwrap(), 7);
+        wait::until("the other call runs", || app.shares.load().try_run().is_none());
+        assert_eq!(timeout(wait::TIMEOUT, app.administer(|_| Ok(7))).await.unwrap().unwrap(), 7);
         drop(go_on);
         assert!(busy.await.unwrap().unwrap().is_err());
     }

@@ -70,7 +70,9 @@ mod tests {
     use std::time::Duration;
 
     use blockdb::api::each::Insert;
-    use blockdb::{Db, Keyed, Value, doc};
+    use blockdb::{Db, Keyed, TransactionOptions, Value, doc};
+    use blockdb_test_support::wait;
+    use tokio::time::{Instant, timeout_at};
 
     use super::*;
 
@@ -113,13 +115,14 @@ mod tests {
         let holder = app.db.begin(Default::default()).unwrap();
         holder.collection("notes").insert(("held", doc! {})).unwrap();
         let insert = |app: &App| app.db.collection("notes").insert(("held", doc! {}));
+        // The limit for lock waits would end the call with the same error, but not before this time.
+        let lock_limit = Instant::now()
+            + Duration::from_millis(TransactionOptions::default().lock_timeout_ms - 1);
         let waiting = tokio::spawn(async move { waiting.call(insert).await });
-        while app.engine.locks.figures().waiting == 0 {
-            tokio::task::yield_now().await;
-        }
+        wait::until("the insert waits for the lock", || app.engine.locks.figures().waiting > 0);
 
         app.note_given_up(1, vec![0, 4]);
-        let waited = tokio::time::timeout(Duration::from_secs(20), waiting).await;
+        let waited = timeout_at(lock_limit, waiting).await;
         assert_eq!(waited.unwrap().unwrap().unwrap_err().code(), Code::LockTimeout);
         holder.rollback();
         let read = || Ok(Insert { item: Keyed { key: None, document: doc! {} }, request: None });

@@ -223,6 +223,7 @@ mod tests {
     use std::time::Duration;
 
     use blockdb::{Code, Db, Keyed, doc};
+    use blockdb_test_support::wait;
     use tokio::time::timeout;
 
     use super::*;
@@ -254,7 +255,7 @@ mod tests {
                 tokio::task::yield_now().await;
             }
         };
-        timeout(Duration::from_secs(20), carried_out).await.unwrap();
+        timeout(wait::TIMEOUT, carried_out).await.unwrap();
         assert_eq!(events.count().unwrap(), 4);
     }
 }

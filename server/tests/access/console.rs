@@ -3,9 +3,10 @@
 use std::io::Read;
 
 use blockdb::internals::access::{AccessRequest, NewTenant, NewToken};
+use blockdb_test_support::wait;
 use serde_json::{Value, json};
 
-use crate::serving::{Served, wait_until};
+use crate::serving::Served;
 
 /// The status and the body. A request with a body is a POST.
 fn call(served: &Served, token: &str, path: &str, body: &str) -> (u16, String) {
@@ -85,7 +86,7 @@ fn the_jobs_of_a_server_become_facts() {
         config.backup.place = dir.path().join("backup").to_str().unwrap().to_owned();
     });
     let auditor = served.token("eve", "auditor", "*");
-    wait_until("a job has not covered the collection", || {
+    wait::until("all jobs have covered the collection", || {
         let facts = &get(&served, &auditor, "/v1/collections/events/trust")["facts"];
         [0, 2, 3, 4]
             .iter()

@@ -9,7 +9,7 @@ use blockdb::{CollectionOptions, ConnectOptions, Db, MasterKey, Options, Result,
 use blockdb_server::Config;
 use serde_json::Value;
 
-use crate::serving::{PROMPTLY, Served, config};
+use crate::serving::{Served, config};
 
 /// Adds a master key to the end of the file `master.key` in `dir`, as an operator does. Returns this key.
 #[allow(clippy::disallowed_methods, reason = "a file of the operator's, not the database's")]
@@ -66,7 +66,7 @@ impl Served {
 
     pub fn connect(&self, token: &str) -> Result<Db> {
         let key = self.db.verifier_key().unwrap();
-        ConnectOptions::new().timeout_ms(20_000).token(token).verifier_key(&key).connect(&self.url)
+        ConnectOptions::new().token(token).verifier_key(&key).connect(&self.url)
     }
 
     /// Sends a request on a new connection. Returns the status and a reader for the rest of the response.
@@ -77,7 +77,7 @@ impl Served {
         headers: &str,
         body: &str,
     ) -> (u16, BufReader<TcpStream>) {
-        let mut stream = self.stream(PROMPTLY);
+        let mut stream = self.stream();
         let length = body.len();
         write!(
             stream,

@@ -1,18 +1,18 @@
 //! Requests in progress end when their token is revoked or expires.
-#![allow(clippy::disallowed_methods, reason = "a client pauses in real time")]
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use blockdb::internals::access::{AccessRequest, NewToken};
-use blockdb::{Code, Db, TransactionOptions, doc};
+use blockdb::{Code, doc};
 use blockdb_proto::v1;
 use blockdb_proto::v1::block_db_client::BlockDbClient;
+use blockdb_test_support::wait;
 use tonic::transport::Endpoint;
 use tonic::{Code as Status, Request};
 
-use crate::serving::{PROMPTLY, Served};
+use crate::serving::{Served, with_stopped_clock, without_timeouts};
 
 fn revoke(served: &Served, name: &str) {
     served.db.manage_access(&AccessRequest::RevokeToken { name: name.to_owned() }).unwrap();
@@ -20,7 +20,7 @@ fn revoke(served: &Served, name: &str) {
 
 /// Begins a request whose body has no end yet.
 fn begin(served: &Served, token: &str, request: &str, headers: &str) -> TcpStream {
-    let mut stream = served.stream(PROMPTLY);
+    let mut stream = served.stream();
     write!(
         stream,
         "{request} HTTP/1.1\r\nhost: localhost\r\nauthorization: Bearer {token}\r\n{headers}\r\n"
@@ -31,41 +31,47 @@ fn begin(served: &Served, token: &str, request: &str, headers: &str) -> TcpStrea
 
 #[test]
 fn an_import_stores_no_line_after_its_token_is_revoked_or_has_expired() {
-    let served = Served::new(|_| {});
+    let (options, clock) = with_stopped_clock();
+    let served = Served::with(|_| options, |_| {});
+    let streams = served.free_streams();
     let expiring = NewToken {
         name: "late".to_owned(),
         roles: vec!["writer".to_owned()],
         expires_in_seconds: Some(2),
         ..NewToken::default()
     };
-    let headers = "content-type: application/x-ndjson\r\ntransfer-encoding: chunked\r\n";
+    let headers = "content-type: application/x-ndjson\r\ntransfer-encoding: chunked\r\n\
+                   expect: 100-continue\r\n";
     for (on_error, token) in
         [("stop", served.token("app", "writer", "*")), ("skip", served.issue(expiring))]
     {
         let path = format!("/v1/collections/events/records?batch=100000&on_error={on_error}");
         let mut stream = begin(&served, &token, &format!("POST {path}"), headers);
+        // The server sends this when the import reads the body, so it has accepted the token.
+        let mut interim = [0; 25];
+        stream.read_exact(&mut interim).unwrap();
+        assert_eq!(&interim, b"HTTP/1.1 100 Continue\r\n\r\n");
         let line = "{\"document\":{}}\n";
         let send = |stream: &mut TcpStream| write!(stream, "{:x}\r\n{line}\r\n", line.len());
         send(&mut stream).unwrap();
         if on_error == "stop" {
-            std::thread::sleep(Duration::from_millis(200));
             revoke(&served, "app");
+        } else {
+            clock.advance_us(3_000_000);
         }
         let mut reader = BufReader::new(stream.try_clone().unwrap());
         let reading = std::thread::spawn(move || {
             let mut line = String::new();
             reader.read_line(&mut line).map(|_| line)
         });
-        // Send lines until the server answers. It closes the connection then.
-        let begun = Instant::now();
-        while !reading.is_finished() && begun.elapsed() < PROMPTLY {
+        wait::until("the server responds", || {
+            // The server closes the connection after its response.
             let _ = send(&mut stream);
-            std::thread::sleep(Duration::from_millis(20));
-        }
+            reading.is_finished()
+        });
         let status = reading.join().unwrap().unwrap();
         assert!(status.contains("401"), "{on_error}: {status:?}");
-        // The import may still be ending.
-        std::thread::sleep(Duration::from_millis(200));
+        wait::until("the import has ended", || served.free_streams() == streams);
         assert_eq!(served.db.collection("events").count().unwrap(), 1, "{on_error}");
     }
 }
@@ -74,6 +80,7 @@ fn an_import_stores_no_line_after_its_token_is_revoked_or_has_expired() {
 fn an_import_over_grpc_ends_when_its_token_is_revoked() {
     let served = Served::new(|_| {});
     let token = served.token("app", "writer", "*");
+    let streams = served.free_streams();
     let (send, messages) = tokio::sync::mpsc::unbounded_channel();
     let options = v1::InsertManyOptions {
         collection: "events".to_owned(),
@@ -97,12 +104,12 @@ fn an_import_over_grpc_ends_when_its_token_is_revoked() {
         let mut answers = client.insert_many(request).await.unwrap().into_inner();
         revoke(&served, "app");
         // The server must not wait for the next message.
-        tokio::time::timeout(PROMPTLY, answers.message()).await.unwrap().unwrap_err()
+        tokio::time::timeout(wait::TIMEOUT, answers.message()).await.unwrap().unwrap_err()
     };
     assert_eq!(served.block_on(import).code(), Status::Unauthenticated);
     let _ = send.send(v1::InsertManyRequest { options: None, items: vec![item()], pause: false });
     drop(send);
-    std::thread::sleep(Duration::from_millis(200));
+    wait::until("the import has ended", || served.free_streams() == streams);
     assert_eq!(served.db.collection("events").count().unwrap(), 1);
 }
 
@@ -118,7 +125,8 @@ fn an_answer_and_a_feed_end_when_their_token_is_revoked() {
         [("large/records", "application/x-ndjson"), ("events/changes", "text/event-stream")].map(
             |(path, media)| {
                 let request = format!("GET /v1/collections/{path}");
-                let mut stream = begin(&served, &token, &request, &format!("accept: {media}\r\n"));
+                let headers = format!("accept: {media}\r\nconnection: close\r\n");
+                let mut stream = begin(&served, &token, &request, &headers);
                 let mut status = [0; 12];
                 stream.read_exact(&mut status).unwrap();
                 assert_eq!(&status, b"HTTP/1.1 200");
@@ -126,7 +134,8 @@ fn an_answer_and_a_feed_end_when_their_token_is_revoked() {
             },
         );
     revoke(&served, "app");
-    std::thread::sleep(Duration::from_secs(1));
+    // The server checks a token again after 500 ms, and the clients pause for longer.
+    wait::let_time_pass(Duration::from_secs(1));
     let rest = |mut stream: TcpStream| {
         let mut rest = Vec::new();
         // The connection may be reset.
@@ -142,14 +151,21 @@ fn an_answer_and_a_feed_end_when_their_token_is_revoked() {
 #[test]
 fn a_transaction_frees_its_locks_when_its_token_is_revoked() {
     let served = Served::new(|_| {});
-    let app = served.connect(&served.token("app", "writer", "*")).unwrap();
-    let transaction = app.begin(TransactionOptions::default()).unwrap();
-    transaction.collection("events").insert(("held", doc! {})).unwrap();
-    revoke(&served, "app");
-    let insert = |db: &Db| db.collection("events").insert(("held", doc! {}));
-    let begun = Instant::now();
-    insert(&served.db).unwrap();
-    // The lease of an abandoned transaction is ten seconds.
-    assert!(begun.elapsed() < Duration::from_secs(8), "{:?}", begun.elapsed());
-    assert_eq!(transaction.commit().unwrap_err().code(), Code::Unauthenticated);
+    let hold_and_revoke = |name: &str| {
+        let client = served.connect(&served.token(name, "writer", "*")).unwrap();
+        let transaction = client.begin(without_timeouts()).unwrap();
+        transaction.collection("events").insert((name, doc! {})).unwrap();
+        revoke(&served, name);
+        transaction
+    };
+    // The next search for abandoned transactions ends it, although its lease is still valid.
+    let first = hold_and_revoke("first");
+    served.app.transactions.end_abandoned();
+    assert_eq!(served.app.transactions.count(), 0);
+    // The server also searches by itself.
+    let second = hold_and_revoke("second");
+    for (key, transaction) in [("first", first), ("second", second)] {
+        served.db.collection("events").insert((key, doc! {})).unwrap();
+        assert_eq!(transaction.commit().unwrap_err().code(), Code::Unauthenticated);
+    }
 }

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use blockdb::internals::access::{AccessRequest, NewTenant, NewToken};
 use blockdb::{Db, doc};
+use blockdb_test_support::wait;
 
 use crate::serving::Served;
 
@@ -52,7 +53,8 @@ fn read(db: &Db) -> [u128; 2] {
         if begun.elapsed() > MEASURED {
             break;
         }
-        std::thread::sleep(BETWEEN_READS);
+        // The pauses set the rate of requests.
+        wait::let_time_pass(BETWEEN_READS);
     }
     took.sort_unstable();
     [50, 99].map(|percent| took[took.len() * percent / 100])
@@ -76,7 +78,8 @@ fn administer(db: &Db, ends: &AtomicBool) -> Duration {
         if ends.load(Ordering::Relaxed) {
             break;
         }
-        std::thread::sleep(Duration::from_millis(200));
+        // The pauses set the rate of requests.
+        wait::let_time_pass(Duration::from_millis(200));
     }
     longest
 }
@@ -118,12 +121,14 @@ fn one_tenant_at_its_limits_hardly_delays_the_others() {
                     // Some clients leave before the answer.
                     let patience = if number % 4 == 0 { 500 } else { 5_000 };
                     send(address, bad, request, body, Duration::from_millis(patience));
-                    std::thread::sleep(Duration::from_millis(1000 * 64 / u64::from(REQUESTS)));
+                    // Together, the clients stay at the limit of the tenant.
+                    wait::let_time_pass(Duration::from_millis(1000 * 64 / u64::from(REQUESTS)));
                 }
             });
         }
         let managing = scope.spawn(|| administer(&administrator, &ends));
-        std::thread::sleep(Duration::from_secs(2));
+        // The measurement leaves out the warm-up.
+        wait::let_time_pass(Duration::from_secs(2));
         let disturbed = read(&other);
         ends.store(true, Ordering::Relaxed);
         (disturbed, managing.join().unwrap())

@@ -2,7 +2,6 @@
 
 use std::collections::HashMap;
 use std::path::Path;
-use std::time::Duration;
 
 use blockdb::hosting::text::hex;
 use blockdb::proof::{CheckOptions, VerifierKeys};
@@ -13,6 +12,7 @@ use blockdb::{
     Result, Timestamp, Transaction, Value, VerifyOptions, Watch,
 };
 use blockdb_audit::cosigning::ask_now;
+use blockdb_test_support::wait;
 
 use crate::answer::{self, Answer};
 use crate::arguments::Arguments;
@@ -83,7 +83,7 @@ impl<'a> Play<'a> {
             target => match (self.variables.get_mut(target), target.split_once('.')) {
                 (Some(Thing::Feed(feed)), _) => {
                     assert_eq!(operation, "next");
-                    let event = feed.next_within(Duration::from_secs(10))?;
+                    let event = feed.next_within(wait::TIMEOUT)?;
                     Ok(event.map_or(Value::Null, answer::event).into())
                 }
                 (Some(Thing::Transaction(transaction)), _) => match operation {

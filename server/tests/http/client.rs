@@ -9,7 +9,7 @@ use serde_json::Value;
 use tokio::runtime::Runtime;
 
 use crate::contract;
-use crate::serving::{PATIENCE, Served};
+use crate::serving::Served;
 
 /// Maximum number of concurrent calls into the database of a test server.
 pub const CALLS_MAX: usize = 8;
@@ -65,14 +65,14 @@ impl Served {
 
     /// Sends the text of a request unchanged, and reads the response until the server closes the connection.
     pub fn send_text(&self, request: &str) -> Answer {
-        let mut connection = self.stream(PATIENCE);
+        let mut connection = self.stream();
         connection.write_all(request.as_bytes()).unwrap();
         Answer::read(connection)
     }
 
     /// Sends the head of a request.
     pub fn begin(&self, method: &str, path: &str, headers: &[(&str, &str)]) -> TcpStream {
-        let mut connection = self.stream(PATIENCE);
+        let mut connection = self.stream();
         let mut head =
             format!("{method} {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n");
         for (name, value) in headers {

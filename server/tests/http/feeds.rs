@@ -2,12 +2,13 @@
 
 use std::io::BufReader;
 use std::net::TcpStream;
-use std::time::Duration;
+use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use blockdb::proof::VerifierKeys;
 use blockdb::{CollectionOptions, doc};
+use blockdb_test_support::wait;
 use serde_json::Value;
 
 use crate::client::{Answer, read_chunk, read_head};
@@ -168,7 +169,6 @@ fn each_event_can_carry_its_receipt() {
 }
 
 #[test]
-#[allow(clippy::disallowed_methods, reason = "waits in real time")]
 fn head_makes_no_receipts() {
     let server = Served::start();
     // Only a receipt ends a block.
@@ -177,11 +177,16 @@ fn head_makes_no_receipts() {
     events.insert(("e-1", doc! {})).unwrap();
     let leaves = || events.stats().unwrap().leaves;
     let before = leaves();
+    let handles = || Arc::strong_count(&server.app.engine);
+    let without_feed = handles();
+    let watch = events.watch(None).unwrap();
+    assert!(handles() > without_feed, "a feed holds a handle of the database");
+    drop(watch);
     let path = format!("{CHANGES}?after=0&receipt=true");
     let headers = [("accept", "text/event-stream")];
     assert_eq!(server.send("HEAD", &path, &headers, b"").status, 200);
     // The feed reads its events after the response has begun.
-    std::thread::sleep(Duration::from_millis(200));
+    wait::until("the feed has ended", || handles() == without_feed);
     assert_eq!(leaves(), before);
 }
 

@@ -3,12 +3,13 @@
 use std::io::Write;
 
 use blockdb::Collection;
+use blockdb_test_support::wait;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use serde_json::json;
 
 use crate::client::Answer;
-use crate::serving::{PATIENCE, Served};
+use crate::serving::Served;
 
 const NDJSON: (&str, &str) = ("content-type", "application/x-ndjson");
 
@@ -133,6 +134,7 @@ fn an_interrupted_body_leaves_only_whole_batches() {
     let (server, events) = Served::with_events();
     let headers = [NDJSON, ("content-length", "1000000")];
     let path = "/v1/collections/events/records?batch=10";
+    let streams = server.free_streams();
     let mut connection = server.begin("POST", path, &headers);
     connection.write_all(lines(25).as_bytes()).unwrap();
     drop(connection);
@@ -142,8 +144,7 @@ fn an_interrupted_body_leaves_only_whole_batches() {
     for _ in 0..20 {
         news.next().unwrap().unwrap();
     }
-    let more = news.next_within(std::time::Duration::from_millis(200)).unwrap();
-    assert_eq!(more, None);
+    wait::until("the import has ended", || server.free_streams() == streams);
     assert_eq!(count(&events), 20);
 }
 
@@ -156,7 +157,7 @@ fn lines_that_arrive_slowly_are_stored_before_the_body_ends() {
     let mut news = events.watch(Some(blockdb::Place::Seq(0))).unwrap();
     for line in text.split_inclusive('\n') {
         connection.write_all(line.as_bytes()).unwrap();
-        assert!(news.next_within(PATIENCE).unwrap().is_some());
+        assert!(news.next_within(wait::TIMEOUT).unwrap().is_some());
     }
     assert_eq!(Answer::read(connection).json(200)["inserted"], 3);
 }

@@ -1,13 +1,11 @@
 //! The limits of the configuration for clients that stop reading, and for large bodies.
 
-#![allow(clippy::disallowed_methods, reason = "a client pauses in real time")]
-
 use std::io::Write;
-use std::time::Duration;
+use std::sync::Arc;
 
 use axum::body::{Body, to_bytes};
 use blockdb::{Code, Db, doc};
-use blockdb_server::Config;
+use blockdb_test_support::wait;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use hyper_util::rt::{TokioExecutor, TokioIo};
@@ -18,17 +16,7 @@ use crate::serving::{self, Served};
 
 const RECORDS: &str = "/v1/collections/events/records";
 const NDJSON: &str = "application/x-ndjson";
-const IDLE_MS: u32 = 300;
-/// How long a client stops reading. The longer pauses are needed only on a busy machine. All are shorter than the
-/// default of `idle_ms`.
-const PAUSES: [Duration; 3] =
-    [Duration::from_secs(1), Duration::from_secs(3), Duration::from_secs(20)];
-
-fn config(idle_ms: u32) -> Config {
-    let mut config = serving::config();
-    config.limits.idle_ms = idle_ms;
-    config
-}
+const IDLE_MS: u32 = 1000;
 
 /// Inserts more data than the buffers of a connection hold. The records are small, because the server prepares several
 /// records ahead, and only then starts to wait for the client.
@@ -38,30 +26,35 @@ fn fill(server: &Served) {
     events.insert_many((0..384).map(|_| doc! { "text": text.clone() })).unwrap();
 }
 
+/// Waits until the server has given up the client. `streams` is the number of free streams before the request.
+fn wait_until_given_up(server: &Served, streams: usize) {
+    wait::until("the server ends the stream", || server.free_streams() == streams);
+}
+
 #[test]
 fn over_http_1_an_answer_that_is_not_read_in_time_lacks_its_last_chunk() {
     let server = Served::fresh(|config| config.limits.idle_ms = IDLE_MS);
     fill(&server);
-    let breaks_off = |pause: Duration| {
-        server.server().reconfigure(config(IDLE_MS)).unwrap();
-        let connection = server.begin("GET", RECORDS, &[("accept", NDJSON)]);
-        assert!(connection.peek(&mut [0]).unwrap() > 0, "the answer has begun");
-        // The response keeps the limit it started with. The connection gets a longer one; otherwise the server would
-        // close the connection before the response ends.
-        server.server().reconfigure(config(60_000)).unwrap();
-        std::thread::sleep(pause);
-        let answer = Answer::read(connection);
-        assert_eq!(answer.status, 200);
-        !answer.is_whole
-    };
-    assert!(PAUSES.into_iter().any(breaks_off));
+    let streams = server.free_streams();
+    let connection = server.begin("GET", RECORDS, &[("accept", NDJSON)]);
+    assert!(connection.peek(&mut [0]).unwrap() > 0, "the answer has begun");
+    // The response keeps the limit it started with. The connection gets a longer one; otherwise the server would
+    // close the connection before the response ends.
+    // A whole reload would also replace the permits of streams, which the test counts.
+    server.server().running().config.store(Arc::new(serving::config()));
+    wait_until_given_up(&server, streams);
+    let answer = Answer::read(connection);
+    assert_eq!(answer.status, 200);
+    assert!(!answer.is_whole);
 }
 
 #[test]
 fn over_http_2_an_answer_that_is_not_read_in_time_is_reset() {
     let server = Served::fresh(|config| config.limits.idle_ms = IDLE_MS);
     fill(&server);
-    let read_after = async |pause: Duration| {
+    let streams = server.free_streams();
+    let runtime = Runtime::new().unwrap();
+    let answer = runtime.block_on(async {
         let stream = tokio::net::TcpStream::connect(server.address).await.unwrap();
         let (executor, io) = (TokioExecutor::new(), TokioIo::new(stream));
         let (mut client, connection) =
@@ -69,13 +62,11 @@ fn over_http_2_an_answer_that_is_not_read_in_time_is_reset() {
         tokio::spawn(connection);
         let request = hyper::Request::get(format!("http://{}{RECORDS}", server.address));
         let request = request.header("accept", NDJSON).body(Body::empty()).unwrap();
-        let answer = client.send_request(request).await.unwrap();
-        assert_eq!(answer.status(), 200);
-        tokio::time::sleep(pause).await;
-        to_bytes(Body::new(answer.into_body()), usize::MAX).await
-    };
-    let runtime = Runtime::new().unwrap();
-    assert!(PAUSES.into_iter().any(|pause| runtime.block_on(read_after(pause)).is_err()));
+        client.send_request(request).await.unwrap()
+    });
+    assert_eq!(answer.status(), 200);
+    wait_until_given_up(&server, streams);
+    assert!(runtime.block_on(to_bytes(Body::new(answer.into_body()), usize::MAX)).is_err());
 }
 
 #[test]
@@ -83,14 +74,11 @@ fn over_grpc_an_answer_that_is_not_read_in_time_ends_with_an_error() {
     let server = Served::fresh(|config| config.limits.idle_ms = IDLE_MS);
     fill(&server);
     let remote = Db::connect(&server.url).unwrap();
-    let fails = |pause: Duration| {
-        let mut records = remote.collection("events").scan(..).iter().unwrap();
-        records.next().unwrap().unwrap();
-        std::thread::sleep(pause);
-        let failure = records.find_map(Result::err);
-        failure.is_some_and(|error| error.code() == Code::RateLimited)
-    };
-    assert!(PAUSES.into_iter().any(fails));
+    let streams = server.free_streams();
+    let mut records = remote.collection("events").scan(..).iter().unwrap();
+    records.next().unwrap().unwrap();
+    wait_until_given_up(&server, streams);
+    assert_eq!(records.find_map(Result::err).unwrap().code(), Code::RateLimited);
 }
 
 #[test]

@@ -1,8 +1,7 @@
 //! Scans and queries, as pages of one snapshot or as NDJSON.
 
-use std::time::Duration;
-
 use blockdb::{Collection, doc};
+use blockdb_test_support::wait;
 use serde_json::{Value, json};
 
 use crate::client::Answer;
@@ -132,7 +131,6 @@ fn json_lines_return_all_records_without_a_limit() {
 }
 
 #[test]
-#[allow(clippy::disallowed_methods, reason = "the test waits for a real server")]
 fn readers_that_disconnect_free_their_slots() {
     let server = Served::fresh(|_| {});
     let events = server.db.create_collection("events", Default::default()).unwrap();
@@ -151,12 +149,7 @@ fn readers_that_disconnect_free_their_slots() {
         assert_eq!(status, 200);
         assert!(app.place_for_stream().is_err(), "the reader has the last place");
         drop(reader);
-        // This takes up to 30 s, less than `idle_ms`, after which the server ends the stream of any idle client.
-        let freed = (0..3000).find_map(|_| {
-            std::thread::sleep(Duration::from_millis(10));
-            app.place_for_stream().ok()
-        });
-        places.push(freed.expect("the place is free again"));
+        places.push(wait::until_ok("the place is free again", || app.place_for_stream()));
     }
 }
 

@@ -1,6 +1,7 @@
 //! Inserting, reading and updating single records.
 
 use blockdb::{CollectionOptions, doc};
+use blockdb_test_support::wait;
 use serde_json::json;
 
 use crate::serving::Served;
@@ -253,9 +254,7 @@ fn a_request_that_is_repeated_while_it_runs_gets_the_first_answer() {
     std::thread::scope(|scope| {
         let asked = [scope.spawn(put), scope.spawn(put)];
         // One request waits for the lock of the transaction, and the other one for the first.
-        while begun() == before {
-            std::thread::yield_now();
-        }
+        wait::until("a request has begun", || begun() > before);
         holder.rollback();
         let [one, other] = asked.map(|asked| asked.join().unwrap().json(201));
         assert_eq!(one, other);
@@ -360,9 +359,7 @@ fn a_repeated_request_gets_409_while_the_first_one_is_running() {
     };
     std::thread::scope(|scope| {
         let requests = [scope.spawn(insert), scope.spawn(insert)];
-        while requests.iter().all(|request| !request.is_finished()) {
-            std::thread::park_timeout(std::time::Duration::from_millis(10));
-        }
+        wait::until("one request has ended", || requests.iter().any(|it| it.is_finished()));
         holder.rollback();
         let answers = requests.map(|request| request.join().unwrap());
         let [refused, done] = match answers[0].status {

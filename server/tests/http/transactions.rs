@@ -1,8 +1,7 @@
 //! Transactions over HTTP.
 
-use std::time::Duration;
-
 use blockdb::doc;
+use blockdb_test_support::wait;
 use serde_json::json;
 
 use crate::client::CALLS_MAX;
@@ -66,13 +65,17 @@ fn a_request_can_read_more_than_the_server_holds_in_memory() {
 }
 
 #[test]
-#[allow(clippy::disallowed_methods, reason = "waits in real time")]
 fn operations_that_were_carried_out_are_not_refused_if_too_many_streams_are_open() {
     let server = Served::fresh(|_| {});
     let events = server.db.create_collection("events", Default::default()).unwrap();
     events.insert(("large", doc! { "text": "x".repeat(5 << 20) })).unwrap();
     let app = &server.app;
     let places: Vec<_> = std::iter::from_fn(|| app.place_for_stream().ok()).collect();
+    let free_in_queue = || {
+        let permits: Vec<_> = std::iter::from_fn(|| app.places_in_queue(1).ok()).collect();
+        permits.len()
+    };
+    let queue_length = free_in_queue();
     let operations = json!([
         { "op": "insert", "collection": "events", "key": "new", "document": {} },
         { "op": "get", "collection": "events", "key": "large" },
@@ -80,16 +83,13 @@ fn operations_that_were_carried_out_are_not_refused_if_too_many_streams_are_open
     let operations = operations.to_string();
     std::thread::scope(|scope| {
         let answer = scope.spawn(|| server.post(TRANSACTIONS, &operations));
-        let is_stored = (0..3000).any(|_| {
-            std::thread::sleep(Duration::from_millis(10));
-            events.get("new").unwrap().is_some()
-        });
-        assert!(is_stored);
-        // The server prepares the answer meanwhile.
-        std::thread::sleep(Duration::from_millis(500));
+        wait::until("the record is stored", || events.get("new").unwrap().is_some());
+        // The server needs a stream when the call has left the queue for the database.
+        wait::until("the operations have ended", || free_in_queue() == queue_length);
         // A client can repeat a read without an effect.
         let list = server.get("/v1/collections/events/records?key=large");
         assert_eq!(list.problem(429).0, "rate_limited");
+        assert!(!answer.is_finished(), "the response waits for a stream");
         drop(places);
         let results = answer.join().unwrap().json(200)["results"].as_array().map(Vec::len);
         assert_eq!(results, Some(2));
@@ -137,7 +137,7 @@ fn a_transaction_accepts_operations_and_is_committed_once() {
 #[test]
 fn a_transaction_that_is_rolled_back_leaves_nothing() {
     let (server, events) = Served::with_events();
-    let begun = server.post(&format!("{TRANSACTIONS}/begin?timeout_ms=5000"), "").json(201);
+    let begun = server.post(&format!("{TRANSACTIONS}/begin?timeout_ms=600000"), "").json(201);
     let place = format!("{TRANSACTIONS}/{}", begun["transaction"].as_str().unwrap());
     let insert = r#"[{"op": "insert", "collection": "events", "document": {}}]"#;
     server.post(&format!("{place}/operations"), insert).json(200);
@@ -157,16 +157,15 @@ fn a_commit_after_the_timeout_is_refused_and_nothing_is_stored() {
     // On a slow machine, the transaction can expire before this call.
     let insert = r#"[{"op": "insert", "collection": "events", "document": {}}]"#;
     server.post(&format!("{place}/operations"), insert);
-    while server.get(&place).json(200)["state"] == "active" {
-        std::thread::yield_now();
-    }
+    wait::until("the transaction has expired", || {
+        server.get(&place).json(200)["state"] != "active"
+    });
     let late = server.post(&format!("{place}/commit"), "").problem(409);
     assert_eq!(late.0, "transaction_expired");
     assert_eq!(events.count().unwrap(), 0);
 }
 
 #[test]
-#[allow(clippy::disallowed_methods, reason = "takes the time as a client would")]
 fn a_commit_does_not_queue_behind_requests_that_wait_for_it() {
     let (server, events) = Served::with_events();
     let begun = server.post(&format!("{TRANSACTIONS}/begin"), "");
@@ -179,13 +178,10 @@ fn a_commit_does_not_queue_behind_requests_that_wait_for_it() {
         let waiting: Vec<_> = (0..CALLS_MAX + 4)
             .map(|_| scope.spawn(|| server.post("/v1/collections/events/records", record)))
             .collect();
-        let all_turns_are_taken = || events.stats().unwrap().operations["insert"].count as usize;
-        while all_turns_are_taken() < CALLS_MAX + 1 {
-            std::thread::yield_now();
-        }
-        let begun = std::time::Instant::now();
+        let inserts = || events.stats().unwrap().operations["insert"].count as usize;
+        wait::until("the waiting requests have all permits", || inserts() > CALLS_MAX);
         server.post(&format!("{place}/commit"), "").json(200);
-        assert!(begun.elapsed().as_secs() < 10, "locks are waited for three times as long");
+        // A commit in the queue would run only after one of these requests had failed with `lock_timeout`.
         for refused in waiting {
             assert_eq!(refused.join().unwrap().problem(409).0, "duplicate_key");
         }

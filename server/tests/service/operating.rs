@@ -1,18 +1,22 @@
 //! Tests the operation of a server over real connections: connection limits, slow clients, health checks, metrics and
-//! shutdown. Timeouts are configured short, and assertions about time leave a margin for busy machines.
+//! shutdown. Only the timeouts that a test is about are short.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use blockdb::{Code, CollectionOptions, Db, IndexOptions, Options, Tuning, doc};
+use blockdb::{
+    Code, CollectionOptions, Db, IndexOptions, Options, TransactionOptions, Tuning, doc,
+};
+use blockdb_test_support::{ports, wait};
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
 
-use crate::serving::{PROMPTLY, Served, config, wait_until};
+use crate::serving::{Served, config, without_timeouts};
 
 /// How long records are written while the server verifies samples.
 const WRITING: Duration = Duration::from_secs(2);
@@ -29,12 +33,12 @@ fn is_closed(stream: &mut TcpStream) -> bool {
 #[test]
 fn connections_beyond_the_limit_get_the_reason_and_free_slots_are_reused() {
     let served = Served::fresh(|config| config.limits.connections_per_address_max = 3);
-    let mut open: Vec<TcpStream> = (0..3).map(|_| served.stream(PROMPTLY)).collect();
+    let mut open: Vec<TcpStream> = (0..3).map(|_| served.stream()).collect();
     for stream in &mut open {
         write!(stream, "GET /health/live HTTP/1.1\r\nhost: localhost\r\n\r\n").unwrap();
         assert!(stream.read(&mut [0; 512]).unwrap() > 0);
     }
-    assert!(is_closed(&mut served.stream(PROMPTLY)), "the fourth connection");
+    assert!(is_closed(&mut served.stream()), "the fourth connection");
     let refusal = served.fetch_if_open("/health/live");
     assert!(
         refusal.contains("503") && refusal.contains("connections_per_address_max"),
@@ -43,14 +47,10 @@ fn connections_beyond_the_limit_get_the_reason_and_free_slots_are_reused() {
     open.pop();
     // The server needs a moment to notice a closed connection. This also applies to the connections of these requests.
     let get = |path: &str| {
-        let begun = Instant::now();
-        loop {
+        wait::until_ok("the free place is given again", || {
             let answer = served.fetch_if_open(path);
-            if answer.contains("200 OK") {
-                return answer;
-            }
-            assert!(begun.elapsed() < PROMPTLY, "the free place is not given again");
-        }
+            if answer.contains("200 OK") { Ok(answer) } else { Err(answer) }
+        })
     };
     get("/health/live");
     let figures = get("/metrics");
@@ -60,13 +60,23 @@ fn connections_beyond_the_limit_get_the_reason_and_free_slots_are_reused() {
 impl Served {
     /// Like [`Served::fetch`], but the server may close the connection without a response.
     fn fetch_if_open(&self, path: &str) -> String {
-        let mut stream = self.stream(PROMPTLY);
+        let mut stream = self.stream();
         let mut answer = String::new();
         let _ =
             write!(stream, "GET {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n");
         let _ = stream.read_to_string(&mut answer);
         answer
     }
+}
+
+/// Waits until the server has counted `count` connections that it has closed for `reason`, and checks that there are no more.
+fn expect_lost_connections(served: &Served, reason: &str, count: f64) {
+    // The short timeouts must not end the connections that fetch the metric.
+    served.server().reconfigure(config()).unwrap();
+    let name = format!("blockdb_connections_lost_total{{reason=\"{reason}\"}}");
+    // A connection is counted after its shutdown.
+    wait::until("the connections are counted", || served.metric(&name) >= Some(count));
+    assert_eq!(served.metric(&name), Some(count));
 }
 
 #[test]
@@ -77,16 +87,15 @@ fn slow_and_silent_clients_are_given_up_while_others_are_served() {
     });
     let begun = Instant::now();
     // `silent` sends nothing. `slow` does not finish its header. `quiet` sends one request and then nothing.
-    let (mut silent, mut slow, mut quiet) =
-        (served.stream(PROMPTLY), served.stream(PROMPTLY), served.stream(PROMPTLY));
+    let mut silent = served.stream();
+    let mut quiet = served.stream();
     write!(quiet, "GET /health/live HTTP/1.1\r\nhost: localhost\r\n\r\n").unwrap();
+    let mut slow = served.stream();
     write!(slow, "GET /health/live HTTP/1.1\r\nhost: ").unwrap();
     let dribble = slow.try_clone().unwrap();
     let dribbling = std::thread::spawn(move || {
         // Single bytes must not extend the time for the header.
-        while (&dribble).write_all(b"x").is_ok() && begun.elapsed() < PROMPTLY {
-            std::thread::sleep(Duration::from_millis(50));
-        }
+        wait::until("the server closes the connection", || (&dribble).write_all(b"x").is_err());
     });
     assert!(served.fetch("/health/live").contains("200 OK"));
     assert!(is_closed(&mut silent) && is_closed(&mut slow));
@@ -95,29 +104,21 @@ fn slow_and_silent_clients_are_given_up_while_others_are_served() {
     let quiet_ms = begun.elapsed().as_millis();
     assert!(slow_ms >= 300 && quiet_ms >= 1500, "given up after {slow_ms} and {quiet_ms} ms");
     dribbling.join().unwrap();
-    // A connection is counted after its shutdown.
-    wait_until("the two slow clients were not counted", || {
-        served.fetch("/metrics").contains(r#"connections_lost_total{reason="slow_header"} 2"#)
-    });
+    expect_lost_connections(&served, "slow_header", 2.0);
 }
 
 #[test]
 fn a_client_that_never_reads_its_answers_is_disconnected() {
     let served = Served::fresh(|config| config.limits.idle_ms = 500);
-    let mut deaf = served.stream(PROMPTLY);
-    deaf.set_write_timeout(Some(PROMPTLY)).unwrap();
-    let begun = Instant::now();
-    let refused = loop {
-        if let Err(error) = write!(deaf, "GET /metrics HTTP/1.1\r\nhost: localhost\r\n\r\n") {
-            break error;
-        }
-        assert!(begun.elapsed() < PROMPTLY, "the server writes without end");
-    };
+    let mut deaf = served.stream();
+    deaf.set_write_timeout(Some(wait::TIMEOUT)).unwrap();
+    // These are far more requests than the buffers of a connection hold.
+    let request = b"GET /metrics HTTP/1.1\r\nhost: localhost\r\n\r\n";
+    let refused = (0..5_000_000).find_map(|_| deaf.write_all(request).err());
+    let refused = refused.expect("the server stops reading requests");
     let gone = [ErrorKind::ConnectionReset, ErrorKind::BrokenPipe];
     assert!(gone.contains(&refused.kind()), "{refused}");
-    assert!(
-        served.fetch("/metrics").contains(r#"connections_lost_total{reason="unread_answer"} 1"#)
-    );
+    expect_lost_connections(&served, "unread_answer", 1.0);
 }
 
 #[test]
@@ -142,7 +143,7 @@ fn http_2_is_served_on_the_same_port() {
 fn a_body_that_does_not_come_is_a_timeout() {
     let served = Served::fresh(|config| config.limits.idle_ms = 300);
     served.db.create_collection("events", CollectionOptions::new()).unwrap();
-    let mut stream = served.stream(PROMPTLY);
+    let mut stream = served.stream();
     let path = "/v1/collections/events/records";
     let headers = "host: localhost\r\ncontent-type: application/json\r\ncontent-length: 9";
     write!(stream, "POST {path} HTTP/1.1\r\n{headers}\r\n\r\n").unwrap();
@@ -157,7 +158,7 @@ fn a_grpc_call_and_its_wait_for_a_lock_end_at_the_deadline_of_the_client() {
     let options = CollectionOptions::new().revisions(true);
     let events = served.db.create_collection("events", options).unwrap();
     events.put("k", doc! { "n": 0 }, None).unwrap();
-    let holder = served.db.begin(Default::default()).unwrap();
+    let holder = served.db.begin(without_timeouts()).unwrap();
     holder.collection("events").put("k", doc! { "n": 1 }, None).unwrap();
     let mut body = b"\0\0\0\0\x11\x0a\x06events\x12\x01k\x1a\x04\x12\x02{}".to_vec();
     body[4] = (body.len() - 5) as u8;
@@ -179,11 +180,37 @@ fn a_grpc_call_and_its_wait_for_a_lock_end_at_the_deadline_of_the_client() {
         answer.headers()["grpc-status"].clone()
     });
     assert_eq!(status, "4", "DEADLINE_EXCEEDED");
-    assert!(begun.elapsed() < PROMPTLY / 2);
+    wait::until("the call waits no longer", || served.waiting_for_locks() == 0);
+    // No setting changes the limit for the lock wait of a single write, which would also end this one.
+    let lock_limit = Duration::from_millis(TransactionOptions::default().lock_timeout_ms);
+    assert!(begun.elapsed() < lock_limit, "the call has waited after its deadline");
     // If the call still waited for the lock, it would write before the next call.
-    std::thread::sleep(Duration::from_secs(1));
     holder.rollback();
     assert_eq!(events.put("k", doc! { "n": 2 }, Some(1)).unwrap().revision, 2);
+}
+
+#[test]
+fn statistics_and_metrics_count_the_calls_that_wait_for_a_lock() {
+    let served = Served::fresh(|_| {});
+    let events = served.db.create_collection("events", Default::default()).unwrap();
+    let client = Db::connect(&served.url).unwrap();
+    let expect_waiting = |count: u32| {
+        assert_eq!(client.stats().unwrap().waiting_for_locks, u64::from(count));
+        assert_eq!(served.metric("blockdb_waiting_for_locks"), Some(f64::from(count)));
+        let response = served.fetch("/v1/stats");
+        let body = response.lines().last().unwrap();
+        let stats: serde_json::Value = serde_json::from_str(body).unwrap();
+        assert_eq!(stats["waiting_for_locks"], count);
+    };
+    let holder = served.db.begin(without_timeouts()).unwrap();
+    holder.collection("events").insert(("held", doc! {})).unwrap();
+    expect_waiting(0);
+    let insert = std::thread::spawn(move || events.insert(("held", doc! {})));
+    wait::until("the insert waits for the lock", || served.waiting_for_locks() > 0);
+    expect_waiting(1);
+    holder.rollback();
+    insert.join().unwrap().unwrap();
+    expect_waiting(0);
 }
 
 #[test]
@@ -275,15 +302,10 @@ fn a_flipped_byte_raises_an_alert_until_it_is_right_again_while_the_server_stays
     let middle = bytes.len() / 2;
     bytes[middle] ^= 1;
     std::fs::write(&ledger, &bytes).unwrap();
-    let begun = Instant::now();
-    let answer = loop {
+    let answer = wait::until_ok("the alert is raised", || {
         let answer = served.fetch("/health/ready");
-        if answer.contains(r#""alert":"integrity_failure""#) {
-            break answer;
-        }
-        assert!(begun.elapsed() < PROMPTLY, "{answer}");
-        std::thread::sleep(Duration::from_millis(20));
-    };
+        if answer.contains(r#""alert":"integrity_failure""#) { Ok(answer) } else { Err(answer) }
+    });
     assert!(answer.contains("blockchain_000001.dat"), "{answer}");
     // No other server could answer for the undamaged collections.
     assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
@@ -291,11 +313,10 @@ fn a_flipped_byte_raises_an_alert_until_it_is_right_again_while_the_server_stays
 
     bytes[middle] ^= 1;
     std::fs::write(&ledger, bytes).unwrap();
-    let begun = Instant::now();
-    while served.fetch("/health/ready").contains("integrity_failure") {
-        assert!(begun.elapsed() < PROMPTLY, "{}", served.fetch("/health/ready"));
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    wait::until_ok("the alert has ended", || {
+        let answer = served.fetch("/health/ready");
+        if answer.contains("integrity_failure") { Err(answer) } else { Ok(()) }
+    });
 }
 
 /// Returns the first file in `dir` whose name begins with `prefix`, or the first file in the folder with such a name.
@@ -342,17 +363,13 @@ fn a_flipped_bit_in_any_file_of_a_collection_is_reported_and_the_others_are_stil
         };
         // The file for people is written again at each opening, without an alert.
         let is_rendered = kind == "metadata.toml";
-        let begun = Instant::now();
-        let answer = loop {
+        let answer = wait::until_ok(&format!("an alert names the file {kind}"), || {
             let answer = served.fetch("/health/ready");
             let body: serde_json::Value =
                 serde_json::from_str(answer.lines().last().unwrap()).unwrap();
-            if is_rendered || body["alerts"].as_array().unwrap().iter().any(names_file) {
-                break answer;
-            }
-            assert!(begun.elapsed() < PROMPTLY, "{kind}: {answer}");
-            std::thread::sleep(Duration::from_millis(20));
-        };
+            let is_named = body["alerts"].as_array().unwrap().iter().any(names_file);
+            if is_rendered || is_named { Ok(answer) } else { Err(answer) }
+        });
         assert!(answer.starts_with("HTTP/1.1 200"), "{kind}: {answer}");
 
         let client = Db::connect(&served.url).unwrap();
@@ -384,10 +401,12 @@ fn samples_report_no_fault_in_data_that_is_being_written_or_dropped() {
     });
     let options =
         CollectionOptions::new().block_records(8).revisions(true).set("flush_bytes", 65_536);
-    let begun = Instant::now();
+    let is_enough = AtomicBool::new(false);
     std::thread::scope(|scope| {
         for writer in 0..2 {
-            let (db, options) = (&served.db, &options);
+            let db = &served.db;
+            let options = &options;
+            let is_enough = &is_enough;
             scope.spawn(move || {
                 for round in 0.. {
                     let name = format!("events-{writer}-{round}");
@@ -399,36 +418,38 @@ fn samples_report_no_fault_in_data_that_is_being_written_or_dropped() {
                     if round % 2 == 0 {
                         db.drop_collection(&name, true).unwrap();
                     }
-                    if begun.elapsed() > WRITING {
+                    if is_enough.load(Ordering::Relaxed) {
                         break;
                     }
                 }
             });
         }
+        // The duration sets the amount of writes and samples.
+        wait::let_time_pass(WRITING);
+        let verified = wait::within(wait::TIMEOUT, || {
+            served.metric("blockdb_verified_records_total").filter(|count| *count > 0.0).ok_or(())
+        });
+        is_enough.store(true, Ordering::Relaxed);
+        assert!(verified.is_ok(), "no record was verified during the writes");
     });
     let answer = served.fetch("/health/ready");
     assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
-    let figures = served.fetch("/metrics");
-    let count = |name: &str| {
-        let line = figures.lines().find_map(|line| line.strip_prefix(name));
-        line.unwrap().trim().parse::<u64>().unwrap()
-    };
-    assert_eq!(count("blockdb_verification_faults_total "), 0);
-    assert!(count("blockdb_verified_records_total ") > 0);
+    assert_eq!(served.metric("blockdb_verification_faults_total"), Some(0.0));
 }
 
 #[test]
 fn the_server_ends_in_time_though_a_client_does_not_and_leaves_a_closed_database() {
-    let mut served = Served::fresh(|config| config.server.shutdown_ms = 300);
+    let mut served = Served::fresh(|config| {
+        config.server.listen = ports::reserve_address();
+        config.server.shutdown_ms = 300;
+    });
     let events = served.db.create_collection("events", Default::default()).unwrap();
     events.insert(("e-1", doc! { "n": 1 })).unwrap();
-    let mut hanging = served.stream(PROMPTLY);
+    let mut hanging = served.stream();
     write!(hanging, "POST /health/live HTTP/1.1\r\nhost: localhost\r\ncontent-length: 9\r\n\r\n")
         .unwrap();
     let address = served.address;
-    let begun = Instant::now();
     served.stop();
-    assert!(begun.elapsed() < PROMPTLY);
     assert!(TcpStream::connect(address).is_err());
     assert_eq!(served.db.stats().unwrap_err().code(), Code::Closed);
     let again = Db::open(served.dir().join("data")).unwrap();
@@ -444,8 +465,8 @@ fn a_reload_applies_the_settings_that_need_no_restart() {
     config.limits.connections_max = 1;
     config.server.memory_mb = 64;
     assert_eq!(server.reconfigure(config).unwrap(), ["server.memory_mb"]);
-    let _only = served.stream(PROMPTLY);
-    assert!(is_closed(&mut served.stream(PROMPTLY)), "the new cap is in force");
+    let _only = served.stream();
+    assert!(is_closed(&mut served.stream()), "the new cap is in force");
 }
 
 /// The names of all metrics in a text.
@@ -497,9 +518,8 @@ fn scheduled_backups_are_made_shown_to_operators_and_started_by_clients() {
     let dir = tempfile::tempdir().unwrap();
     let place = dir.path().join("backup");
     let served = Served::fresh(|config| config.backup.place = place.to_str().unwrap().to_owned());
-    let begun = Instant::now();
-    wait_until("no backup is made", || served.metric("blockdb_backups_total") == Some(1.0));
-    assert!(begun.elapsed() < PROMPTLY, "the first backup begins at once");
+    // The next backup of the schedule is hours away.
+    wait::until("the first backup is made", || served.metric("blockdb_backups_total") == Some(1.0));
     let health = served.fetch("/health/ready");
     assert!(health.contains(r#""failure":null"#) && health.contains(r#""last":"2"#), "{health}");
 

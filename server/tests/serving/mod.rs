@@ -5,33 +5,46 @@
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
 
 use axum::Router;
 use axum::serve::ListenerExt;
-use blockdb::Db;
+use blockdb::internals::host::Host;
+use blockdb::internals::host::simulated::SimClock;
+use blockdb::{Db, Options, TransactionOptions};
 use blockdb_proto::v1::block_db_client::BlockDbClient;
 use blockdb_server::{App, Config, Server, grpc, http};
+use blockdb_test_support::{ports, wait};
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
+use tokio::time::timeout;
 use tonic::transport::{Channel, Endpoint};
 
-/// How long a test waits for something that must happen. It is long enough for a busy machine.
-pub const PATIENCE: Duration = Duration::from_secs(60);
-/// The limit where time is the claim of a test. It is shorter than default timeouts such as `limits.idle_ms`, which
-/// would otherwise let the test pass.
-pub const PROMPTLY: Duration = Duration::from_secs(20);
-/// An address with a port that the system chooses.
-pub const ANY_PORT: &str = "127.0.0.1:0";
+/// A timeout that no test reaches. A test that waits for something else cannot pass or fail because of it.
+pub const NEVER_MS: u32 = 3_600_000;
 
 /// The default configuration, adapted to tests.
 pub fn config() -> Config {
     let mut config = Config::default();
-    config.server.listen = ANY_PORT.to_owned();
+    config.server.listen = ports::ANY.to_owned();
+    config.limits.header_read_ms = NEVER_MS;
+    config.limits.idle_ms = NEVER_MS;
     // The disk of the test machine may be nearly full. One test covers that alert.
     config.alerts.disk_free_bytes_min = 1;
     config
+}
+
+/// Options of a transaction that does not expire, and waits for locks without a limit.
+pub fn without_timeouts() -> TransactionOptions {
+    TransactionOptions::default().timeout_ms(NEVER_MS.into()).lock_timeout_ms(NEVER_MS.into())
+}
+
+/// Options of a database whose clock moves only when the test advances it. The timers of the server run in real time.
+pub fn with_stopped_clock() -> (Options, SimClock) {
+    let host = Host::real();
+    let clock = SimClock::new(host.clock.wall_us());
+    (Options::new().host(Host { clock: Arc::new(clock.clone()), ..host }), clock)
 }
 
 /// A served database. Dropping it closes all connections at once, as a crash of the server would.
@@ -77,7 +90,7 @@ impl Served {
 
     /// Serves only the gRPC routes of `db`.
     pub fn grpc(db: Db) -> Served {
-        Served::grpc_at(db, ANY_PORT, |routes| routes)
+        Served::grpc_at(db, ports::ANY, |routes| routes)
     }
 
     /// Serves changed gRPC routes at `address`, for example those of a faulty server, or in place of one that has stopped.
@@ -88,7 +101,7 @@ impl Served {
 
     /// Serves only the HTTP routes of `db`, on the threads of `runtime`, with at most `calls_max` calls at a time.
     pub fn http(db: Db, calls_max: usize, runtime: Runtime) -> Served {
-        Served::part(App::new(db.clone(), calls_max, 64), db, ANY_PORT, runtime, http::router)
+        Served::part(App::new(db.clone(), calls_max, 64), db, ports::ANY, runtime, http::router)
     }
 
     fn part(
@@ -139,7 +152,8 @@ impl Served {
     /// Stops the whole server as a signal does. This closes the database.
     pub fn stop(&mut self) {
         let server = self.server.take().expect("the whole server runs");
-        self.block_on(server.stop()).unwrap();
+        let stopped = self.block_on(async { timeout(wait::TIMEOUT, server.stop()).await });
+        stopped.expect("the server stops").unwrap();
     }
 
     /// Runs the future of a client.
@@ -152,22 +166,34 @@ impl Served {
         self.app.panics.load(Ordering::Relaxed)
     }
 
+    /// The number of streams and imports that could begin now. Counting takes their permits, so no request may begin
+    /// meanwhile.
+    pub fn free_streams(&self) -> usize {
+        let permits: Vec<_> = std::iter::from_fn(|| self.app.place_for_stream().ok()).collect();
+        permits.len()
+    }
+
+    /// The number of calls that wait for a lock.
+    pub fn waiting_for_locks(&self) -> u64 {
+        self.db.stats().unwrap().waiting_for_locks
+    }
+
     /// A third-party gRPC client with default settings.
     pub fn client(&self) -> BlockDbClient<Channel> {
         let endpoint = Endpoint::from_shared(self.url.clone()).unwrap();
         BlockDbClient::new(self.block_on(endpoint.connect()).unwrap())
     }
 
-    /// Opens a connection on which a read fails after `timeout`.
-    pub fn stream(&self, timeout: Duration) -> TcpStream {
+    /// Opens a connection to the server.
+    pub fn stream(&self) -> TcpStream {
         let stream = TcpStream::connect(self.address).unwrap();
-        stream.set_read_timeout(Some(timeout)).unwrap();
+        stream.set_read_timeout(Some(wait::TIMEOUT)).unwrap();
         stream
     }
 
     /// Sends a GET request on a new connection, and returns the whole response with its head.
     pub fn fetch(&self, path: &str) -> String {
-        let mut stream = self.stream(PATIENCE);
+        let mut stream = self.stream();
         write!(stream, "GET {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n")
             .unwrap();
         let mut answer = String::new();
@@ -193,23 +219,6 @@ impl Drop for Served {
             closed.unwrap();
         }
     }
-}
-
-/// Repeats `find` until it has a result. Fails with the message `what` after [`PATIENCE`].
-pub fn wait_for<T>(what: &str, mut find: impl FnMut() -> Option<T>) -> T {
-    let begun = Instant::now();
-    loop {
-        if let Some(found) = find() {
-            return found;
-        }
-        assert!(begun.elapsed() < PATIENCE, "{what}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
-}
-
-/// Waits until `is_true` holds. Fails with the message `what` after [`PATIENCE`].
-pub fn wait_until(what: &str, mut is_true: impl FnMut() -> bool) {
-    wait_for(what, || is_true().then_some(()));
 }
 
 /// Copies the folder of a database, which may be open, without its lock file.

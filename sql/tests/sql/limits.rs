@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use postgres::NoTls;
 
 use crate::site::{Port, Site, reason, refusal, rows};
+use crate::wait;
 
 const ENDLESS: [&str; 6] = [
     "select max(value % 7) from generate_series(1, 9000000000000000000)",
@@ -43,14 +44,15 @@ fn a_client_cancels_its_statement() {
         std::thread::scope(|scope| {
             let query = scope.spawn(|| reason(client.query(statement, &[])));
             while !query.is_finished() {
-                std::thread::sleep(Duration::from_millis(500));
+                // The request should arrive in the middle of the statement. An earlier one is lost, and the next one follows.
+                wait::let_time_pass(Duration::from_millis(500));
                 token.cancel_query(NoTls).unwrap();
             }
             let (state, message) = query.join().unwrap();
             assert!(state == "57014" && message.contains("by the client"), "{message}");
         });
         // The last request to cancel may still be on its way.
-        std::thread::sleep(Duration::from_millis(300));
+        wait::until_ok("the connection runs statements again", || client.simple_query("select 1"));
     }
     assert_eq!(rows(&mut client, "select 1"), ["1"]);
 }
@@ -82,11 +84,7 @@ fn connections_are_limited() {
     let _second = port.connect(&site.reader).unwrap();
     assert_eq!(reason(port.connect(&site.reader)).0, "53300");
     first.close().unwrap();
-    let is_free = |_| {
-        std::thread::sleep(Duration::from_millis(100));
-        port.connect(&site.reader).is_ok()
-    };
-    assert!((0..100).any(is_free));
+    wait::until("the first connection has freed its place", || port.connect(&site.reader).is_ok());
 }
 
 #[test]

@@ -2,20 +2,14 @@
 //! Hermitage test suite. `docs/internals/isolation.md` lists the result at each isolation level. If a call blocks, the script
 //! continues without its result.
 
-#![allow(clippy::disallowed_methods)] // The time and threads of a test are outside the engine.
-
 use std::sync::Arc;
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
 
 use blockdb::internals::transaction::LockManager;
 use blockdb::{
     Code, CollectionOptions, Db, Document, Result, Transaction, TransactionOptions, Value, doc,
 };
-
-/// A call counts as blocked if its lock wait lasts this long. A transaction that is aborted to break a deadlock ends
-/// sooner.
-const BLOCKED_AFTER: Duration = Duration::from_millis(300);
+use blockdb_test_support::wait;
 
 /// A transaction, and its blocked call if there is one.
 struct Player {
@@ -57,15 +51,13 @@ impl Player {
         let (tx, locks) = (self.tx.clone(), self.locks.clone());
         let before = locks.figures().waiting;
         let running = std::thread::spawn(move || call(&tx));
-        let mut waits_since = Instant::now();
-        while waits_since.elapsed() < BLOCKED_AFTER {
-            if running.is_finished() {
-                return outcome(running.join().expect("it does not panic"));
-            }
-            if locks.figures().waiting <= before {
-                waits_since = Instant::now();
-            }
-            std::thread::sleep(Duration::from_millis(1));
+        // A request that closes a cycle ends the wait of the victim in the same step. So it does not raise the count, and
+        // the script gets its result.
+        wait::until("the call ends or waits", || {
+            running.is_finished() || locks.figures().waiting > before
+        });
+        if running.is_finished() {
+            return outcome(running.join().expect("it does not panic"));
         }
         self.waiting = Some(running);
         Waits

@@ -2,14 +2,15 @@
 //! the commit. After a refused call the transaction stays open; any other failure leaves no changes. After its end it
 //! holds no locks.
 
-#![allow(clippy::disallowed_methods)] // The time and threads of a test are outside the engine.
+use std::sync::Arc;
 
-use std::time::{Duration, Instant};
-
+use blockdb::internals::host::simulated::SimClock;
+use blockdb::internals::host::{Background, Host};
 use blockdb::{
     Code, Collection, CollectionOptions, Db, Durability, IndexOptions, Options, Record,
     TransactionOptions, TransactionState, Value, doc,
 };
+use blockdb_test_support::wait;
 
 struct Bench {
     _folder: tempfile::TempDir,
@@ -19,12 +20,18 @@ struct Bench {
 }
 
 fn bench() -> Bench {
-    bench_with(Durability::Sync)
+    bench_with(Options::new().durability(Durability::Sync))
 }
 
-fn bench_with(durability: Durability) -> Bench {
+/// A bench whose timeouts pass only when the test advances the clock.
+fn with_stopped_clock(background: Background) -> (Bench, SimClock) {
+    let clock = SimClock::new(1_700_000_000_000_000);
+    let host = Host { clock: Arc::new(clock.clone()), background, ..Host::real() };
+    (bench_with(Options::new().host(host)), clock)
+}
+
+fn bench_with(options: Options) -> Bench {
     let folder = tempfile::tempdir().expect("a folder");
-    let options = Options::new().durability(durability);
     let db = options.open(folder.path().join("db")).expect("it opens");
     let revisions = CollectionOptions::new().revisions(true);
     let notes = db.create_collection("notes", revisions).expect("it is made");
@@ -35,6 +42,11 @@ fn bench_with(durability: Durability) -> Bench {
 impl Bench {
     fn begin(&self) -> blockdb::Transaction {
         self.db.begin(TransactionOptions::default()).expect("it begins")
+    }
+
+    fn wait_for_a_waiter(&self) {
+        let waiting = || self.db.stats().expect("figures").waiting_for_locks;
+        wait::until("a call waits for a lock", || waiting() == 1);
     }
 
     /// Checks that no locks are held and that all stored data verifies.
@@ -188,12 +200,15 @@ fn a_rolled_back_or_dropped_transaction_stores_nothing() {
 
 #[test]
 fn an_expired_transaction_ends_automatically() {
-    let bench = bench();
+    let (bench, clock) = with_stopped_clock(Background::Threads);
     let tx = bench.db.begin(TransactionOptions::default().timeout_ms(50)).expect("it begins");
     tx.collection("events").insert(("e", doc! {})).expect("inserted");
-    let begun = Instant::now();
-    bench.events.insert(("e", doc! {})).expect("it waits for the other's end, no longer");
-    assert!(begun.elapsed() < Duration::from_secs(5), "{:?}", begun.elapsed());
+    std::thread::scope(|scope| {
+        let insert = scope.spawn(|| bench.events.insert(("e", doc! {})));
+        bench.wait_for_a_waiter();
+        clock.advance_us(51_000);
+        insert.join().expect("no panic").expect("it waits for the other's end, no longer");
+    });
     assert_eq!(tx.state(), TransactionState::RolledBack);
     let error = tx.collection("events").get("e").expect_err("it has ended");
     assert_eq!(error.code(), Code::TransactionExpired);
@@ -337,16 +352,16 @@ fn a_function_is_run_again_until_it_has_no_conflict() {
 
 #[test]
 fn a_function_that_always_conflicts_fails_at_its_timeout() {
-    let bench = bench();
-    let begun = Instant::now();
+    let (bench, clock) = with_stopped_clock(Background::Manual);
     let mut runs = 0;
     let options = TransactionOptions::default().timeout_ms(300);
     let given_up = bench.db.transaction_with(options, |_| -> blockdb::Result<()> {
         runs += 1;
+        clock.advance_us(30_000);
         Err(blockdb::Error::new(Code::Conflict, "once more"))
     });
     assert_eq!(given_up.expect_err("it never commits").detail(), "once more");
-    assert!(begun.elapsed() >= Duration::from_millis(300) && runs > 6, "{runs} runs");
+    assert_eq!(runs, 10, "each run takes a tenth of the timeout");
     bench.end();
 }
 
@@ -354,7 +369,6 @@ fn a_function_that_always_conflicts_fails_at_its_timeout() {
 fn a_call_that_would_wait_for_its_own_transaction_is_refused_at_once() {
     let bench = bench();
     bench.notes.put("n", doc! { "n": 0 }, None).expect("put");
-    let begun = Instant::now();
     let done = bench.db.transaction(|tx| {
         let notes = tx.collection("notes");
         notes.put("n", doc! { "n": 1 }, None)?;
@@ -376,7 +390,6 @@ fn a_call_that_would_wait_for_its_own_transaction_is_refused_at_once() {
         notes.put("n", doc! { "n": 3 }, None)
     });
     done.expect("the transaction goes on");
-    assert!(begun.elapsed() < Duration::from_secs(10), "{:?}", begun.elapsed());
     assert_eq!(number(&bench.notes.get("n").expect("a read").expect("there")), 3);
     bench.notes.put("n", doc! { "n": 4 }, None).expect("nothing is in the way any more");
     bench.end();
@@ -388,7 +401,12 @@ fn a_cycle_of_waits_over_a_call_of_a_transaction_is_broken() {
     for key in ["a", "b"] {
         bench.notes.put(key, doc! { "n": 0 }, None).expect("put");
     }
-    let begun = Instant::now();
+    // Either call can be the victim. A timeout would show that the cycle was not found.
+    let check = |result: blockdb::Result<()>| {
+        if let Err(error) = result {
+            assert!(matches!(error.code(), Code::Deadlock | Code::InvalidArgument), "{error}");
+        }
+    };
     let (give, take) = std::sync::mpsc::channel();
     std::thread::scope(|scope| {
         let bench = &bench;
@@ -397,16 +415,15 @@ fn a_cycle_of_waits_over_a_call_of_a_transaction_is_broken() {
             tx.collection("notes").put("b", doc! { "n": 1 }, None).expect("free");
             give.send(()).expect("awaited");
             // This call waits for the other transaction, whose function waits for this one.
-            let _ = tx.collection("notes").put("a", doc! { "n": 1 }, None);
+            check(tx.collection("notes").put("a", doc! { "n": 1 }, None).map(drop));
             tx.rollback();
         });
-        let _ = bench.db.transaction(|tx| {
+        check(bench.db.transaction(|tx| {
             tx.collection("notes").put("a", doc! { "n": 2 }, None)?;
             take.recv().expect("the other holds b");
             bench.notes.put("b", doc! { "n": 2 }, None).map(drop)
-        });
+        }));
     });
-    assert!(begun.elapsed() < Duration::from_secs(10), "{:?}", begun.elapsed());
     bench.end();
 }
 
@@ -419,7 +436,7 @@ fn threads_that_serve_transactions_of_others_wait_for_them() {
     tx.collection("notes").put("n", doc! { "n": 1 }, None).expect("put");
     std::thread::scope(|scope| {
         scope.spawn(|| {
-            std::thread::sleep(Duration::from_millis(100));
+            bench.wait_for_a_waiter();
             tx.commit_now().expect("committed");
         });
         assert_eq!(bench.notes.put("n", doc! { "n": 2 }, None).expect("in its turn").revision, 3);
@@ -432,7 +449,7 @@ fn threads_that_serve_transactions_of_others_wait_for_them() {
 fn no_lock_is_left_after_transactions_that_ended_in_every_way() {
     let rounds = if blockdb_tests::is_debug_build() { 500 } else { 12_500 };
     // The test concerns locks and not the disk.
-    let bench = bench_with(Durability::None);
+    let bench = bench_with(Options::new().durability(Durability::None));
     bench.notes.create_index("by_m", &["m"], IndexOptions::default()).expect("an index");
     std::thread::scope(|scope| {
         for worker in 0..8u64 {

@@ -16,6 +16,7 @@ use blockdb::{
     BackupReport, Code, CollectionOptions, Db, Durability, EraseOptions, Error, IndexOptions,
     Options, Record, VerifyOptions, check, doc,
 };
+use blockdb_test_support::wait;
 use blockdb_tests::simulation::{FOLDER, Machine, mixed, tiny};
 
 const BACKUP: &str = "/backup";
@@ -87,13 +88,10 @@ fn a_backup_while_writers_run_is_one_state_and_is_restored_record_by_record() {
                 }
             });
         }
-        let wait_for = |count| {
-            while *written.lock().expect("no panic") < count {
-                std::thread::yield_now();
-            }
-        };
         let reports = (1..=4).map(|round| {
-            wait_for(round * 60);
+            wait::until("more transactions are committed", || {
+                *written.lock().expect("no panic") >= round * 60
+            });
             let acknowledged = *written.lock().expect("no panic") as u64;
             let report = db.backup(&backup).expect("a backup in use");
             assert!(report.records >= 2 * acknowledged, "{report:?} of {acknowledged}");
@@ -311,7 +309,8 @@ fn a_purge_in_the_middle_of_a_backup_harms_neither() {
         going.expect("made").insert_many(items).expect("inserted");
         std::thread::scope(|scope| {
             let copying = scope.spawn(|| db.backup(&backup));
-            std::thread::park_timeout(std::time::Duration::from_millis(round as u64));
+            // Each round purges at another moment of the backup.
+            wait::let_time_pass(std::time::Duration::from_millis(round as u64));
             db.drop_collection("going", true).expect("purged");
             copying.join().expect("no panic").expect("a backup");
         });

@@ -1,17 +1,13 @@
 //! Calls that wait for locks and for news, without threads.
 
-#![allow(clippy::disallowed_methods)] // The tests wait in real time.
-
 use std::sync::mpsc::{Receiver, channel};
-use std::time::Instant;
+
+use blockdb_test_support::wait;
 
 use super::*;
 use crate::{
     Code, Collection, CollectionOptions, Db, OperationList, Record, TransactionOptions, doc,
 };
-
-/// Much longer than any wait in these tests.
-const PATIENCE: Duration = Duration::from_secs(30);
 
 /// Blocks this thread until `future` has ended.
 fn block_on(future: impl Future) {
@@ -24,7 +20,7 @@ fn block_on(future: impl Future) {
     let waker = Arc::new(Unpark(std::thread::current())).into();
     let mut future = std::pin::pin!(future);
     while future.as_mut().poll(&mut Context::from_waker(&waker)).is_pending() {
-        std::thread::park_timeout(PATIENCE);
+        std::thread::park_timeout(wait::TIMEOUT);
     }
 }
 
@@ -59,11 +55,10 @@ impl Place {
     }
 
     fn until_waiting(&self, count: usize) {
-        let begun = Instant::now();
-        while self.db.database().locks.figures().waiting != count {
-            assert!(begun.elapsed() < PATIENCE, "{:?}", self.db.database().locks.figures());
-            std::thread::yield_now();
-        }
+        wait::until_ok(&format!("{count} calls wait"), || {
+            let figures = self.db.database().locks.figures();
+            if figures.waiting == count { Ok(()) } else { Err(figures) }
+        });
     }
 
     fn threads(&self) -> usize {
@@ -80,10 +75,12 @@ fn any_number_of_calls_wait_for_a_lock_while_others_run() {
     place.until_waiting(waiting.len());
     assert!(place.threads() < 2 * THREADS, "{}", place.threads());
     // The transaction's own calls and those of others go on.
-    assert_eq!(place.put("cold", 0).1.recv_timeout(PATIENCE).unwrap().unwrap().revision, 1);
+    assert_eq!(place.put("cold", 0).1.recv_timeout(wait::TIMEOUT).unwrap().unwrap().revision, 1);
     holder.commit().unwrap();
-    let mut revisions: Vec<u64> =
-        waiting.iter().map(|one| one.recv_timeout(PATIENCE).unwrap().unwrap().revision).collect();
+    let mut revisions: Vec<u64> = waiting
+        .iter()
+        .map(|one| one.recv_timeout(wait::TIMEOUT).unwrap().unwrap().revision)
+        .collect();
     revisions.sort_unstable();
     assert_eq!(revisions, (2..=2001).collect::<Vec<u64>>());
     assert_eq!(place.notes.stats().unwrap().operations["put"].count, 2002);
@@ -97,7 +94,7 @@ fn a_cancelled_call_leaves_its_queue_and_has_no_effect() {
     let (call, result) = place.put("a", 1);
     place.until_waiting(1);
     call.cancel();
-    assert!(result.recv_timeout(PATIENCE).unwrap().is_err());
+    assert!(result.recv_timeout(wait::TIMEOUT).unwrap().is_err());
     place.until_waiting(0);
     holder.commit().unwrap();
     assert_eq!(place.notes.history("a").unwrap().len(), 1);
@@ -111,7 +108,7 @@ fn a_wait_ends_at_the_time_limit_of_the_transaction() {
     let options = TransactionOptions::default().lock_timeout_ms(50);
     let tx = Arc::new(place.db.begin(options).unwrap());
     let late = place.start(move || tx.collection("notes").put("a", doc! {}, None)).1;
-    let error = late.recv_timeout(PATIENCE).unwrap().unwrap_err();
+    let error = late.recv_timeout(wait::TIMEOUT).unwrap().unwrap_err();
     assert_eq!(error.code(), Code::LockTimeout);
     let told = "while locking key \"a\" of collection \"notes\"; the transaction was rolled back";
     assert!(error.detail().ends_with(told), "{error}");
@@ -132,13 +129,16 @@ fn a_transaction_outlives_a_cancelled_wait_and_takes_its_calls_in_turn() {
     let (_, second) = put("b");
     assert!(second.recv_timeout(Duration::from_millis(50)).is_err(), "one call at a time");
     first.cancel();
-    assert!(cancelled.recv_timeout(PATIENCE).unwrap().is_err());
-    assert_eq!(second.recv_timeout(PATIENCE).unwrap().unwrap(), "b");
+    assert!(cancelled.recv_timeout(wait::TIMEOUT).unwrap().is_err());
+    assert_eq!(second.recv_timeout(wait::TIMEOUT).unwrap().unwrap(), "b");
     // A rollback ends a wait immediately.
     let (_, ended) = put("a");
     place.until_waiting(1);
     tx.rollback();
-    assert_eq!(ended.recv_timeout(PATIENCE).unwrap().unwrap_err().code(), Code::InvalidArgument);
+    assert_eq!(
+        ended.recv_timeout(wait::TIMEOUT).unwrap().unwrap_err().code(),
+        Code::InvalidArgument
+    );
     drop(holder);
     assert_eq!(place.notes.count().unwrap(), 0);
 }
@@ -154,7 +154,7 @@ fn a_list_of_operations_continues_where_it_had_to_wait() {
     let done = place.start(move || db.run(&list, TransactionOptions::default())).1;
     place.until_waiting(1);
     holder.commit().unwrap();
-    assert_eq!(done.recv_timeout(PATIENCE).unwrap().unwrap().results.len(), 3);
+    assert_eq!(done.recv_timeout(wait::TIMEOUT).unwrap().unwrap().results.len(), 3);
     let revisions = |key: &str| place.notes.history(key).unwrap().len();
     assert_eq!(["a", "b", "c"].map(revisions), [1, 2, 1]);
 }
@@ -172,11 +172,11 @@ fn feeds_wait_without_threads() {
         let mut watch = place.notes.watch(None).unwrap();
         place.start(move || watch.page(Duration::from_millis(20)))
     };
-    assert!(timed.recv_timeout(PATIENCE).unwrap().unwrap().is_empty());
+    assert!(timed.recv_timeout(wait::TIMEOUT).unwrap().unwrap().is_empty());
     assert!(place.threads() < 2 * THREADS, "{}", place.threads());
     place.notes.put("a", doc! {}, None).unwrap();
     for (_, feed) in &feeds {
-        assert_eq!(feed.recv_timeout(PATIENCE).unwrap().unwrap()[0].record.key, "a");
+        assert_eq!(feed.recv_timeout(wait::TIMEOUT).unwrap().unwrap()[0].record.key, "a");
     }
 }
 
@@ -184,7 +184,7 @@ fn feeds_wait_without_threads() {
 fn a_panic_is_an_error_of_its_call() {
     let place = Place::new();
     let failed = place.start(|| -> Result<()> { panic!("expected by a test") }).1;
-    assert_eq!(failed.recv_timeout(PATIENCE).unwrap().unwrap_err().code(), Code::Internal);
+    assert_eq!(failed.recv_timeout(wait::TIMEOUT).unwrap().unwrap_err().code(), Code::Internal);
 }
 
 #[test]

@@ -4,7 +4,8 @@
 
 use std::ops::Range;
 use std::sync::{Arc, mpsc};
-use std::time::Duration;
+
+use blockdb_test_support::wait;
 
 use crate::api::each::{Each, Insert, insert_each};
 use crate::disk::archive::memory::MemoryStores;
@@ -16,7 +17,6 @@ use crate::{
     Reason, Tuning, doc,
 };
 
-const PATIENCE: Duration = Duration::from_secs(60);
 const DAY_US: u64 = 86_400_000_000;
 
 /// A database with threads. The first records of `old` and `older` are archived, and `new` is empty.
@@ -58,6 +58,11 @@ impl Site {
         Site { db: options.host(host).open("/db").unwrap(), clock, stores }
     }
 
+    /// Succeeds if a request to the bucket hangs.
+    fn check_hanging(&self) -> Result<(), ()> {
+        if self.stores.held().hanging > 0 { Ok(()) } else { Err(()) }
+    }
+
     /// Runs `slow` until a request hangs, and then `others`. Returns the result of `slow` after the bucket has answered.
     fn while_hanging<T: Send>(
         &self,
@@ -67,15 +72,12 @@ impl Site {
         self.stores.hang(true);
         std::thread::scope(|scope| {
             let (slow, (done, is_done)) = (scope.spawn(slow), mpsc::channel());
-            let hangs = (0..PATIENCE.as_millis()).any(|_| {
-                std::thread::park_timeout(Duration::from_millis(1));
-                self.stores.held().hanging > 0
-            });
+            let hangs = wait::within(wait::TIMEOUT, || self.check_hanging()).is_ok();
             scope.spawn(move || {
                 others();
                 done.send(())
             });
-            let ended = is_done.recv_timeout(PATIENCE);
+            let ended = is_done.recv_timeout(wait::TIMEOUT);
             self.stores.hang(false);
             assert!(hangs, "the slow call needs the archive");
             ended.expect("the other calls end while the bucket hangs");
@@ -197,11 +199,13 @@ fn the_expiry_of_archived_records_delays_neither_blocks_nor_other_operations() {
     let expire = || {
         site.clock.advance_us(2 * DAY_US);
         // A round that ends just after this jump has seen no expired record, and the next one is due an hour later.
-        for _ in (0..600).take_while(|_| site.stores.held().hanging == 0) {
-            site.clock.advance_us(DAY_US / 24);
-            shard.env.work.notify();
-            std::thread::park_timeout(Duration::from_millis(100));
-        }
+        // `while_hanging` reports it if no request hangs.
+        let _ = wait::within(wait::TIMEOUT, || {
+            site.check_hanging().inspect_err(|()| {
+                site.clock.advance_us(DAY_US / 24);
+                shard.env.work.notify();
+            })
+        });
     };
     site.while_hanging(expire, || site.use_everything());
 }

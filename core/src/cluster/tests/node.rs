@@ -4,9 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use blockdb_test_support::wait;
 use bytes::Bytes;
 use openraft::async_runtime::WatchReceiver;
 use openraft::{Config, Raft, SnapshotPolicy};
+use tokio::runtime::Handle;
+use tokio::task::block_in_place;
 
 use super::machine::Machine;
 use super::wires::Network;
@@ -39,20 +42,20 @@ async fn start(nodes: &Nodes, number: NodeId, disk: &SimDisk, machine: &Machine)
 }
 
 /// Writes one command through the current leader. Retries until it is committed.
-async fn write(nodes: &Nodes, number: u64) {
+fn write(nodes: &Nodes, number: u64) {
     let command = command(format!("command {number}").as_bytes());
-    for _ in 0..200 {
-        let running: Vec<Node> = nodes.nodes.lock().values().cloned().collect();
-        for node in running {
-            let wait = Duration::from_secs(2);
-            let written = TypeConfig::timeout(wait, node.client_write(command.clone())).await;
-            if written.is_ok_and(|written| written.is_ok()) {
-                return;
-            }
-        }
-        TypeConfig::sleep(Duration::from_millis(50)).await;
-    }
-    panic!("command {number} was not committed");
+    let commits = |node: &Node| {
+        // A former leader may never respond.
+        let written =
+            TypeConfig::timeout(Duration::from_secs(2), node.client_write(command.clone()));
+        Handle::current().block_on(written).is_ok_and(|written| written.is_ok())
+    };
+    block_in_place(|| {
+        wait::until(&format!("command {number} is committed"), || {
+            let running: Vec<Node> = nodes.nodes.lock().values().cloned().collect();
+            running.iter().any(commits)
+        })
+    });
 }
 
 /// Returns the commands of a machine without duplicates. A command may be written twice if the first attempt timed out.
@@ -62,17 +65,14 @@ fn applied(machine: &Machine) -> Vec<Bytes> {
 }
 
 /// Waits until every machine has applied the first `number` commands in order.
-async fn until_all_applied(machines: &BTreeMap<NodeId, Machine>, number: u64) {
+fn until_all_applied(machines: &BTreeMap<NodeId, Machine>, number: u64) {
     let content = |n: u64| command(format!("command {n}").as_bytes()).entry().clone();
     let expected: Vec<Bytes> = (0..number).map(content).collect();
-    for _ in 0..600 {
-        if machines.values().all(|machine| applied(machine) == expected) {
-            return;
-        }
-        TypeConfig::sleep(Duration::from_millis(50)).await;
-    }
-    for machine in machines.values() {
-        assert_eq!(applied(machine), expected);
+    for (node, machine) in machines {
+        wait::until_ok(&format!("node {node} has applied {number} commands in order"), || {
+            let applied = applied(machine);
+            if applied == expected { Ok(()) } else { Err(applied) }
+        });
     }
 }
 
@@ -92,26 +92,27 @@ async fn run() {
     let mut number = 0;
     for round in 0..6 {
         for _ in 0..15 {
-            write(&nodes, number).await;
+            write(&nodes, number);
             number += 1;
         }
         let victim = 1 + round % 3;
         if round % 2 > 0 {
             // Snapshots contain no commands in this test, so a node that needs a purged entry could never apply it.
             // After its removal, the victim receives no more entries. So wait until all nodes have applied everything.
-            until_all_applied(&machines, number).await;
+            until_all_applied(&machines, number);
         }
         let node = nodes.nodes.lock().remove(&victim).unwrap();
         if round % 2 > 0 {
             let upto = node.metrics().borrow_watched().last_applied.map_or(0, |last| last.index);
             node.trigger().snapshot().await.unwrap();
-            TypeConfig::sleep(Duration::from_millis(50)).await;
+            let snapshot = || node.metrics().borrow_watched().snapshot.map(|last| last.index);
+            wait::until("the snapshot is built", || snapshot() >= Some(upto));
             node.trigger().purge_log(upto).await.unwrap();
         }
         node.shutdown().await.unwrap();
         drop((node, logs.remove(&victim)));
         for _ in 0..3 {
-            write(&nodes, number).await;
+            write(&nodes, number);
             number += 1;
         }
         let lost = disks[&victim].crash_image(CrashMode::HONEST[round as usize % 4], round);
@@ -119,7 +120,7 @@ async fn run() {
         let log = start(&nodes, victim, &disks[&victim], &machines[&victim]).await;
         logs.insert(victim, log);
     }
-    until_all_applied(&machines, number).await;
+    until_all_applied(&machines, number);
     let running: Vec<Node> = nodes.nodes.lock().values().cloned().collect();
     for node in running {
         node.shutdown().await.unwrap();

@@ -4,7 +4,8 @@ use std::io;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, mpsc};
-use std::time::Duration;
+
+use blockdb_test_support::wait;
 
 use crate::disk::encryption::MasterKey;
 use crate::disk::simulated::{Op, SimDisk};
@@ -16,8 +17,6 @@ use crate::host::threads::{RealThreads, Threads};
 use crate::{Code, CollectionOptions, Db, Durability, Options, doc};
 
 const SEALER: &str = super::Thread::Sealer.name();
-/// How long the threads of a test wait for each other.
-const PATIENCE: Duration = Duration::from_secs(60);
 
 #[test]
 fn a_database_whose_worker_cannot_start_is_not_opened_and_loses_nothing() {
@@ -91,7 +90,7 @@ impl Threads for BusySealer {
     fn start(&self, name: &str, body: Box<dyn FnOnce() + Send>) -> io::Result<JoinHandle<()>> {
         let thread = RealThreads.start(name, body)?;
         if name == SEALER {
-            self.writes.lock().recv_timeout(PATIENCE).expect("the sealer writes blocks");
+            self.writes.lock().recv_timeout(wait::TIMEOUT).expect("the sealer writes blocks");
         }
         Ok(thread)
     }
@@ -122,7 +121,7 @@ fn a_database_is_open_before_the_blocks_of_replayed_records_are_written() {
             std::thread::current().name() == Some(SEALER) && op.path.starts_with("/db/collections");
         if is_block && !has_begun.swap(true, SeqCst) {
             writing.send(()).unwrap();
-            noted.store(is_open.lock().recv_timeout(PATIENCE).is_ok(), SeqCst);
+            noted.store(is_open.lock().recv_timeout(wait::TIMEOUT).is_ok(), SeqCst);
         }
     })));
     let threads = Arc::new(BusySealer { writes: Mutex::new(writes) });

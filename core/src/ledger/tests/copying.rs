@@ -4,6 +4,8 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use blockdb_test_support::wait;
+
 use super::{Bench, Sample, add, verify_all};
 use crate::disk::simulated::OpKind;
 use crate::error::Code;
@@ -59,7 +61,8 @@ fn a_file_that_a_purge_has_just_replaced_is_read_again() {
                 let copy = Bench::new(6_000, 300).open(Default::default());
                 copy.copy_blocks(&from, end.end_seq).map(|_| copy.position().head)
             }));
-            std::thread::park_timeout(Duration::from_millis(20));
+            // The disk is slow at this point. The other thread must succeed whenever it runs.
+            wait::let_time_pass(Duration::from_millis(20));
         }
     })));
     source.purge_bodies().expect("purged");

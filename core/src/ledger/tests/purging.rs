@@ -3,6 +3,8 @@
 use std::sync::Mutex;
 use std::time::Duration;
 
+use blockdb_test_support::wait;
+
 use super::*;
 use crate::cases::sample;
 use crate::disk::simulated::OpKind;
@@ -184,7 +186,8 @@ fn leaves_and_their_hashes_are_readable_while_a_purge_replaces_the_files() {
             into.lock().unwrap().push(std::thread::spawn(move || {
                 (from.tiles().tile(0, 0, end.end_seq), leaf_hashes(&from))
             }));
-            std::thread::park_timeout(Duration::from_millis(20));
+            // The disk is slow at this point. The other thread must succeed whenever it runs.
+            wait::let_time_pass(Duration::from_millis(20));
         }
     })));
     ledger.purge_bodies().expect("a sound ledger");

@@ -1,12 +1,12 @@
 //! Databases without a server that ask witnesses over loopback connections.
 
-use std::net::TcpListener;
 use std::path::Path;
 
 use blockdb::internals::host::Host;
 use blockdb::{Code, Db, doc};
-use blockdb_audit::cosigning::{ANSWER, Address, ask_now, ask_once};
+use blockdb_audit::cosigning::{Address, ask_now, ask_once};
 use blockdb_audit::witness::{Witness, WitnessOptions, verifier_keys};
+use blockdb_test_support::{ports, wait};
 use tokio::runtime::Runtime;
 
 /// A witness in the folder `dir`, which accepts the logs of `keys`.
@@ -17,7 +17,7 @@ fn witness(runtime: &Runtime, dir: &Path, name: &str, keys: &str) -> Witness {
         dir: dir.join(name),
         name: Some(name.to_owned()),
         logs: logs.to_str().unwrap().to_owned(),
-        listen: "127.0.0.1:0".to_owned(),
+        listen: ports::ANY.to_owned(),
     };
     runtime.block_on(Witness::start(&options, &Host::real())).unwrap()
 }
@@ -45,7 +45,7 @@ fn other_languages_get_the_cosignatures_or_an_error_if_too_few_have_signed() {
     let events = db.create_collection("events", Default::default()).unwrap();
     let keys = db.verifier_key().unwrap();
     let good = witness(&runtime, dir.path(), "w1.example", &keys);
-    let absent = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let absent = ports::reserve_address();
     let key = verifier_keys(&dir.path().join("w2.example"), Some("w2.example")).unwrap();
     let both = [setting(&good), format!("http://{absent} {}", key[0])];
     let asked = ask_now(&events, &both, "1 of 2").unwrap();
@@ -77,7 +77,7 @@ fn a_second_history_of_a_log_is_refused_and_both_notes_are_kept() {
         let db = Db::open(path).unwrap();
         let events = db.collection("events");
         events.insert(("e-1", doc! { "n": number })).unwrap();
-        ask_once(&events, std::slice::from_ref(&address), 1, 6 * ANSWER).unwrap()
+        ask_once(&events, std::slice::from_ref(&address), 1, wait::TIMEOUT).unwrap()
     };
     assert_eq!(ask(&path, 1).witnesses, ["w1.example"]);
     let refused = ask(&other, 2);

@@ -16,6 +16,7 @@ use std::sync::mpsc::Sender;
 use std::time::Duration;
 
 use blockdb_storage::PlaceOptions;
+use blockdb_test_support::wait;
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use http_body_util::combinators::UnsyncBoxBody;
@@ -26,8 +27,7 @@ use hyper::{Request, Response, StatusCode, server};
 use hyper_util::client::legacy::Client;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use tokio::net::TcpListener;
-use tokio::task::yield_now;
-use tokio::time::sleep;
+use tokio::task::{spawn_blocking, yield_now};
 
 const NEEDS: &str = "run `cargo xtask test --only storage`, which sets BLOCKDB_MOTO_PYTHON";
 
@@ -184,7 +184,8 @@ async fn answer(
             return Ok(Response::from_parts(head, half(&body)));
         }
         Some(Fault::Unanswered | Fault::Partial) => return Err(Error::other("lost")),
-        Some(Fault::Late(time)) => sleep(time).await,
+        // The delay is the fault.
+        Some(Fault::Late(time)) => spawn_blocking(move || wait::let_time_pass(time)).await?,
         Some(Fault::Held { held, .. }) => {
             held.send(()).unwrap();
             return pending().await;

@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use blockdb::Result;
 use blockdb_storage::{Place, PlaceOptions};
+use blockdb_test_support::wait;
 use hyper::Request;
 use hyper::body::Incoming;
 use jiff::{SignedDuration, Timestamp};
 use tokio::task::spawn_blocking;
-use tokio::time::sleep;
 
 use crate::moto::{Fault, proxy};
 
@@ -81,11 +81,12 @@ async fn use_bucket() -> Result<()> {
     let options = PlaceOptions { retain_days: Some(1), ..PlaceOptions::default() };
     let place = Place::open("s3://bucket", &options)?;
     place.list("").await?;
-    sleep(PAUSE).await;
+    // The cached credentials expire during each pause.
+    wait::let_time_pass(PAUSE);
     place.put("a", "one".into()).await?;
-    sleep(PAUSE).await;
+    wait::let_time_pass(PAUSE);
     place.remains("").await?;
-    sleep(PAUSE).await;
+    wait::let_time_pass(PAUSE);
     place.copy_from(&place, "a", "b").await.map(drop)
 }
 

@@ -8,6 +8,7 @@ use std::path::Path;
 use blockdb::internals::access::{AccessRequest, Answer, NewToken};
 use blockdb::internals::host::{Clock, Host};
 use blockdb::{ConnectOptions, Db, Durability, MasterKey, Options, doc};
+use blockdb_test_support::{ports, wait};
 use tokio::runtime::Runtime;
 
 use super::*;
@@ -46,10 +47,13 @@ impl Served {
         let options = options.host(host).durability(Durability::parse("interval:1000").unwrap());
         let (db, runtime) = (options.open(folder).unwrap(), Runtime::new().unwrap());
         let mut config = Config::default();
-        (config.server.listen, config.auth.required) = ("127.0.0.1:0".to_owned(), true);
+        config.server.listen = ports::ANY.to_owned();
+        config.auth.required = true;
         config.health.interval_ms = 20;
         let server = runtime.block_on(Server::start(db.clone(), config)).unwrap();
-        wait_until(|| server.running().unusual.learner.lock().start.is_some());
+        wait::until("the job has started", || {
+            server.running().unusual.learner.lock().start.is_some()
+        });
         Served { server, db, runtime }
     }
 
@@ -91,11 +95,6 @@ impl Served {
     }
 }
 
-fn wait_until(is_done: impl Fn() -> bool) {
-    let mut attempts = (0..2000).inspect(|_| std::thread::sleep(Duration::from_millis(10)));
-    assert!(attempts.any(|_| is_done()));
-}
-
 #[test]
 fn what_was_learned_before_a_restart_raises_the_alert_after_it() {
     let folder = tempfile::tempdir().unwrap();
@@ -114,7 +113,9 @@ fn what_was_learned_before_a_restart_raises_the_alert_after_it() {
          token \"shop\": 12000 reads in the hour until 2026-01-13T08:00:00Z, usually 120"
     );
     let health = &served.server.running().health;
-    wait_until(|| health.load().alerts.iter().any(|raised| raised.detail == complaint));
+    wait::until("the alert is raised", || {
+        health.load().alerts.iter().any(|raised| raised.detail == complaint)
+    });
 
     // A dropped collection and a revoked token may be silent.
     served.db.drop_collection("events", false).unwrap();

@@ -1,16 +1,16 @@
 //! Tests request processing with routes made for it: panics, limits, timeouts, allowed hosts, and feeds that end with
 //! the server.
 
-use std::time::Duration;
-
 use axum::http::header::HOST;
 use axum::http::{StatusCode, Version};
 use axum::response::IntoResponse;
 use axum::routing::{get, post};
 use blockdb::Db;
 use blockdb::internals::host::supervision;
+use blockdb_test_support::wait;
 use bytes::Bytes;
-use futures_util::{StreamExt, stream};
+use futures_util::{FutureExt, StreamExt, stream};
+use tokio::time::timeout;
 
 use super::*;
 use crate::app::App;
@@ -122,15 +122,17 @@ async fn the_total_size_of_small_bodies_is_limited_but_streams_are_not() {
     let asked = Arc::new(Asked::new(config));
     let post = |body: Body| Request::post("/length").body(body).unwrap();
     let (hang, hanging) = tokio::sync::oneshot::channel::<()>();
+    let (report_read, beginning_is_read) = tokio::sync::oneshot::channel::<()>();
     let beginning = stream::iter([Ok::<_, std::io::Error>(Bytes::from(vec![b'x'; 60]))]);
     let end = stream::once(async move {
+        report_read.send(()).unwrap();
         let _ = hanging.await;
         Ok(Bytes::new())
     });
     let held = post(Body::from_stream(beginning.chain(end)));
     let holder = asked.clone();
     let held = tokio::spawn(async move { text(holder.ask(held).await).await });
-    tokio::time::sleep(Duration::from_millis(50)).await;
+    beginning_is_read.await.unwrap();
     let sixty = || Body::from(vec![b'x'; 60]);
     let refused = asked.ask(post(sixty())).await;
     assert_eq!(
@@ -180,12 +182,15 @@ async fn a_request_keeps_its_id_or_gets_one() {
 async fn a_feed_ends_with_the_server() {
     let asked = Asked::new(Config::default());
     let response = asked.get("/feed").await;
-    let running = asked.front.running.clone();
-    let reading = tokio::spawn(text(response));
-    tokio::time::sleep(Duration::from_millis(50)).await;
+    let mut events = Body::new(response.into_body()).into_data_stream();
+    assert_eq!(events.next().await.unwrap().unwrap(), "data: 1\n\n");
+    assert!(events.next().now_or_never().is_none(), "the feed waits for more events");
+    // The reader runs first, so the end of the server has to wake it.
+    let reading = tokio::spawn(async move { events.next().await.is_none() });
+    tokio::task::yield_now().await;
     assert!(!reading.is_finished());
-    running.enter(Phase::Ending);
-    assert_eq!(reading.await.unwrap(), "data: 1\n\n");
+    asked.front.running.enter(Phase::Ending);
+    assert!(reading.await.unwrap(), "the feed ends without an error");
 }
 
 async fn status_for_host(asked: &Asked, host: &[u8]) -> (u16, String) {
@@ -279,28 +284,21 @@ async fn a_stream_over_grpc_ends_with_a_status_at_the_deadline_of_the_client() {
     assert_eq!(trailers.unwrap()["grpc-status"], "4", "DEADLINE_EXCEEDED");
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn a_read_ends_when_its_client_disconnects_or_its_deadline_passes() {
-    let asked = Asked::new(Config::default());
-    let wait_for = async |reads: u64| {
-        while asked.reads.load(Ordering::Relaxed) != reads {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    };
-    let patience = Duration::from_secs(60);
-    {
-        let request = asked.get("/endless");
-        tokio::pin!(request);
-        tokio::select! {
-            response = &mut request => panic!("{}", response.status()),
-            () = wait_for(1) => {}
-        }
-        // Dropping the request is what happens when the connection closes.
-    }
-    tokio::time::timeout(patience, wait_for(0)).await.unwrap();
+    let asked = Arc::new(Asked::new(Config::default()));
+    let reads = || asked.reads.load(Ordering::Relaxed);
+    let client = asked.clone();
+    let request = tokio::spawn(async move { client.get("/endless").await.status() });
+    wait::until("the read runs", || reads() == 1);
+    // Dropping the request is what happens when the connection closes.
+    request.abort();
+    assert!(request.await.unwrap_err().is_cancelled());
+    wait::until("the read ends without its client", || reads() == 0);
+
     let request = Request::get("/endless").header(CONTENT_TYPE, "application/grpc");
     let request = request.header("grpc-timeout", "100m").body(Body::empty()).unwrap();
-    let response = tokio::time::timeout(patience, asked.ask(request)).await.unwrap();
+    let response = timeout(wait::TIMEOUT, asked.ask(request)).await.unwrap();
     assert_eq!(response.headers()["grpc-status"], "4", "DEADLINE_EXCEEDED");
-    tokio::time::timeout(patience, wait_for(0)).await.unwrap();
+    wait::until("the read ends at its deadline", || reads() == 0);
 }

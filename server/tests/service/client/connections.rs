@@ -12,24 +12,21 @@ use axum::body::Body;
 use axum::extract::Request;
 use axum::middleware::{Next, from_fn};
 use blockdb::{Code, ConnectOptions, Db, OperationList, Result, doc};
+use blockdb_test_support::{ports, wait};
 use hyper::client::conn::http2;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use tokio::runtime::Runtime;
 
-use crate::serving::{ANY_PORT, PROMPTLY, Served, config};
+use super::{connect_with_timeout, repeat_after_timeouts};
+use crate::serving::{NEVER_MS, Served, config, without_timeouts};
 
 /// Starts the whole server at `listen`.
 fn whole(db: &Db, listen: &str) -> Served {
     let mut config = config();
     config.server.listen = listen.to_owned();
     // Tests notice if the server waits for its clients.
-    config.server.shutdown_ms = 10 * PROMPTLY.as_millis() as u32;
+    config.server.shutdown_ms = NEVER_MS;
     Served::whole(db, config)
-}
-
-/// Returns an address that no process uses now.
-fn free_address() -> String {
-    TcpListener::bind(ANY_PORT).unwrap().local_addr().unwrap().to_string()
 }
 
 /// Creates a database with the collection `events`. Its records have 6 MB, which is more than a server sends ahead.
@@ -44,8 +41,8 @@ fn filled(folder: &std::path::Path) -> Db {
 #[test]
 fn calls_wait_neither_for_feeds_nor_for_scans_whose_reader_pauses() {
     let folder = tempfile::tempdir().unwrap();
-    let served = whole(&filled(folder.path()), ANY_PORT);
-    let remote = ConnectOptions::new().timeout_ms(10_000).connect(&served.url).unwrap();
+    let served = whole(&filled(folder.path()), ports::ANY);
+    let remote = Db::connect(&served.url).unwrap();
     let events = remote.collection("events");
     // A server accepts 100 requests at once on one connection.
     let mut feeds: Vec<_> = (0..120).map(|_| events.watch(None).unwrap()).collect();
@@ -55,7 +52,7 @@ fn calls_wait_neither_for_feeds_nor_for_scans_whose_reader_pauses() {
     scans.iter_mut().for_each(|scan| assert_eq!(scan.next().unwrap().unwrap().key, "e-00"));
     events.insert(("new", doc! {})).unwrap();
     for feed in [0, 119] {
-        let event = feeds[feed].next_within(PROMPTLY).unwrap().unwrap();
+        let event = feeds[feed].next_within(wait::TIMEOUT).unwrap().unwrap();
         assert_eq!(event.record.key, "new");
     }
     for scan in scans.into_iter().rev() {
@@ -71,10 +68,12 @@ fn a_client_refuses_an_address_that_has_another_database() {
         db.create_collection("events", Default::default()).unwrap();
         db
     };
-    let (one, other, later) = (open("one"), open("other"), free_address());
+    let one = open("one");
+    let other = open("other");
+    let later = ports::reserve_address();
     let [first_id, second_id] =
         [&one, &other].map(|db| db.collection("_system").describe().unwrap().id);
-    let mut first = whole(&one, ANY_PORT);
+    let mut first = whole(&one, &ports::reserve_address());
     let urls = format!("{},http://{later}", first.url);
     // The second server does not run yet.
     let events = Db::connect(&urls).unwrap().collection("events");
@@ -101,7 +100,7 @@ fn a_client_refuses_an_address_that_has_another_database() {
 fn connecting_waits_for_a_server_that_is_starting() {
     let folder = tempfile::tempdir().unwrap();
     let db = Db::open(folder.path()).unwrap();
-    let address = free_address();
+    let address = ports::reserve_address();
     let url = format!("http://{address}");
     let refused = ConnectOptions::new().impatient().connect(&url).unwrap_err();
     assert_eq!(refused.code(), Code::Unavailable);
@@ -110,7 +109,8 @@ fn connecting_waits_for_a_server_that_is_starting() {
         "{refused}"
     );
     let connecting = std::thread::spawn(move || Db::connect(&url).map(drop));
-    std::thread::sleep(Duration::from_millis(300));
+    // The server starts late.
+    wait::let_time_pass(Duration::from_millis(300));
     assert!(!connecting.is_finished());
     let _served = Served::grpc_at(db, &address, |routes| routes);
     connecting.join().unwrap().unwrap();
@@ -119,13 +119,14 @@ fn connecting_waits_for_a_server_that_is_starting() {
 #[test]
 fn one_time_limit_holds_for_all_addresses() {
     // These ports accept connections and never answer, like paused processes.
-    let silent = [(); 16].map(|()| TcpListener::bind(ANY_PORT).unwrap());
+    let silent = [(); 200].map(|()| TcpListener::bind(ports::ANY).unwrap());
     let urls = silent.each_ref().map(|port| format!("http://{}", port.local_addr().unwrap()));
     let begun = Instant::now();
     let error = ConnectOptions::new().timeout_ms(1000).connect(&urls.join(",")).unwrap_err();
     assert_eq!(error.code(), Code::Unavailable);
-    // With a limit for each address, this would take 16 seconds.
-    assert!(begun.elapsed() < Duration::from_secs(8), "{:?}", begun.elapsed());
+    assert!(error.detail().contains("within 1000 ms"), "{error}");
+    // With a limit for each address, this would take 200 seconds.
+    assert!(begun.elapsed() < wait::TIMEOUT, "{:?}", begun.elapsed());
 }
 
 #[test]
@@ -145,11 +146,11 @@ fn every_kind_of_call_ends_if_all_servers_stop_answering() {
                 next.run(request).await
             }
         };
-        Served::grpc_at(db.clone(), ANY_PORT, |routes| routes.layer(from_fn(hang)))
+        Served::grpc_at(db.clone(), ports::ANY, |routes| routes.layer(from_fn(hang)))
     };
     let served = [serve(), serve()];
     let urls = served.each_ref().map(|each| each.url.clone()).join(",");
-    let remote = ConnectOptions::new().timeout_ms(4000).connect(&urls).unwrap();
+    let remote = connect_with_timeout(&urls, 500);
     hangs.store(true, Ordering::Relaxed);
     type Call = fn(&Db) -> Result<()>;
     let calls: [(&str, Call); 12] = [
@@ -173,8 +174,10 @@ fn every_kind_of_call_ends_if_all_servers_stop_answering() {
         std::thread::spawn(move || ended.send((name, call(&remote))));
     }
     for _ in calls {
-        let (name, result) = endings.recv_timeout(PROMPTLY).expect("all calls end");
-        assert_eq!(result.unwrap_err().code(), Code::Timeout, "{name}");
+        let (name, result) = endings.recv_timeout(wait::TIMEOUT).expect("all calls end");
+        let error = result.unwrap_err();
+        assert_eq!(error.code(), Code::Timeout, "{name}");
+        assert!(error.detail().contains("within 500 ms"), "{name}: {error}");
     }
 }
 
@@ -182,7 +185,7 @@ fn every_kind_of_call_ends_if_all_servers_stop_answering() {
 #[test]
 fn a_server_that_stops_does_not_wait_for_clients_that_leave_the_end_of_a_response_unread() {
     let folder = tempfile::tempdir().unwrap();
-    let mut served = whole(&filled(folder.path()), ANY_PORT);
+    let mut served = whole(&filled(folder.path()), ports::ANY);
     let path = "/v1/collections/events/records";
     let address = served.address;
     // HTTP/1: the client reads only the status.
@@ -203,9 +206,7 @@ fn a_server_that_stops_does_not_wait_for_clients_that_leave_the_end_of_a_respons
         sender.send_request(request.body(Body::empty()).unwrap()).await.unwrap()
     });
     assert_eq!(unread.status(), 200);
-    let begun = Instant::now();
     served.stop();
-    assert!(begun.elapsed() < PROMPTLY, "{:?}", begun.elapsed());
     drop((first, unread));
 }
 
@@ -213,16 +214,18 @@ fn a_server_that_stops_does_not_wait_for_clients_that_leave_the_end_of_a_respons
 fn a_server_that_stops_waits_neither_for_locks_nor_for_clients_that_pause() {
     let folder = tempfile::tempdir().unwrap();
     let db = filled(folder.path());
-    let mut served = whole(&db, ANY_PORT);
-    let remote = ConnectOptions::new().timeout_ms(4000).connect(&served.url).unwrap();
+    let mut served = whole(&db, &ports::reserve_address());
+    let remote = Db::connect(&served.url).unwrap();
     // Its client does not read on.
     let mut scan = remote.collection("events").scan(..).iter().unwrap();
     scan.next().unwrap().unwrap();
-    let mut feed = remote.collection("events").watch(None).unwrap();
-    let holder = db.begin(Default::default()).unwrap();
+    // A feed that has lost its server tries to reconnect until the timeout of its client.
+    let impatient = connect_with_timeout(&served.url, 1000).collection("events");
+    let mut feed = repeat_after_timeouts(|| impatient.watch(None));
+    let holder = db.begin(without_timeouts()).unwrap();
     holder.collection("events").insert(("held", doc! {})).unwrap();
     let ask = |kind: &str, length: usize, body: &str| {
-        let mut stream = served.stream(PROMPTLY);
+        let mut stream = served.stream();
         let head =
             "POST /v1/collections/events/records HTTP/1.1\r\nhost: localhost\r\nconnection: close";
         write!(stream, "{head}\r\ncontent-type: {kind}\r\ncontent-length: {length}\r\n\r\n{body}")
@@ -233,15 +236,11 @@ fn a_server_that_stops_waits_neither_for_locks_nor_for_clients_that_pause() {
     let waiting = ask("application/json", record.len(), record);
     // The rest of this import never comes.
     let importing = ask("application/x-ndjson", 1000, "{\"document\":{}}\n");
-    let begun = Instant::now();
-    while db.database().locks.figures().waiting == 0 {
-        assert!(begun.elapsed() < PROMPTLY);
-        std::thread::sleep(Duration::from_millis(10));
-    }
-    let begun = Instant::now();
+    wait::until("the insert waits for the lock", || served.waiting_for_locks() == 1);
+    let imported = feed.next_within(wait::TIMEOUT).unwrap();
+    assert!(imported.is_some(), "the import has begun");
+    // The lock stays held and the clients stay silent, and no timeout of the server ends them.
     served.stop();
-    // The server needs up to two seconds to notice a client that pauses. Docker kills a server after ten.
-    assert!(begun.elapsed() < Duration::from_secs(8), "{:?}", begun.elapsed());
     for (mut stream, reason) in
         [(waiting, "database is closing"), (importing, "server is stopping")]
     {
@@ -249,5 +248,5 @@ fn a_server_that_stops_waits_neither_for_locks_nor_for_clients_that_pause() {
         stream.read_to_string(&mut answer).unwrap();
         assert!(answer.starts_with("HTTP/1.1 503") && answer.contains(reason), "{answer}");
     }
-    assert!(feed.next_within(PROMPTLY).is_err());
+    assert!(feed.next_within(wait::TIMEOUT).is_err());
 }

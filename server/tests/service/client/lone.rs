@@ -11,8 +11,10 @@ use axum::middleware::{Next, from_fn};
 use blockdb::api::calls::Calls;
 use blockdb::{Code, Collection, ConnectOptions, Db, doc};
 use blockdb_proto::v1;
+use blockdb_test_support::{ports, wait};
 
-use crate::serving::{ANY_PORT, PATIENCE, Served, wait_until};
+use super::{connect_with_timeout, repeat_after_timeouts};
+use crate::serving::Served;
 
 /// A database whose collection `events` has 200 records of each of ten users, and an index on them.
 fn filled() -> Db {
@@ -29,7 +31,7 @@ fn call_alone(events: &Collection) {
 
 /// Passes `count` connections on to `server`. Returns its own address, and the sockets of its clients.
 fn relay(server: SocketAddr, count: usize) -> (String, Receiver<TcpStream>) {
-    let (listener, (give, take)) = (TcpListener::bind(ANY_PORT).unwrap(), channel());
+    let (listener, (give, take)) = (TcpListener::bind(ports::ANY).unwrap(), channel());
     let url = format!("http://{}", listener.local_addr().unwrap());
     spawn(move || {
         for client in listener.incoming().take(count) {
@@ -69,7 +71,7 @@ fn hanging(waiting: &Arc<()>) -> Served {
             next.run(request).await
         }
     };
-    Served::grpc_at(filled(), ANY_PORT, |routes| routes.layer(from_fn(hang)))
+    Served::grpc_at(filled(), ports::ANY, |routes| routes.layer(from_fn(hang)))
 }
 
 #[test]
@@ -77,12 +79,18 @@ fn a_lone_call_ends_at_its_time_limit_and_the_server_learns_this() {
     let waiting = Arc::new(());
     let served = hanging(&waiting);
     // The limit is longer than a caller runs the runtime.
-    let remote = ConnectOptions::new().timeout_ms(4000).connect(&served.url).unwrap();
-    let events = remote.collection("events");
-    call_alone(&events);
-    assert_eq!(events.count().unwrap_err().code(), Code::Timeout);
-    wait_until("the server ends the call", || Arc::strong_count(&waiting) == 1);
-    call_alone(&events);
+    let events = connect_with_timeout(&served.url, 1500).collection("events");
+    let read_alone = || {
+        for _ in 0..5 {
+            assert_eq!(repeat_after_timeouts(|| events.get("missing")), None);
+        }
+    };
+    read_alone();
+    let error = events.count().unwrap_err();
+    assert_eq!(error.code(), Code::Timeout);
+    assert!(error.detail().contains("within 1500 ms"), "{error}");
+    wait::until("the server ends the call", || Arc::strong_count(&waiting) == 1);
+    read_alone();
 }
 
 #[test]
@@ -94,11 +102,11 @@ fn a_lone_call_can_be_cancelled_and_delays_no_other_one() {
     call_alone(&events);
     let counted = events.clone();
     let call = Calls::shared().start(move || counted.count(), move |end| give.send(end).unwrap());
-    wait_until("the call arrives", || Arc::strong_count(&waiting) == 2);
+    wait::until("the call arrives", || Arc::strong_count(&waiting) == 2);
     call_alone(&events);
     call.cancel();
-    assert_eq!(take.recv_timeout(PATIENCE).unwrap().unwrap_err().code(), Code::Timeout);
-    wait_until("the server ends the call", || Arc::strong_count(&waiting) == 1);
+    assert_eq!(take.recv_timeout(wait::TIMEOUT).unwrap().unwrap_err().code(), Code::Timeout);
+    wait::until("the server ends the call", || Arc::strong_count(&waiting) == 1);
 }
 
 #[test]

@@ -3,6 +3,7 @@
 
 use blockdb::internals::host::simulated::Dice;
 use blockdb::{Db, doc};
+use blockdb_test_support::wait;
 use bytes::{Buf, BufMut, Bytes};
 use tokio_stream::StreamExt;
 use tonic::client::Grpc;
@@ -118,8 +119,7 @@ fn arbitrary_messages_get_a_response() {
                         Err(status) => status.code(),
                     }
                 };
-                let limit = std::time::Duration::from_secs(30);
-                let code = tokio::time::timeout(limit, answer).await;
+                let code = tokio::time::timeout(wait::TIMEOUT, answer).await;
                 let code = code.unwrap_or_else(|_| panic!("{method} hangs, seed {seed}"));
                 let is_defect =
                     code == Code::Unknown || (code == Code::Internal && served.panics() > 0);

@@ -10,11 +10,12 @@ use blockdb::{
 };
 use blockdb_proto::v1::block_db_client::BlockDbClient;
 use blockdb_proto::{Message, v1};
+use blockdb_test_support::ports;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status, Streaming};
 
-use crate::serving::{ANY_PORT, Served};
+use crate::serving::Served;
 
 type Client = BlockDbClient<Channel>;
 
@@ -26,7 +27,7 @@ fn serve_with(change: impl FnOnce(Router) -> Router) -> Served {
     let folder = tempfile::tempdir().unwrap();
     let db = Db::open(folder.path().join("data")).unwrap();
     db.create_collection("events", CollectionOptions::new().revisions(true)).unwrap();
-    Served::grpc_at(db, ANY_PORT, change).owning(folder)
+    Served::grpc_at(db, ports::ANY, change).owning(folder)
 }
 
 fn serve() -> Served {

@@ -13,10 +13,11 @@ use blockdb::api::remote::wire;
 use blockdb::{Code, CollectionOptions, ConnectOptions, Db, Document, ProveOptions, doc};
 use blockdb_proto::v1::insert_each_result::Result as Inserted;
 use blockdb_proto::{Message, v1};
+use blockdb_test_support::ports;
 use bytes::Bytes;
 use tonic::Status;
 
-use crate::serving::{ANY_PORT, Served};
+use crate::serving::Served;
 
 /// Serves a database with the collection `events`. Its schema adds `"kind": "plain"` to documents without a kind. `change`
 /// changes the routes of the server.
@@ -32,7 +33,7 @@ fn serve_with(change: impl FnOnce(Router) -> Router) -> Served {
     };
     let options = CollectionOptions::new().schema(schema.to_object());
     db.create_collection("events", options).unwrap();
-    Served::grpc_at(db, ANY_PORT, change).owning(folder)
+    Served::grpc_at(db, ports::ANY, change).owning(folder)
 }
 
 fn serve() -> Served {

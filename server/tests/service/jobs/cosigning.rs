@@ -2,18 +2,15 @@
 
 use std::net::TcpListener;
 use std::path::Path;
-use std::time::{Duration, Instant};
 
 use blockdb::internals::host::Host;
 use blockdb::proof::{CheckOptions, VerifierKeys};
 use blockdb::{Collection, Db, check_with, doc};
 use blockdb_audit::witness::{Witness, WitnessOptions, verifier_keys};
+use blockdb_test_support::{ports, wait};
 use tokio::runtime::Runtime;
 
-use crate::serving::{PATIENCE, Served, config, wait_until};
-
-/// How long the server waits for the answer of a witness.
-const TIMEOUT: Duration = Duration::from_secs(4);
+use crate::serving::{NEVER_MS, Served, config};
 
 /// A witness in the folder `dir`, which accepts the logs of `keys`.
 fn witness(runtime: &Runtime, dir: &Path, name: &str, keys: &str, listen: &str) -> Witness {
@@ -37,22 +34,18 @@ fn setting(witness: &Witness) -> String {
 fn wait_for_cosignature(collection: &Collection, name: &str) {
     collection.checkpoint().unwrap();
     let line = format!("\u{2014} {name} ");
-    wait_until(&format!("{name} has not signed"), || {
+    wait::until(&format!("{name} has signed"), || {
         collection.last_checkpoint().unwrap().unwrap().contains(&line)
     });
 }
 
-fn serve(db: &Db, witnesses: Vec<String>, policy: &str) -> Served {
-    serve_patient(db, witnesses, policy, TIMEOUT)
-}
-
-/// Starts a server that waits for each answer of a witness for at most `timeout`.
-fn serve_patient(db: &Db, witnesses: Vec<String>, policy: &str, timeout: Duration) -> Served {
+/// Starts a server that waits for each answer of a witness for at most `timeout_ms`.
+fn serve(db: &Db, witnesses: Vec<String>, policy: &str, timeout_ms: u32) -> Served {
     let mut config = config();
     config.health.interval_ms = 100;
     config.witness.witnesses = witnesses;
     config.witness.policy = policy.to_owned();
-    config.witness.timeout_ms = timeout.as_millis() as u32;
+    config.witness.timeout_ms = timeout_ms;
     Served::whole(db, config)
 }
 
@@ -62,9 +55,9 @@ fn a_server_gets_cosignatures_also_after_a_restart_of_the_witness() {
     let db = Db::open(dir.path().join("data")).unwrap();
     let events = db.create_collection("events", Default::default()).unwrap();
     let keys = db.verifier_key().unwrap();
-    let first = witness(&runtime, dir.path(), "w1.example", &keys, "127.0.0.1:0");
+    let first = witness(&runtime, dir.path(), "w1.example", &keys, &ports::reserve_address());
     let (address, key) = (first.address(), first.verifiers()[0].to_string());
-    let mut served = serve(&db, vec![setting(&first)], "all");
+    let mut served = serve(&db, vec![setting(&first)], "all", NEVER_MS);
     events.insert(("e-1", doc! { "n": 1 })).unwrap();
     wait_for_cosignature(&events, "w1.example");
 
@@ -87,18 +80,19 @@ fn a_server_gets_cosignatures_also_after_a_restart_of_the_witness() {
     served.stop();
 }
 
-#[test]
-fn slow_absent_and_refusing_witnesses_delay_no_write_and_are_named() {
+/// Runs `check` with a server that has a good, a refusing, an absent and a slow witness. `check` also gets the collection
+/// `events`, and the listener of the slow witness.
+fn with_bad_witnesses(timeout_ms: u32, check: impl FnOnce(&Served, &Collection, &TcpListener)) {
     let (dir, runtime) = (tempfile::tempdir().unwrap(), Runtime::new().unwrap());
     let db = Db::open(dir.path().join("data")).unwrap();
     let events = db.create_collection("events", Default::default()).unwrap();
     let keys = db.verifier_key().unwrap();
-    let good = witness(&runtime, dir.path(), "good.example", &keys, "127.0.0.1:0");
+    let good = witness(&runtime, dir.path(), "good.example", &keys, ports::ANY);
     let stranger = "blockdb.example/orders+b47e2f55+AQOhB7/zzhC+HXDdGOdLwJln5NYwm6UNXx3chmQSVTG4";
-    let refusing = witness(&runtime, dir.path(), "refusing.example", stranger, "127.0.0.1:0");
+    let refusing = witness(&runtime, dir.path(), "refusing.example", stranger, ports::ANY);
     // This listener never answers, and nothing listens at the address of the other one.
-    let slow = TcpListener::bind("127.0.0.1:0").unwrap();
-    let absent = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let slow = TcpListener::bind(ports::ANY).unwrap();
+    let absent = ports::reserve_address();
     let key_of = |name: &str| {
         let keys = verifier_keys(&dir.path().join(name), Some(name));
         keys.unwrap()[0].to_string()
@@ -109,32 +103,41 @@ fn slow_absent_and_refusing_witnesses_delay_no_write_and_are_named() {
         setting(&refusing),
         setting(&good),
     ];
-    let mut served = serve(&db, all, "1 of 4");
-    let mut longest = Duration::ZERO;
-    let begin = Instant::now();
-    // The server asks the witnesses meanwhile.
-    for number in 0.. {
-        let began = Instant::now();
-        events.insert(doc! { "n": number }).unwrap();
-        longest = longest.max(began.elapsed());
-        if number % 50 == 0 {
-            events.checkpoint().unwrap();
-        }
-        if begin.elapsed() > TIMEOUT * 2 {
-            break;
-        }
-    }
-    assert!(longest < TIMEOUT, "a write took {longest:?}");
-    wait_for_cosignature(&events, "good.example");
-    wait_until("the alert names the witness", || {
-        let health = served.fetch("/health/ready");
-        health.contains("\"witness\"") && health.contains("refusing.example refuses")
-    });
-    for name in ["slow", "absent", "refusing"] {
-        let figure = format!("blockdb_witness_failures_total{{witness=\"{name}.example\"}}");
-        wait_until(name, || served.metric(&figure) > Some(0.0));
-    }
+    let mut served = serve(&db, all, "1 of 4", timeout_ms);
+    events.insert(doc! {}).unwrap();
+    events.checkpoint().unwrap();
+    check(&served, &events, &slow);
     served.stop();
+}
+
+#[test]
+fn slow_absent_and_refusing_witnesses_delay_no_write() {
+    with_bad_witnesses(NEVER_MS, |_, events, slow| {
+        // This request stays without a response until all writes have ended.
+        slow.set_nonblocking(true).unwrap();
+        let _request = wait::until_ok("the server asks the slow witness", || slow.accept());
+        for round in 0..5 {
+            for number in 0..50 {
+                events.insert(doc! { "round": round, "n": number }).unwrap();
+            }
+            wait_for_cosignature(events, "good.example");
+        }
+    });
+}
+
+#[test]
+fn slow_absent_and_refusing_witnesses_are_named() {
+    with_bad_witnesses(1000, |served, events, _| {
+        wait_for_cosignature(events, "good.example");
+        wait::until("the alert names the witness", || {
+            let health = served.fetch("/health/ready");
+            health.contains("\"witness\"") && health.contains("refusing.example refuses")
+        });
+        for name in ["slow", "absent", "refusing"] {
+            let metric = format!("blockdb_witness_failures_total{{witness=\"{name}.example\"}}");
+            wait::until(&format!("{metric} has risen"), || served.metric(&metric) > Some(0.0));
+        }
+    });
 }
 
 #[test]
@@ -144,13 +147,13 @@ fn a_witness_that_hangs_does_not_delay_the_next_checkpoints_of_others() {
     let events = db.create_collection("events", Default::default()).unwrap();
     let keys = db.verifier_key().unwrap();
     let good = ["w1.example", "w2.example"]
-        .map(|name| witness(&runtime, dir.path(), name, &keys, "127.0.0.1:0"));
-    let hanging = TcpListener::bind("127.0.0.1:0").unwrap();
+        .map(|name| witness(&runtime, dir.path(), name, &keys, ports::ANY));
+    let hanging = TcpListener::bind(ports::ANY).unwrap();
     let key = verifier_keys(&dir.path().join("w3.example"), Some("w3.example")).unwrap();
     let hanging = format!("http://{} {}", hanging.local_addr().unwrap(), key[0]);
     let all = good.iter().map(setting).chain([hanging]).collect();
     // It hangs for longer than the test waits.
-    let mut served = serve_patient(&db, all, "2 of 3", PATIENCE * 10);
+    let mut served = serve(&db, all, "2 of 3", NEVER_MS);
     for number in 0..3 {
         events.insert(doc! { "n": number }).unwrap();
         for name in ["w1.example", "w2.example"] {

@@ -15,9 +15,10 @@ use blockdb::{Code, Db, Options, ProveOptions, Timestamp, check_with, doc};
 use blockdb_audit::timestamp::{Authority, Request};
 use blockdb_audit::witness::{Witness, WitnessOptions};
 use blockdb_server::Config;
+use blockdb_test_support::{ports, wait};
 use tokio::runtime::Runtime;
 
-use crate::serving::{Served, config, wait_for};
+use crate::serving::{Served, config};
 
 fn request(text: &str) -> Request {
     Request::new(text, [7; 8]).unwrap()
@@ -39,7 +40,7 @@ fn checkpoints_and_receipts_of_a_server_contain_time_stamps() {
     events.checkpoint().unwrap();
     let mut served = Served::whole(&db, config);
 
-    let note = wait_for("no time stamp", || {
+    let note = wait::until_some("there is a time stamp", || {
         let note = Note::parse(&events.last_checkpoint().unwrap().unwrap()).unwrap();
         Some(note).filter(|note| note.signatures().iter().any(is_timestamp))
     });
@@ -88,7 +89,7 @@ fn a_receipt_proves_the_first_time_after_later_stamps_a_rotation_and_restores() 
     let mut served = Served::whole(&db, stamping(dir.path(), tsa));
     let stamp = |key: &str| {
         events.insert((key, doc! {})).unwrap();
-        wait_for("no time stamp", || proven_time(&db, key, &authority))
+        wait::until_some("there is a time stamp", || proven_time(&db, key, &authority))
     };
     let (first, second) = (stamp("e-1"), stamp("e-2"));
     assert!(first.micros() < second.micros());
@@ -158,7 +159,7 @@ fn receipts_have_a_witness_and_the_first_time_while_the_log_grows_all_the_time()
         dir: dir.path().join("witness"),
         name: Some("witness.example".to_owned()),
         logs: logs.to_str().unwrap().to_owned(),
-        listen: "127.0.0.1:0".to_owned(),
+        listen: ports::ANY.to_owned(),
     };
     let runtime = Runtime::new().unwrap();
     let witness = runtime.block_on(Witness::start(&options, &Host::real())).unwrap();
@@ -175,9 +176,9 @@ fn receipts_have_a_witness_and_the_first_time_while_the_log_grows_all_the_time()
             .ok()?;
         authority.existed_before(&proof_of(&receipt)).unwrap()
     };
-    let first = wait_for("no receipt with both", || write_and_prove("e-1"));
+    let first = wait::until_some("a receipt has both", || write_and_prove("e-1"));
     events.insert(("e-2", doc! {})).unwrap();
-    wait_for("no second time stamp", || {
+    wait::until_some("there is a second time stamp", || {
         assert_eq!(write_and_prove("e-1").as_ref(), Some(&first));
         write_and_prove("e-2")
     });
@@ -220,10 +221,10 @@ fn a_missing_certificate_raises_an_alert_until_it_is_there_and_a_stored_time_sta
     let mut served = Served::whole(&db, config);
     let has_alert =
         || served.fetch("/health/ready").contains("no time stamps: timestamp.certificate");
-    wait_for("no alert", || has_alert().then_some(()));
+    wait::until("the alert is raised", has_alert);
     std::fs::rename(dir.path().join("ca.pem"), later).unwrap();
-    wait_for("no time stamp", || proven_time(&db, "e-2", &authority));
-    wait_for("the alert remains", || (!has_alert()).then_some(()));
+    wait::until_some("there is a time stamp", || proven_time(&db, "e-2", &authority));
+    wait::until("the alert has ended", || !has_alert());
     assert_eq!(proven_time(&db, "e-1", &authority), Some(first));
     served.stop();
 }
@@ -244,6 +245,6 @@ fn a_new_time_stamp_with_a_distant_time_raises_an_alert() {
     let db = Db::open(dir.path().join("data")).unwrap();
     db.create_collection("events", Default::default()).unwrap().checkpoint().unwrap();
     let mut served = Served::whole(&db, config);
-    wait_for("no alert", || served.fetch("/health/ready").contains("is dated 2021-").then_some(()));
+    wait::until("the alert is raised", || served.fetch("/health/ready").contains("is dated 2021-"));
     served.stop();
 }

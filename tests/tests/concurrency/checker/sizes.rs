@@ -1,29 +1,34 @@
 //! The checker must handle long histories, valid and invalid, in almost linear time.
 
-#![allow(clippy::disallowed_methods)] // Measured with the system's own clock.
+#![allow(clippy::disallowed_methods)] // The processor time is read from a file of the system.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use blockdb_tests::history::Kind::GSingle;
 use blockdb_tests::history::{End, History, Op, Predicate, Report, Seen, Transaction};
 use blockdb_tests::is_debug_build;
 
 const TRANSACTIONS: u64 = 10_000;
-/// Time limit for each check in an optimised build. It allows for other load on the machine.
+/// Limit of the processor time for each check in an optimised build.
 const LIMIT: Duration = Duration::from_secs(2);
 
-fn judged(what: &str, history: &History) -> Report {
-    let timed = || {
-        let begun = Instant::now();
-        (history.check(), begun.elapsed())
-    };
-    let (report, mut took) = timed();
-    // Repeats a slow check, because other processes may have caused the delay.
-    for _ in 0..4 {
-        if took >= LIMIT && !is_debug_build() {
-            took = took.min(timed().1);
-        }
+/// The processor time that the current thread has used. Other processes do not add to it. Zero except on Linux.
+fn thread_time() -> Duration {
+    if !cfg!(target_os = "linux") {
+        return Duration::ZERO;
     }
+    let stat = std::fs::read_to_string("/proc/thread-self/stat").expect("Linux has this file");
+    let (_, after_name) = stat.rsplit_once(") ").expect("the name is in parentheses");
+    // The fields `utime` and `stime` of proc_pid_stat(5) count hundredths of a second.
+    let times = after_name.split(' ').skip(11).take(2);
+    let ticks: u64 = times.map(|ticks| ticks.parse::<u64>().expect("a number")).sum();
+    Duration::from_millis(10 * ticks)
+}
+
+fn judged(what: &str, history: &History) -> Report {
+    let before = thread_time();
+    let report = history.check();
+    let took = thread_time() - before;
     let first = report.to_string().lines().next().unwrap_or_default().to_owned();
     println!("{what}: {first}, {} ms", took.as_millis());
     assert!(took < LIMIT || is_debug_build(), "{what} took {took:?}");

@@ -2,8 +2,9 @@
 
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::sync::mpsc;
-use std::thread::park_timeout;
 use std::time::Duration;
+
+use blockdb_test_support::wait;
 
 use crate::api::incoming::Incoming;
 use crate::error::Code;
@@ -112,7 +113,7 @@ fn a_batch_is_reported_before_a_client_has_to_complete_the_next_but_one() {
         let items: Vec<_> = (0..26_i64).map(|n| (format!("r{n:03}"), doc! { "n": n })).collect();
         give.send(items).unwrap();
         // The client sends no more before it knows that the first batch is stored.
-        let reported = reports.recv_timeout(Duration::from_secs(20));
+        let reported = reports.recv_timeout(wait::TIMEOUT);
         drop(give);
         reported
     });
@@ -142,13 +143,12 @@ fn batches_with_long_keys_are_not_read_far_ahead_of_the_commits() {
             });
             rooms.insert_many(items)
         });
-        let ahead = loop {
+        let ahead = wait::until_some("the insert reads no further", || {
             let before = taken.load(SeqCst);
-            park_timeout(Duration::from_millis(200));
-            if before > 0 && before == taken.load(SeqCst) {
-                break before;
-            }
-        };
+            // The disk is slow. A pause of the machine can end it early, which only lowers the count.
+            wait::let_time_pass(Duration::from_millis(200));
+            (before > 0 && before == taken.load(SeqCst)).then_some(before)
+        });
         drop(commit_state);
         assert_eq!(insert.join().unwrap().unwrap().inserted, 12_000);
         ahead
@@ -166,26 +166,33 @@ fn batches_that_are_prepared_during_a_commit_share_a_sync() {
     // No batch is committed while this lock is held. All batches fit into the limit of batches ahead.
     let commit_state = shard.committer.lock_state();
     let (batches, before) = (8, syncs());
-    let taken = AtomicU64::new(0);
-    std::thread::scope(|scope| {
-        let insert = scope.spawn(|| {
-            let items = (0..batches * 10).map(|n| {
-                taken.fetch_add(1, SeqCst);
+    let (has_prepared, is_prepared) = mpsc::channel();
+    let (release, is_released) = mpsc::channel::<()>();
+    let syncs = std::thread::scope(|scope| {
+        let rooms = &rooms;
+        let insert = scope.spawn(move || {
+            // The insert begins to read one more batch when it has passed the others to the threads that commit.
+            let items = (0..(batches + 1) * 10).map(|n| {
+                if n == batches * 10 {
+                    has_prepared.send(()).unwrap();
+                    // This returns when the sender is dropped.
+                    let _ = is_released.recv();
+                }
                 (format!("r{n:03}"), doc! { "n": n as i64 })
             });
             let options = InsertMany { batch: 10, on_error: OnError::Stop };
             rooms.insert_many_with(items, options, &mut |_, _| {})
         });
-        while taken.load(SeqCst) < batches * 10 {
-            park_timeout(Duration::from_millis(1));
-        }
-        // The last batch is still on its way to the threads that commit.
-        park_timeout(Duration::from_millis(200));
+        let prepared = is_prepared.recv_timeout(wait::TIMEOUT);
         drop(commit_state);
-        assert_eq!(insert.join().unwrap().unwrap().inserted, batches * 10);
+        prepared.expect("all batches are prepared before a commit");
+        wait::until("the batches are stored", || rooms.count().unwrap() == batches * 10);
+        let syncs = syncs() - before;
+        drop(release);
+        assert_eq!(insert.join().unwrap().unwrap().inserted, (batches + 1) * 10);
+        syncs
     });
     // Both threads have taken batches before the others were prepared. The sealer may have added a sync.
-    let syncs = syncs() - before;
     assert!(syncs <= 5, "{syncs} syncs for {batches} batches");
     let seq = |n: u64| rooms.get(&format!("r{n:03}")).unwrap().unwrap().seq;
     let seqs: Vec<u64> = (0..batches * 10).map(seq).collect();

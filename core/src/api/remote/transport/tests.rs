@@ -8,15 +8,14 @@ use std::task::{Context, Poll, Waker};
 use std::thread::{ThreadId, current};
 use std::time::Duration;
 
+use blockdb_test_support::wait;
 use tokio::io::AsyncWrite;
+use tokio::time::timeout;
 
 use super::Act;
 use super::driver::Driver;
 use super::gathered::{Gathered, HELD_BYTES_MAX};
 use crate::transaction::locks::Running;
-
-/// Long enough for a busy machine.
-const PATIENCE: Duration = Duration::from_secs(60);
 
 fn nothing() -> Act<()> {
     Box::pin(async {})
@@ -25,7 +24,7 @@ fn nothing() -> Act<()> {
 /// A driver after several calls in a row.
 fn driven() -> Driver {
     let driver = Driver::start().unwrap();
-    assert!((0..3).any(|_| driver.drive(&mut nothing(), PATIENCE)));
+    assert!((0..3).any(|_| driver.drive(&mut nothing(), wait::TIMEOUT)));
     driver
 }
 
@@ -36,7 +35,7 @@ fn run_task(driver: &Driver) -> (ThreadId, Vec<String>) {
         let task = tokio::spawn(async { (current().id(), Running::remote()) });
         give.send(task.await.unwrap()).unwrap();
     });
-    assert!(driver.drive(&mut call, PATIENCE));
+    assert!(driver.drive(&mut call, wait::TIMEOUT));
     take.recv().unwrap()
 }
 
@@ -56,9 +55,9 @@ fn a_lone_caller_runs_the_tasks_itself_but_outside_of_its_transactions() {
 fn a_caller_does_not_run_the_runtime_while_another_operation_needs_it() {
     let driver = driven();
     let need = driver.need();
-    assert!(!driver.drive(&mut nothing(), PATIENCE) && !driver.has_lone_calls());
+    assert!(!driver.drive(&mut nothing(), wait::TIMEOUT) && !driver.has_lone_calls());
     drop(need);
-    assert!((0..3).any(|_| driver.drive(&mut nothing(), PATIENCE)));
+    assert!((0..3).any(|_| driver.drive(&mut nothing(), wait::TIMEOUT)));
     let mut endless: Act<()> = Box::pin(std::future::pending());
     assert!(!driver.drive(&mut endless, Duration::from_millis(1)));
 }
@@ -68,15 +67,19 @@ fn the_own_thread_continues_after_the_last_call_and_ends_with_its_client() {
     let driver = driven();
     let (give, take) = channel();
     driver.handle().spawn(async move {
-        tokio::time::sleep(Duration::from_millis(1)).await;
+        // Only a thread that runs the runtime can fire this timer.
+        timeout(Duration::from_millis(1), std::future::pending::<()>()).await.unwrap_err();
         give.send(()).unwrap();
         std::future::pending::<()>().await;
         drop(give);
     });
-    take.recv_timeout(PATIENCE).unwrap();
-    assert!(driver.drive(&mut nothing(), PATIENCE));
+    take.recv_timeout(wait::TIMEOUT).unwrap();
+    assert!(driver.drive(&mut nothing(), wait::TIMEOUT));
     drop(driver);
-    assert_eq!(take.recv_timeout(PATIENCE), Err(std::sync::mpsc::RecvTimeoutError::Disconnected));
+    assert_eq!(
+        take.recv_timeout(wait::TIMEOUT),
+        Err(std::sync::mpsc::RecvTimeoutError::Disconnected)
+    );
 }
 
 /// A socket that records its writes, and accepts at most 10,000 bytes in each.

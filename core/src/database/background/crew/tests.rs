@@ -5,6 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::Duration;
 
+use blockdb_test_support::wait;
+
 use super::Post;
 use crate::database::background::Worker;
 use crate::disk::simulated::SimDisk;
@@ -45,7 +47,8 @@ fn ten_databases_stay_within_one_budget_and_use_three_threads() {
             while !is_done.load(SeqCst) {
                 let written = env.memtables.total_bytes() + env.pending.total_bytes();
                 most_bytes = most_bytes.max(written + env.cache.bytes());
-                std::thread::park_timeout(Duration::from_millis(1));
+                // This is the interval between two samples.
+                wait::let_time_pass(Duration::from_millis(1));
             }
             most_bytes
         });

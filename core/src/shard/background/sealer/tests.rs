@@ -1,9 +1,10 @@
 //! Tests of the order in which the sealer works while writers continue.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
+
+use blockdb_test_support::wait;
 
 use crate::disk::simulated::SimDisk;
 use crate::host::Host;
@@ -12,9 +13,6 @@ use crate::host::simulated::SimClock;
 use crate::shard::background::jobs::{Next, Thread, run_round};
 use crate::shard::replica::agreement::Agreement;
 use crate::{Code, CollectionOptions, Db, Error, Options, Result, Tuning, doc};
-
-/// Longest wait for another thread of a test.
-const PATIENCE: Duration = Duration::from_secs(20);
 
 /// Opens an empty database without worker threads.
 fn open(tuning: Tuning) -> Db {
@@ -37,7 +35,7 @@ fn blocks_that_are_sealed_while_others_are_written_wait_for_the_next_call() {
     std::thread::scope(|scope| {
         scope.spawn(|| {
             // Wait until the first block is written.
-            shard.env.progress.wait(seen, Some(PATIENCE));
+            shard.env.progress.wait(seen, Some(wait::TIMEOUT));
             for number in 200..250 {
                 insert(number).unwrap();
             }

@@ -2,8 +2,9 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::thread::park_timeout;
 use std::time::Duration;
+
+use blockdb_test_support::wait;
 
 use crate::disk::simulated::{Fault, SimDisk};
 use crate::host::simulated::SimClock;
@@ -31,7 +32,8 @@ fn refusal<T: Send>(
         let call = scope.spawn(call);
         while !call.is_finished() {
             clock.advance_monotonic_us(step_us);
-            park_timeout(Duration::from_millis(5));
+            // This sets how fast the simulated clock runs.
+            wait::let_time_pass(Duration::from_millis(5));
         }
         call.join().unwrap().err().expect("the worker does not get on")
     })

@@ -3,8 +3,9 @@
 
 use std::panic::resume_unwind;
 use std::sync::{Arc, mpsc};
-use std::thread::{spawn, yield_now};
-use std::time::Duration;
+use std::thread::spawn;
+
+use blockdb_test_support::wait;
 
 use super::Work;
 use crate::collection::{CollectionId, CollectionOptions};
@@ -17,9 +18,6 @@ use crate::shard::commit::entry::{BatchBuilder, NewRecord, Proposal};
 use crate::shard::commit::requests::Mark;
 use crate::shard::replica::epoch::Permit;
 use crate::{Code, Collection, Options, Tuning};
-
-/// Longest wait for another thread of a test.
-const PATIENCE: Duration = Duration::from_secs(20);
 
 fn proposal(permit: Permit, collection: CollectionId, key: &str) -> Proposal {
     proposal_of(None, permit, collection, key)
@@ -149,17 +147,17 @@ fn a_panic_while_a_group_is_applied_refuses_all_writers_until_the_next_opening()
     let interrupted = shard.clone();
     *shard.committer.before_publish.lock() = Some(Box::new(move || {
         applied.send(()).unwrap();
-        while interrupted.committer.queue.lock().waiting.is_empty() {
-            yield_now();
-        }
+        wait::until("another writer waits", || {
+            !interrupted.committer.queue.lock().waiting.is_empty()
+        });
         panic_quietly();
     }));
     let committer = spawn(insert("half"));
-    is_applied.recv_timeout(PATIENCE).unwrap();
+    is_applied.recv_timeout(wait::TIMEOUT).unwrap();
     let (answer, answers) = mpsc::channel();
     let waiting = insert("waiting");
     spawn(move || answer.send(waiting()).unwrap());
-    let woken = answers.recv_timeout(PATIENCE).expect("the waiting writer wakes up");
+    let woken = answers.recv_timeout(wait::TIMEOUT).expect("the waiting writer wakes up");
     assert!(committer.join().is_err(), "the caller that committed gets the panic");
 
     for refused in [woken, insert("late")()] {

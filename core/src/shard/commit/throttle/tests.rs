@@ -1,11 +1,53 @@
 //! Tests of writers while compaction or the sealer is late.
 
+use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
-use std::sync::mpsc;
-use std::thread::park_timeout;
-use std::time::Duration;
+use std::sync::{Arc, mpsc};
 
-use crate::{CollectionOptions, Durability, InsertMany, OnError, Options, Tuning, doc};
+use blockdb_test_support::wait;
+
+use crate::host::supervision::{self, MemoryPermit, Supervisor};
+use crate::{CollectionOptions, Durability, InsertMany, OnError, Options, Result, Tuning, doc};
+
+/// Counts how often a thread begins to wait. A writer that waits for the workers begins again after each look at their
+/// progress.
+#[derive(Clone, Default)]
+struct WaitCounter(Arc<AtomicU64>);
+
+impl WaitCounter {
+    /// Runs `act`, and counts its waits.
+    fn observe<T>(&self, act: impl FnOnce() -> T) -> T {
+        supervision::under(Rc::new(self.clone()), act)
+    }
+
+    /// Returns when the observed thread has begun to wait three more times.
+    fn wait_for_more(&self) {
+        let before = self.0.load(SeqCst);
+        wait::until("the writer keeps waiting", || self.0.load(SeqCst) >= before + 3);
+    }
+}
+
+impl Supervisor for WaitCounter {
+    fn check(&self) -> Result<()> {
+        Ok(())
+    }
+
+    fn begin_long_work(&self) -> Result<()> {
+        Ok(())
+    }
+
+    fn check_rights(&self) -> Result<()> {
+        Ok(())
+    }
+
+    fn rest(&self) {
+        self.0.fetch_add(1, SeqCst);
+    }
+
+    fn take_memory(&self) -> Result<MemoryPermit> {
+        Ok(Arc::new(()))
+    }
+}
 
 #[test]
 fn writers_are_slowed_and_stopped_by_late_compaction_and_continue_after_it() {
@@ -29,22 +71,25 @@ fn writers_are_slowed_and_stopped_by_late_compaction_and_continue_after_it() {
     collection.table_work.lock().busy.insert(oldest);
 
     let (written, enough) = (AtomicU64::new(0), AtomicBool::new(false));
+    let waits = WaitCounter::default();
     std::thread::scope(|scope| {
         scope.spawn(|| {
             while !enough.load(SeqCst) {
                 let number = written.load(SeqCst);
                 let key = format!("k-{:05}", number * 7919 % 100_003);
-                events.insert((key, doc! { "n": number as i64 })).unwrap();
+                waits.observe(|| events.insert((key, doc! { "n": number as i64 }))).unwrap();
                 written.store(number + 1, SeqCst);
             }
         });
-        let stopped_at = loop {
-            let before = written.load(SeqCst);
-            park_timeout(Duration::from_millis(500));
-            if before > 0 && before == written.load(SeqCst) {
-                break before;
-            }
-        };
+        wait::until("the tables have reached the limit", || {
+            collection.unmerged_tables.load(SeqCst) >= 10
+                && db.stats().unwrap().level0_tables_max >= 9
+        });
+        let at_limit = written.load(SeqCst);
+        waits.wait_for_more();
+        let stopped_at = written.load(SeqCst);
+        // One write may have passed the throttle before.
+        assert!(stopped_at <= at_limit + 1, "{stopped_at} writes, {at_limit} at the limit");
         let stats = db.stats().unwrap();
         assert!((9..=11).contains(&stats.level0_tables_max), "{stats:?}");
         assert!(stats.slowdowns.count > 0, "it was stopped without being slowed: {stats:?}");
@@ -53,9 +98,7 @@ fn writers_are_slowed_and_stopped_by_late_compaction_and_continue_after_it() {
         collection.table_work.lock().busy.remove(&oldest);
         shard.tables.queue_compaction(collection.id);
         shard.env.work.notify();
-        while written.load(SeqCst) < stopped_at + 500 {
-            park_timeout(Duration::from_millis(10));
-        }
+        wait::until("the writer continues", || written.load(SeqCst) >= stopped_at + 500);
         enough.store(true, SeqCst);
     });
     db.settle().unwrap();
@@ -86,11 +129,14 @@ fn a_writer_that_waits_for_memory_ends_the_blocks_of_other_writes() {
     std::thread::scope(|scope| {
         let (answer, written) = mpsc::channel();
         let writer = &large;
-        scope.spawn(move || answer.send(writer.insert(("b", doc! {}))).unwrap());
-        park_timeout(Duration::from_millis(500));
+        let waits = WaitCounter::default();
+        let counter = waits.clone();
+        scope
+            .spawn(move || answer.send(counter.observe(|| writer.insert(("b", doc! {})))).unwrap());
+        waits.wait_for_more();
         assert!(written.try_recv().is_err(), "the writer did not wait for memory");
         drop(sealer);
-        let result = written.recv_timeout(Duration::from_secs(20));
+        let result = written.recv_timeout(wait::TIMEOUT);
         // If the writer still waits, this lets it go on.
         large.seal().unwrap();
         result.expect("the writer waits for the end of a block").unwrap();

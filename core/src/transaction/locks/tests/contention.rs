@@ -63,7 +63,7 @@ fn contend(threads: u64, clients: u64, stack_bytes: usize) {
     };
     let clients = threads * clients;
     println!("{clients} clients, {threads} threads: {:?}, {contest:?}", start.elapsed());
-    assert!(start.elapsed() < 3 * PATIENCE, "a wait lasted until `SOME_DAY`");
+    assert_before_some_day(&manager);
     assert_eq!(done.into_inner(), clients);
     assert_eq!(manager.figures(), LockFigures::default());
 }

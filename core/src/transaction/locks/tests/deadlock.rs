@@ -15,7 +15,6 @@ fn ring(parties: usize, arrivals: &[usize]) -> (Vec<OwnerId>, Vec<Option<Error>>
         (0..parties).map(|place| holding(&manager, place as u64, Exclusive)).collect();
     let ids = owners.iter().map(Owner::id).collect();
     let mut owners: Vec<Option<Owner>> = owners.into_iter().map(Some).collect();
-    let start = Instant::now();
     let mut ends: Vec<Option<Error>> = (0..parties).map(|_| None).collect();
     std::thread::scope(|scope| {
         let mut takings: Vec<(usize, Taking)> = Vec::new();
@@ -34,16 +33,13 @@ fn ring(parties: usize, arrivals: &[usize]) -> (Vec<OwnerId>, Vec<Option<Error>>
             takings.push((*place, taking));
         }
         while !takings.is_empty() {
-            takings.retain(|(place, taking)| match taking.is_over() {
-                Some((owner, result)) => {
-                    ends[*place] = result.err();
-                    drop(owner);
-                    false
-                }
-                None => true,
+            let (index, (owner, result)) = wait::until_some("a request in the ring ends", || {
+                let mut all = takings.iter().enumerate();
+                all.find_map(|(index, (_, taking))| Some((index, taking.is_over()?)))
             });
-            assert!(start.elapsed() < PATIENCE, "the ring of {parties} is stuck");
-            std::thread::yield_now();
+            let (place, _) = takings.remove(index);
+            ends[place] = result.err();
+            drop(owner);
         }
     });
     assert_eq!(manager.figures(), LockFigures::default());
@@ -71,9 +67,10 @@ fn a_cycle_of_two_to_ten_aborts_only_its_youngest_member_in_any_order_of_waits()
 }
 
 /// A ring of `parties` owners that send their requests at the same time. Returns the number of
-/// victims, and the time until the last victim was aborted.
+/// victims, and the time until the last victim was aborted. The clock of the manager stands still, so no
+/// timer takes part.
 fn free_ring(parties: u64) -> (usize, Duration) {
-    let manager = manager();
+    let (manager, _clock) = with_stopped_clock();
     let barrier = Barrier::new(parties as usize);
     let owners: Vec<Owner> =
         (0..parties).map(|place| holding(&manager, place, Exclusive)).collect();
@@ -100,12 +97,18 @@ fn free_ring(parties: u64) -> (usize, Duration) {
 }
 
 #[test]
-fn rings_of_two_to_ten_are_resolved_within_100_ms_by_one_victim_each() {
+fn rings_of_two_to_ten_are_resolved_without_a_timer_by_one_victim_each() {
     for parties in 2..=10 {
-        let rings: Vec<(usize, Duration)> = (0..20).map(|_| free_ring(parties)).collect();
-        assert!(rings.iter().all(|(victims, _)| *victims == 1), "{parties} parties: {rings:?}");
-        // On a busy machine a thread may be delayed, but not in half of the runs.
-        let mut took: Vec<Duration> = rings.into_iter().map(|(_, took)| took).collect();
+        let victims: Vec<usize> = (0..20).map(|_| free_ring(parties).0).collect();
+        assert_eq!(victims, [1; 20], "{parties} parties");
+    }
+}
+
+#[test]
+#[ignore = "a measurement, which needs an idle machine"]
+fn rings_of_two_to_ten_are_resolved_within_100_ms() {
+    for parties in 2..=10 {
+        let mut took: Vec<Duration> = (0..20).map(|_| free_ring(parties).1).collect();
         took.sort();
         println!("{parties} parties: {:?} at the most, {:?} in the middle", took[19], took[10]);
         assert!(took[10] < Duration::from_millis(100), "{took:?}");
@@ -220,12 +223,14 @@ fn a_victim_can_continue_and_is_chosen_again_in_the_next_cycle() {
 
 #[test]
 fn a_wait_that_timed_out_leaves_no_edge_behind() {
-    let manager = manager();
+    let (manager, clock) = with_stopped_clock();
     std::thread::scope(|scope| {
         let (one, two) = (holding(&manager, 1, Exclusive), holding(&manager, 2, Exclusive));
         let soon = manager.deadline_in_ms(20);
         let impatient = move |owner: &mut Owner| owner.lock(2, Exclusive, soon);
-        let (one, error) = Taking::start(scope, &manager, one, impatient, 1).refused();
+        let one = Taking::start(scope, &manager, one, impatient, 1);
+        clock.advance_us(20_000);
+        let (one, error) = one.refused();
         assert_eq!(error.code(), Code::LockTimeout);
         let two = Taking::start(scope, &manager, two, taking(1, Exclusive), 1);
         assert!(two.is_over().is_none(), "it waits, but the first owner no longer does");

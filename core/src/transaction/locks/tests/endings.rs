@@ -123,7 +123,7 @@ fn thousands_of_transactions_leave_no_lock_no_waiter_and_no_edge() {
         }
     });
     println!("{:?}, {tally:?}", start.elapsed());
-    assert!(start.elapsed() < 3 * PATIENCE, "a wait lasted until `SOME_DAY`");
+    assert_before_some_day(&manager);
     assert_eq!(manager.figures(), LockFigures::default());
     let ways = [
         &tally.released,

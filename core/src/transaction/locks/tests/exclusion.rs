@@ -6,7 +6,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use super::*;
 use crate::collection::CollectionId;
 use crate::host::Clock;
-use crate::host::simulated::SimClock;
 use Mode::{Exclusive, Shared};
 
 fn try_lock(manager: &LockManager, owner: &mut Owner, lock: u64, mode: Mode) -> Option<Code> {
@@ -141,13 +140,14 @@ fn readers_do_not_overtake_a_writer_and_are_granted_together_after_it() {
 
 #[test]
 fn a_wait_ends_at_its_deadline_and_unblocks_later_waiters() {
-    let manager = manager();
+    let (manager, clock) = with_stopped_clock();
     std::thread::scope(|scope| {
         let reader = holding(&manager, 7, Shared);
         let soon = manager.deadline_in_ms(50);
         let patient = move |owner: &mut Owner| owner.lock(7, Exclusive, soon);
         let writer = Taking::start(scope, &manager, manager.begin(), patient, 1);
         let behind = Taking::start(scope, &manager, manager.begin(), taking(7, Shared), 2);
+        clock.advance_us(50_000);
         let (mut writer, error) = writer.refused();
         assert_eq!(error.code(), Code::LockTimeout);
         let holder = format!("held by {}", reader.id());

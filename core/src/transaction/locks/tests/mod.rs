@@ -3,16 +3,25 @@
 
 #![allow(clippy::disallowed_methods)] // How long real threads take is asked of the real clock.
 
+#[cfg(not(explored))]
 mod contention;
+#[cfg(not(explored))]
 mod deadlock;
+#[cfg(not(explored))]
 mod endings;
+#[cfg(not(explored))]
 mod exclusion;
+#[cfg(not(explored))]
 mod model;
+#[cfg(not(explored))]
 mod predicate;
+#[cfg(not(explored))]
 mod prepared;
+#[cfg(not(explored))]
 mod scanned;
 #[cfg(explored)]
 mod schedules;
+#[cfg(not(explored))]
 mod speed;
 
 use std::sync::Arc;
@@ -20,34 +29,48 @@ use std::sync::mpsc::{Receiver, channel};
 use std::thread::Scope;
 use std::time::{Duration, Instant};
 
+// The build of thread schedules does not have this crate.
+#[cfg(not(explored))]
+use blockdb_test_support::wait;
+
 use super::*;
 use crate::error::{Code, Result};
 use crate::host::Background;
 use crate::host::real::RealClock;
-
-/// Much longer than any wait in these tests. A test that reaches it fails instead of hanging.
-const PATIENCE: Duration = Duration::from_secs(30);
+use crate::host::simulated::SimClock;
 
 /// Deadline of waits that should end much earlier. When a test fails, its other threads may wait
 /// for each other, and this deadline ends them. The clock starts with the manager.
-const SOME_DAY: Deadline = Deadline::at_us(100_000_000);
+const SOME_DAY: Deadline = Deadline::at_us(300_000_000);
 
 fn manager() -> LockManager {
     LockManager::new(Arc::new(RealClock::new()), Background::Threads)
 }
 
-/// Yields to other threads until `count` owners wait.
+/// A manager whose deadlines pass only when the test advances the clock.
+fn with_stopped_clock() -> (LockManager, SimClock) {
+    let clock = SimClock::new(0);
+    (LockManager::new(Arc::new(clock.clone()), Background::Threads), clock)
+}
+
+/// Fails if a wait may have lasted until [`SOME_DAY`]. That would hide a lost wakeup.
+fn assert_before_some_day(manager: &LockManager) {
+    assert!(manager.deadline_in_ms(0) < SOME_DAY, "a wait lasted until `SOME_DAY`");
+}
+
+/// Waits until `count` owners wait.
+#[cfg(not(explored))]
 fn until_waiting(manager: &LockManager, count: usize) {
-    let start = Instant::now();
-    while manager.figures().waiting != count {
-        assert!(start.elapsed() < PATIENCE, "{count} should wait: {:?}", manager.figures());
-        std::thread::yield_now();
-    }
+    wait::until_ok(&format!("{count} owners wait"), || {
+        let figures = manager.figures();
+        if figures.waiting == count { Ok(()) } else { Err(figures) }
+    });
 }
 
 /// A lock request on its own thread, which returns the owner afterwards.
 struct Taking(Receiver<(Owner, Result<()>)>);
 
+#[cfg(not(explored))]
 impl Taking {
     /// Starts the request, and returns when `waiting` owners wait, including this one.
     fn start<'scope>(
@@ -72,7 +95,7 @@ impl Taking {
     }
 
     fn end(self) -> (Owner, Result<()>) {
-        self.0.recv_timeout(PATIENCE).expect("the wait ends")
+        self.0.recv_timeout(wait::TIMEOUT).expect("the wait ends")
     }
 
     fn granted(self) -> Owner {

@@ -85,7 +85,7 @@ fn a_transaction_prepared_by_another_node_takes_its_locks_from_calls() {
 
 #[test]
 fn a_prepared_transaction_is_never_a_victim() {
-    let manager = manager();
+    let (manager, clock) = with_stopped_clock();
     std::thread::scope(|scope| {
         let mut one = holding(&manager, 1, Exclusive);
         one.lock(2, Exclusive, SOME_DAY).expect("free");
@@ -93,7 +93,9 @@ fn a_prepared_transaction_is_never_a_victim() {
         let one = one.detach();
         let soon = manager.deadline_in_ms(30);
         let impatient = move |owner: &mut Owner| owner.lock(1, Exclusive, soon);
-        let (two, error) = Taking::start(scope, &manager, two, impatient, 1).refused();
+        let two = Taking::start(scope, &manager, two, impatient, 1);
+        clock.advance_us(30_000);
+        let (two, error) = two.refused();
         assert_eq!(error.code(), Code::LockTimeout, "no cycle: the prepared one waits for nothing");
         drop(two);
         assert!(manager.release_detached(one));

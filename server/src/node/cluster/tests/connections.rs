@@ -1,19 +1,19 @@
 //! Tests of the connections between nodes: many requests at once, and restarts.
 
-use std::sync::Arc;
-use std::time::Duration;
-
 use blockdb::doc;
-use blockdb::internals::cluster::peer::Peer;
+use blockdb::internals::cluster::peer::{Peer, client, identity_target};
 use blockdb::internals::cluster::{TypeConfig, Vote};
 use blockdb::internals::shard::commit::acts::Act;
+use blockdb_proto::cluster as wire;
+use blockdb_test_support::{ports, wait};
+use futures_util::FutureExt;
 use openraft::RaftNetworkV2;
 use openraft::errors::RPCError;
 use openraft::network::RPCOption;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use tokio::time::timeout;
 
-use super::{Alone, PATIENCE, peer};
+use super::{Alone, peer};
 
 /// Sends a request without entries, from node 9 as the leader of `term`.
 async fn append(
@@ -26,35 +26,47 @@ async fn append(
         entries: Vec::new(),
         leader_commit: None,
     };
-    RaftNetworkV2::append_entries(peer, request, RPCOption::new(PATIENCE)).await
+    RaftNetworkV2::append_entries(peer, request, RPCOption::new(wait::TIMEOUT)).await
 }
 
 #[test]
 fn many_requests_of_other_nodes_leave_threads_for_the_log() {
     let node = Alone::found();
-    let server = node.serve(node.open(), "127.0.0.1:0").unwrap();
+    let server = node.serve(node.open(), ports::ANY).unwrap();
     let cluster = server.running().cluster.clone().unwrap();
     let shard = &cluster.database.shard;
     // No event can be stored before this operation ends, because the first one creates the audit log.
-    let act = loop {
-        match Act::begin(shard) {
-            Ok(act) => break act,
-            Err(_) => std::thread::sleep(Duration::from_millis(10)),
-        }
+    let act = wait::until_ok("the node leads", || Act::begin(shard));
+    let entered = node.runtime.enter();
+    let connection = client(&node.peer_address, None).unwrap();
+    let note = |target: Option<wire::Target>, number: i64| {
+        let event = doc! { "number": number }.into_bytes();
+        let request = wire::NoteRequest { target, event, user: None };
+        let mut connection = connection.clone();
+        async move { connection.note(request).await }.boxed()
     };
-    let peer = Arc::new(peer(cluster.identity(), &node.peer_address));
+    // These are more requests than the runtime has threads.
     let notes: Vec<_> = (0..600)
         .map(|number| {
-            let peer = peer.clone();
-            let note = async move { peer.note(doc! { "number": number }, None).await };
+            let mut note = note(Some(identity_target(cluster.identity())), number);
+            // The first poll queues the request for the connection.
+            assert!((&mut note).now_or_never().is_none());
             node.runtime.spawn(note)
         })
         .collect();
-    // More threads than the runtime has would be blocked now.
-    std::thread::sleep(Duration::from_secs(1));
+    drop(entered);
+    // The node reads this request after all others, and refuses it without a thread.
+    let refused = node.runtime.block_on(note(None, 600)).unwrap_err();
+    assert!(refused.message().contains("another cluster"), "{refused}");
+    let other_work = node.runtime.spawn_blocking(|| {});
+    wait::until("other work gets a thread", || other_work.is_finished());
     drop(act);
     for note in notes {
-        node.runtime.block_on(note).unwrap().unwrap();
+        node.runtime
+            .block_on(async { timeout(wait::TIMEOUT, note).await })
+            .unwrap()
+            .unwrap()
+            .unwrap();
     }
     node.runtime.block_on(server.stop()).unwrap();
 }
@@ -64,7 +76,7 @@ fn the_first_request_after_the_restart_of_a_node_reaches_it() {
     let node = Alone::found();
     let mut connection = None;
     for _ in 0..2 {
-        let server = node.serve(node.open(), "127.0.0.1:0").unwrap();
+        let server = node.serve(node.open(), ports::ANY).unwrap();
         let cluster = server.running().cluster.clone().unwrap();
         // From now on the node is in a later term than the request.
         node.runtime.block_on(cluster.leader()).unwrap();
@@ -79,14 +91,14 @@ fn the_first_request_after_the_restart_of_a_node_reaches_it() {
 #[test]
 fn the_only_voter_stops_if_another_node_leads() {
     let node = Alone::found();
-    let server = node.serve(node.open(), "127.0.0.1:0").unwrap();
+    let server = node.serve(node.open(), ports::ANY).unwrap();
     let cluster = server.running().cluster.clone().unwrap();
     node.runtime.block_on(async {
         cluster.leader().await.unwrap();
         let mut connection = peer(cluster.identity(), &node.peer_address);
         let refused = append(&mut connection, 1000).await.unwrap_err();
         assert!(refused.to_string().contains("an older copy"), "{refused}");
-        let stopped = timeout(PATIENCE, server.broken()).await.unwrap();
+        let stopped = timeout(wait::TIMEOUT, server.broken()).await.unwrap();
         assert!(stopped.detail().contains("`blockdb cluster remove 1`"), "{stopped}");
     });
     // The database refuses everything now, so the server may report an error.

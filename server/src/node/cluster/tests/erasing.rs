@@ -1,11 +1,11 @@
 //! Test of a purge on a node of a cluster.
 
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
 
 use blockdb::doc;
+use blockdb_test_support::wait;
 
-use super::{Alone, PATIENCE};
+use super::Alone;
 
 const MARK: &str = "7qXw-Zk3vBn9-hT5mRc1-yLp8eGd4";
 
@@ -37,14 +37,9 @@ fn a_node_removes_purged_documents_from_its_log() {
     assert!(before.iter().any(|path| path.starts_with(data.join("raft"))), "{before:?}");
     let tombstone = db.drop_collection("events", true).unwrap();
     assert!(!tombstone.erased, "other nodes could need the log");
-    let begun = Instant::now();
-    loop {
+    wait::until_ok("no file has the document", || {
         let left = marked(&data);
-        if left.is_empty() {
-            break;
-        }
-        assert!(begun.elapsed() < PATIENCE, "{left:?}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
+        if left.is_empty() { Ok(()) } else { Err(left) }
+    });
     node.runtime.block_on(server.stop()).unwrap();
 }

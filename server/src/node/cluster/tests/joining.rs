@@ -8,9 +8,10 @@ use blockdb::api::remote::Credentials;
 use blockdb::internals::access::{AccessRequest, Answer, NewToken};
 use blockdb::{Code, ConnectOptions, Db, Options, Result};
 use blockdb_proto::cluster::JoinRequest;
+use blockdb_test_support::{ports, wait};
 use tokio::time::timeout;
 
-use super::{Alone, PATIENCE, free_address};
+use super::Alone;
 use crate::Config;
 use crate::Server;
 use crate::node::cluster::join;
@@ -19,23 +20,23 @@ impl Alone {
     /// Starts a server that demands tokens.
     fn serve_with_tokens(&self, db: Db) -> Server {
         let mut config = Config::default();
-        config.server.listen = "127.0.0.1:0".to_owned();
+        config.server.listen = ports::ANY.to_owned();
         config.auth.required = true;
-        let started = async { timeout(PATIENCE, Server::start(db, config)).await };
+        let started = async { timeout(wait::TIMEOUT, Server::start(db, config)).await };
         self.runtime.block_on(started).expect("the server starts in time").unwrap()
     }
 
     /// Lets a new node join with the folder `dir`.
     fn join(&self, dir: &Path, credentials: &Credentials) -> Result<()> {
         let request = JoinRequest {
-            peer_address: free_address(),
-            client_address: "127.0.0.1:0".to_owned(),
+            peer_address: ports::reserve_address(),
+            client_address: ports::ANY.to_owned(),
             learner: true,
             ..JoinRequest::default()
         };
         let (options, seeds) = (Options::new(), [self.peer_address.clone()]);
         let joining = join(dir, &options, &seeds, &request, None, credentials);
-        let joined = self.runtime.block_on(async { timeout(PATIENCE, joining).await });
+        let joined = self.runtime.block_on(async { timeout(wait::TIMEOUT, joining).await });
         joined.expect("an answer in time")
     }
 }
@@ -55,7 +56,7 @@ fn token(db: &Db, role: &str) -> String {
 /// Sends a GET request on a new connection. Returns the response.
 fn get(address: SocketAddr, path: &str, headers: &str) -> String {
     let mut stream = TcpStream::connect(address).unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(wait::TIMEOUT)).unwrap();
     write!(stream, "GET {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n{headers}\r\n")
         .unwrap();
     let mut answer = String::new();

@@ -4,6 +4,7 @@ use axum::body::{Body, to_bytes};
 use axum::http::{Request, Response, StatusCode};
 use blockdb::api::each::Insert;
 use blockdb::{Code, CollectionOptions, Keyed, TransactionOptions, doc};
+use blockdb_test_support::ports;
 use futures_util::FutureExt;
 use serde_json::Value;
 use tower::ServiceExt;
@@ -19,7 +20,7 @@ use crate::requests::front::Protocol;
 #[test]
 fn a_committed_transaction_is_not_reported_as_refused() {
     let node = Alone::found();
-    let server = node.serve(node.open(), "127.0.0.1:0").unwrap();
+    let server = node.serve(node.open(), ports::ANY).unwrap();
     let cluster = server.running().cluster.clone().unwrap();
     let raft = cluster.node();
     // The node stops before it can confirm that it leads.
@@ -41,7 +42,7 @@ fn a_committed_transaction_is_not_reported_as_refused() {
 #[test]
 fn a_change_that_was_already_made_is_confirmed() {
     let node = Alone::found();
-    let server = node.serve(node.open(), "127.0.0.1:0").unwrap();
+    let server = node.serve(node.open(), ports::ANY).unwrap();
     let running = server.running();
     let (cluster, app) = (running.cluster.clone().unwrap(), running.app.clone());
     let create = |app: &App| {
@@ -84,7 +85,7 @@ fn a_stored_schema_and_an_existing_index_are_confirmed_by_the_other_nodes() {
     let index = r#"{"name": "by_n", "fields": ["n"], "if_not_exists": true}"#;
     for (method, path, body) in [("PUT", "schema", schema), ("POST", "indexes", index)] {
         let node = Alone::found();
-        let server = node.serve(node.open(), "127.0.0.1:0").unwrap();
+        let server = node.serve(node.open(), ports::ANY).unwrap();
         let running = server.running();
         let (cluster, routes) =
             (running.cluster.clone().unwrap(), http::router(running.app.clone()));
@@ -118,7 +119,7 @@ fn a_stored_schema_and_an_existing_index_are_confirmed_by_the_other_nodes() {
 #[test]
 fn a_lead_is_not_confirmed_if_the_node_has_lost_it_meanwhile() {
     let node = Alone::found();
-    let server = node.serve(node.open(), "127.0.0.1:0").unwrap();
+    let server = node.serve(node.open(), ports::ANY).unwrap();
     let cluster = server.running().cluster.clone().unwrap();
     let permit = async || match cluster.leader().await {
         Ok(Leader::Own(permit)) => permit,
@@ -140,7 +141,7 @@ fn a_lead_is_not_confirmed_if_the_node_has_lost_it_meanwhile() {
 fn open_transactions_end_when_the_node_loses_the_lead() {
     let node = Alone::found();
     let db = node.open();
-    let server = node.serve(db.clone(), "127.0.0.1:0").unwrap();
+    let server = node.serve(db.clone(), ports::ANY).unwrap();
     let cluster = server.running().cluster.clone().unwrap();
     node.runtime.block_on(cluster.leader()).unwrap();
     let transactions = &server.running().app.transactions;

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
-use std::time::{Duration, Instant};
 
 use blockdb::Options;
 use blockdb::api::remote::Credentials;
@@ -12,19 +11,20 @@ use blockdb::internals::cluster::peer::client;
 use blockdb::internals::cluster::{Member, Membership};
 use blockdb::internals::shard::replica::level::Level;
 use blockdb_proto::cluster as wire;
+use blockdb_test_support::{ports, wait};
 use openraft::ChangeMembers;
 use openraft::async_runtime::WatchReceiver;
 use tokio::runtime::Runtime;
 use tokio::time::timeout;
 
-use super::{Alone, PATIENCE, free_address};
+use super::Alone;
 use crate::Config;
-use crate::node::cluster::{Question, ask, join};
+use crate::node::cluster::{Cluster, Question, ask, join};
 
 /// Returns the whole HTTP response of the server at `address` for `/health/ready`.
 fn readiness(address: SocketAddr) -> String {
     let mut stream = TcpStream::connect(address).unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(wait::TIMEOUT)).unwrap();
     let request = "GET /health/ready HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n";
     stream.write_all(request.as_bytes()).unwrap();
     let mut answer = String::new();
@@ -32,10 +32,16 @@ fn readiness(address: SocketAddr) -> String {
     answer
 }
 
+/// The number of sets of voters. It is 2 during a change of the voters.
+fn voter_sets(cluster: &Cluster) -> usize {
+    let metrics = cluster.node().metrics();
+    metrics.borrow_watched().membership_config.get_joint_config().len()
+}
+
 #[test]
 fn a_node_that_joins_again_replaces_the_learner_of_its_first_attempt() {
     let node = Alone::found();
-    let server = node.serve(node.open(), "127.0.0.1:0").unwrap();
+    let server = node.serve(node.open(), ports::ANY).unwrap();
     let cluster = server.running().cluster.clone().unwrap();
     let join = |address: &str, folder: u8| {
         let request = wire::JoinRequest {
@@ -50,7 +56,8 @@ fn a_node_that_joins_again_replaces_the_learner_of_its_first_attempt() {
         })
     };
     let members = || cluster.status().nodes.iter().map(|node| node.node).collect::<Vec<_>>();
-    let [first, second, third] = [free_address(), free_address(), free_address()];
+    let [first, second, third] =
+        [ports::reserve_address(), ports::reserve_address(), ports::reserve_address()];
     // The processes of these nodes end after they got their numbers.
     for (address, folder, expected) in [
         (&first, 1, vec![1, 2]),
@@ -75,11 +82,11 @@ fn a_node_that_joins_again_replaces_the_learner_of_its_first_attempt() {
 #[test]
 fn a_new_node_does_not_replace_a_running_one_with_the_same_address() {
     let node = Alone::found();
-    let server = node.serve(node.open(), "127.0.0.1:0").unwrap();
+    let server = node.serve(node.open(), ports::ANY).unwrap();
     let cluster = server.running().cluster.clone().unwrap();
     let request = wire::JoinRequest {
-        peer_address: free_address(),
-        client_address: "127.0.0.1:0".to_owned(),
+        peer_address: ports::reserve_address(),
+        client_address: ports::ANY.to_owned(),
         learner: true,
         folder: vec![1; 16].into(),
         level: Level::OWN.number(),
@@ -87,7 +94,7 @@ fn a_new_node_does_not_replace_a_running_one_with_the_same_address() {
     let (dir, seeds) = (node.folder.path().join("learner"), [node.peer_address.clone()]);
     let (options, credentials) = (Options::new(), Credentials::default());
     let joined = async {
-        timeout(PATIENCE, join(&dir, &options, &seeds, &request, None, &credentials)).await
+        timeout(wait::TIMEOUT, join(&dir, &options, &seeds, &request, None, &credentials)).await
     };
     node.runtime.block_on(joined).expect("the node joins in time").unwrap();
     let db = Options::new().as_member().open(&dir).unwrap();
@@ -95,7 +102,7 @@ fn a_new_node_does_not_replace_a_running_one_with_the_same_address() {
     config.health.interval_ms = 100;
     // The disk of the test machine may be nearly full.
     config.alerts.disk_free_bytes_min = 1;
-    let learner = node.serve_with(db, "127.0.0.1:0", config).unwrap();
+    let learner = node.serve_with(db, ports::ANY, config).unwrap();
     let refused = node.runtime.block_on(async {
         client(&node.peer_address, None).unwrap().join(request).await.unwrap_err()
     });
@@ -106,26 +113,19 @@ fn a_new_node_does_not_replace_a_running_one_with_the_same_address() {
     let removed = members::remove(cluster.node(), &cluster.database, 2);
     node.runtime.block_on(removed).unwrap();
     let own = learner.running().cluster.clone().unwrap();
-    let begun = Instant::now();
-    while own.contact().ended().is_none() {
-        assert!(begun.elapsed() < PATIENCE, "the learner does not know that it was removed");
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    wait::until("the learner knows that it was removed", || own.contact().ended().is_some());
     let status = own.status();
     assert!(
         status.nodes.len() == 1 && status.problems[0].contains("node 2 was removed"),
         "{status:?}"
     );
     // A load balancer must not send requests to the removed node.
-    let begun = Instant::now();
-    loop {
+    wait::until_ok("the learner is not ready", || {
         let answer = readiness(learner.address());
-        if answer.starts_with("HTTP/1.1 503") && answer.contains("node 2 was removed") {
-            break;
-        }
-        assert!(begun.elapsed() < PATIENCE, "{answer}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
+        let is_refused =
+            answer.starts_with("HTTP/1.1 503") && answer.contains("node 2 was removed");
+        if is_refused { Ok(()) } else { Err(answer) }
+    });
     node.runtime.block_on(learner.stop()).unwrap();
     node.runtime.block_on(server.stop()).unwrap();
 }
@@ -134,27 +134,19 @@ fn a_new_node_does_not_replace_a_running_one_with_the_same_address() {
 fn a_leader_completes_the_change_of_voters_that_an_earlier_one_has_begun() {
     // After the first step of a change there are two sets of voters. Here they are equal.
     let node = Alone::found_with(vec![BTreeSet::from([1]), BTreeSet::from([1])], &[1]);
-    let server = node.serve(node.open(), "127.0.0.1:0").unwrap();
+    let server = node.serve(node.open(), ports::ANY).unwrap();
     let cluster = server.running().cluster.clone().unwrap();
-    let sets = || {
-        let metrics = cluster.node().metrics();
-        metrics.borrow_watched().membership_config.get_joint_config().len()
-    };
-    let begun = Instant::now();
-    while sets() > 1 {
-        assert!(begun.elapsed() < PATIENCE, "the change stays incomplete");
-        std::thread::sleep(Duration::from_millis(50));
-    }
+    wait::until("the change is complete", || voter_sets(&cluster) <= 1);
     node.runtime.block_on(server.stop()).unwrap();
 }
 
 #[test]
 fn the_number_of_a_first_node_is_not_given_again_after_its_removal() {
     let node = Alone::found_with(vec![BTreeSet::from([1])], &[1, 2]);
-    let server = node.serve(node.open(), "127.0.0.1:0").unwrap();
+    let server = node.serve(node.open(), ports::ANY).unwrap();
     let cluster = server.running().cluster.clone().unwrap();
     let request = wire::JoinRequest {
-        peer_address: free_address(),
+        peer_address: ports::reserve_address(),
         folder: vec![1; 16].into(),
         level: Level::OWN.number(),
         ..wire::JoinRequest::default()
@@ -171,16 +163,18 @@ fn the_number_of_a_first_node_is_not_given_again_after_its_removal() {
 #[test]
 fn a_node_continues_alone_if_the_second_one_is_lost_when_it_gets_its_vote() {
     let node = Alone::found_with(vec![BTreeSet::from([1])], &[1, 2]);
-    let server = node.serve(node.open(), "127.0.0.1:0").unwrap();
+    let server = node.serve(node.open(), ports::ANY).unwrap();
     let cluster = server.running().cluster.clone().unwrap();
-    let refused = node.runtime.block_on(async {
-        cluster.leader().await.unwrap();
-        // Node 2 does not run, so the cluster can agree on nothing from now on.
-        let change = ChangeMembers::AddVoterIds(BTreeSet::from([2]));
-        let changed = cluster.node().change_membership(change, true);
-        assert!(timeout(Duration::from_secs(1), changed).await.is_err());
-        members::remove(cluster.node(), &cluster.database, 2).await.unwrap_err()
-    });
+    node.runtime.block_on(cluster.leader()).unwrap();
+    // Node 2 does not run, so the cluster can agree on nothing from now on.
+    let change = ChangeMembers::AddVoterIds(BTreeSet::from([2]));
+    let raft = cluster.node().clone();
+    let changed = node.runtime.spawn(async move { raft.change_membership(change, true).await });
+    wait::until("the change has begun", || voter_sets(&cluster) == 2);
+    let removed = members::remove(cluster.node(), &cluster.database, 2);
+    let refused = node.runtime.block_on(removed).unwrap_err();
+    changed.abort();
+    assert!(!matches!(node.runtime.block_on(changed), Ok(Ok(_))), "the change is complete");
     let problems = cluster.status().problems;
     for advice in [refused.detail(), problems[0].as_str()] {
         assert!(advice.contains("`blockdb cluster recover`"), "{advice}");
@@ -190,7 +184,7 @@ fn a_node_continues_alone_if_the_second_one_is_lost_when_it_gets_its_vote() {
 
     recovering::continue_alone(&node.folder.path().join("data"), &Options::new(), None).unwrap();
     let db = node.open();
-    let server = node.serve(db.clone(), "127.0.0.1:0").unwrap();
+    let server = node.serve(db.clone(), ports::ANY).unwrap();
     let cluster = server.running().cluster.clone().unwrap();
     node.runtime.block_on(cluster.leader()).unwrap();
     db.create_collection("events", Default::default()).unwrap();
@@ -201,8 +195,8 @@ fn a_node_continues_alone_if_the_second_one_is_lost_when_it_gets_its_vote() {
 #[test]
 fn a_cluster_with_a_leader_keeps_running_and_reports_the_newer_cluster_of_a_recovered_node() {
     // Node 1 is the only voter, so it leads without node 2.
-    let [own, other] = [free_address(), free_address()];
-    let member = |address: &str| Member::new(address, "127.0.0.1:0").unwrap();
+    let [own, other] = [ports::reserve_address(), ports::reserve_address()];
+    let member = |address: &str| Member::new(address, ports::ANY).unwrap();
     let nodes = BTreeMap::from([(1, member(&own)), (2, member(&other))]);
     let membership = Membership::new(vec![BTreeSet::from([1])], nodes).unwrap();
     let [old, recovered] = [(1, own), (2, other)].map(|(number, peer_address)| {
@@ -215,23 +209,14 @@ fn a_cluster_with_a_leader_keeps_running_and_reports_the_newer_cluster_of_a_reco
         .unwrap();
     let (db, server) = old.lead();
     let cluster = server.running().cluster.clone().unwrap();
-    let begun = Instant::now();
-    while !cluster.contact().is_present() {
-        assert!(begun.elapsed() < PATIENCE, "the lead is not confirmed");
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    wait::until("the lead is confirmed", || cluster.contact().is_present());
 
-    let newer = recovered.serve(recovered.open(), "127.0.0.1:0").unwrap();
+    let newer = recovered.serve(recovered.open(), ports::ANY).unwrap();
     let expected = "a newer cluster continues this database";
-    let begun = Instant::now();
-    let problem = loop {
+    let problem = wait::until_ok("the newer cluster is reported", || {
         let problems = cluster.status().problems;
-        if let Some(problem) = problems.iter().find(|problem| problem.contains(expected)) {
-            break problem.clone();
-        }
-        assert!(begun.elapsed() < PATIENCE, "{problems:?}");
-        std::thread::sleep(Duration::from_millis(20));
-    };
+        problems.iter().find(|problem| problem.contains(expected)).cloned().ok_or(problems)
+    });
     assert!(problem.contains(&format!("node 2 ({})", recovered.peer_address)), "{problem}");
     assert!(problem.contains("`blockdb cluster remove 2`"), "{problem}");
     assert!(cluster.contact().ended().is_none());
@@ -243,7 +228,7 @@ fn a_cluster_with_a_leader_keeps_running_and_reports_the_newer_cluster_of_a_reco
 #[test]
 fn the_only_voter_cannot_be_removed() {
     let node = Alone::found();
-    let server = node.serve(node.open(), "127.0.0.1:0").unwrap();
+    let server = node.serve(node.open(), ports::ANY).unwrap();
     let url = format!("http://{}", server.address());
     let refused = ask(&url, Question::Remove(1)).unwrap_err();
     assert!(refused.detail().contains("the only voter"), "{refused}");
@@ -253,7 +238,7 @@ fn the_only_voter_cannot_be_removed() {
 #[test]
 fn the_reason_is_given_if_a_node_cannot_take_the_lead() {
     let node = Alone::found_with(vec![BTreeSet::from([1])], &[1, 2]);
-    let server = node.serve(node.open(), "127.0.0.1:0").unwrap();
+    let server = node.serve(node.open(), ports::ANY).unwrap();
     let cluster = server.running().cluster.clone().unwrap();
     for (number, reason) in [(0, "the only voter"), (2, "a learner"), (3, "has no node 3")] {
         let refused = node.runtime.block_on(async {

@@ -1,4 +1,6 @@
 //! Tests of a node, and their common part: a node that is the only one of its cluster and runs within the test process.
+//!
+//! A single voter is its own majority. So no pause of the machine causes an election, and the default timers can stay.
 #![allow(clippy::disallowed_methods, reason = "tests use real sockets and clocks")]
 
 mod connections;
@@ -11,9 +13,7 @@ mod stopping;
 mod upgrading;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::TcpListener;
 use std::sync::Arc;
-use std::time::Duration;
 
 use blockdb::internals::cluster::membership::founding;
 use blockdb::internals::cluster::peer::{Peer, Peers, identity_target};
@@ -24,13 +24,12 @@ use blockdb::internals::shard::background::restart::RestartPoint;
 use blockdb::internals::shard::replica::member::Identity;
 use blockdb::{Db, Options, Result};
 use blockdb_proto::cluster as wire;
+use blockdb_test_support::{ports, wait};
 use tokio::runtime::Runtime;
 use tokio::time::timeout;
 
 use crate::Config;
 use crate::Server;
-
-const PATIENCE: Duration = Duration::from_secs(20);
 
 /// A node that is the only one of its cluster.
 struct Alone {
@@ -43,20 +42,19 @@ struct Alone {
 impl Alone {
     fn found() -> Self {
         let folder = tempfile::tempdir().unwrap();
-        // The port is free again when the listener is dropped.
-        let peer_address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
-        let member = Member::new(peer_address.to_string(), "127.0.0.1:0").unwrap();
+        let peer_address = ports::reserve_address();
+        let member = Member::new(peer_address.clone(), ports::ANY).unwrap();
         let nodes = [(folder.path().join("data"), member)];
         founding::found_together(&Options::new(), &nodes).unwrap();
         let runtime = Runtime::new().unwrap();
-        Alone { folder, peer_address: peer_address.to_string(), runtime }
+        Alone { folder, peer_address, runtime }
     }
 
     /// Creates node 1 of a cluster with these sets of voters and these members. All members have the address of node 1.
     fn found_with(voters: Vec<BTreeSet<NodeId>>, members: &[NodeId]) -> Self {
         let folder = tempfile::tempdir().unwrap();
-        let peer_address = free_address();
-        let member = Member::new(peer_address.clone(), "127.0.0.1:0").unwrap();
+        let peer_address = ports::reserve_address();
+        let member = Member::new(peer_address.clone(), ports::ANY).unwrap();
         let members: BTreeMap<_, _> = members.iter().map(|node| (*node, member.clone())).collect();
         let members = Membership::new(voters, members).unwrap();
         let data = folder.path().join("data");
@@ -96,14 +94,14 @@ impl Alone {
     /// [`Alone::serve`] with other settings than the default ones.
     fn serve_with(&self, db: Db, address: &str, mut config: Config) -> Result<Server> {
         config.server.listen = address.to_owned();
-        let started = async { timeout(PATIENCE, Server::start(db, config)).await };
+        let started = async { timeout(wait::TIMEOUT, Server::start(db, config)).await };
         self.runtime.block_on(started).expect("the server starts in time")
     }
 
     /// Opens and serves the database, and waits until the node leads its cluster.
     fn lead(&self) -> (Db, Server) {
         let db = self.open();
-        let server = self.serve(db.clone(), "127.0.0.1:0").unwrap();
+        let server = self.serve(db.clone(), ports::ANY).unwrap();
         let cluster = server.running().cluster.clone().unwrap();
         self.runtime.block_on(cluster.leader()).unwrap();
         (db, server)
@@ -114,9 +112,4 @@ impl Alone {
 fn peer(identity: Identity, address: &str) -> Peer {
     let member = Member::new(address, "").unwrap();
     Peers::new(identity, Arc::default()).peer(identity.node, &member)
-}
-
-/// Returns an address that no process uses now.
-fn free_address() -> String {
-    TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string()
 }

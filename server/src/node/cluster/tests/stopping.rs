@@ -3,15 +3,15 @@
 use std::io::{ErrorKind, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use blockdb::internals::cluster::membership::founding;
 use blockdb::internals::cluster::{RaftLog, RaftLogOptions, TypeConfig};
 use blockdb::internals::host::Host;
 use blockdb::{Code, Options, TransactionOptions, VerifyOptions, doc};
+use blockdb_test_support::{ports, wait};
 use openraft::storage::RaftLogStorage;
 
-use super::{Alone, PATIENCE};
+use super::Alone;
 
 /// The beginning of an HTTP/2 connection: the preface and an empty SETTINGS frame (RFC 9113, section 3.4).
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
@@ -21,9 +21,9 @@ fn a_node_that_stops_closes_the_connections_of_other_nodes() {
     let node = Alone::found();
     // The second start needs the port and the folder of the first.
     for _ in 0..2 {
-        let server = node.serve(node.open(), "127.0.0.1:0").unwrap();
+        let server = node.serve(node.open(), ports::ANY).unwrap();
         let mut connection = TcpStream::connect(&node.peer_address).unwrap();
-        connection.set_read_timeout(Some(PATIENCE)).unwrap();
+        connection.set_read_timeout(Some(wait::TIMEOUT)).unwrap();
         connection.write_all(PREFACE).unwrap();
         assert!(connection.read(&mut [0; 64]).unwrap() > 0, "the node does not answer");
         node.runtime.block_on(server.stop()).unwrap();
@@ -36,7 +36,7 @@ fn a_node_that_stops_closes_the_connections_of_other_nodes() {
 #[test]
 fn a_node_stops_if_its_server_cannot_listen_for_clients() {
     let node = Alone::found();
-    let taken = TcpListener::bind("127.0.0.1:0").unwrap();
+    let taken = TcpListener::bind(ports::ANY).unwrap();
     let db = node.open();
     let shard = Arc::downgrade(&db.database().shard);
     let error = node.serve(db.clone(), &taken.local_addr().unwrap().to_string()).unwrap_err();
@@ -44,12 +44,8 @@ fn a_node_stops_if_its_server_cannot_listen_for_clients() {
     db.close().unwrap();
     drop(db);
     // A running Raft node would keep its state machine, and so the shard.
-    let begun = Instant::now();
-    while shard.strong_count() > 0 {
-        assert!(begun.elapsed() < PATIENCE, "the Raft node is still running");
-        std::thread::sleep(Duration::from_millis(10));
-    }
-    let server = node.serve(node.open(), "127.0.0.1:0").unwrap();
+    wait::until("the Raft node has ended", || shard.strong_count() == 0);
+    let server = node.serve(node.open(), ports::ANY).unwrap();
     node.runtime.block_on(server.stop()).unwrap();
 }
 

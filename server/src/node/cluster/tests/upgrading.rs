@@ -1,29 +1,25 @@
 //! Tests of the level of a cluster. `cargo xtask upgrade` runs real earlier programs.
 
 use std::collections::BTreeSet;
-use std::time::Instant;
 
 use blockdb::internals::cluster::membership::members;
 use blockdb::internals::cluster::peer::{client, identity_target};
 use blockdb::internals::shard::replica::level::Level;
 use blockdb::internals::shard::replica::member::Identity;
 use blockdb_proto::cluster as wire;
+use blockdb_test_support::{ports, wait};
 
-use super::{Alone, PATIENCE, free_address};
+use super::Alone;
 
 #[test]
 fn the_level_rises_by_itself_and_an_earlier_program_is_refused_then() {
     let node = Alone::found_with(vec![BTreeSet::from([1])], &[1]);
     let (db, server) = node.lead();
     let cluster = server.running().cluster.clone().unwrap();
-    let begun = Instant::now();
-    while !db.database().shard.env.levels.all_read(Level::OWN) {
-        assert!(begun.elapsed() < PATIENCE);
-        std::thread::sleep(PATIENCE / 1000);
-    }
+    wait::until("the level has risen", || db.database().shard.env.levels.all_read(Level::OWN));
     node.runtime.block_on(async {
         let mut client = client(&node.peer_address, None).unwrap();
-        let (peer_address, folder) = (free_address(), vec![1; 16].into());
+        let (peer_address, folder) = (ports::reserve_address(), vec![1; 16].into());
         let join = wire::JoinRequest { peer_address, folder, ..Default::default() };
         let refused = client.join(join.clone()).await.unwrap_err();
         assert!(refused.message().contains("an earlier version"), "{refused}");
