@@ -1,12 +1,14 @@
 //! The bounded buffer of one process, and the thread that writes it to the database.
+//!
+//! The mutex and the condition variables are those of the standard library. parking_lot keeps waiting threads in a table of
+//! the process, which is invalid after a fork, and the writing thread waits most of the time.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use blockdb::hosting::system::{Host, KeySource, not_started};
 use blockdb::{Code, Document, Result};
-use parking_lot::{Condvar, Mutex};
 
 use crate::notices::{Dropped, time_of};
 use crate::store::{Line, Store};
@@ -102,7 +104,7 @@ impl Outbox {
     pub fn add(&self, line: &Document) -> Result<bool> {
         let Shared { target, host, keys, .. } = &*self.0;
         let key = || keys.next(host.clock.wall_us(), &*host.random).to_string();
-        let mut state = self.0.state.lock();
+        let mut state = self.0.lock();
         if state.bytes == 0 || state.bytes < target.bytes_max {
             state.bytes += bytes_of(line);
             self.0.push(&mut state, Item::Line((key(), line.clone())));
@@ -124,24 +126,24 @@ impl Outbox {
 
     /// Closes the database after the earlier lines. A later line opens it again, with `open` if it is given.
     pub fn close(&self, open: Option<Open>) {
-        self.0.push(&mut self.0.state.lock(), Item::Close(open));
+        self.0.push(&mut self.0.lock(), Item::Close(open));
     }
 
     /// Begins to wait for the lines that were added so far.
     pub fn wait(&self, patience: Patience) -> Wait {
-        let (state, since_us) = (self.0.state.lock(), self.0.host.clock.monotonic_us());
+        let (state, since_us) = (self.0.lock(), self.0.host.clock.monotonic_us());
         Wait { shared: self.0.clone(), patience, mark: state.added, seen: state.finished, since_us }
     }
 
     /// The number of lines since the previous call that the collection has refused even as text.
     pub fn take_lost(&self) -> u64 {
-        std::mem::take(&mut self.0.state.lock().lost)
+        std::mem::take(&mut self.0.lock().lost)
     }
 }
 
 impl Drop for Outbox {
     fn drop(&mut self) {
-        self.0.state.lock().is_dropped = true;
+        self.0.lock().is_dropped = true;
         self.0.added.notify_one();
     }
 }
@@ -149,8 +151,9 @@ impl Drop for Outbox {
 impl Wait {
     /// Blocks for at most `slice`. Returns whether the lines are stored, or `None` if the wait goes on.
     pub fn advance(&mut self, slice: Duration) -> Option<bool> {
-        let Shared { target, host, state, written, .. } = &*self.shared;
-        let (mut state, begun_us) = (state.lock(), host.clock.monotonic_us());
+        let Shared { target, host, written, .. } = &*self.shared;
+        let mut state = self.shared.lock();
+        let begun_us = host.clock.monotonic_us();
         while state.finished < self.mark {
             if self.patience == Patience::Call && state.is_stalled {
                 return Some(false);
@@ -170,7 +173,10 @@ impl Wait {
                 return Some(false);
             }
             let left = left.min(slice.checked_sub(Duration::from_micros(now_us - begun_us))?);
-            if written.wait_for(&mut state, left).timed_out() && slice.is_zero() {
+            let (guard, waited) =
+                written.wait_timeout(state, left).unwrap_or_else(PoisonError::into_inner);
+            state = guard;
+            if waited.timed_out() && slice.is_zero() {
                 return None;
             }
         }
@@ -196,6 +202,10 @@ impl Wait {
 }
 
 impl Shared {
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn push(&self, state: &mut State, item: Item) {
         state.queue.push_back(item);
         state.added += 1;
@@ -231,7 +241,7 @@ impl Shared {
                 }
             }
 
-            let mut state = self.state.lock();
+            let mut state = self.lock();
             state.finished += count as u64;
             state.bytes -= bytes;
             state.lines -= lines;
@@ -245,8 +255,11 @@ impl Shared {
 
     /// Waits for one item, and takes those that already follow it, with the size of their lines. `None` at the end.
     fn take(&self) -> Option<(Vec<Item>, u64)> {
-        let (mut state, mut items, mut bytes) = (self.state.lock(), Vec::new(), 0);
-        self.added.wait_while(&mut state, |state| state.queue.is_empty() && !state.is_dropped);
+        let is_idle = |state: &mut State| state.queue.is_empty() && !state.is_dropped;
+        let woken = self.added.wait_while(self.lock(), is_idle);
+        let mut state = woken.unwrap_or_else(PoisonError::into_inner);
+        let mut items = Vec::new();
+        let mut bytes = 0;
         while bytes < BATCH_BYTES && !matches!(items.last(), Some(Item::Close(_))) {
             let Some(item) = state.queue.pop_front() else { break };
             if let Item::Line((_, line)) = &item {
@@ -262,7 +275,7 @@ impl Shared {
         let (name, mut failure, mut pause) = (&self.target.collection, None::<Code>, RETRY);
         loop {
             let written = store.open().and_then(|db| {
-                self.state.lock().is_connected = true;
+                self.lock().is_connected = true;
                 store.write(&db, batch, failure.is_some())
             });
             let error = match written {
@@ -285,7 +298,7 @@ impl Shared {
             }
             pause = if error.retryable() { RETRY } else { REFUSED_RETRY_MAX.min(2 * pause) };
 
-            let mut state = self.state.lock();
+            let mut state = self.lock();
             state.is_failing = true;
             // Other options for opening can end the failure, so they also apply to earlier lines.
             for item in &state.queue {
@@ -293,7 +306,8 @@ impl Shared {
                     store.target.open = open.clone();
                 }
             }
-            self.added.wait_while_for(&mut state, |_| true, pause);
+            // New lines do not shorten the pause.
+            drop(self.added.wait_timeout_while(state, pause, |_| true));
         }
     }
 }
