@@ -101,6 +101,12 @@ export class DirectResults<T> implements Iterable<T> {
   }
 }
 
+/**
+ * How long a feed waits in native code at a time. Node can only end a worker that runs JavaScript, so `worker.terminate()`
+ * and `process.exit()` wait this long at most.
+ */
+const FEED_WAIT_MS_MAX = 200
+
 /** Events as they are committed. Waiting for the next one blocks the thread. */
 export class DirectFeed<T> implements IterableIterator<T> {
   readonly #handle: Handle
@@ -120,14 +126,20 @@ export class DirectFeed<T> implements IterableIterator<T> {
   /** Returns the next event. With `timeoutMs`, it throws `timeout` if there is none in time; the feed stays open. */
   next(): IteratorResult<T, undefined> {
     if (this.#isOver) return { done: true, value: undefined }
-    if (this.#ready.length === 0) {
-      const answer = send(this.#handle, written('page', null, [this.#timeoutMs])) as Reader
-      this.#ready = readPage(answer, this.#read).items.reverse()
-    }
+    if (this.#ready.length === 0) this.#ready = this.#nextPage().reverse()
     const value = this.#ready.pop()
     if (value !== undefined) return { done: false, value }
     const detail = `nothing was committed within ${this.#timeoutMs} ms`
     throw new BlockDBError('timeout', detail, { retryable: true })
+  }
+
+  /** Waits for events. Returns none after the timeout. */
+  #nextPage(): T[] {
+    for (let leftMs = this.#timeoutMs ?? Infinity; ; leftMs -= FEED_WAIT_MS_MAX) {
+      const request = written('page', null, [Math.min(leftMs, FEED_WAIT_MS_MAX)])
+      const { items } = readPage(send(this.#handle, request) as Reader, this.#read)
+      if (items.length > 0 || leftMs <= FEED_WAIT_MS_MAX) return items
+    }
   }
 
   /** Closes the feed. */

@@ -23,7 +23,9 @@ use std::sync::Arc;
 use blockdb::api::calls::{self, Calls};
 use blockdb::api::transaction::Running;
 use blockdb::hosting::supervision::attempt;
-use napi::bindgen_prelude::{Buffer, BufferSlice, Either, Either3, FnArgs, Function};
+use napi::bindgen_prelude::{
+    Buffer, BufferSlice, Either, Either3, FnArgs, Function, retain_current_module_for_unload_safety,
+};
 use napi::threadsafe_function::{ThreadsafeFunction, ThreadsafeFunctionCallMode};
 use napi_derive::napi;
 
@@ -68,6 +70,8 @@ impl Handle {
     /// Returns the handle of the module, for operations that need no database.
     #[napi(factory)]
     pub fn module() -> Handle {
+        // Node unloads the library when the last worker that has loaded it ends, but threads of the engine can still run.
+        retain_current_module_for_unload_safety();
         Handle(Arc::new(Resource::Module))
     }
 
