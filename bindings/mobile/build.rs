@@ -1,10 +1,20 @@
-//! Aligns the library for Android to pages of 16 KB, which Google Play requires. Only newer NDKs do this by default.
+//! Configures the linker for Linux and Android.
 
 fn main() {
     println!("cargo:rerun-if-changed=build.rs");
-    if std::env::var("CARGO_CFG_TARGET_OS").is_ok_and(|system| system == "android") {
-        // A compiler passes this form on to its linker, and a linker accepts it too.
-        println!("cargo:rustc-cdylib-link-arg=-z");
-        println!("cargo:rustc-cdylib-link-arg=max-page-size=16384");
+    let system = std::env::var("CARGO_CFG_TARGET_OS").unwrap_or_default();
+    if system == "linux" || system == "android" {
+        // JNA unloads the library when its class loader is collected, but threads of the engine can still run.
+        link_with_keyword("nodelete");
     }
+    if system == "android" {
+        // Google Play requires pages of 16 KB. Only newer NDKs use them by default.
+        link_with_keyword("max-page-size=16384");
+    }
+}
+
+/// Passes `-z keyword`. A compiler passes this form on to its linker, and a linker accepts it too.
+fn link_with_keyword(keyword: &str) {
+    println!("cargo:rustc-cdylib-link-arg=-z");
+    println!("cargo:rustc-cdylib-link-arg={keyword}");
 }
