@@ -234,15 +234,17 @@ impl Source<'_> {
 
     /// Takes as many items as the engine commits at once.
     fn batch(&mut self) -> std::result::Result<Vec<Keyed>, Stop> {
+        let py = self.items.py();
         let (mut count, mut bytes) = (0, 0);
         self.open.lock().reserve(self.batch.min(4096));
         while count < self.batch && bytes < BATCH_BYTES_MAX / 2 {
-            let Some(next) = self.items.next() else { break };
+            let Some(next) = ending::call_back(py, || self.items.next()) else { break };
             // Without a taker, the writing thread has ended with an error.
             if self.is_cancelled.load(Ordering::Relaxed) || Arc::strong_count(&self.open.0) == 1 {
                 break;
             }
-            match item(&self.model, &next.map_err(Stop::Raised)?) {
+            let next = next.map_err(Stop::Raised)?;
+            match ending::call_back(py, || item(&self.model, &next)) {
                 Ok(item) => {
                     let mut open = self.open.lock();
                     // The writing thread may have taken the earlier items.

@@ -2,22 +2,36 @@
 //! that asks for the interpreter, also in the middle of a call. The destructors of Rust run on that thread without the
 //! interpreter, and the process can crash (<https://github.com/rust-lang/rust/issues/135929>).
 //!
-//! Both variables only change while the thread holds the interpreter.
+//! The same happens to a daemon thread of Python, if native code has called Python code on it.
+//!
+//! The variables only change while the thread holds the interpreter.
 
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::thread::{self, ThreadId};
 use std::time::{Duration, Instant};
 
 use pyo3::prelude::*;
 
-/// How long the end of the process waits at most. Only a blocking iterator of an awaited bulk insert needs that long.
+/// How long the end of the process waits at most. Only a blocking iterator of a bulk insert needs that long.
 const WAIT_MAX: Duration = Duration::from_secs(2);
+/// How long other threads pause in [`call_back`]. The pause has an end, because a later exit function may join them.
+const PAUSE: Duration = Duration::from_secs(4);
 /// Interval at which the main thread looks for other threads.
 const LOOK: Duration = Duration::from_millis(1);
 
 /// Whether the interpreter ends soon.
 static IS_ENDING: AtomicBool = AtomicBool::new(false);
-/// Number of native threads that run Python code.
+/// Number of threads on which native code has called Python code.
 static INSIDE: AtomicI64 = AtomicI64::new(0);
+/// Set by [`await_threads`].
+static EXIT: OnceLock<Exit> = OnceLock::new();
+
+/// The thread that ends the interpreter, and when it began to.
+struct Exit {
+    thread: ThreadId,
+    begun: Instant,
+}
 
 /// Counts a thread until it is dropped.
 struct Inside;
@@ -46,14 +60,29 @@ pub fn attach<T>(act: impl FnOnce(Python<'_>) -> T) -> Option<T> {
     done.flatten()
 }
 
+/// Runs Python code of the caller, such as its iterator. If another thread ends the interpreter, this one pauses first.
+/// PyO3 then stops it safely when it asks for the interpreter again.
+pub fn call_back<T>(py: Python<'_>, act: impl FnOnce() -> T) -> T {
+    if IS_ENDING.load(Ordering::Relaxed)
+        && let Some(exit) = EXIT.get()
+        && exit.thread != thread::current().id()
+        && let Some(left) = PAUSE.checked_sub(exit.begun.elapsed())
+    {
+        py.detach(|| thread::sleep(left));
+    }
+    let _inside = Inside::enter();
+    act()
+}
+
 /// Python calls this at the end of the program, before the interpreter ends. Waits for the threads that run Python
 /// code.
 #[pyfunction]
 pub fn await_threads(py: Python<'_>) {
     IS_ENDING.store(true, Ordering::Relaxed);
     let begun = Instant::now();
+    EXIT.get_or_init(|| Exit { thread: thread::current().id(), begun });
     while INSIDE.load(Ordering::Relaxed) > 0 && begun.elapsed() < WAIT_MAX {
-        py.detach(|| std::thread::sleep(LOOK));
+        py.detach(|| thread::sleep(LOOK));
     }
 }
 

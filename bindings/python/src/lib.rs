@@ -51,7 +51,9 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 mod native {
     use blockdb::Code;
     use blockdb::api::catalogue::OPERATIONS;
+    use pyo3::exceptions::PyImportError;
     use pyo3::prelude::*;
+    use pyo3::sync::PyOnceLock;
 
     #[pymodule_export]
     use crate::answers::check_answer;
@@ -89,6 +91,27 @@ mod native {
     /// The version of the engine.
     #[pymodule_export]
     const VERSION: &str = env!("CARGO_PKG_VERSION");
+
+    /// Refuses a second interpreter, because static variables keep objects of the first. Each has its own `sys`.
+    #[pymodule_init]
+    fn check_interpreter(module: &Bound<'_, PyModule>) -> PyResult<()> {
+        static FIRST: PyOnceLock<Py<PyModule>> = PyOnceLock::new();
+        let py = module.py();
+        let sys = py.import("sys")?;
+        if FIRST.get_or_init(py, || sys.clone().unbind()).is(&sys) {
+            return Ok(());
+        }
+        Err(PyImportError::new_err(
+            "another interpreter of this process has already imported blockdb; use one process for each interpreter",
+        ))
+    }
+
+    /// Returns the first module `blockdb` that this process has imported completely. `package` is the current one.
+    #[pyfunction]
+    fn first_package(py: Python<'_>, package: Py<PyModule>) -> Py<PyModule> {
+        static FIRST: PyOnceLock<Py<PyModule>> = PyOnceLock::new();
+        FIRST.get_or_init(py, || package).clone_ref(py)
+    }
 
     /// Returns all error codes, and for each whether a failed call may be repeated.
     #[pyfunction]

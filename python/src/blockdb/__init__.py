@@ -14,9 +14,10 @@ True
 
 import atexit as _atexit
 import os as _os
+import sys as _sys
 from collections.abc import Mapping as _Mapping
 
-from blockdb import _native
+from blockdb import _native, _reloading
 from blockdb._native import Record
 from blockdb.collection import Collection
 from blockdb.database import BackupWarning, Database
@@ -133,3 +134,6 @@ _atexit.register(_native.await_threads)
 if hasattr(_os, "register_at_fork"):
     # A forked child process has none of the threads of an open database; see `blockdb.Closed`.
     _os.register_at_fork(after_in_child=_native.forked)
+
+# This must be the last statement, because a failed import must not count as the first one.
+_reloading.reinstate(_native.first_package(_sys.modules[__name__]))

@@ -19,7 +19,7 @@ from collections.abc import (
     ValuesView,
 )
 from datetime import datetime
-from types import GenericAlias
+from types import GenericAlias, ModuleType
 from typing import Any, Final, Generic, Literal, final
 
 from typing_extensions import TypeVar
@@ -45,6 +45,7 @@ __all__ = [
     "connect",
     "diff",
     "diff_revisions",
+    "first_package",
     "flag",
     "forked",
     "mapping",
@@ -142,6 +143,7 @@ def diff(
 def diff_revisions(
     of: Collection, key: str, from_revision: int | None, to_revision: int | None
 ) -> dict[str, Any]: ...
+def first_package(package: ModuleType) -> ModuleType: ...
 def forked() -> None: ...
 def use_contexts() -> None: ...
 def as_stored(given: Any, model: _Model = None) -> dict[str, Any]: ...
