@@ -1,25 +1,20 @@
-//! Plays the scenarios of `tests/conformance` on clusters whose leader is killed repeatedly.
+//! Plays the scenarios of `tests/conformance` on clusters whose leader is killed during a call.
 
 use std::path::Path;
-use std::sync::Mutex;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::time::{Duration, Instant};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use blockdb::{ConnectOptions, Reads};
+use blockdb_test_support::wait;
 
 use crate::play::Play;
-use crate::scenario::Scenario;
+use crate::scenario::{Command, Scenario};
 use crate::shell::cluster::Cluster;
 
 /// The scenarios with the most kinds of calls. `BLOCKDB_FULL` also plays the others.
 pub const USUAL: [&str; 5] = ["bulk", "changes", "erasure", "proofs", "transactions"];
-/// Time between two kills: enough for an election and some normal operation. It grows with each attempt, for slow machines.
-const KILL_EVERY: Duration = Duration::from_millis(2500);
-/// Attempts per scenario. A scenario is repeated if its open transaction was lost with the leader.
-const ATTEMPTS_MAX: u32 = 8;
-/// Number of scenarios that run at the same time, each on its own cluster. Most of their time is spent waiting for
-/// elections.
-const CLUSTERS: usize = 1;
+/// The client repeats these calls with their request id, so the loss of the leader must not change their results.
+const WRITES: [&str; 3] = ["insert", "put", "insert_many"];
 
 pub fn scenarios() -> Vec<Scenario> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/conformance");
@@ -43,83 +38,80 @@ impl Drop for Ending<'_> {
     }
 }
 
-/// Runs a scenario on a new cluster whose leader is killed repeatedly. An error has the first wrong result, and whether
-/// the loss of a leader explains it, because some calls cannot be repeated.
-fn play(scenario: &Scenario, pause: Duration, kills: &AtomicU64) -> Result<(), (String, bool)> {
+/// The lines of the commands during which the leader is killed. No transaction is open then, because it would be lost.
+fn lines_with_kills(scenario: &Scenario) -> Vec<usize> {
+    let mut open_transactions = Vec::new();
+    let mut lines = Vec::new();
+    for command in scenario.commands() {
+        match &*command.operation {
+            "begin" => open_transactions.extend(command.variable.as_ref()),
+            "commit" | "rollback" => open_transactions.retain(|name| **name != command.target),
+            call if WRITES.contains(&call) && open_transactions.is_empty() => {
+                lines.push(command.line)
+            }
+            _ => {}
+        }
+    }
+    // The kills are spread over the scenario. Each one costs an election.
+    let kills = if crate::is_full() { 3 } else { 1 };
+    (1..=kills).filter_map(|kill| lines.get(lines.len() * kill / (kills + 1)).copied()).collect()
+}
+
+/// Runs a command, and kills the leader after `delay`. Returns the answer when all nodes run again.
+fn answer_during_kill(
+    play: &mut Play<'_>,
+    command: &Command,
+    cluster: &mut Cluster,
+    delay: Duration,
+) -> Vec<String> {
+    let leader = cluster.leader();
+    let answer = std::thread::scope(|scope| {
+        scope.spawn(|| {
+            // The delay selects the moment of the fault. The answer must be the same for each moment.
+            wait::let_time_pass(delay);
+            cluster.kill(leader);
+            cluster.start_node(leader);
+        });
+        play.answer(command)
+    });
+    cluster.await_followers();
+    answer
+}
+
+/// Runs a scenario on a new cluster, and returns the number of killed leaders. The elections are long, because some calls of a
+/// scenario fail if the leader changes at another moment.
+fn play(scenario: &Scenario, delay: Duration) -> usize {
     let folder = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start(folder.path(), |_| {});
-    let (urls, key) = (cluster.urls(), cluster.key.clone());
-    let is_over = AtomicBool::new(false);
-    std::thread::scope(|scope| {
-        let killer = scope.spawn(|| {
-            while !is_over.load(Ordering::Relaxed) {
-                let leader = cluster.leader();
-                cluster.kill(leader);
-                kills.fetch_add(1, Ordering::Relaxed);
-                std::thread::sleep(Duration::from_millis(300));
-                cluster.start_node(leader);
-                let killed = Instant::now();
-                while killed.elapsed() < pause && !is_over.load(Ordering::Relaxed) {
-                    std::thread::sleep(Duration::from_millis(20));
-                }
-            }
-        });
-        // A guard, because the killer thread must end even if a command panics.
-        let ending = Ending(&is_over);
-        let state = folder.path().join("state");
-        let mut options = ConnectOptions::new().verifier_key(&key).state(state);
-        if scenario.name.len().is_multiple_of(2) {
-            options = options.reads(Reads::Linearizable);
-        }
-        let db = options.connect(&urls).unwrap();
-        let mut play = Play::new(&db, folder.path());
-        let played = scenario.commands().try_for_each(|command| {
-            let answer = play.answer(command);
-            if answer == command.expected {
-                return Ok(());
-            }
-            let lost = ["! conflict", "! unavailable", "! not_leader"];
-            let is_lost = lost.iter().any(|code| answer.iter().any(|line| line.starts_with(code)));
-            let place = format!("{}.scenario:{}", scenario.name, command.line);
-            let (expected, answer) = (command.expected.join("\n"), answer.join("\n"));
-            let what =
-                format!("{place}: {}\nexpected:\n{expected}\nanswered:\n{answer}\n", command.text);
-            Err((what, is_lost))
-        });
-        drop(ending);
-        killer.join().unwrap();
-        played
-    })
+    let state = folder.path().join("state");
+    let mut options = ConnectOptions::new().verifier_key(&cluster.key).state(state);
+    if scenario.name.len().is_multiple_of(2) {
+        options = options.reads(Reads::Linearizable);
+    }
+    let db = options.connect(&cluster.urls()).unwrap();
+    let mut play = Play::new(&db, folder.path());
+    let lines_with_kills = lines_with_kills(scenario);
+    let mut kills = 0;
+    for command in scenario.commands() {
+        let answer = if lines_with_kills.contains(&command.line) {
+            kills += 1;
+            answer_during_kill(&mut play, command, &mut cluster, delay)
+        } else {
+            play.answer(command)
+        };
+        let place = format!("{}.scenario:{}", scenario.name, command.line);
+        assert_eq!(answer, command.expected, "{place}: {}", command.text);
+    }
+    kills
 }
 
 #[test]
-fn scenarios_hold_while_the_leader_is_killed_every_few_seconds() {
+fn scenarios_hold_although_the_leader_is_killed_during_a_write() {
     let mut scenarios = scenarios();
     scenarios.retain(|scenario| crate::is_full() || USUAL.contains(&scenario.name.as_str()));
     assert!(scenarios.len() >= USUAL.len(), "a scenario of {USUAL:?} is missing");
-    let (kills, next) = (AtomicU64::new(0), AtomicUsize::new(0));
-    let wrong = Mutex::new(Vec::new());
-    let play_remaining = || {
-        while let Some(scenario) = scenarios.get(next.fetch_add(1, Ordering::Relaxed)) {
-            for attempt in 1.. {
-                match play(scenario, KILL_EVERY * attempt, &kills) {
-                    Ok(()) => break,
-                    Err((_, true)) if attempt < ATTEMPTS_MAX => {}
-                    Err((what, _)) => {
-                        wrong.lock().unwrap().push(what);
-                        break;
-                    }
-                }
-            }
-        }
-    };
-    std::thread::scope(|scope| {
-        for _ in 0..CLUSTERS {
-            scope.spawn(play_remaining);
-        }
-    });
-    let (kills, wrong) = (kills.into_inner(), wrong.into_inner().unwrap());
-    println!("{kills} leaders killed");
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
-    assert!(kills >= scenarios.len() as u64, "{kills} leaders killed");
+    // A write takes some milliseconds, so these delays reach its different phases.
+    let delays = [0, 1, 2, 3, 5].map(Duration::from_millis).into_iter().cycle();
+    let kills: usize = scenarios.iter().zip(delays).map(|(it, delay)| play(it, delay)).sum();
+    assert!(kills >= scenarios.len(), "{kills} leaders killed");
 }

@@ -4,7 +4,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::process::Stdio;
-use std::time::{Duration, Instant};
 
 use blockdb::internals::cluster::data::receiving::ReceivingFolder;
 use blockdb::internals::cluster::membership::founding;
@@ -15,10 +14,11 @@ use blockdb::{
 };
 use blockdb_proto::cluster as wire;
 use blockdb_server::node::cluster::{Question, ask};
+use blockdb_test_support::server::Server;
+use blockdb_test_support::{clusters, ports, process, wait};
 
-use crate::shell::cluster::{Cluster, free_ports};
-use crate::shell::server::Server;
-use crate::shell::{Shell, process};
+use crate::shell::Shell;
+use crate::shell::cluster::{Cluster, Elections};
 
 /// Begins to replace the data of a stopped node by a copy, which deletes the data.
 pub fn interrupt_copy(data: &Path) {
@@ -31,10 +31,7 @@ pub fn interrupt_copy(data: &Path) {
 #[test]
 fn a_node_copies_the_data_again_if_its_folder_is_an_older_copy_or_a_copy_was_interrupted() {
     let shell = Shell::new();
-    let mut cluster = Cluster::start(&shell.path(""), |db| {
-        db.create_collection("events", CollectionOptions::new()).unwrap();
-    });
-    let events = Db::connect(&cluster.urls()).unwrap().collection("events");
+    let (mut cluster, events) = start_with_events(&shell);
     let write = |from: i64| {
         (from..from + 20).for_each(|n| drop(events.insert((n.to_string(), doc! {})).unwrap()));
     };
@@ -63,7 +60,7 @@ fn a_node_copies_the_data_again_if_its_folder_is_an_older_copy_or_a_copy_was_int
 #[test]
 fn the_folders_of_a_stopped_cluster_have_all_records_and_signatures() {
     let shell = Shell::new();
-    let (mut cluster, events) = start_all(&shell);
+    let (mut cluster, events) = start_with_events(&shell);
     (0..5).for_each(|n| drop(events.insert((n.to_string(), doc! {})).unwrap()));
     cluster.terminate();
     check_stopped_folders(&shell);
@@ -72,33 +69,23 @@ fn the_folders_of_a_stopped_cluster_have_all_records_and_signatures() {
 #[test]
 fn a_node_that_has_led_before_stores_the_last_signatures_when_it_stops() {
     let shell = Shell::new();
-    let (mut cluster, events) = start_all(&shell);
+    let (mut cluster, events) = start_with_events(&shell);
     events.insert(("0", doc! {})).unwrap();
     events.checkpoint().unwrap();
     ask(&cluster.url(cluster.leader()), Question::TransferLead(None)).unwrap();
+    cluster.await_followers();
     (1..5).for_each(|n| drop(events.insert((n.to_string(), doc! {})).unwrap()));
     cluster.terminate();
     check_stopped_folders(&shell);
 }
 
-/// Starts three nodes, and waits until each follows the leader. Writes need only two, and the leader pauses after it has tried
-/// to reach a node that had not started yet.
-fn start_all(shell: &Shell) -> (Cluster, Collection) {
+/// Starts three nodes with the collection `events`. Each of them follows the leader.
+fn start_with_events(shell: &Shell) -> (Cluster, Collection) {
     let cluster = Cluster::start(&shell.path(""), |db| {
-        for name in ["events", "probe"] {
-            db.create_collection(name, CollectionOptions::new()).unwrap();
-        }
+        db.create_collection("events", CollectionOptions::new()).unwrap();
     });
-    let (db, begun) = (Db::connect(&cluster.urls()).unwrap(), Instant::now());
-    db.collection("probe").insert(("0", doc! {})).unwrap();
-    for node in 1..=3 {
-        let own = ConnectOptions::new().reads(Reads::Local).connect(&cluster.url(node)).unwrap();
-        while own.collection("probe").count().ok() != Some(1) {
-            assert!(begun.elapsed() < Duration::from_secs(30), "{}", cluster.log(node));
-            std::thread::sleep(Duration::from_millis(20));
-        }
-    }
-    (cluster, db.collection("events"))
+    let events = Db::connect(&cluster.urls()).unwrap().collection("events");
+    (cluster, events)
 }
 
 /// Checks that each of three nodes has the records 0 to 4, and a signed checkpoint with all of them.
@@ -119,14 +106,15 @@ fn check_stopped_folders(shell: &Shell) {
 
 #[test]
 fn a_node_that_copies_data_can_be_stopped() {
-    let (shell, ports) = (Shell::new(), free_ports(4));
+    let shell = Shell::new();
+    let ports: [String; 4] = std::array::from_fn(|_| ports::reserve_address());
     let nodes = [0, 1].map(|node| {
         let folder = shell.path(&format!("node-{node}"));
         std::fs::create_dir(&folder).unwrap();
         (folder.join("data"), Member::new(ports[2 + node].clone(), ports[node].clone()).unwrap())
     });
     founding::found_together(&Options::new(), &nodes).unwrap();
-    let server = Server::start_with(&shell.path("node-0"), &["--listen", &ports[0]]);
+    let mut server = Server::start_with(&shell.path("node-0"), &["--listen", &ports[0]]);
     let (own, _) = founding::others(&Options::new(), &nodes[0].0).unwrap();
     let request = wire::CopyNeededRequest {
         target: Some(identity_target(own)),
@@ -136,28 +124,21 @@ fn a_node_that_copies_data_can_be_stopped() {
     let requested = async { client(&ports[2], None).unwrap().copy_needed(request).await };
     tokio::runtime::Runtime::new().unwrap().block_on(requested).unwrap();
     // The other node does not run, so this one tries to reach it again and again.
-    let begun = Instant::now();
-    while !server.log().contains("copying the ledgers failed") {
-        assert!(begun.elapsed() < Duration::from_secs(30), "{}", server.log());
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    server.next_line_with("copying the ledgers failed");
     assert!(server.terminate().success());
 }
 
 #[test]
 fn a_new_node_can_be_stopped_before_it_has_joined() {
-    let (shell, ports) = (Shell::new(), free_ports(3));
+    let shell = Shell::new();
+    let ports: [String; 3] = std::array::from_fn(|_| ports::reserve_address());
     let mut command = process::blockdb();
     command.args(["--db", "data", "serve", "--join", &ports[0]]);
     command.args(["--listen", &ports[1], "--peer-listen", &ports[2]]);
     command.current_dir(shell.path("")).stderr(Stdio::null());
     let node = Server::spawn(command);
     // The node marks its folder before it tries to connect. No other node runs.
-    let (mark, begun) = (shell.path("data/copying"), Instant::now());
-    while !mark.exists() {
-        assert!(begun.elapsed() < Duration::from_secs(30));
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    wait::until("the node marks its folder", || shell.path("data/copying").exists());
     // In a container, the system would ignore a signal without a handler.
     assert!(node.terminate().success());
 }
@@ -165,7 +146,9 @@ fn a_new_node_can_be_stopped_before_it_has_joined() {
 /// The three databases have the same id and size, but one record differs in one of them.
 #[test]
 fn a_node_whose_data_differs_from_the_others_stops() {
-    let (shell, ports) = (Shell::new(), free_ports(6));
+    clusters::run_alone();
+    let shell = Shell::new();
+    let ports: [String; 6] = std::array::from_fn(|_| ports::reserve_address());
     let data = |node: usize| shell.path(&format!("node-{node}/data"));
     let copy = |to: usize| shell.ok(&format!("cp -r node-1 node-{to}"));
     let write = |node: usize, number: i64| {
@@ -190,8 +173,9 @@ fn a_node_whose_data_differs_from_the_others_stops() {
     for node in 1..=3 {
         founding::found(&data(node), &Options::new(), node as u64, [7; 16], &members).unwrap();
     }
-    let mut servers: Vec<Server> =
-        (1..=3).map(|node| Server::start_with(&shell.path(&format!("node-{node}")), &[])).collect();
+    let variables = [Elections::Long.variable()];
+    let start = |node| Server::start_in(&shell.path(&format!("node-{node}")), &[], &variables);
+    let mut servers: Vec<Server> = (1..=3).map(start).collect();
     let third = servers.pop().unwrap();
     let log = third.log_at_its_end();
     assert!(log.contains("the data of this node differs from that of 2 others"), "{log}");

@@ -1,14 +1,13 @@
 //! Tests `blockdb dev`, which runs all nodes of a cluster on one machine, with the first example of the documentation.
 
 use std::io::{BufRead, BufReader};
-use std::net::TcpListener;
 use std::process::{Child, Stdio};
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
 
 use blockdb_server::node::cluster::{Question, ask};
+use blockdb_test_support::{clusters, ports, process, wait};
 
-use crate::shell::{Shell, process};
+use crate::shell::Shell;
 
 /// A `blockdb dev` process. An interrupt (Ctrl-C) stops its nodes.
 struct Dev {
@@ -18,6 +17,7 @@ struct Dev {
 
 impl Dev {
     fn start(shell: &Shell, nodes: u16, port: u16) -> Dev {
+        clusters::run_alone();
         let mut command = process::blockdb();
         let (nodes, port) = (nodes.to_string(), port.to_string());
         command.args(["--db", "try", "dev", "--nodes", &nodes, "--port", &port]);
@@ -36,23 +36,20 @@ impl Dev {
 
     /// Waits for a leader and returns its node id.
     fn leader(&self, urls: &str) -> u64 {
-        let begun = Instant::now();
-        loop {
-            match ask(urls, Question::Status) {
-                Ok(status) if status.leader > 0 => return status.leader,
-                _ => std::thread::sleep(Duration::from_millis(50)),
-            }
-            let waited = begun.elapsed();
-            assert!(waited < Duration::from_secs(60), "{}", self.output.lock().unwrap());
-        }
+        wait::until_ok("a node leads", || match ask(urls, Question::Status) {
+            Ok(status) if status.leader > 0 => Ok(status.leader),
+            _ => Err(self.output.lock().unwrap().clone()),
+        })
     }
 
     /// The process id of a node, from the output line that tells users how to kill it.
     fn process_of(&self, node: u64) -> String {
-        let output = self.output.lock().unwrap().clone();
         let start = format!("node {node} | process ");
-        let found = output.lines().rev().find_map(|line| line.strip_prefix(start.as_str()));
-        found.unwrap().split(':').next().unwrap().to_owned()
+        wait::until_some("the output names the process", || {
+            let output = self.output.lock().unwrap();
+            let found = output.lines().rev().find_map(|line| line.strip_prefix(start.as_str()))?;
+            Some(found.split(':').next()?.to_owned())
+        })
     }
 
     fn end(mut self) {
@@ -74,19 +71,16 @@ impl Drop for Dev {
     }
 }
 
-/// Finds a port for `dev --nodes 3`, which also uses five other ports derived from it. All are below the range that the
-/// system assigns to clients, so they are still free when a node restarts.
-fn free_port_for_dev() -> u16 {
-    let is_free = |port: u16| TcpListener::bind(("127.0.0.1", port)).is_ok();
-    let offsets = [0_u16, 1, 2, 10, 11, 12];
-    let are_free = |port: &u16| offsets.into_iter().all(|offset| is_free(*port + offset));
-    let first = 10_000 + (std::process::id() % 10_000) as u16;
-    (first..32_000).step_by(20).find(are_free).unwrap()
+/// Reserves a port for `dev` with up to three nodes, and the five other ports that it derives from this one.
+fn reserve_port_for_dev() -> u16 {
+    ports::reserve_with_offsets(&[0, 1, 2, 10, 11, 12])
 }
 
+/// The example includes a failover, so the nodes have the short elections of the default settings.
 #[test]
 fn the_first_example_of_the_documentation_works() {
-    let (shell, port) = (Shell::new(), free_port_for_dev());
+    let shell = Shell::new();
+    let port = reserve_port_for_dev();
     let urls = [port, port + 1, port + 2].map(|port| format!("http://127.0.0.1:{port}")).join(",");
     let run = |line: &str| shell.ok(&format!("BLOCKDB_DB={urls} blockdb {line}"));
     let dev = Dev::start(&shell, 3, port);
@@ -111,8 +105,9 @@ fn the_first_example_of_the_documentation_works() {
 #[cfg(unix)]
 #[test]
 fn the_nodes_end_when_the_reader_of_the_output_has_ended() {
-    let (shell, addresses) = (Shell::new(), crate::shell::cluster::free_ports(12));
-    let (_, port) = addresses[0].split_once(':').unwrap();
+    clusters::run_alone();
+    let shell = Shell::new();
+    let port = reserve_port_for_dev();
     let mut command = shell.blockdb(&format!("--db try dev --nodes 2 --port {port}"));
     let mut dev = command.stdout(Stdio::piped()).spawn().unwrap();
     let lines = BufReader::new(dev.stdout.take().unwrap()).lines().map(Result::unwrap);

@@ -1,8 +1,7 @@
 //! Tests that an erasure reaches the files of all nodes, and that operators see where it has not.
 
-use std::time::{Duration, Instant};
-
-use blockdb::{Code, CollectionOptions, Db, EraseOptions, doc};
+use blockdb::{Code, Collection, CollectionOptions, ConnectOptions, Db, EraseOptions, Reads, doc};
+use blockdb_test_support::wait;
 
 use crate::shell::Shell;
 use crate::shell::cluster::Cluster;
@@ -22,58 +21,85 @@ pub fn has_mark(shell: &Shell, node: u64) -> bool {
     shell.run(&format!("grep -rqa {MARK} node-{node}/data")).status == 0
 }
 
-/// Repeats `look` until it returns true.
-#[track_caller]
-pub fn await_that(what: &str, mut look: impl FnMut() -> bool) {
-    let begun = Instant::now();
-    while !look() {
-        assert!(begun.elapsed() < Duration::from_secs(90), "it has not happened that {what}");
-        std::thread::sleep(Duration::from_millis(200));
+/// A cluster that has stored [`MARK`] in the record `ada` after it has lost a follower.
+struct Degraded {
+    cluster: Cluster,
+    users: Collection,
+    leader: u64,
+    lost: u64,
+}
+
+impl Degraded {
+    /// The leader keeps erased documents for the lost node during `erasure_wait_s`.
+    fn start(shell: &Shell, erasure_wait_s: u32) -> Degraded {
+        let mut cluster = Cluster::create(&shell.path(""), |db| {
+            db.create_collection("users", about_people()).unwrap();
+        });
+        cluster.variables.push(("BLOCKDB_CLUSTER_ERASURE_WAIT_S", erasure_wait_s.to_string()));
+        cluster.variables.push(("BLOCKDB_HEALTH_INTERVAL_MS", "500".to_owned()));
+        cluster.start_all();
+        let leader = cluster.leader();
+        let lost = leader % 3 + 1;
+        let users = Db::connect(&cluster.url(leader)).unwrap().collection("users");
+        cluster.kill(lost);
+        users.insert(("ada", doc! { "name": MARK })).unwrap();
+        users.insert(("bob", doc! {})).unwrap();
+        Degraded { cluster, users, leader, lost }
     }
 }
 
-#[test]
-fn the_leader_keeps_a_document_for_a_lost_node_only_for_some_time_and_says_so() {
-    let shell = Shell::new();
-    let mut cluster = Cluster::start(&shell.path(""), |db| {
-        db.create_collection("users", about_people()).unwrap();
-    });
-    cluster.terminate();
-    cluster.variables.push(("BLOCKDB_CLUSTER_ERASURE_WAIT_S", "16".to_owned()));
-    cluster.variables.push(("BLOCKDB_HEALTH_INTERVAL_MS", "500".to_owned()));
-    (1..=3).for_each(|node| cluster.start_node(node));
-    let leader = cluster.leader();
-    let (lost, url) = (leader % 3 + 1, cluster.url(leader));
-    let db = Db::connect(&url).unwrap();
-    let users = db.collection("users");
-    cluster.kill(lost);
-    users.insert(("ada", doc! { "name": MARK })).unwrap();
-    users.insert(("bob", doc! {})).unwrap();
+fn erase_options() -> EraseOptions {
+    EraseOptions { reason: "request 17".to_owned(), ..EraseOptions::default() }
+}
 
-    let options = EraseOptions { reason: "request 17".to_owned(), ..EraseOptions::default() };
-    assert!(!users.erase(&["ada"], &options).unwrap().is_removed);
-    assert!(has_mark(&shell, leader), "the lost node can still catch up from the log");
+fn metrics(shell: &Shell, url: &str) -> String {
+    shell.ok(&format!("curl -s --noproxy '*' {url}/metrics"))
+}
+
+#[test]
+fn the_leader_keeps_a_document_for_a_lost_node_and_says_so() {
+    let shell = Shell::new();
+    let Degraded { cluster, users, leader, .. } = Degraded::start(&shell, 3600);
+    let url = cluster.url(leader);
+    assert!(!users.erase(&["ada"], &erase_options()).unwrap().is_removed);
     let erased = shell.run(&format!("blockdb --db {url} erase users bob --reason r --yes"));
     assert!(erased.stderr.contains("cluster status"), "{erased:?}");
-    let metrics = || shell.ok(&format!("curl -s --noproxy '*' {url}/metrics"));
-    assert!(metrics().contains("\nblockdb_removals_waiting 1"));
-    let status = || shell.run(&format!("blockdb --db {url} cluster status"));
-    await_that("the status shows the removal", || {
-        let status = status();
+    assert!(metrics(&shell, &url).contains("\nblockdb_removals_waiting 1"));
+    wait::until("the status shows the removal", || {
+        let status = shell.run(&format!("blockdb --db {url} cluster status"));
         (status.stdout + &status.stderr).contains(&format!("node {leader}: erased documents"))
     });
-    await_that("the time limit ends", || metrics().contains("\nblockdb_removals_waiting 0"));
-    assert!(!has_mark(&shell, leader));
-    // The metric covers only the files of the leader.
-    await_that("no node has the document", || (1..=3).all(|node| !has_mark(&shell, node)));
+    assert!(has_mark(&shell, leader), "the lost node can still catch up from the log");
+}
+
+#[test]
+fn the_leader_keeps_a_document_for_a_lost_node_only_for_some_time() {
+    let shell = Shell::new();
+    let Degraded { mut cluster, users, lost, .. } = Degraded::start(&shell, 1);
+    let options = erase_options();
+    assert!(!users.erase(&["ada"], &options).unwrap().is_removed);
+    // The metric of a node covers its own files, from the moment it has applied the erasure.
+    for node in (1..=3).filter(|node| *node != lost) {
+        let url = cluster.url(node);
+        let own = ConnectOptions::new().reads(Reads::Local).connect(&url).unwrap();
+        wait::until(&format!("node {node} applies the erasure"), || {
+            let has = |key| own.collection("users").get(key).is_ok_and(|it| it.is_some());
+            // Without the later record, the node may not have stored the erased one yet.
+            has("bob") && !has("ada")
+        });
+        wait::until(&format!("node {node} reports no waiting removal"), || {
+            metrics(&shell, &url).contains("\nblockdb_removals_waiting 0")
+        });
+        assert!(!has_mark(&shell, node), "node {node}");
+    }
 
     let again = users.erase(&["ada"], &options).unwrap_err();
     assert_eq!(again.code(), Code::NotFound);
     assert!(again.detail().contains("have not confirmed"), "{again}");
     // The node lacks deleted entries, so it copies the ledgers.
     cluster.start_node(lost);
-    await_that("all nodes confirm", || {
+    wait::until("all nodes confirm", || {
         users.erase(&["ada"], &options).unwrap_err().detail().contains("all nodes have removed")
     });
-    assert!(!has_mark(&shell, lost));
+    assert!((1..=3).all(|node| !has_mark(&shell, node)));
 }

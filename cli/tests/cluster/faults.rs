@@ -31,7 +31,7 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::Child;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use blockdb::internals::cluster::Member;
@@ -40,11 +40,13 @@ use blockdb::internals::cluster::membership::founding;
 use blockdb::internals::host::simulated::Dice;
 use blockdb::{Db, Options};
 use blockdb_server::node::cluster::{Order, Question, ask, order};
+use blockdb_test_support::{clusters, wait};
 use machines::{MACHINES, Machines};
 use rustix::process::{Pid, Signal, kill_process};
 use work::{SHELVES, Work};
 
-use crate::shell::PATIENCE;
+/// A node that lacks fewer log entries counts as up to date.
+const BEHIND_ENTRIES_MAX: u64 = 100;
 
 fn variable(name: &str, default: u64) -> u64 {
     std::env::var(name).map_or(default, |text| text.parse().unwrap())
@@ -55,11 +57,12 @@ fn program() -> String {
     std::env::var("BLOCKDB_COMMAND").unwrap_or_else(|_| env!("CARGO_BIN_EXE_blockdb").to_owned())
 }
 
-fn pause(ms: u64) {
-    std::thread::sleep(Duration::from_millis(ms));
+/// Lets a fault last for this time. The checks must hold for any length.
+fn let_fault_last(ms: u64) {
+    wait::let_time_pass(Duration::from_millis(ms));
 }
 
-/// The nodes of the cluster, one per machine.
+/// The nodes of the cluster, one per machine. They have the short elections of the default settings.
 struct Nodes {
     folder: PathBuf,
     machines: Machines,
@@ -109,22 +112,12 @@ impl Nodes {
 
     /// Waits for a leader and returns its machine.
     fn leader(&self) -> usize {
-        let begun = Instant::now();
-        while begun.elapsed() < PATIENCE {
-            for machine in 0..MACHINES {
-                let Ok(status) = ask(&self.url(machine), Question::Status) else { continue };
-                let leader = status.nodes.iter().find(|node| node.node == status.leader);
-                let is_at = |at: &usize| {
-                    leader
-                        .is_some_and(|node| node.client_address == self.machines.addresses[*at][0])
-                };
-                if let Some(leader) = (0..MACHINES).find(is_at) {
-                    return leader;
-                }
-            }
-            pause(50);
-        }
-        panic!("no node leads: {}", self.logs());
+        let leader_known_to = |machine: usize| {
+            let status = ask(&self.url(machine), Question::Status).ok()?;
+            let leader = status.nodes.iter().find(|node| node.node == status.leader)?;
+            (0..MACHINES).find(|at| leader.client_address == self.machines.addresses[*at][0])
+        };
+        wait::until_some("a node leads", || (0..MACHINES).find_map(leader_known_to))
     }
 
     /// Restarts stopped nodes, and waits until all nodes are voters and nearly up to date.
@@ -132,8 +125,13 @@ impl Nodes {
         self.wait_for_all();
         if std::mem::take(&mut self.has_replaced) {
             // A new voter is added in two steps. Between them, decisions also need a majority of the old voters, and
-            // there are only two of those.
-            pause(3000);
+            // there are only two of those. The status does not show the second step, but the leader appends it to the
+            // log as soon as the first one is committed. The clients add the other entries.
+            let applied = || ask(&self.url(self.leader()), Question::Status).map(|it| it.applied);
+            let first_step = wait::until_ok("the leader responds", applied);
+            wait::until("many entries follow the first step", || {
+                applied().is_ok_and(|entry| entry > first_step + 2 * BEHIND_ENTRIES_MAX)
+            });
             self.wait_for_all();
         }
     }
@@ -145,24 +143,20 @@ impl Nodes {
                 self.start(machine);
             }
         }
-        let begun = Instant::now();
-        loop {
+        wait::until_ok("all nodes are voters and up to date", || {
             let leader = self.leader();
             let status = ask(&self.url(leader), Question::Status);
             let is_whole = status.as_ref().is_ok_and(|status| {
-                let is_close = |behind: Option<u64>| behind.is_none_or(|behind| behind < 100);
+                let is_close =
+                    |behind: Option<u64>| behind.is_none_or(|behind| behind < BEHIND_ENTRIES_MAX);
                 let heard = |ms: Option<u64>| ms.is_none_or(|ms| ms < 1000);
                 let is_well = |node: &blockdb_proto::cluster::NodeStatus| {
                     node.role != "learner" && is_close(node.behind) && heard(node.silent_ms)
                 };
                 status.nodes.len() == MACHINES && status.nodes.iter().all(is_well)
             });
-            if is_whole {
-                return;
-            }
-            assert!(begun.elapsed() < PATIENCE, "{status:?}\n{}", self.logs());
-            pause(50);
-        }
+            if is_whole { Ok(()) } else { Err(format!("{status:?}")) }
+        });
     }
 
     /// The last lines of each node's log.
@@ -183,19 +177,16 @@ impl Nodes {
         self.has_replaced = true;
         let helper = (machine + 1) % MACHINES;
         let address = &self.machines.addresses[machine];
-        let begun = Instant::now();
-        loop {
+        wait::until("the node is removed", || {
             let status = ask(&self.url(helper), Question::Status);
             let nodes = status.map(|status| status.nodes).unwrap_or_default();
-            match nodes.iter().find(|node| node.client_address == address[0]) {
-                None if !nodes.is_empty() => break,
-                None => {}
-                // This fails while the other nodes still regard the old node as the leader.
-                Some(old) => drop(ask(&self.url(helper), Question::Remove(old.node))),
-            }
-            assert!(begun.elapsed() < PATIENCE, "the node cannot be removed: {}", self.logs());
-            pause(100);
-        }
+            let Some(old) = nodes.iter().find(|node| node.client_address == address[0]) else {
+                return !nodes.is_empty();
+            };
+            // This fails while the other nodes still regard the old node as the leader.
+            drop(ask(&self.url(helper), Question::Remove(old.node)));
+            false
+        });
         std::fs::remove_dir_all(self.data(machine)).unwrap();
         let [own, peer] = address.clone();
         let seeds: Vec<String> = (0..MACHINES)
@@ -209,6 +200,9 @@ impl Nodes {
 
 impl Drop for Nodes {
     fn drop(&mut self) {
+        if std::thread::panicking() {
+            eprintln!("{}", self.logs());
+        }
         for child in self.running.values_mut() {
             // The process may have ended already.
             let _ = child.kill();
@@ -256,7 +250,7 @@ fn fail(nodes: &mut Nodes, dice: &mut Dice, replaces: bool) -> &'static str {
         }
         2 => {
             nodes.signal(machine, Signal::STOP);
-            pause(1000 + dice.below(9000));
+            let_fault_last(1000 + dice.below(9000));
             nodes.signal(machine, Signal::CONT);
             "paused"
         }
@@ -296,7 +290,7 @@ fn fail(nodes: &mut Nodes, dice: &mut Dice, replaces: bool) -> &'static str {
             "disk full"
         }
     };
-    pause(while_ms);
+    let_fault_last(while_ms);
     nodes.machines.heal(&nodes.folder);
     name
 }
@@ -319,18 +313,22 @@ fn ordered(urls: &str, arguments: &[&str]) -> bool {
 }
 
 /// Moves two collections from group to group. An order can fail, because nodes do.
-fn keep_moving(work: &Work) -> u64 {
-    let mut moved = 0;
+fn keep_moving(work: &Work, moved: &AtomicU64) {
     for turn in (0..).take_while(|_| work.goes_on()) {
         let (name, to) = (["events", SHELVES[0]][turn % 2], (turn / 2 + 1) % 3);
-        moved +=
-            u64::from(ordered(&work.urls, &["move", name, "--to", &to.to_string(), "--no-wait"]));
-        pause(1500);
+        if ordered(&work.urls, &["move", name, "--to", &to.to_string(), "--no-wait"]) {
+            moved.fetch_add(1, Ordering::Relaxed);
+        }
+        // The rate of the moves is a part of the workload.
+        wait::let_time_pass(Duration::from_millis(1500));
     }
-    moved
 }
 
 fn run(test: &str, has_groups: bool) {
+    // Inside the namespaces, the process that has created them holds the lock.
+    if !machines::is_inside() {
+        clusters::run_alone();
+    }
     if machines::ran_inside(test) {
         return;
     }
@@ -347,10 +345,11 @@ fn run(test: &str, has_groups: bool) {
             &["move", SHELVES[1], "--to", "1"],
             &["move", SHELVES[2], "--to", "2"],
         ];
-        assert!(orders.iter().all(|order| ordered(&work.urls, order)), "{}", nodes.logs());
+        assert!(orders.iter().all(|order| ordered(&work.urls, order)));
     }
     let begun = Instant::now();
     let mut counts = BTreeMap::<_, u64>::new();
+    let moved = AtomicU64::new(0);
     std::thread::scope(|scope| {
         let (work, state) = (&work, folder.path().join("state"));
         scope.spawn(move || work.prove(&state));
@@ -361,7 +360,7 @@ fn run(test: &str, has_groups: bool) {
         }
         scope.spawn(move || work.survey(20));
         if has_groups {
-            scope.spawn(move || assert!(keep_moving(work) > 0));
+            scope.spawn(|| keep_moving(work, &moved));
         }
         // A guard, because the client threads must end even if this thread panics.
         let ending = Ending(work);
@@ -371,6 +370,8 @@ fn run(test: &str, has_groups: bool) {
             *counts.entry(fail(&mut nodes, &mut dice, faults >= 50)).or_default() += 1;
         }
         nodes.recover();
+        wait::until("the clients have results to check", || work.has_results());
+        wait::until("a move is accepted", || !has_groups || moved.load(Ordering::Relaxed) > 0);
         drop(ending);
     });
     let db = Db::connect(&nodes.urls()).unwrap();

@@ -4,11 +4,11 @@ use std::time::{Duration, Instant};
 
 use blockdb::{CollectionOptions, Db, doc};
 use blockdb_server::node::cluster::{Question, ask};
+use blockdb_test_support::wait;
 
 use crate::is_full;
 use crate::shell::Shell;
 use crate::shell::cluster::Cluster;
-use crate::shell::server::Server;
 
 /// `BLOCKDB_KILLS` sets the number of kills and of drains. The test prints the times. It compares them with the targets
 /// only from 20 kills on, because a few slow writes on a busy machine prove nothing.
@@ -17,7 +17,7 @@ fn writes_continue_after_the_leader_is_killed_or_drained() {
     let usual = if is_full() { 10 } else { 1 };
     let kills = std::env::var("BLOCKDB_KILLS").map_or(usual, |text| text.parse().unwrap());
     let folder = tempfile::tempdir().unwrap();
-    let mut cluster = Cluster::start(folder.path(), |db| {
+    let mut cluster = Cluster::start_with_short_elections(folder.path(), |db| {
         db.create_collection("events", CollectionOptions::new()).unwrap();
     });
     let events = Db::connect(&cluster.urls()).unwrap().collection("events");
@@ -28,12 +28,13 @@ fn writes_continue_after_the_leader_is_killed_or_drained() {
     };
     let (mut after_kills, mut after_drains) = (Vec::new(), Vec::new());
     for kill in 0..kills {
-        let leader = cluster.leader();
         write(format!("before-{kill}"));
+        cluster.await_followers();
+        let leader = cluster.leader();
         cluster.kill(leader);
         after_kills.push(write(format!("killed-{kill}")));
         cluster.start_node(leader);
-        std::thread::sleep(Duration::from_millis(500));
+        cluster.await_followers();
 
         let leader = cluster.leader();
         ask(&cluster.url(leader), Question::Drain).unwrap();
@@ -41,7 +42,6 @@ fn writes_continue_after_the_leader_is_killed_or_drained() {
         // A drained node can lead again only after a restart.
         cluster.kill(leader);
         cluster.start_node(leader);
-        std::thread::sleep(Duration::from_millis(500));
     }
     assert_eq!(events.count().unwrap(), 3 * kills);
     let report = |change: &str, mut times: Vec<Duration>| {
@@ -63,26 +63,31 @@ fn writes_continue_after_the_leader_is_killed_or_drained() {
 #[test]
 fn clients_give_up_a_leader_that_hangs() {
     let folder = tempfile::tempdir().unwrap();
-    let cluster = Cluster::start(folder.path(), |db| {
+    let cluster = Cluster::start_with_short_elections(folder.path(), |db| {
         db.create_collection("events", CollectionOptions::new()).unwrap();
     });
-    let events = Db::connect(&cluster.urls()).unwrap().collection("events");
+    let options = blockdb::ConnectOptions::new().timeout_ms(wait::TIMEOUT.as_millis() as u64);
+    let events = options.connect(&cluster.urls()).unwrap().collection("events");
     // Node 1 leads, because clients begin with its address.
     ask(&cluster.url(2), Question::TransferLead(Some(1))).unwrap();
     events.insert(("before", doc! {})).unwrap();
     cluster.pause(1);
-    let begun = Instant::now();
-    ask(&cluster.urls(), Question::Status).unwrap();
-    assert!(begun.elapsed() < Duration::from_secs(20));
-    // Without an answer to its pings, the client would wait for 30 seconds and then fail.
-    events.insert(("after", doc! {})).unwrap();
+    // This request waits for 30 seconds, or until the test kills the node.
+    let hanging_url = cluster.url(1);
+    let drain = std::thread::spawn(move || ask(&hanging_url, Question::Drain));
+    std::thread::scope(|scope| {
+        // Only its pings tell the client to try another node.
+        scope.spawn(|| events.insert(("after", doc! {})).unwrap());
+        ask(&cluster.urls(), Question::Status).unwrap();
+        assert!(!drain.is_finished(), "a status must give up the node before other requests do");
+    });
     assert_eq!(events.count().unwrap(), 2);
 }
 
 #[test]
 fn a_transaction_runs_again_if_its_leader_is_lost() {
     let folder = tempfile::tempdir().unwrap();
-    let mut cluster = Cluster::start(folder.path(), |db| {
+    let mut cluster = Cluster::start_with_short_elections(folder.path(), |db| {
         db.create_collection("events", CollectionOptions::new()).unwrap();
     });
     let db = Db::connect(&cluster.urls()).unwrap();
@@ -112,7 +117,7 @@ fn a_transaction_runs_again_if_its_leader_is_lost() {
 #[test]
 fn a_transaction_runs_again_if_its_leader_is_lost_during_a_scan() {
     let folder = tempfile::tempdir().unwrap();
-    let mut cluster = Cluster::start(folder.path(), |db| {
+    let mut cluster = Cluster::start_with_short_elections(folder.path(), |db| {
         let events = db.create_collection("events", CollectionOptions::new()).unwrap();
         // The server sends several MiB ahead of the client. These are 20 MB.
         let large = (0..200).map(|n| (format!("e-{n}"), doc! { "text": "a".repeat(100_000) }));
@@ -146,12 +151,6 @@ fn a_node_that_prefers_the_lead_takes_it() {
     cluster.kill(preferred);
     let folder = format!("node-{preferred}");
     shell.write(&format!("{folder}/prefers.toml"), "[cluster]\nprefers_lead = true\n");
-    let address = cluster.addresses[&preferred].clone();
-    let arguments = ["--listen", &address, "--config", "prefers.toml"];
-    let server = Server::start_with(&shell.path(&folder), &arguments);
-    let begun = Instant::now();
-    while ask(&server.url, Question::Status).unwrap().leader != preferred {
-        assert!(begun.elapsed() < Duration::from_secs(30), "{}", server.log());
-        std::thread::sleep(Duration::from_millis(50));
-    }
+    cluster.start_node_with(preferred, &["--config", "prefers.toml"]);
+    wait::until("the node takes the lead", || cluster.leader() == preferred);
 }

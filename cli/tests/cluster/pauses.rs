@@ -23,14 +23,12 @@ mod systems;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
-use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use blockdb_test_support::process::Signal;
+use blockdb_test_support::{clusters, wait};
 use relay::Links;
 use systems::{BlockDb, Etcd, System};
-
-use crate::shell::PATIENCE;
-use crate::shell::process::Signal;
 
 const NODES: usize = 3;
 /// Interval of the writes at each node. Each begins although earlier ones may still wait.
@@ -126,7 +124,8 @@ impl Writers {
                             acknowledged.lock().unwrap().push(Instant::now());
                         }
                     });
-                    sleep(WRITE_EVERY);
+                    // The rate of the writes is the input of the measurement.
+                    wait::let_time_pass(WRITE_EVERY);
                 }
             });
         }
@@ -135,16 +134,13 @@ impl Writers {
 
     /// Waits until writes succeed all the time.
     fn settle(&self) {
-        let begun = Instant::now();
-        loop {
+        let expected = HEALED.div_duration_f64(WRITE_EVERY) * NODES as f64;
+        wait::until("the nodes recover", || {
             self.acknowledged.lock().unwrap().clear();
-            sleep(HEALED);
-            let expected = HEALED.div_duration_f64(WRITE_EVERY) * NODES as f64;
-            if self.acknowledged.lock().unwrap().len() as f64 > expected * 0.8 {
-                return;
-            }
-            assert!(begun.elapsed() < PATIENCE, "the nodes do not recover");
-        }
+            // The rate is measured over this time.
+            wait::let_time_pass(HEALED);
+            self.acknowledged.lock().unwrap().len() as f64 > expected * 0.8
+        });
     }
 
     /// Returns the longest time without an acknowledged write since `begun`.
@@ -164,9 +160,7 @@ struct LastWrites<'a>(&'a Arc<dyn System>);
 
 impl Drop for LastWrites<'_> {
     fn drop(&mut self) {
-        while Arc::strong_count(self.0) > 1 {
-            sleep(WRITE_EVERY);
-        }
+        wait::until("the last writes have ended", || Arc::strong_count(self.0) == 1);
     }
 }
 
@@ -180,7 +174,8 @@ fn measure(system: &Arc<dyn System>, length: Duration) -> Vec<[Duration; 2]> {
         let node = if leads { leader } else { (leader + 1) % NODES };
         let begun = Instant::now();
         trouble.begin(&**system, node);
-        sleep(length);
+        // The length of the trouble is the input of the measurement.
+        wait::let_time_pass(length);
         let longest = writers.longest_pause(begun);
         trouble.end(&**system, node);
         println!("{}, {}: {longest:?}", trouble.name(), if leads { "leader" } else { "follower" });
@@ -196,6 +191,7 @@ fn blockdb(folder: &Path) -> Arc<dyn System> {
 #[test]
 #[ignore = "measures for 11 minutes on idle processors"]
 fn writes_go_on_while_one_node_of_a_real_cluster_is_in_trouble() {
+    clusters::run_alone();
     let seconds = std::env::var("BLOCKDB_SECONDS").map_or(10, |text| text.parse().unwrap());
     let (length, folder) = (Duration::from_secs(seconds), tempfile::tempdir().unwrap());
     let mut columns = vec![("BlockDB", measure(&blockdb(folder.path()), length))];

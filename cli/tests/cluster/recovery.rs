@@ -5,19 +5,20 @@ use blockdb::internals::cluster::Member;
 use blockdb::internals::cluster::membership::founding;
 use blockdb::{CollectionOptions, ConnectOptions, Db, Options, doc};
 use blockdb_server::node::cluster::{Question, ask};
+use blockdb_test_support::server::Server;
+use blockdb_test_support::{ports, wait};
 
 use crate::copying::interrupt_copy;
 use crate::shell::Shell;
-use crate::shell::cluster::{Cluster, free_ports};
-use crate::shell::server::Server;
+use crate::shell::cluster::Cluster;
 
 #[test]
 fn a_cluster_cannot_be_recovered_from_a_folder_with_incomplete_data() {
     let shell = Shell::new();
-    let node = |number: u64| {
-        // No process uses these ports.
-        let [peer, client] = [10, 0].map(|port| format!("127.0.0.1:{}", port + number));
-        (shell.path(&format!("node-{number}")), Member::new(peer, client).unwrap())
+    let addresses = [ports::reserve_address(), ports::reserve_address()];
+    let node = |number: usize| {
+        let member = Member::new(ports::reserve_address(), addresses[number - 1].clone());
+        (shell.path(&format!("node-{number}")), member.unwrap())
     };
     founding::found_together(&Options::new(), &[1, 2].map(node)).unwrap();
     interrupt_copy(&shell.path("node-1"));
@@ -26,7 +27,7 @@ fn a_cluster_cannot_be_recovered_from_a_folder_with_incomplete_data() {
         assert_eq!(ran.status, 2, "{ran:?}");
         // The message names the node that can be used instead.
         assert!(ran.stderr.contains("node-1 has incomplete data"), "{ran:?}");
-        assert!(ran.stderr.contains("node 2 (127.0.0.1:2)"), "{ran:?}");
+        assert!(ran.stderr.contains(&format!("node 2 ({})", addresses[1])), "{ran:?}");
     }
     // A folder without a database does not mean the server at the default address.
     let ran = shell.run("blockdb --db wrong cluster remove 2");
@@ -80,15 +81,17 @@ fn one_node_continues_after_the_others_are_lost_for_good() {
 
     // `--db FOLDER` means the node that runs in this folder. `drain` needs exactly one node.
     assert!(shell.ok(&format!("blockdb --db node-{best}/data cluster status")).contains("leader"));
-    let ran = shell.run("blockdb --db http://127.0.0.1:1,http://127.0.0.1:2 cluster drain");
+    let ran = shell.run(&format!("blockdb --db {} cluster drain", cluster.urls()));
     assert!(ran.status == 2 && ran.stderr.contains("the URL of one node"), "{ran:?}");
 
     // To rejoin, another old node must delete its folder and join as a new node.
     shell.ok(&format!("rm -r node-{other}/data"));
-    let [own, peer] = <[String; 2]>::try_from(free_ports(2)).unwrap();
+    let own = ports::reserve_address();
+    let peer = ports::reserve_address();
     let arguments =
         ["--join", &status.nodes[0].peer_address, "--listen", &own, "--peer-listen", &peer];
-    let joined = Server::start_with(&shell.path(&format!("node-{other}")), &arguments);
+    let variables = [cluster.elections.variable()];
+    let joined = Server::start_in(&shell.path(&format!("node-{other}")), &arguments, &variables);
     assert_eq!(Db::connect(&joined.url).unwrap().collection("events").count().unwrap(), 1001);
     drop(joined);
 }
@@ -119,13 +122,11 @@ fn a_backup_of_any_node_becomes_a_cluster_again() {
     }
     drop(cluster);
 
-    let ports = free_ports(2);
+    let own = ports::reserve_address();
+    let peer = ports::reserve_address();
     shell.ok("blockdb --db again/data restore backup");
-    shell.ok(&format!(
-        "blockdb --db again/data cluster init --listen {} --peer-listen {}",
-        ports[0], ports[1]
-    ));
-    let server = Server::start_with(&shell.path("again"), &["--listen", &ports[0]]);
+    shell.ok(&format!("blockdb --db again/data cluster init --listen {own} --peer-listen {peer}"));
+    let server = Server::start_with(&shell.path("again"), &["--listen", &own]);
     let events = Db::connect(&server.url).unwrap().collection("events");
     assert_eq!(events.count().unwrap(), 500);
     events.insert(("new", doc! {})).unwrap();
@@ -148,11 +149,9 @@ fn a_follower_creates_an_administrator_after_the_token_was_lost() {
     let refused = shell.run(&format!("blockdb --db node-{node}/data token create me --role admin"));
     assert!(refused.stderr.contains("--new-admin"), "{refused:?}");
     cluster.start_node_with(node, &["--new-admin"]);
-    let begun = std::time::Instant::now();
-    while !cluster.log(node).contains("created an administrator") {
-        assert!(begun.elapsed().as_secs() < 60, "{}", cluster.logs());
-        std::thread::sleep(std::time::Duration::from_millis(50));
-    }
+    wait::until("the node creates an administrator", || {
+        cluster.log(node).contains("created an administrator")
+    });
     let (urls, file) = (cluster.urls(), format!("node-{node}/data/global_metadata/admin.token"));
     shell.ok(&format!("blockdb --db {urls} --token-file {file} token revoke lost"));
 }

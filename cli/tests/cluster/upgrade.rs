@@ -6,14 +6,15 @@ mod columns;
 
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use blockdb::{ConnectOptions, Db, doc};
 use blockdb_server::node::cluster::{Question, ask};
+use blockdb_test_support::server::Server;
+use blockdb_test_support::{clusters, ports, process, wait};
 
-use crate::shell::cluster::free_ports;
-use crate::shell::server::Server;
-use crate::shell::{PATIENCE, Shell, process};
+use crate::shell::Shell;
+use crate::shell::cluster::Elections;
 use archive::Archived;
 
 /// Three nodes, of which some may run the earlier build.
@@ -31,12 +32,13 @@ struct Mixed {
 impl Mixed {
     /// Lets the earlier build found the cluster, with a collection in each of three groups.
     fn found() -> Mixed {
+        clusters::run_alone();
         let older = std::env::var("BLOCKDB_OLDER").unwrap();
         let shell = Shell::new();
         let has_archive = shell.run(&format!("'{older}' archive --help")).status == 0;
+        let ports: Vec<String> = (0..6).map(|_| ports::reserve_address()).collect();
         let mut mixed =
-            Mixed { shell, older, has_archive, ports: free_ports(6), nodes: Vec::new() };
-        let ports = mixed.ports.clone();
+            Mixed { shell, older, has_archive, ports: ports.clone(), nodes: Vec::new() };
         for at in 0..3 {
             let addresses = format!("--listen {} --peer-listen {}", ports[at], ports[at + 3]);
             let mut command = mixed.serve(Command::new(&mixed.older), at);
@@ -59,6 +61,7 @@ impl Mixed {
     fn serve(&self, program: Command, at: usize) -> Command {
         let mut command = self.shell.prepare(program);
         command.args(["--db", &format!("node-{at}"), "serve"]);
+        command.envs([Elections::Long.variable()]);
         if self.has_archive {
             command.env("BLOCKDB_ARCHIVE_PLACE", self.shell.path("archive"));
             command.env("BLOCKDB_ARCHIVE_AFTER", "0s");
@@ -80,16 +83,6 @@ impl Mixed {
         self.shell.ok(&format!("'{}' --db {} {arguments}", self.older, self.urls()))
     }
 
-    /// Waits until `is_true`.
-    #[track_caller]
-    fn wait_until(&self, what: &str, mut is_true: impl FnMut() -> bool) {
-        let begun = Instant::now();
-        while !is_true() {
-            assert!(begun.elapsed() < PATIENCE, "{what}");
-            std::thread::sleep(Duration::from_millis(200));
-        }
-    }
-
     /// The problems that the node `at` lists.
     fn problems(&self, at: usize) -> String {
         ask(&self.url(at), Question::Status).unwrap().problems.join("\n")
@@ -97,20 +90,15 @@ impl Mixed {
 
     /// Waits until the leader knows three voters and no problem except their versions.
     fn await_health(&self) {
-        let begun = Instant::now();
-        loop {
+        wait::until_ok("the cluster is healthy", || {
             let all = [0, 1, 2].map(|at| ask(&self.url(at), Question::Status));
             let is_healthy = all.iter().flatten().any(|status| {
                 let votes = status.nodes.iter().filter(|node| node.role != "learner").count();
                 let is_fine = status.problems.iter().all(|problem| problem.contains("version"));
                 status.node == status.leader && votes == 3 && is_fine
             });
-            if is_healthy {
-                return;
-            }
-            assert!(begun.elapsed() < PATIENCE, "{all:?}");
-            std::thread::sleep(Duration::from_millis(200));
-        }
+            if is_healthy { Ok(()) } else { Err(format!("{all:?}")) }
+        });
     }
 
     /// Starts a node again with this build. It asks for leases, which earlier nodes neither grant nor wait for.
@@ -144,7 +132,7 @@ impl Mixed {
     /// Checks that node 1, which runs this build, names what waits for node 3, and refuses only what that node cannot read.
     fn check_waiting(&self) {
         let is_named = || self.problems(0).contains("node 3 runs an earlier version");
-        self.wait_until("the status names the earlier node", is_named);
+        wait::until("the status names the earlier node", is_named);
         self.older("cluster transfer-leader 1");
         let ran =
             self.shell.run(&format!("blockdb --db {} configure events columns=n", self.urls()));
@@ -176,8 +164,9 @@ impl Mixed {
 
     /// Checks that the earlier program can neither join the upgraded cluster, nor return as node 3.
     fn check_refusals(&mut self) {
-        let ports = free_ports(2);
-        let addresses = format!("--listen {} --peer-listen {}", ports[0], ports[1]);
+        let own = ports::reserve_address();
+        let peer = ports::reserve_address();
+        let addresses = format!("--listen {own} --peer-listen {peer}");
         let join =
             format!("'{}' --db node-3 serve --join {} {addresses}", self.older, self.ports[3]);
         let ran = self.shell.run(&join);
@@ -187,7 +176,7 @@ impl Mixed {
             assert!(self.nodes[2].take().unwrap().terminate().success());
             let returned = Server::spawn(self.serve(Command::new(&self.older), 2));
             let is_refused = || self.problems(0).contains("node 3 is refused");
-            self.wait_until("the status names the refused node", is_refused);
+            wait::until("the status names the refused node", is_refused);
             self.shell.ok(&format!("blockdb --db {} insert left --key late '{{}}'", self.url(0)));
             returned.kill();
             self.nodes[2] = Some(Server::of(self.serve(process::blockdb(), 2)));
@@ -196,9 +185,7 @@ impl Mixed {
     }
 
     fn await_end_of_upgrade(&self) {
-        self.wait_until("no node lists a problem", || {
-            (0..3).all(|at| self.problems(at).is_empty())
-        });
+        wait::until("no node lists a problem", || (0..3).all(|at| self.problems(at).is_empty()));
     }
 }
 
@@ -214,7 +201,8 @@ impl Drop for Mixed {
 fn write_pairs(urls: &str, is_over: &AtomicBool) -> Vec<String> {
     let db = Db::connect(urls).unwrap();
     let write = |key: &String| {
-        std::thread::sleep(Duration::from_millis(20));
+        // The pause sets the rate of the workload.
+        wait::let_time_pass(Duration::from_millis(20));
         let tx = db.begin(Default::default())?;
         for name in ["left", "right"] {
             tx.collection(name).insert((key.clone(), doc! {}))?;
@@ -251,7 +239,7 @@ fn nodes_of_an_earlier_build_and_of_this_one_run_in_one_cluster() {
     let acknowledged = writer.join().unwrap();
     let db = Db::connect(&mixed.urls()).unwrap();
     // The hold keeps the record that only the earlier build matches, and gains the three others.
-    mixed.wait_until("the hold protects all its records", || {
+    wait::until("the hold protects all its records", || {
         !mixed.has_archive || db.collection("held-0").holds().unwrap()[0].records == Some(4)
     });
     let [left, right] = ["left", "right"].map(|name| {
@@ -281,13 +269,14 @@ fn an_earlier_node_copies_an_archived_collection_whose_word_index_was_rebuilt() 
     // After another start, the manifest has the tables of the index.
     mixed.upgrade(0);
     mixed.older("cluster transfer-leader 1");
-    let ports = free_ports(2);
+    let own = ports::reserve_address();
+    let peer = ports::reserve_address();
     let mut join = mixed.serve(Command::new(&mixed.older), 3);
-    join.args(["--join", &mixed.ports[3], "--listen", &ports[0], "--peer-listen", &ports[1]]);
+    join.args(["--join", &mixed.ports[3], "--listen", &own, "--peer-listen", &peer]);
     let joined = Server::of(join);
     let local = ConnectOptions::new().reads("local".parse().unwrap());
     let letters = local.connect(&joined.url).unwrap().collection("letters");
-    mixed.wait_until("the earlier node finds the word", || {
+    wait::until("the earlier node finds the word", || {
         letters.find(doc! { "text": { "$words": "7" } }).unwrap().count().is_ok_and(|it| it == 1)
     });
 }

@@ -1,4 +1,5 @@
-//! A cluster of three node processes, which tests can kill and restart.
+//! A cluster of three node processes, which tests can kill and restart. Only one such cluster runs at a time, so a test
+//! must create it on its own thread.
 #![allow(
     clippy::disallowed_methods,
     clippy::unwrap_used,
@@ -7,18 +8,40 @@
 )]
 
 use std::collections::BTreeMap;
-use std::net::{TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
-use std::time::{Duration, Instant};
 
 use blockdb::internals::cluster::Member;
 use blockdb::internals::cluster::membership::founding;
 use blockdb::{ConnectOptions, Db, Options};
 use blockdb_server::node::cluster::{Question, ask_as};
+#[cfg(unix)]
+use blockdb_test_support::process::Signal;
+use blockdb_test_support::server::Server;
+use blockdb_test_support::{clusters, ports, wait};
 
-use super::PATIENCE;
-use super::server::Server;
+/// The nodes that found a cluster.
+const FOUNDERS: [u64; 3] = [1, 2, 3];
+
+/// How long followers wait for a silent leader before they elect another one.
+#[derive(Clone, Copy)]
+pub enum Elections {
+    /// 4.5 to 6 seconds, so that a busy machine does not change the leader. A longer time is not possible, because a request
+    /// waits only 8 seconds for a new leader.
+    Long,
+    /// 1.5 to 2 seconds, which is the default of the product. For tests of failovers, which must tolerate further elections.
+    Short,
+}
+
+impl Elections {
+    /// The environment variable that sets this time. All nodes of a cluster need the same value.
+    pub fn variable(self) -> (&'static str, &'static str) {
+        let election_ms = match self {
+            Elections::Long => "1500",
+            Elections::Short => "500",
+        };
+        ("BLOCKDB_CLUSTER_ELECTION_MS", election_ms)
+    }
+}
 
 /// A cluster whose nodes store their data below one folder.
 pub struct Cluster {
@@ -32,34 +55,26 @@ pub struct Cluster {
     certs: Option<PathBuf>,
     /// Options for connections with the rights of an operator.
     pub options: ConnectOptions,
+    /// The elections of the nodes that start from now on. They are long unless the test changes this.
+    pub elections: Elections,
     /// Environment variables of the nodes that start from now on.
     pub variables: Vec<(&'static str, String)>,
-}
-
-/// Finds ports that stay free while a node is not yet started, or killed. They are below the range that the system assigns to
-/// other sockets. Until this process ends, it occupies the same ports of UDP, so that no other test chooses them.
-pub fn free_ports(count: usize) -> Vec<String> {
-    static RESERVED: Mutex<Vec<UdpSocket>> = Mutex::new(Vec::new());
-    let reserve = |port: u32| {
-        let address = format!("127.0.0.1:{port}");
-        let reservation = UdpSocket::bind(&address).ok()?;
-        TcpListener::bind(&address).ok()?;
-        RESERVED.lock().unwrap().push(reservation);
-        Some(address)
-    };
-    let first = 21_000 + std::process::id() % 500 * 20;
-    let ports: Vec<String> = (first..32_000).filter_map(reserve).take(count).collect();
-    assert_eq!(ports.len(), count, "too few ports are free");
-    ports
 }
 
 impl Cluster {
     /// Creates a cluster of three nodes and starts them. `prepare` can fill the database first.
     pub fn start(folder: &Path, prepare: impl FnOnce(&Db)) -> Cluster {
-        Cluster::start_with(folder, None, |db| {
-            prepare(db);
-            ConnectOptions::new()
-        })
+        let mut cluster = Cluster::create(folder, prepare);
+        cluster.start_all();
+        cluster
+    }
+
+    /// [`Cluster::start`] with [`Elections::Short`].
+    pub fn start_with_short_elections(folder: &Path, prepare: impl FnOnce(&Db)) -> Cluster {
+        let mut cluster = Cluster::create(folder, prepare);
+        cluster.elections = Elections::Short;
+        cluster.start_all();
+        cluster
     }
 
     /// [`Cluster::start`] with certificates and tokens. `prepare` returns the connection options of an operator.
@@ -68,27 +83,67 @@ impl Cluster {
         certs: Option<&Path>,
         prepare: impl FnOnce(&Db) -> ConnectOptions,
     ) -> Cluster {
-        let ports = free_ports(6);
-        let dir = |node: u64| folder.join(format!("node-{node}"));
-        let mut nodes = Vec::new();
-        for node in 1..=3 {
-            std::fs::create_dir_all(dir(node)).unwrap();
-            let [client, peer] = [&ports[node as usize - 1], &ports[node as usize + 2]];
-            nodes
-                .push((dir(node).join("data"), Member::new(peer.clone(), client.clone()).unwrap()));
+        let mut cluster = Cluster::create_with(folder, certs, prepare);
+        cluster.start_all();
+        cluster
+    }
+
+    /// Creates the folders of three nodes. The test can change their settings before it calls [`Cluster::start_all`].
+    pub fn create(folder: &Path, prepare: impl FnOnce(&Db)) -> Cluster {
+        Cluster::create_with(folder, None, |db| {
+            prepare(db);
+            ConnectOptions::new()
+        })
+    }
+
+    fn create_with(
+        folder: &Path,
+        certs: Option<&Path>,
+        prepare: impl FnOnce(&Db) -> ConnectOptions,
+    ) -> Cluster {
+        clusters::run_alone();
+        let mut addresses = BTreeMap::new();
+        let mut members = Vec::new();
+        for node in FOUNDERS {
+            let own_folder = folder.join(format!("node-{node}"));
+            std::fs::create_dir_all(&own_folder).unwrap();
+            let address = ports::reserve_address();
+            let member = Member::new(ports::reserve_address(), address.clone()).unwrap();
+            members.push((own_folder.join("data"), member));
+            addresses.insert(node, address);
         }
-        let db = Db::open(&nodes[0].0).unwrap();
+        let db = Db::open(&members[0].0).unwrap();
         let key = db.verifier_key().unwrap();
         let options = prepare(&db);
         db.close().unwrap();
-        founding::found_together(&Options::new(), &nodes).unwrap();
-        let addresses = (1..).zip(ports.into_iter().take(3)).collect();
-        let running = BTreeMap::new();
-        let (folder, certs) = (folder.to_owned(), certs.map(Path::to_owned));
-        let variables = Vec::new();
-        let mut cluster = Cluster { folder, addresses, running, key, certs, options, variables };
-        (1..=3).for_each(|node| cluster.start_node(node));
-        cluster
+        founding::found_together(&Options::new(), &members).unwrap();
+        Cluster {
+            folder: folder.to_owned(),
+            addresses,
+            running: BTreeMap::new(),
+            key,
+            certs: certs.map(Path::to_owned),
+            options,
+            elections: Elections::Long,
+            variables: Vec::new(),
+        }
+    }
+
+    /// Starts the stopped nodes 1 to 3 at the same time, and waits until all nodes follow a leader.
+    pub fn start_all(&mut self) {
+        self.start_nodes(&FOUNDERS);
+        self.await_followers();
+    }
+
+    /// Starts stopped nodes at the same time.
+    pub fn start_nodes(&mut self, nodes: &[u64]) {
+        let cluster = &*self;
+        let servers: Vec<Server> = std::thread::scope(|scope| {
+            let start = |&node: &u64| scope.spawn(move || cluster.serve(node, &[]));
+            let starting: Vec<_> = nodes.iter().map(start).collect();
+            starting.into_iter().map(|thread| thread.join().unwrap()).collect()
+        });
+        self.running.extend(nodes.iter().copied().zip(servers));
     }
 
     /// Starts a stopped node.
@@ -96,19 +151,49 @@ impl Cluster {
         self.start_node_with(node, &[]);
     }
 
+    /// [`Cluster::start_node`] with further arguments.
+    pub fn start_node_with(&mut self, node: u64, more: &[&str]) {
+        let server = self.serve(node, more);
+        self.running.insert(node, server);
+    }
+
+    fn serve(&self, node: u64, more: &[&str]) -> Server {
+        let folder = self.folder.join(format!("node-{node}"));
+        let mut arguments = [&["--listen", &self.addresses[&node]], more].concat();
+        if let Some(certs) = &self.certs {
+            arguments.extend(["--auth", "--certs", certs.to_str().unwrap()]);
+        }
+        let mut variables = vec![self.elections.variable()];
+        variables.extend(self.variables.iter().map(|(name, value)| (*name, value.as_str())));
+        Server::start_in(&folder, &arguments, &variables)
+    }
+
     /// Lets a new node join, with these further arguments. Returns its number in this value, which the cluster may skip.
     pub fn join(&mut self, more: &[&str]) -> u64 {
         let status = ask_as(&self.urls(), Question::Status, &self.options).unwrap();
         let seeds: Vec<&str> = status.nodes.iter().map(|node| node.peer_address.as_str()).collect();
-        let [own, peer] = <[String; 2]>::try_from(free_ports(2)).unwrap();
+        let peer = ports::reserve_address();
         let node = self.addresses.len() as u64 + 1;
-        self.addresses.insert(node, own);
+        self.addresses.insert(node, ports::reserve_address());
         std::fs::create_dir(self.folder.join(format!("node-{node}"))).unwrap();
         self.start_node_with(
             node,
             &[&["--join", &seeds.join(","), "--peer-listen", &peer], more].concat(),
         );
         node
+    }
+
+    /// Lets a new node join, and waits until it has `role`.
+    pub fn join_as(&mut self, role: &str) -> u64 {
+        let node = self.join(&[]);
+        wait::until_ok(&format!("node {node} has the role {role}"), || {
+            match ask_as(&self.url(node), Question::Status, &self.options) {
+                Ok(it) if it.nodes.iter().any(|own| own.node == it.node && own.role == role) => {
+                    Ok(node)
+                }
+                other => Err(format!("{other:?}")),
+            }
+        })
     }
 
     /// The end of the log of each running node.
@@ -121,21 +206,10 @@ impl Cluster {
         self.running.keys().map(end).collect()
     }
 
-    /// [`Cluster::start_node`] with further arguments.
-    pub fn start_node_with(&mut self, node: u64, more: &[&str]) {
-        let folder = self.folder.join(format!("node-{node}"));
-        let mut arguments = [&["--listen", &self.addresses[&node]], more].concat();
-        if let Some(certs) = &self.certs {
-            arguments.extend(["--auth", "--certs", certs.to_str().unwrap()]);
-        }
-        let variables = self.variables.iter().map(|(name, value)| (*name, value.as_str()));
-        let server = Server::start_in(&folder, &arguments, &variables.collect::<Vec<_>>());
-        self.running.insert(node, server);
-    }
-
-    /// The log of a running node.
+    /// The log of a running node, from its start.
     pub fn log(&self, node: u64) -> String {
-        self.running[&node].log()
+        let server = &self.running[&node];
+        server.beginning.clone() + &server.log()
     }
 
     /// Kills a node with SIGKILL.
@@ -156,13 +230,13 @@ impl Cluster {
     /// Pauses the process of a node until it is killed or resumed.
     #[cfg(unix)]
     pub fn pause(&self, node: u64) {
-        self.running[&node].signal(super::process::Signal::STOP);
+        self.running[&node].signal(Signal::STOP);
     }
 
     /// Lets a paused node continue.
     #[cfg(unix)]
     pub fn resume(&self, node: u64) {
-        self.running[&node].signal(super::process::Signal::CONT);
+        self.running[&node].signal(Signal::CONT);
     }
 
     /// The URLs of all nodes, separated by commas, as clients expect them.
@@ -177,19 +251,35 @@ impl Cluster {
         format!("{scheme}://{}", self.addresses[&node])
     }
 
-    /// Waits until a running node leads, and returns its id.
+    /// Waits until a running node leads, and returns its number.
     pub fn leader(&self) -> u64 {
-        let begun = Instant::now();
-        while begun.elapsed() < PATIENCE {
-            for node in self.running.keys() {
-                let status = ask_as(&self.url(*node), Question::Status, &self.options);
-                let leader = status.map_or(0, |status| status.leader);
-                if self.running.contains_key(&leader) {
-                    return leader;
+        // Only the node itself is believed, because followers still name a leader that has restarted.
+        let leads = |node: &u64| {
+            let status = ask_as(&self.url(*node), Question::Status, &self.options);
+            status.is_ok_and(|status| status.leader == status.node)
+        };
+        wait::until_some("a node leads", || self.running.keys().copied().find(leads))
+    }
+
+    /// Waits until all nodes have the whole log of a leader.
+    pub fn await_followers(&self) {
+        wait::until_ok("all nodes follow the leader", || {
+            match ask_as(&self.url(self.leader()), Question::Status, &self.options) {
+                Ok(it)
+                    if it.nodes.iter().all(|own| own.node == it.node || own.behind == Some(0)) =>
+                {
+                    Ok(())
                 }
+                other => Err(format!("{other:?}")),
             }
-            std::thread::sleep(Duration::from_millis(20));
+        });
+    }
+}
+
+impl Drop for Cluster {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            eprintln!("{}", self.logs());
         }
-        panic!("no node leads");
     }
 }

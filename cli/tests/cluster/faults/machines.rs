@@ -5,7 +5,7 @@
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use crate::shell::cluster::free_ports;
+use blockdb_test_support::ports;
 
 /// Set for the test process that runs inside the namespaces. The value is the common part of their names.
 const INSIDE: &str = "BLOCKDB_FAULTS_INSIDE";
@@ -28,11 +28,16 @@ fn run(line: &str) -> bool {
     command.status().is_ok_and(|status| status.success())
 }
 
+/// Whether this process runs inside the namespaces.
+pub fn is_inside() -> bool {
+    std::env::var_os(INSIDE).is_some()
+}
+
 /// Creates the namespaces, runs this test inside them, and removes them. Returns false if namespaces are not available,
 /// or if the test already runs inside them.
 pub fn ran_inside(test: &str) -> bool {
     let name = format!("blockdb-faults-{}", std::process::id());
-    if std::env::var_os(INSIDE).is_some() || !run(&format!("ip netns add {name}")) {
+    if is_inside() || !run(&format!("ip netns add {name}")) {
         return false;
     }
     let removed = Removed(&name);
@@ -79,9 +84,8 @@ impl Machines {
     /// Uses the namespaces that the test runs in, or else loopback addresses.
     pub fn new(folder: &Path) -> Machines {
         let name = std::env::var(INSIDE).ok();
-        let ports = if name.is_none() { free_ports(2 * MACHINES) } else { Vec::new() };
         let addresses = (0..MACHINES).map(|machine| match &name {
-            None => [ports[2 * machine].clone(), ports[2 * machine + 1].clone()],
+            None => [ports::reserve_address(), ports::reserve_address()],
             Some(_) => [7420, 7421].map(|port| format!("10.77.1.{}:{port}", machine + 1)),
         });
         let machines = Machines { addresses: addresses.collect(), name };

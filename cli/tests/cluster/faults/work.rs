@@ -8,6 +8,7 @@ use std::time::Duration;
 use blockdb::internals::host::simulated::Dice;
 use blockdb::proof::VerifierKeys;
 use blockdb::{Code, ConnectOptions, Db, Document, Record, TransactionOptions, Value, doc};
+use blockdb_test_support::wait;
 
 use super::history::Recorder;
 
@@ -15,7 +16,7 @@ const REGISTERS: u64 = 8;
 /// The registers are spread over these collections, which can be in different groups.
 pub const SHELVES: [&str; 3] = ["registers-0", "registers-1", "registers-2"];
 const BATCH: u64 = 50;
-/// Pause between calls. It leaves the processor to the nodes, so that they respond in time.
+/// Pause between calls, which sets the rate of the workload. It leaves the processor to the nodes.
 const PAUSE: Duration = Duration::from_millis(100);
 /// Timeout of a call, so that no client blocks until the end of the test.
 const TIMEOUT_MS: u64 = 5_000;
@@ -104,13 +105,14 @@ impl Work {
     /// Connects as soon as a node responds.
     fn connect_with(&self, options: ConnectOptions) -> Db {
         let options = options.timeout_ms(TIMEOUT_MS).verifier_key(&self.key);
-        loop {
-            match options.connect(&self.urls) {
-                Ok(db) => return db,
-                Err(error) if error.retryable() => std::thread::sleep(Duration::from_millis(50)),
-                Err(error) => panic!("{error}"),
-            }
-        }
+        wait::until_ok("a node responds", || {
+            options.connect(&self.urls).inspect_err(|error| assert!(error.retryable(), "{error}"))
+        })
+    }
+
+    /// Whether a batch was acknowledged and a receipt was issued.
+    pub fn has_results(&self) -> bool {
+        !lock(&self.acknowledged).is_empty() && !lock(&self.receipts).is_empty()
     }
 
     pub fn goes_on(&self) -> bool {
@@ -135,7 +137,7 @@ impl Work {
                 }
             }
             first += BATCH;
-            std::thread::sleep(PAUSE);
+            wait::let_time_pass(PAUSE);
         }
     }
 
@@ -146,7 +148,7 @@ impl Work {
             let first = dice.below(REGISTERS);
             let second = (first + 1 + dice.below(REGISTERS - 1)) % REGISTERS;
             let keys = [first, second].map(register);
-            std::thread::sleep(PAUSE / 10);
+            wait::let_time_pass(PAUSE / 10);
             let mut seen = self.recorder.begin(process);
             let Ok(transaction) = db.begin(TransactionOptions::default()) else {
                 seen.aborted();
@@ -197,7 +199,7 @@ impl Work {
                 }
                 Err(_) => seen.aborted(),
             }
-            std::thread::sleep(Duration::from_millis(5));
+            wait::let_time_pass(PAUSE / 20);
         }
     }
 
@@ -217,7 +219,7 @@ impl Work {
                 Ok(()) => seen.committed(&[]),
                 Err(_) => seen.aborted(),
             }
-            std::thread::sleep(PAUSE);
+            wait::let_time_pass(PAUSE);
         }
     }
 
@@ -236,7 +238,7 @@ impl Work {
                     "a client was shown another history: {error}"
                 ),
             }
-            std::thread::sleep(Duration::from_millis(100));
+            wait::let_time_pass(PAUSE);
         }
     }
 

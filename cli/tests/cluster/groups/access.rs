@@ -1,11 +1,9 @@
 //! Tests that tokens and the limits of tenants, which group 0 keeps, hold in all groups and on light nodes.
 
-use std::time::{Duration, Instant};
-
 use blockdb::internals::access::{AccessRequest, Answer, NewToken};
 use blockdb::{Code, ConnectOptions, Db, doc};
+use blockdb_test_support::wait;
 
-use super::light::join_as;
 use crate::shell::Shell;
 use crate::shell::cluster::Cluster;
 
@@ -29,18 +27,17 @@ fn tokens_and_tenants_hold_in_all_groups_and_on_a_light_node() {
         admin.clone_from(&issued.token);
         ConnectOptions::new().token(&issued.token).ca(&ca)
     });
-    cluster.leader();
     let urls = cluster.urls();
     let line = |token: &str, arguments: &str| {
         let mut command = shell.blockdb(&format!("--db {urls} --ca certs/ca.crt {arguments}"));
         command.env("BLOCKDB_TOKEN", token).output().unwrap()
     };
     let added = line(&admin, "cluster add-groups 2");
-    assert!(added.status.success(), "{added:?}\n{}", cluster.logs());
-    let [_, _, light] = ["voter", "voter", "light"].map(|role| join_as(&mut cluster, role));
+    assert!(added.status.success(), "{added:?}");
+    let [_, _, light] = ["voter", "voter", "light"].map(|role| cluster.join_as(role));
     let ok = |arguments: &str| {
         let ran = line(&admin, arguments);
-        assert!(ran.status.success(), "{arguments}: {ran:?}\n{}", cluster.logs());
+        assert!(ran.status.success(), "{arguments}: {ran:?}");
         String::from_utf8(ran.stdout).unwrap().trim().to_owned()
     };
     for (name, group) in [("acme.a", 1), ("acme.b", 2), ("other", 1)] {
@@ -78,16 +75,15 @@ fn tokens_and_tenants_hold_in_all_groups_and_on_a_light_node() {
 
     // These records reach the limit. The groups learn within seconds what the others have.
     clients[0].collection("acme.a").insert_many((0..8).map(|_| doc! {})).unwrap();
-    let (begun, mut accepted) = (Instant::now(), 0);
-    let refusal = loop {
-        std::thread::sleep(Duration::from_secs(2));
-        match clients[0].collection("acme.b").insert(doc! {}) {
-            Ok(_) => accepted += 1,
-            Err(error) => break error,
-        }
-        assert!(begun.elapsed() < Duration::from_secs(30), "{accepted} records above the limit");
-    };
-    assert_eq!(refusal.code(), Code::StorageFull);
+    let in_group_2 = clients[0].collection("acme.b");
+    // The limit is checked before the key, so a duplicate shows the limit without adding a record.
+    let taken = in_group_2.scan(..).all().unwrap().remove(0).key;
+    wait::until("group 2 knows the records of group 1", || {
+        let code = in_group_2.insert((taken.as_str(), doc! { "n": 1 })).unwrap_err().code();
+        assert!(matches!(code, Code::DuplicateKey | Code::StorageFull), "{code:?}");
+        code == Code::StorageFull
+    });
+    assert_eq!(in_group_2.insert(doc! {}).unwrap_err().code(), Code::StorageFull);
 
     ok("token revoke app");
     let [voters @ .., on_light] = &clients;
@@ -98,12 +94,10 @@ fn tokens_and_tenants_hold_in_all_groups_and_on_a_light_node() {
     }
     // The light node coordinates this transaction, so no other node checks the token. On a busy machine, the revocation can
     // reach it after the command has ended.
-    let begun = Instant::now();
-    let read = || on_light.transaction(|tx| tx.collection("acme.a").get("missing"));
-    while !read().is_err_and(|error| error.code() == Code::Unauthenticated) {
-        assert!(begun.elapsed() < Duration::from_secs(30), "{:?}\n{}", read(), cluster.logs());
-        std::thread::sleep(Duration::from_millis(100));
-    }
+    wait::until("the light node refuses the token", || {
+        let read = on_light.transaction(|tx| tx.collection("acme.a").get("missing"));
+        read.is_err_and(|error| error.code() == Code::Unauthenticated)
+    });
     let audit = cluster.options.connect(&cluster.urls()).unwrap().collection("_audit");
     for outcome in ["begun", "done"] {
         let events = audit.find(doc! { "operation": "add_groups", "outcome": outcome }).unwrap();

@@ -1,25 +1,15 @@
 //! Tests a cluster whose nodes share an archive in a folder.
 
-use std::time::{Duration, Instant};
-
 use blockdb::{Code, ConnectOptions, Db, EraseOptions, Reads, doc};
+use blockdb_test_support::wait;
 
-use super::Stage;
+use super::{Stage, replace_after};
 
 /// Each of these documents has 200 KB, so the records fill two segments.
 const COUNT: i64 = 100;
 
 fn secret(n: i64) -> String {
     format!("{n}-secret-{n}.")
-}
-
-#[track_caller]
-fn wait_until(stage: &Stage, what: &str, is_true: impl Fn() -> bool) {
-    let begun = Instant::now();
-    while !is_true() {
-        assert!(begun.elapsed() < Duration::from_secs(120), "{what}\n{}", stage.cluster.logs());
-        std::thread::sleep(Duration::from_millis(200));
-    }
 }
 
 /// The names of the objects.
@@ -43,11 +33,12 @@ fn stubs(stage: &Stage, node: u64, group: u32) -> usize {
 
 #[test]
 fn replicas_share_objects_through_an_erasure_a_move_a_new_node_and_a_backup() {
-    let mut stage = Stage::start(&[]);
-    let place = stage.shell.path("old").to_str().unwrap().to_owned();
-    stage.cluster.variables.push(("BLOCKDB_ARCHIVE_PLACE", place));
-    stage.cluster.variables.push(("BLOCKDB_ARCHIVE_AFTER", "0s".to_owned()));
-    let mut stage = stage.replacing_after(0);
+    let mut stage = Stage::start_with(&[], |cluster, shell| {
+        let place = shell.path("old").to_str().unwrap().to_owned();
+        cluster.variables.push(("BLOCKDB_ARCHIVE_PLACE", place));
+        cluster.variables.push(("BLOCKDB_ARCHIVE_AFTER", "0s".to_owned()));
+        replace_after(cluster, 0);
+    });
     stage.ok("create events --block-records 2 --group 1");
     stage.ok("index create events by_text text");
     let events = stage.db.collection("events");
@@ -56,9 +47,7 @@ fn replicas_share_objects_through_an_erasure_a_move_a_new_node_and_a_backup() {
             .insert((format!("e{n}"), doc! { "text": secret(n), "pad": "x".repeat(200_000) }))
             .unwrap();
     }
-    wait_until(&stage, "all replicas have stubs", || {
-        (1..=3).all(|node| stubs(&stage, node, 1) == 2)
-    });
+    wait::until("all replicas have stubs", || (1..=3).all(|node| stubs(&stage, node, 1) == 2));
     let first = objects(&stage);
     assert_eq!(first.len(), 2, "{first:?}");
     assert_eq!(events.describe().unwrap().archive.unwrap().segments, 2);
@@ -66,7 +55,7 @@ fn replicas_share_objects_through_an_erasure_a_move_a_new_node_and_a_backup() {
     // Each of two erasures in a row is confirmed by all nodes.
     for key in ["e1", "e2"] {
         let options = EraseOptions { reason: "asked".into(), ..EraseOptions::default() };
-        wait_until(&stage, "the removal is confirmed", || {
+        wait::until("the removal is confirmed", || {
             events.erase(&[key], &options).unwrap().is_removed
         });
     }
@@ -76,37 +65,37 @@ fn replicas_share_objects_through_an_erasure_a_move_a_new_node_and_a_backup() {
     // A follower misses the erasure until the object with the document is gone.
     let late = stage.leader_of(1) % 3 + 1;
     stage.cluster.kill(late);
+    stage.await_leaders_other_than(late);
     stage.ok("erase events e3 --reason asked --yes");
-    wait_until(&stage, "the older object is deleted", || !objects(&stage).contains(&first[0]));
+    wait::until("the older object is deleted", || !objects(&stage).contains(&first[0]));
     stage.cluster.start_node(late);
     let on = |stage: &Stage, node| {
         let options = ConnectOptions::new().reads(Reads::Local);
         options.connect(&stage.cluster.url(node)).unwrap().collection("events")
     };
-    wait_until(&stage, "the late replica reads", || on(&stage, late).get("e4").is_ok());
+    wait::until("the late replica reads", || on(&stage, late).get("e4").is_ok());
     assert_eq!(on(&stage, late).get("e3").unwrap_err().code(), Code::Erased);
 
     let erased = objects(&stage);
     stage.ok("cluster move events --to 2");
-    wait_until(&stage, "the target has stubs", || (1..=3).all(|node| stubs(&stage, node, 2) == 2));
+    wait::until("the target has stubs", || (1..=3).all(|node| stubs(&stage, node, 2) == 2));
     assert_eq!(objects(&stage), erased);
 
     // A new replica needs no object, and neither does the restore of a backup.
     stage.shell.ok("mv old away && touch old");
     let new = stage.cluster.join(&[]);
     stage.ok(&format!("cluster remove {late}"));
-    wait_until(&stage, "the new replica has stubs", || stubs(&stage, new, 2) == 2);
-    wait_until(&stage, "the new replica counts", || {
+    wait::until("the new replica has stubs", || stubs(&stage, new, 2) == 2);
+    wait::until("the new replica counts", || {
         let found =
             on(&stage, new).find(doc! { "text": secret(COUNT - 1) }).and_then(|it| it.count());
         found.is_ok_and(|count| count == 1)
     });
     stage.shell.ok("rm old && mv away old");
     let backup = format!("backup {}", stage.shell.path("backup").display());
-    wait_until(&stage, "a backup is made", || stage.run(&backup).status == 0);
-    wait_until(&stage, "all nodes use all objects", || {
-        stage.run("archive --clean --yes").status == 0
-    });
+    stage.await_success(&backup);
+    // This is refused until all nodes use all objects.
+    stage.await_success("archive --clean --yes");
     assert_eq!(objects(&stage), erased);
 
     stage.shell.ok("mv old away && blockdb --db again restore backup && mv away old");

@@ -1,9 +1,10 @@
 //! Tests the report of an erasure, and the file of erasures, over several groups.
 
 use blockdb::{Options, doc};
+use blockdb_test_support::wait;
 
 use super::Stage;
-use crate::erasing::{MARK, about_people, await_that, has_mark};
+use crate::erasing::{MARK, about_people, has_mark};
 
 #[test]
 fn a_report_confirms_the_removal_on_all_nodes_or_names_those_that_have_not() {
@@ -17,11 +18,13 @@ fn a_report_confirms_the_removal_on_all_nodes_or_names_those_that_have_not() {
     }
     let backup = stage.shell.path("backup");
     stage.db.backup(&backup).unwrap();
-    await_that("all nodes have the documents", || (1..=3).all(|node| has_mark(&stage.shell, node)));
+    wait::until("all nodes have the documents", || {
+        (1..=3).all(|node| has_mark(&stage.shell, node))
+    });
 
     let lost = stage.leader_of(0) % 3 + 1;
     stage.cluster.kill(lost);
-    stage.await_groups(|status| status.groups.iter().all(|it| ![0, lost].contains(&it.leader)));
+    stage.await_leaders_other_than(lost);
     let report = stage.db.erase_subject(MARK, "request 17").unwrap();
     assert_eq!(report.records(), 3);
     assert!(report.unconfirmed_nodes.contains(&lost), "{report:?}");
@@ -29,7 +32,7 @@ fn a_report_confirms_the_removal_on_all_nodes_or_names_those_that_have_not() {
     assert!(report.to_string().contains("have not confirmed"), "{report}");
 
     stage.cluster.start_node(lost);
-    await_that("a repetition confirms the removal", || {
+    wait::until("a repetition confirms the removal", || {
         let report = stage.db.erase_subject(MARK, "request 17").unwrap();
         report.unconfirmed_nodes.is_empty() && report.collections.iter().all(|each| each.is_removed)
     });

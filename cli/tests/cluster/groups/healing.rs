@@ -1,12 +1,16 @@
 //! Tests that a cluster replaces silent nodes without a command, and when it does not.
 
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use blockdb::{Db, doc};
 use blockdb_server::node::cluster::{GroupsResponse, Question, ask, full_status};
+use blockdb_test_support::wait;
 
-use super::Stage;
-use super::light::join_as;
+use super::{Stage, replace_after};
+use crate::conformance::Ending;
+use crate::shell::cluster::Elections;
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
 
@@ -28,61 +32,65 @@ fn problems(stage: &Stage) -> String {
     status.map(|status| status.problems.join("\n")).unwrap_or_default()
 }
 
-/// Writes to all collections until it is stopped. Returns the collections and keys of the acknowledged records.
-fn write_until(db: &Db, is_stopped: &AtomicBool) -> Vec<(&'static str, String)> {
-    let names = NAMES.into_iter().cycle().take_while(|_| !is_stopped.load(Ordering::Relaxed));
-    let write = |(number, name): (usize, &'static str)| {
-        std::thread::sleep(std::time::Duration::from_millis(50));
-        let key = format!("k-{number}");
-        db.collection(name).insert((key.as_str(), doc! {})).ok()?;
-        // A read can fail while a node is lost, but it must not miss an acknowledged write.
-        assert_ne!(db.collection(name).get(&key).ok(), Some(None), "{name} {key}");
-        Some((name, key))
-    };
-    names.enumerate().filter_map(write).collect()
+/// Starts a cluster that replaces a node after it has been silent for this time.
+fn start_replacing_after(names: &[&str], seconds: u32) -> Stage {
+    Stage::start_with(names, |cluster, _| {
+        cluster.elections = Elections::Short;
+        replace_after(cluster, seconds);
+    })
 }
 
-/// Stops the writer also if the test fails.
-struct Stopping<'a>(&'a AtomicBool);
-
-impl Drop for Stopping<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
+/// Writes to all collections until it is stopped. Adds the collections and keys of the acknowledged records to `written`.
+fn write_until(db: &Db, is_stopped: &AtomicBool, written: &Mutex<Vec<(&'static str, String)>>) {
+    let names = NAMES.into_iter().cycle().take_while(|_| !is_stopped.load(Ordering::Relaxed));
+    for (number, name) in names.enumerate() {
+        // The pause sets the rate of the workload.
+        wait::let_time_pass(Duration::from_millis(50));
+        let key = format!("k-{number}");
+        if db.collection(name).insert((key.as_str(), doc! {})).is_ok() {
+            // A read can fail while a node is lost, but it must not miss an acknowledged write.
+            assert_ne!(db.collection(name).get(&key).ok(), Some(None), "{name} {key}");
+            written.lock().unwrap().push((name, key));
+        }
     }
 }
 
 #[test]
 fn seven_nodes_lose_one_after_another_down_to_three_and_one_returns() {
-    let mut stage = Stage::start(&NAMES).replacing_after(4);
+    let mut stage = start_replacing_after(&NAMES, 4);
     for role in ["voter", "voter", "light", "light"] {
-        join_as(&mut stage.cluster, role);
+        stage.cluster.join_as(role);
     }
     // The new nodes get their shares: six replicas are on six nodes.
     stage.await_groups(|status| {
         let [_, one, two] = &status.groups[..] else { return false };
         is_healed(status, 5) && one.voters.iter().all(|node| !two.voters.contains(node))
     });
-    let (db, is_stopped) = (Db::connect(&stage.cluster.urls()).unwrap(), AtomicBool::new(false));
-    let written = std::thread::scope(|scope| {
-        let (writer, stopping) =
-            (scope.spawn(|| write_until(&db, &is_stopped)), Stopping(&is_stopped));
+    let db = Db::connect(&stage.cluster.urls()).unwrap();
+    let is_stopped = AtomicBool::new(false);
+    let written = Mutex::new(Vec::new());
+    let count_written = || written.lock().unwrap().len();
+    std::thread::scope(|scope| {
+        scope.spawn(|| write_until(&db, &is_stopped, &written));
+        let _ending = Ending(&is_stopped);
         // In the end, both light nodes are among the three voters.
         for (node, voters) in [(1, 5), (2, 5), (3, 4), (4, 3)] {
             let number = number_of(&stage, node);
+            let before = count_written();
             stage.cluster.kill(node);
             stage.await_groups(|status| {
                 let is_needed = status.groups.iter().any(|group| group.voters.contains(&number));
                 is_healed(status, voters) && !is_needed
             });
+            wait::until("writes continue", || count_written() >= before + 8);
         }
-        drop(stopping);
-        writer.join().unwrap()
     });
+    let written = written.into_inner().unwrap();
     assert!(written.len() > 30, "{written:?}");
     for (name, key) in &written {
         assert!(db.collection(name).get(key).unwrap().is_some(), "{name} {key}");
     }
-    stage.await_groups(|_| problems(&stage).contains("node 1 is gone"));
+    wait::until("the status reports the node", || problems(&stage).contains("node 1 is gone"));
 
     stage.cluster.start_node(1);
     stage.await_groups(|status| {
@@ -94,7 +102,7 @@ fn seven_nodes_lose_one_after_another_down_to_three_and_one_returns() {
 
 #[test]
 fn no_node_is_replaced_during_its_maintenance_or_while_many_are_silent() {
-    let mut stage = Stage::start(&["a"]).replacing_after(2);
+    let mut stage = start_replacing_after(&["a"], 2);
     // Too few nodes would be left for the replicas. The refusal changes nothing.
     stage.await_groups(|status| is_healed(status, 3));
     let refused = stage.shell.run(&format!("blockdb --db {} cluster leave", stage.cluster.url(2)));
@@ -107,8 +115,8 @@ fn no_node_is_replaced_during_its_maintenance_or_while_many_are_silent() {
             .contains("drained")
     );
 
-    join_as(&mut stage.cluster, "voter");
-    join_as(&mut stage.cluster, "voter");
+    stage.cluster.join_as("voter");
+    stage.cluster.join_as("voter");
     let before =
         stage.await_groups(|status| is_healed(status, 5) && status.balanced_plan.is_empty());
     let voters = |status: &GroupsResponse| -> Vec<Vec<u64>> {

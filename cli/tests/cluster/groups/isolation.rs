@@ -2,14 +2,13 @@
 //! loss of leaders. So each script passes if some serial order of the committed transactions explains all that they have read.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc;
 use std::time::Duration;
 
 use blockdb::{Code, Db, Record, Result, Transaction, TransactionOptions, Value, doc};
+use blockdb_test_support::wait;
 
 use super::Stage;
-use crate::conformance::Ending;
 
 /// Each step is a transaction and its call. Transaction 0 is read-only. A record is a collection and a digit. At first `a1` is 10 and
 /// `b1` is 20. `find` returns the values of a collection from 30 on.
@@ -42,8 +41,6 @@ const SCRIPTS: [(&str, &str); 12] = [
         "1 get a1, 1 get b1, 2 put b1 25, 2 commit, 3 get a1, 3 get b1, 3 commit, 1 put a1 0, 1 commit",
     ),
 ];
-/// A script continues with its next step if a call takes longer than this.
-const STEP: Duration = Duration::from_millis(80);
 
 type State = BTreeMap<String, i64>;
 /// The calls of a transaction, each with the values that it has returned.
@@ -125,6 +122,8 @@ impl Run<'_> {
         }
         let committed: Vec<(Calls, bool)> = std::thread::scope(|scope| {
             let mut players = BTreeMap::new();
+            // The last step of each transaction. Its channel closes when the call has returned.
+            let mut last_steps = BTreeMap::new();
             for step in script.split(", ") {
                 let (number, call) = step.split_once(' ').unwrap();
                 let (queue, _) = players.entry(number).or_insert_with(|| {
@@ -134,8 +133,13 @@ impl Run<'_> {
                 let (is_done, done) = mpsc::channel();
                 // A transaction that has failed takes no more steps.
                 if queue.send((call.split(' ').collect(), is_done)).is_ok() {
-                    done.recv_timeout(STEP).unwrap_err();
+                    last_steps.insert(number, done);
                 }
+                wait::until("each call has returned or waits for a lock", || {
+                    last_steps.retain(|_, done| done.try_recv() == Err(mpsc::TryRecvError::Empty));
+                    let running = last_steps.len() as u64;
+                    running == 0 || self.0.stats().is_ok_and(|it| it.waiting_for_locks >= running)
+                });
             }
             players.into_values().filter_map(|(_, player)| player.join().unwrap()).collect()
         });
@@ -154,9 +158,11 @@ impl Run<'_> {
     }
 }
 
+/// Repeats a call while its error is retryable.
 fn patiently<T>(call: impl Fn() -> Result<T>) -> T {
-    let mut attempts = (0..20).map(|_| call());
-    attempts.find(|done| !done.as_ref().is_err_and(|error| error.retryable())).unwrap().unwrap()
+    wait::until_ok("the call succeeds", || {
+        call().inspect_err(|error| assert!(error.retryable(), "{error}"))
+    })
 }
 
 /// Whether the transactions, in some order, read what they have read and lead from `state` to `end`. Those that are not certain may be left out.
@@ -190,28 +196,29 @@ fn the_judge_of_the_scripts_finds_write_skew() {
 
 #[test]
 fn no_anomaly_occurs_over_two_groups_even_if_leaders_are_killed() {
-    let mut stage = Stage::start(&["unused", "a", "b"]);
-    let (db, mut runs) = (stage.db.clone(), 0..);
-    let mut play_all = || {
-        for (name, script) in SCRIPTS {
-            // Both sides of a deadlock can give way, and a kill can end all transactions.
-            let has_committed =
-                runs.by_ref().take(10).any(|number| Run(&db, number).play(name, script) > 0);
-            assert!(has_committed, "{name} never commits");
+    let mut stage = Stage::start_with_short_elections(&["unused", "a", "b"]);
+    let db = stage.db.clone();
+    let mut runs = 0;
+    let mut play = |scripts: &[(&str, &'static str)]| {
+        for (name, script) in scripts {
+            // Both sides of a deadlock can give way, and a kill can end all transactions. Then a client begins them again.
+            // Each run must be serializable.
+            wait::until(&format!("a transaction of {name} commits"), || {
+                runs += 1;
+                Run(&db, runs).play(name, script) > 0
+            });
         }
     };
-    play_all();
-    let is_over = AtomicBool::new(false);
-    std::thread::scope(|scope| {
-        scope.spawn(|| {
-            for kill in (0..).take_while(|_| !is_over.load(Ordering::Relaxed)) {
-                std::thread::sleep(Duration::from_millis(400));
+    play(&SCRIPTS);
+    for (kill, scripts) in SCRIPTS.chunks(3).enumerate() {
+        std::thread::scope(|scope| {
+            scope.spawn(|| {
+                // The delay selects the step that the fault interrupts.
+                wait::let_time_pass(Duration::from_millis(50) * kill as u32);
                 stage.kill_leader_of(1 + kill % 2);
                 stage.await_groups(|status| status.groups.iter().all(|group| group.leader > 0));
-                std::thread::sleep(Duration::from_millis(1500));
-            }
+            });
+            play(scripts);
         });
-        let _ending = Ending(&is_over);
-        play_all();
-    });
+    }
 }

@@ -1,13 +1,11 @@
 //! Tests light nodes, which have only the system collection of group 0.
 
 use std::path::Path;
-use std::time::{Duration, Instant};
 
 use blockdb::{ConnectOptions, Db, doc};
-use blockdb_server::node::cluster::{Question, ask_as};
 
-use super::Stage;
-use crate::shell::cluster::Cluster;
+use super::{Stage, replace_after};
+use crate::reads::connect_impatiently;
 
 const SECRET: &str = "text of a document in group 0";
 
@@ -23,20 +21,6 @@ fn has_secret(dir: &Path) -> bool {
             }
         }
     })
-}
-
-/// Lets a node join, and waits until it has `role`.
-pub(super) fn join_as(cluster: &mut Cluster, role: &str) -> u64 {
-    let (node, begun) = (cluster.join(&[]), Instant::now());
-    loop {
-        match ask_as(&cluster.url(node), Question::Status, &cluster.options) {
-            Ok(it) if it.nodes.iter().any(|own| own.node == it.node && own.role == role) => {
-                return node;
-            }
-            other => assert!(begun.elapsed() < Duration::from_secs(90), "{other:?}"),
-        }
-        std::thread::sleep(Duration::from_millis(100));
-    }
 }
 
 /// Uses all groups through `db`.
@@ -55,14 +39,14 @@ fn work(db: &Db, key: &str) {
 
 #[test]
 fn the_sixth_node_serves_all_groups_without_the_collections_of_group_0() {
-    let mut stage = Stage::start(&["a", "b"]).replacing_after(0);
+    let mut stage = Stage::start_with(&["a", "b"], |cluster, _| replace_after(cluster, 0));
     work(&stage.db, "before");
-    join_as(&mut stage.cluster, "voter");
-    join_as(&mut stage.cluster, "voter");
+    stage.cluster.join_as("voter");
+    stage.cluster.join_as("voter");
     let place = stage.shell.path("backup");
     stage.cluster.variables.push(("BLOCKDB_BACKUP_PLACE", place.to_str().unwrap().to_owned()));
     stage.cluster.variables.push(("BLOCKDB_CLUSTER_REGION", "west".to_owned()));
-    let light = join_as(&mut stage.cluster, "light");
+    let light = stage.cluster.join_as("light");
     let (url, dir) = (stage.cluster.url(light), format!("node-{light}/data"));
     let db = Db::connect(&url).unwrap();
     work(&db, "joined");
@@ -77,21 +61,21 @@ fn the_sixth_node_serves_all_groups_without_the_collections_of_group_0() {
     // Its own groups work while group 0 has no majority.
     stage.ok("cluster add-groups 1 --replicas 1 --lead-in west");
     stage.ok("cluster move joined --to 3");
-    let hasty = ConnectOptions::new().timeout_ms(3000).connect(&url).unwrap();
-    hasty.collection("joined").insert(doc! {}).unwrap();
+    let impatient = connect_impatiently(ConnectOptions::new(), &url);
+    db.collection("joined").insert(doc! {}).unwrap();
     (1..=3).for_each(|node| stage.cluster.kill(node));
-    hasty.transaction(|tx| tx.collection("joined").insert(doc! {})).unwrap();
-    assert_eq!(hasty.collection("joined").count().unwrap(), 2);
-    assert!(hasty.collection("a").count().is_err());
-    (1..=3).for_each(|node| stage.cluster.start_node(node));
+    db.transaction(|tx| tx.collection("joined").insert(doc! {})).unwrap();
+    assert_eq!(db.collection("joined").count().unwrap(), 2);
+    assert!(impatient.collection("a").count().is_err());
+    stage.cluster.start_nodes(&[1, 2, 3]);
 
     // Without healing, a lost voter is replaced by the next new node.
     stage.cluster.kill(1);
-    stage.await_groups(|_| stage.run("cluster remove 1").status == 0);
-    join_as(&mut stage.cluster, "voter");
+    stage.await_success("cluster remove 1");
+    stage.cluster.join_as("voter");
     work(&db, "replaced");
     for node in [2, 3] {
-        stage.await_groups(|_| stage.run(&format!("cluster remove {node}")).status == 0);
+        stage.await_success(&format!("cluster remove {node}"));
     }
     let last = stage.await_groups(|status| status.groups[0].voters.len() == 3).groups[0].voters[0];
     let refused = stage.run(&format!("cluster remove {last}"));

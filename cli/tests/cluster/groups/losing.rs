@@ -6,17 +6,21 @@ use blockdb::{Code, Db, doc};
 use blockdb_server::node::cluster::{
     GroupsResponse, Question, RecoverGroupRequest, ask, recover_group,
 };
+use blockdb_test_support::{ports, wait};
 use serde_json::{Value, json};
 
-use super::Stage;
-use super::light::join_as;
-use crate::shell::cluster::free_ports;
+use super::{Stage, replace_after};
+use crate::conformance::Ending;
+use crate::shell::cluster::Elections;
 
 /// Five nodes. The nodes 1 to 3 have the groups 1 and 2, with the collections `b` and `c`.
 pub(super) fn five_nodes() -> Stage {
-    let mut stage = Stage::start(&["a", "b", "c"]).replacing_after(0);
-    join_as(&mut stage.cluster, "voter");
-    join_as(&mut stage.cluster, "voter");
+    let mut stage = Stage::start_with(&["a", "b", "c"], |cluster, _| {
+        cluster.elections = Elections::Short;
+        replace_after(cluster, 0);
+    });
+    stage.cluster.join_as("voter");
+    stage.cluster.join_as("voter");
     stage.await_groups(|status| is_complete(status) && status.places.is_empty());
     stage
 }
@@ -55,7 +59,7 @@ fn a_group_continues_from_its_best_replica_and_lost_nodes_that_return_change_not
     stage.await_groups(|status| status.groups[1].silent == [1, 2]);
     // A leader counts on a silent replica for some seconds.
     for group in [1, 2] {
-        stage.await_groups(|_| stage.run(&format!("cluster recover --group {group}")).status == 0);
+        stage.await_success(&format!("cluster recover --group {group}"));
     }
     let refused = stage.run("cluster remove 1");
     assert!(refused.stderr.contains("cluster recover --group"), "{refused:?}");
@@ -71,7 +75,7 @@ fn a_group_continues_from_its_best_replica_and_lost_nodes_that_return_change_not
     stage.db.collection("b").insert(("after", doc! {})).unwrap();
 
     // Together they are a majority of the old groups.
-    [1, 2].into_iter().for_each(|node| stage.cluster.start_node(node));
+    stage.cluster.start_nodes(&[1, 2]);
     stage.await_groups(|status| is_complete(status) && status.plan.is_empty());
     for node in 1..=5 {
         let db = Db::connect(&stage.cluster.url(node)).unwrap();
@@ -96,7 +100,7 @@ fn a_replica_that_has_missed_moves_keeps_only_the_collections_that_the_directory
     stage.await_groups(|status| status.places.is_empty());
     [1, 2].into_iter().for_each(|node| stage.cluster.kill(node));
     stage.cluster.start_node(3);
-    stage.await_groups(|_| stage.run("cluster recover --group 1").stdout.contains("of node 3"));
+    stage.await_result("cluster recover --group 1", |ran| ran.stdout.contains("of node 3"));
 
     let shown = recover(&stage, "--group 1 --yes");
     assert_eq!(shown["collections"], json!([{ "name": "a", "records": null }]));
@@ -106,7 +110,7 @@ fn a_replica_that_has_missed_moves_keeps_only_the_collections_that_the_directory
     assert_eq!(stage.db.collection("a").count().unwrap_err().code(), Code::CollectionNotFound);
     stage.ok("create a --group 1");
     for node in [1, 2] {
-        stage.await_groups(|_| stage.run(&format!("cluster remove {node}")).status == 0);
+        stage.await_success(&format!("cluster remove {node}"));
     }
     stage.ok("cluster move b --to 1");
     stage.await_groups(is_complete);
@@ -116,7 +120,7 @@ fn a_replica_that_has_missed_moves_keeps_only_the_collections_that_the_directory
 
 #[test]
 fn a_group_without_a_replica_is_given_up_and_its_transactions_end() {
-    let mut stage = Stage::start(&["a"]);
+    let mut stage = Stage::start_with_short_elections(&["a"]);
     stage.ok("cluster add-groups 3 --replicas 1");
     let status = stage.await_groups(is_complete);
     // Group 3 is the home of the transactions, and group 4 is on another node.
@@ -138,13 +142,14 @@ fn a_group_without_a_replica_is_given_up_and_its_transactions_end() {
         for _ in 0..8 {
             scope.spawn(move || while !is_lost.load(Ordering::Relaxed) && write().is_ok() {});
         }
-        while db.collection("other").count().unwrap() < 20 {}
+        let ending = Ending(is_lost);
+        wait::until("20 transactions commit", || db.collection("other").count().unwrap() >= 20);
         stage.cluster.kill(lost);
-        is_lost.store(true, Ordering::Relaxed);
+        drop(ending);
 
         stage.await_groups(|status| status.groups[3].leader == 0);
-        stage.await_groups(|_| {
-            stage.run("cluster recover --group 3 --yes").stderr.contains("--give-up")
+        stage.await_result("cluster recover --group 3 --yes", |ran| {
+            ran.stderr.contains("--give-up")
         });
         let shown = recover(&stage, "--group 3 --give-up --yes");
         assert!(db.collection("_system.3").origin().unwrap().contains("/_system.3~"));
@@ -161,7 +166,7 @@ fn a_group_without_a_replica_is_given_up_and_its_transactions_end() {
 
 #[test]
 fn scheduled_backups_leave_out_a_lost_group_and_report_that_they_are_partial() {
-    let mut stage = Stage::start(&["a", "b"]);
+    let mut stage = Stage::start_with_short_elections(&["a", "b"]);
     stage.ok("cluster add-groups 1 --replicas 1");
     stage.ok("create lost --group 3");
     let status = stage.await_groups(|status| is_complete(status) && status.places.is_empty());
@@ -173,12 +178,13 @@ fn scheduled_backups_leave_out_a_lost_group_and_report_that_they_are_partial() {
     [lost, node].into_iter().for_each(|node| stage.cluster.kill(node));
     stage.cluster.variables.push(("BLOCKDB_BACKUP_PLACE", place.to_str().unwrap().to_owned()));
     stage.cluster.variables.push(("BLOCKDB_BACKUP_WITHOUT_GROUPS", "3".to_owned()));
+    stage.cluster.variables.push(("BLOCKDB_HEALTH_INTERVAL_MS", "200".to_owned()));
     stage.cluster.start_node(node);
     let now = format!("blockdb --db {} backup --now", stage.cluster.url(node));
     let is_partial = |text: &str| text.contains("is partial: it lacks the collections of group 3");
-    stage.await_groups(|_| is_partial(&stage.shell.run(&now).stderr));
+    wait::until("a partial backup is made", || is_partial(&stage.shell.run(&now).stderr));
     let is_alert = |line: &str| line.contains("alert") && is_partial(line);
-    stage.await_groups(|_| stage.cluster.log(node).lines().any(is_alert));
+    wait::until("the node raises an alert", || stage.cluster.log(node).lines().any(is_alert));
 
     let refused = stage.shell.run("blockdb --db again restore backup");
     assert!(refused.status != 0 && refused.stderr.contains("--partial"), "{refused:?}");
@@ -192,8 +198,8 @@ fn scheduled_backups_leave_out_a_lost_group_and_report_that_they_are_partial() {
 #[test]
 fn another_survivor_continues_if_the_chosen_one_is_lost_during_the_recovery() {
     let mut stage = five_nodes();
-    join_as(&mut stage.cluster, "light");
-    join_as(&mut stage.cluster, "light");
+    stage.cluster.join_as("light");
+    stage.cluster.join_as("light");
     stage.ok("cluster add-groups 1 --replicas 4");
     stage.ok("create d --group 3");
     stage.db.collection("d").insert(("k", doc! {})).unwrap();
@@ -201,7 +207,7 @@ fn another_survivor_continues_if_the_chosen_one_is_lost_during_the_recovery() {
     // The nodes without other groups. Group 0 keeps its majority without any three of them.
     assert_eq!(status.groups[3].voters, [4, 5, 6, 7]);
     [6, 7].into_iter().for_each(|node| stage.cluster.kill(node));
-    stage.await_groups(|_| stage.run("cluster recover --group 3").status == 0);
+    stage.await_success("cluster recover --group 3");
 
     let request =
         RecoverGroupRequest { group: 3, confirmed: true, gives_up: false, erasures: None };
@@ -209,7 +215,7 @@ fn another_survivor_continues_if_the_chosen_one_is_lost_during_the_recovery() {
     let chosen = loss.node.unwrap();
     stage.cluster.kill(chosen);
     let other = format!("of node {}", 4 + 5 - chosen);
-    stage.await_groups(|_| stage.run("cluster recover --group 3").stdout.contains(&other));
+    stage.await_result("cluster recover --group 3", |ran| ran.stdout.contains(&other));
     assert_ne!(stage.run("cluster recover --group 3 --give-up --yes").status, 0);
     recover(&stage, "--group 3 --yes");
     assert!(stage.db.collection("d").get("k").unwrap().is_some());
@@ -217,11 +223,11 @@ fn another_survivor_continues_if_the_chosen_one_is_lost_during_the_recovery() {
 
 #[test]
 fn after_a_recovery_of_the_cluster_each_group_continues_from_the_best_remaining_replica() {
-    let mut stage = Stage::start(&["a", "b", "c"]);
+    let mut stage = Stage::start_with_short_elections(&["a", "b", "c"]);
     stage.await_groups(|status| is_complete(status) && status.places.is_empty());
     // Node 2 misses the records of `b`, that `a` leaves group 0, and that `d` is created.
     stage.cluster.kill(2);
-    stage.await_groups(|status| status.groups.iter().all(|it| ![0, 2].contains(&it.leader)));
+    stage.await_leaders_other_than(2);
     let records = (0..200).map(|number| (format!("k{number}"), doc! {}));
     stage.db.collection("b").insert_many(records).unwrap();
     stage.ok("cluster move a --to 2");
@@ -247,10 +253,12 @@ fn after_a_recovery_of_the_cluster_each_group_continues_from_the_best_remaining_
     let said = offline(&stage, 3, "--rejoin");
     assert_eq!(said.status, 0, "{said:?}");
     let seed = ask(&stage.cluster.url(2), Question::Status).unwrap().nodes.remove(0).peer_address;
-    stage.cluster.start_node_with(3, &["--join", &seed, "--peer-listen", &free_ports(1)[0]]);
+    stage
+        .cluster
+        .start_node_with(3, &["--join", &seed, "--peer-listen", &ports::reserve_address()]);
     let status = stage.await_groups(|status| status.groups[0].voters.len() == 2);
     let best = format!("of node {}", status.groups[0].voters[1]);
-    stage.await_groups(|_| stage.run("cluster recover").stdout.contains(&best));
+    stage.await_result("cluster recover", |ran| ran.stdout.contains(&best));
     let shown = stage.ok("cluster recover");
     for finding in [r#"Collection "d" continues in group 1"#, r#"Group 0 deletes its copy of "a""#]
     {

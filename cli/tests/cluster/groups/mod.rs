@@ -20,12 +20,11 @@ mod timestamps;
 mod watching;
 mod whole;
 
-use std::time::{Duration, Instant};
-
 use blockdb::{CollectionOptions, Db};
 use blockdb_server::node::cluster::{GroupsResponse, Order, order};
+use blockdb_test_support::wait;
 
-use crate::shell::cluster::Cluster;
+use crate::shell::cluster::{Cluster, Elections};
 use crate::shell::{Ran, Shell};
 
 /// A cluster of three nodes with the groups 0, 1 and 2.
@@ -39,28 +38,32 @@ impl Stage {
     /// Starts the cluster. It has a collection with revisions for each of `names`: the first in group 0, the second in group 1,
     /// and so on.
     fn start(names: &[&str]) -> Stage {
+        Stage::start_with(names, |_, _| {})
+    }
+
+    /// [`Stage::start`] with [`Elections::Short`].
+    fn start_with_short_elections(names: &[&str]) -> Stage {
+        Stage::start_with(names, |cluster, _| cluster.elections = Elections::Short)
+    }
+
+    /// [`Stage::start`] with nodes whose settings `configure` has changed.
+    fn start_with(names: &[&str], configure: impl FnOnce(&mut Cluster, &Shell)) -> Stage {
         let shell = Shell::new();
-        let cluster = Cluster::start(&shell.path(""), |db| {
+        let mut cluster = Cluster::create(&shell.path(""), |db| {
             for name in names {
                 db.create_collection(name, CollectionOptions::new().revisions(true)).unwrap();
             }
         });
-        cluster.leader();
+        configure(&mut cluster, &shell);
+        cluster.start_all();
         let stage = Stage { db: Db::connect(&cluster.urls()).unwrap(), cluster, shell };
         stage.ok("cluster add-groups 2");
         for (at, name) in names.iter().enumerate() {
             stage.ok(&format!("cluster move {name} --to {}", at % 3));
         }
+        // A later step of the plan could transfer a lead, which would end the open transactions of a test.
+        stage.await_groups(|status| status.plan.is_empty());
         stage
-    }
-
-    /// Starts the nodes again, with another time after which a silent node is replaced. With 0, only commands change the nodes.
-    fn replacing_after(mut self, seconds: u32) -> Stage {
-        self.cluster.terminate();
-        self.cluster.variables.push(("BLOCKDB_CLUSTER_REPLACE_AFTER_S", seconds.to_string()));
-        (1..=3).for_each(|node| self.cluster.start_node(node));
-        self.cluster.leader();
-        self
     }
 
     /// Runs a command of `blockdb` on the cluster.
@@ -79,14 +82,33 @@ impl Stage {
     /// Waits until the state of the groups is as wanted.
     #[track_caller]
     fn await_groups(&self, is_wanted: impl Fn(&GroupsResponse) -> bool) -> GroupsResponse {
-        let begun = Instant::now();
-        loop {
+        wait::until_ok("the groups have the wanted state", || {
             match order(&self.cluster.urls(), &Order::Show(None), &self.cluster.options) {
-                Ok(status) if is_wanted(&status) => return status,
-                other => assert!(begun.elapsed() < Duration::from_secs(90), "{other:?}"),
+                Ok(status) if is_wanted(&status) => Ok(status),
+                other => Err(format!("{other:?}")),
             }
-            std::thread::sleep(Duration::from_millis(100));
-        }
+        })
+    }
+
+    /// Repeats a command of `blockdb` until its result is as wanted.
+    #[track_caller]
+    fn await_result(&self, arguments: &str, is_wanted: impl Fn(&Ran) -> bool) {
+        wait::until_ok(&format!("`{arguments}` has the wanted result"), || {
+            let ran = self.run(arguments);
+            if is_wanted(&ran) { Ok(()) } else { Err(ran) }
+        });
+    }
+
+    /// Repeats a command that the cluster refuses until it has reached some state.
+    #[track_caller]
+    fn await_success(&self, arguments: &str) {
+        self.await_result(arguments, |ran| ran.status == 0);
+    }
+
+    /// Waits until all groups have leaders, and `node` leads no group.
+    #[track_caller]
+    fn await_leaders_other_than(&self, node: u64) {
+        self.await_groups(|status| status.groups.iter().all(|it| ![0, node].contains(&it.leader)));
     }
 
     /// Waits until a group has a leader, and returns its node.
@@ -108,10 +130,7 @@ impl Stage {
     }
 }
 
-impl Drop for Stage {
-    fn drop(&mut self) {
-        if std::thread::panicking() {
-            eprintln!("{}", self.cluster.logs());
-        }
-    }
+/// Sets the time after which a silent node is replaced. With 0, only commands change the nodes.
+fn replace_after(cluster: &mut Cluster, seconds: u32) {
+    cluster.variables.push(("BLOCKDB_CLUSTER_REPLACE_AFTER_S", seconds.to_string()));
 }

@@ -5,15 +5,17 @@ use std::time::Duration;
 
 use blockdb::proof::VerifierKeys;
 use blockdb::{Code, Collection, ConnectOptions, Record, RequestId, Watch, doc};
+use blockdb_test_support::wait;
 
 use super::Stage;
 use crate::conformance::Ending;
 
-/// Inserts records until the end, and returns them. No call may fail.
+/// Inserts records until the end, at least one, and returns them. No call may fail.
 fn write(events: &Collection, writer: u64, is_over: &AtomicBool) -> Vec<Record> {
-    let numbers = (0..).take_while(|_| !is_over.load(Ordering::Relaxed));
+    let numbers = (0..).take_while(|n| *n == 0 || !is_over.load(Ordering::Relaxed));
     let insert = |n: i64| {
-        std::thread::sleep(Duration::from_millis(2));
+        // The pause sets the rate of the workload.
+        wait::let_time_pass(Duration::from_millis(2));
         events.insert((format!("{writer}-{n}"), doc! { "n": n })).unwrap()
     };
     numbers.map(insert).collect()
@@ -26,7 +28,7 @@ fn follow(watch: Watch) -> Vec<String> {
 
 #[test]
 fn a_collection_moves_three_times_around_while_it_is_written_read_and_watched() {
-    let mut stage = Stage::start(&["events"]);
+    let mut stage = Stage::start_with_short_elections(&["events"]);
     let options =
         ConnectOptions::new().verifier_key(&stage.cluster.key).state(stage.shell.path("state"));
     let db = options.connect(&stage.cluster.urls()).unwrap();
@@ -114,7 +116,7 @@ fn settings_indexes_holds_and_erasures_move_with_a_collection() {
     stage.await_groups(|status| status.places.is_empty());
     stage.verify();
     stage.cluster.terminate();
-    (1..=3).for_each(|node| stage.cluster.start_node(node));
+    stage.cluster.start_all();
     assert_eq!(users.count().unwrap(), 4);
     assert_eq!(users.history("kim").unwrap(), before.1);
 }
@@ -163,9 +165,9 @@ fn a_move_to_a_group_that_is_down_is_refused_and_one_that_waits_can_be_cancelled
     let keeper = stage.await_groups(|status| status.places.is_empty()).groups[3].leader;
     stage.cluster.kill(keeper);
     stage.db.collection("b").insert(doc! {}).unwrap();
-    stage.await_groups(|_| stage.run("cluster move b --to 3").stderr.contains("stays where it is"));
+    stage.await_result("cluster move b --to 3", |ran| ran.stderr.contains("stays where it is"));
     // The stopped node cannot confirm that it has deleted the files which `b` had in group 0.
-    stage.await_groups(|_| stage.run("cluster move b --to 0 --no-wait").status == 0);
+    stage.await_success("cluster move b --to 0 --no-wait");
     stage.ok("cluster move b --cancel --no-wait");
     stage.db.collection("b").insert_many([doc! {}]).unwrap();
     assert_eq!(stage.db.collections("b").unwrap().len(), 1);

@@ -4,8 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use blockdb::{Code, ConnectOptions, Db, doc};
 use blockdb_server::node::cluster::{GroupsResponse, Question, ask};
+use blockdb_test_support::wait;
 
-use super::Stage;
+use super::{Stage, replace_after};
+use crate::reads::connect_impatiently;
 
 /// The groups other than 0 of which `node` has a voting replica.
 fn groups_of(status: &GroupsResponse, node: u64) -> Vec<u32> {
@@ -23,7 +25,7 @@ fn is_complete(status: &GroupsResponse) -> bool {
 #[test]
 fn six_nodes_share_the_replicas_and_one_leaves() {
     let names = ["a", "b", "c"];
-    let mut stage = Stage::start(&names).replacing_after(0);
+    let mut stage = Stage::start_with(&names, |cluster, _| replace_after(cluster, 0));
     let leaders = |status: &GroupsResponse| {
         status.groups.iter().map(|group| group.leader).collect::<BTreeSet<_>>().len()
     };
@@ -56,7 +58,7 @@ fn six_nodes_share_the_replicas_and_one_leaves() {
         write(&Db::connect(&stage.cluster.url(node)).unwrap());
         let other = 3 - groups_of(&status, numbers[&node])[0];
         let folder = stage.shell.path(&format!("node-{node}/data/groups/{other}"));
-        stage.await_groups(|_| !folder.exists());
+        wait::until("the node deletes its former replica", || !folder.exists());
     }
 
     stage.ok("cluster add-groups 1 --lead-in west");
@@ -67,7 +69,7 @@ fn six_nodes_share_the_replicas_and_one_leaves() {
     stage.cluster.kill(4);
     write(&stage.db);
     // This is refused until all its groups have new leaders.
-    stage.await_groups(|_| stage.run(&format!("cluster remove {}", numbers[&4])).status == 0);
+    stage.await_success(&format!("cluster remove {}", numbers[&4]));
     let is_replaced = |status: &GroupsResponse| {
         [1, numbers[&4]].iter().all(|node| groups_of(status, *node).is_empty())
     };
@@ -83,15 +85,16 @@ fn a_group_works_while_group_0_has_no_majority() {
     stage.ok("cluster add-groups 1 --replicas 1");
     stage.ok("create b --group 3");
     let keeper = stage.leader_of(3);
-    let db = ConnectOptions::new().timeout_ms(3000).connect(&stage.cluster.url(keeper)).unwrap();
+    let db = Db::connect(&stage.cluster.url(keeper)).unwrap();
+    let impatient = connect_impatiently(ConnectOptions::new(), &stage.cluster.url(keeper));
     db.collection("b").insert(("before", doc! {})).unwrap();
     let others: Vec<u64> = (1..=3).filter(|node| *node != keeper).collect();
     others.iter().for_each(|node| stage.cluster.kill(*node));
-    let refusal = db.collection("a").insert(("refused", doc! {})).unwrap_err();
+    let refusal = impatient.collection("a").insert(("refused", doc! {})).unwrap_err();
     assert!(refusal.retryable() || refusal.code() == Code::Timeout, "{refusal}");
     db.collection("b").insert(("during", doc! {})).unwrap();
     db.transaction(|tx| tx.collection("b").insert(("within", doc! {}))).unwrap();
     assert_eq!(db.collection("b").count().unwrap(), 3);
-    others.iter().for_each(|node| stage.cluster.start_node(*node));
+    stage.cluster.start_nodes(&others);
     assert_eq!(stage.db.collections("").unwrap().len(), 2);
 }

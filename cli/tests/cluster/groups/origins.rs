@@ -2,11 +2,12 @@
 
 use blockdb::doc;
 use blockdb_server::node::cluster::GroupsResponse;
+use blockdb_test_support::server::Server;
+use blockdb_test_support::wait;
 
 use super::Stage;
 use super::losing::{five_nodes, recover};
 use crate::shell::Ran;
-use crate::shell::server::Server;
 
 impl Stage {
     /// Starts the witness with the lines in `logs.txt`, and asks it to cosign the log of a collection.
@@ -48,18 +49,18 @@ fn recovered_logs_get_new_origins_and_only_one_that_lost_signed_records_must_be_
     let local = blockdb::ConnectOptions::new().reads(blockdb::Reads::Local);
     let copy = local.connect(&stage.cluster.url(3)).unwrap().collection("c");
     c.insert(("last", doc! {})).unwrap();
-    stage.await_groups(|_| copy.get("last").is_ok_and(|found| found.is_some()));
+    wait::until("node 3 has the record", || copy.get("last").is_ok_and(|found| found.is_some()));
 
     // Node 3 misses a record of `b` that the witness and the monitor see.
     stage.cluster.kill(3);
-    stage.await_groups(|status| status.groups.iter().all(|it| ![0, 3].contains(&it.leader)));
+    stage.await_leaders_other_than(3);
     b.insert(("lost", doc! {})).unwrap();
     assert_eq!((stage.ask_witness(key, "b").status, stage.monitor("--ignore c").status), (0, 0));
     [1, 2].into_iter().for_each(|node| stage.cluster.kill(node));
     stage.cluster.start_node(3);
     for group in [1, 2] {
-        let shown = || stage.run(&format!("cluster recover --group {group}")).stdout;
-        stage.await_groups(|_| shown().contains("of node 3"));
+        let preview = format!("cluster recover --group {group}");
+        stage.await_result(&preview, |ran| ran.stdout.contains("of node 3"));
         recover(&stage, &format!("--group {group} --yes"));
     }
     b.insert(("other", doc! {})).unwrap();
@@ -82,7 +83,7 @@ fn recovered_logs_get_new_origins_and_only_one_that_lost_signed_records_must_be_
     // The statement and the earlier checkpoints stay valid in another group.
     let statement = stage.replaced_by("c", "kept");
     assert!(statement.contains(&format!("{}, by a recovery", before[2])), "{statement}");
-    stage.await_groups(|_| stage.run("cluster move c --to 1").status == 0);
+    stage.await_success("cluster move c --to 1");
     assert_eq!(stage.replaced_by("c", "kept"), statement);
     stage.ok("verify --against held.checkpoint");
     stage.verify();
@@ -96,7 +97,7 @@ fn recovered_logs_get_new_origins_and_only_one_that_lost_signed_records_must_be_
 
 #[test]
 fn a_witness_and_a_monitor_follow_a_log_through_several_recoveries_that_lose_nothing() {
-    let mut stage = Stage::start(&["a"]);
+    let mut stage = Stage::start_with_short_elections(&["a"]);
     stage.ok("cluster add-groups 1 --replicas 2");
     stage.ok("create d --group 3");
     stage.shell.write("logs.txt", stage.ok("verifier-key"));
@@ -117,7 +118,7 @@ fn a_witness_and_a_monitor_follow_a_log_through_several_recoveries_that_lose_not
         if is_lost {
             // Both replicas have all acknowledged writes, because each one is needed for a majority.
             stage.cluster.kill(voters[1]);
-            stage.await_groups(|_| stage.run("cluster recover --group 3 --yes").status == 0);
+            stage.await_success("cluster recover --group 3 --yes");
             stage.cluster.start_node(voters[1]);
         }
     }

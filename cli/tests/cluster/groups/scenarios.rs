@@ -12,9 +12,6 @@ use crate::conformance::{USUAL, scenarios};
 use crate::play::Play;
 use crate::scenario::Scenario;
 
-/// A scenario is repeated if its open transaction was lost, because a busy machine has caused an election.
-const ATTEMPTS_MAX: usize = 3;
-
 fn right_answers(scenario: &Scenario) -> Vec<Vec<String>> {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("data");
@@ -44,8 +41,8 @@ fn right_answers(scenario: &Scenario) -> Vec<Vec<String>> {
     answers.collect()
 }
 
-/// Returns the first wrong answer, and whether the loss of a leader explains it.
-fn play(scenario: &Scenario, has_replicas: bool) -> Option<(String, bool)> {
+/// Plays a scenario on a new cluster.
+fn play(scenario: &Scenario, has_replicas: bool) {
     let mut stage = Stage::start(&[]);
     stage.ok("cluster spread on");
     let urls = match has_replicas {
@@ -63,16 +60,10 @@ fn play(scenario: &Scenario, has_replicas: bool) -> Option<(String, bool)> {
     }
     let db = options.connect(&urls).unwrap();
     let mut play = Play::new(&db, &folder);
-    scenario.commands().zip(right_answers(scenario)).find_map(|(command, expected)| {
-        let (expected, answer) = (expected.join("\n"), play.answer(command).join("\n"));
-        let is_lost = ["! conflict", "! unavailable", "! not_leader"]
-            .iter()
-            .any(|code| answer.contains(code));
+    for (command, expected) in scenario.commands().zip(right_answers(scenario)) {
         let place = format!("{}.scenario:{}", scenario.name, command.line);
-        let what =
-            format!("{place}: {}\nexpected:\n{expected}\nanswered:\n{answer}\n", command.text);
-        (answer != expected).then_some((what, is_lost))
-    })
+        assert_eq!(play.answer(command), expected, "{place}: {}", command.text);
+    }
 }
 
 /// Every second scenario talks to a node that has only group 0.
@@ -81,17 +72,7 @@ fn scenarios_hold_when_collections_are_in_different_groups() {
     // Nodes with groups cannot be encrypted later.
     let is_played =
         |name: &str| USUAL.contains(&name) || (crate::is_full() && name != "encryption");
-    let mut wrong = Vec::new();
-    for (at, scenario) in
-        scenarios().iter().filter(|scenario| is_played(&scenario.name)).enumerate()
-    {
-        for attempt in 1.. {
-            match play(scenario, at.is_multiple_of(2)) {
-                Some((_, true)) if attempt < ATTEMPTS_MAX => continue,
-                found => wrong.extend(found.map(|(what, _)| what)),
-            }
-            break;
-        }
+    for (at, scenario) in scenarios().iter().filter(|it| is_played(&it.name)).enumerate() {
+        play(scenario, at.is_multiple_of(2));
     }
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }

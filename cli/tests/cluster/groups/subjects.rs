@@ -1,8 +1,7 @@
 //! Tests exporting and erasing the records about a person in all groups.
 
-use std::time::{Duration, Instant};
-
 use blockdb::{CollectionOptions, SubjectOptions, doc};
+use blockdb_test_support::wait;
 
 use super::Stage;
 use crate::shell::objects;
@@ -36,17 +35,11 @@ fn a_person_is_found_in_all_groups_and_a_postponed_erasure_moves_with_its_collec
     assert_eq!(objects(&report)[0]["outcome"], "partly_retained");
     stage.ok("cluster move acme.users --to 1");
     users.release_confirmed("case 7").unwrap();
-    let end = Instant::now() + Duration::from_secs(60);
-    loop {
-        let left = stage.db.export_subject("ada", &SubjectOptions::default());
-        if left
-            .as_ref()
-            .is_ok_and(|left| matches!(&left.records[..], [it] if it.collection == "other"))
-        {
-            break;
+    wait::until_ok("the postponed erasure is carried out", || {
+        match stage.db.export_subject("ada", &SubjectOptions::default()) {
+            Ok(left) if matches!(&left.records[..], [it] if it.collection == "other") => Ok(()),
+            other => Err(format!("{other:?}")),
         }
-        assert!(Instant::now() < end, "{left:?}");
-        std::thread::sleep(Duration::from_millis(100));
-    }
+    });
     stage.verify();
 }

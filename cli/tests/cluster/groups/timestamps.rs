@@ -3,41 +3,39 @@
 #[path = "../../../../libs/audit/tests/audit/authority.rs"]
 mod authority;
 
-use std::time::{Duration, Instant};
-
 use authority::{Tsa, listen};
 use blockdb::doc;
+use blockdb_test_support::wait;
 
 use super::Stage;
+use crate::shell::cluster::Elections;
 
 #[test]
 fn a_receipt_proves_the_first_time_after_a_failover_a_move_and_a_restore() {
-    let (mut stage, tsa) = (Stage::start(&["first", "events"]), Tsa::sound());
-    let certificate = stage.shell.path("ca.pem");
-    std::fs::copy(tsa.0.path().join("ca.pem"), &certificate).unwrap();
+    let mut stage = Stage::start_with(&["first", "events"], |cluster, shell| {
+        let tsa = Tsa::sound();
+        let certificate = shell.path("ca.pem");
+        std::fs::copy(tsa.0.path().join("ca.pem"), &certificate).unwrap();
+        cluster.elections = Elections::Short;
+        cluster.variables.extend([
+            ("BLOCKDB_TIMESTAMP_URL", listen(move |request| tsa.answer(request))),
+            ("BLOCKDB_TIMESTAMP_CERTIFICATE", certificate.to_str().unwrap().to_owned()),
+            ("BLOCKDB_TIMESTAMP_INTERVAL_S", "1".to_owned()),
+        ]);
+    });
     stage.shell.write("auditor.key", &stage.cluster.key);
-    stage.cluster.variables.extend([
-        ("BLOCKDB_TIMESTAMP_URL", listen(move |request| tsa.answer(request))),
-        ("BLOCKDB_TIMESTAMP_CERTIFICATE", certificate.to_str().unwrap().to_owned()),
-        ("BLOCKDB_TIMESTAMP_INTERVAL_S", "1".to_owned()),
-    ]);
-    for node in 1..=3 {
-        stage.cluster.kill(node);
-        stage.cluster.start_node(node);
-    }
     let time_in = |stage: &Stage, db: &str, key: &str| {
-        let begun = Instant::now();
-        loop {
+        wait::until_ok("the receipt has a time stamp", || {
             let ran = stage.shell.run(&format!(
                 "rm -f receipt && blockdb --db {db} prove events {key} -o receipt >&2 && blockdb --output json check receipt \
                  --verifier-key auditor.key --timestamp-authority ca.pem"
             ));
-            if ran.status == 0 {
-                return crate::shell::objects(&ran.stdout)[0]["existed_before"].clone();
+            assert_ne!(ran.status, 3, "{ran:?}");
+            match ran.status {
+                0 => Ok(crate::shell::objects(&ran.stdout)[0]["existed_before"].clone()),
+                _ => Err(ran),
             }
-            assert!(ran.status != 3 && begun.elapsed() < Duration::from_secs(90), "{ran:?}");
-            std::thread::sleep(Duration::from_millis(200));
-        }
+        })
     };
     let urls = stage.cluster.urls();
     let stamp = |stage: &Stage, key: &str| {

@@ -1,6 +1,7 @@
 //! Tests that the metrics and the regular verification of a node include all its replicas.
 
 use blockdb::doc;
+use blockdb_test_support::wait;
 
 use super::Stage;
 
@@ -16,7 +17,7 @@ fn a_node_reports_the_collections_and_the_damage_of_further_groups() {
     stage.cluster.start_node(1);
     let await_line = |is_wanted: &dyn Fn(&str) -> bool| {
         let metrics = || stage.shell.ok(&format!("curl -s {}/metrics", stage.cluster.url(1)));
-        stage.await_groups(|_| metrics().lines().any(is_wanted));
+        wait::until("the metrics have the wanted line", || metrics().lines().any(is_wanted));
     };
     let value_of = |line: &str, name: &str| line.strip_prefix(name)?.trim().parse::<f64>().ok();
     await_line(&|line| {

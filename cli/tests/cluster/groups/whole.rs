@@ -1,9 +1,9 @@
 //! Tests operations on all groups: feeds, statistics, backups and recovery.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use blockdb::{Db, Document, RequestId, TransactionOptions, Value, doc};
+use blockdb_test_support::wait;
 
 use super::Stage;
 use crate::conformance::Ending;
@@ -53,7 +53,7 @@ fn snapshots_and_backups_have_whole_transactions() {
     let place = stage.shell.path("backup");
     stage.cluster.variables.push(("BLOCKDB_BACKUP_PLACE", place.to_str().unwrap().to_owned()));
     stage.cluster.terminate();
-    (1..=3).for_each(|node| stage.cluster.start_node(node));
+    stage.cluster.start_all();
     let is_over = AtomicBool::new(false);
     std::thread::scope(|scope| {
         let (db, is_over) = (&stage.db, &is_over);
@@ -76,8 +76,10 @@ fn snapshots_and_backups_have_whole_transactions() {
             transfer(&again, 0);
             stage.ok(&format!("cluster move bank.b --to {}", (round + 2) % 3));
         }
+        wait::until("a transfer changes the last account", || {
+            db.collection("bank.c").history("account").unwrap().len() > 1
+        });
     });
-    assert!(stage.db.collection("bank.c").history("account").unwrap().len() > 1);
     stage.verify();
 }
 
@@ -105,10 +107,7 @@ fn feeds_lists_and_results_of_commits_cover_all_groups() {
     assert_eq!(events.len(), 3 + 4 + 12);
     assert!(events.is_sorted_by_key(|event| event.record.timestamp));
     for event in &events[BANKS.len()..] {
-        assert_eq!(
-            watch.next_within(Duration::from_secs(30)).unwrap().unwrap().record,
-            event.record
-        );
+        assert_eq!(watch.next_within(wait::TIMEOUT).unwrap().unwrap().record, event.record);
     }
     for (at, event) in events.iter().enumerate() {
         let rest =

@@ -9,6 +9,7 @@ use std::sync::{Arc, OnceLock, mpsc};
 use std::time::{Duration, Instant};
 
 use blockdb::internals::host::simulated::Dice;
+use blockdb_test_support::{ports, wait};
 
 use super::NODES;
 
@@ -83,7 +84,7 @@ impl Sender {
 
 /// Starts a relay to `target`, an address of the node `to`, and returns its address. It runs as long as the process.
 pub fn start(links: &Arc<Links>, sender: &Sender, to: usize, target: &str) -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let listener = TcpListener::bind(ports::ANY).unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let (links, sender, target) = (links.clone(), sender.clone(), target.to_owned());
     std::thread::spawn(move || {
@@ -120,7 +121,8 @@ fn pass(
     let (give, take) = mpsc::channel::<(Instant, Vec<u8>)>();
     std::thread::spawn(move || {
         for (due, bytes) in take {
-            std::thread::sleep(due.saturating_duration_since(Instant::now()));
+            // This is the simulated delay of the link.
+            wait::let_time_pass(due.saturating_duration_since(Instant::now()));
             if to.write_all(&bytes).is_err() {
                 break;
             }

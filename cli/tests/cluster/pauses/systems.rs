@@ -7,19 +7,19 @@ use std::net::TcpStream;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, OnceLock};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use blockdb::internals::cluster::membership::founding;
 use blockdb::internals::cluster::{Member, Membership};
 use blockdb::{Db, Options};
 use blockdb_server::node::cluster::{Question, ask};
+use blockdb_test_support::process::{self, Signal};
+use blockdb_test_support::server::Server;
+use blockdb_test_support::{ports, wait};
 use serde_json::{Value, json};
 
+use super::NODES;
 use super::relay::{self, Links, Sender};
-use super::{NODES, PATIENCE};
-use crate::shell::cluster::free_ports;
-use crate::shell::process::{self, Signal};
-use crate::shell::server::Server;
 
 /// A client waits this long for an answer.
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
@@ -54,16 +54,9 @@ fn is_success(answer: std::io::Result<String>) -> bool {
     answer.is_ok_and(|answer| answer.starts_with("HTTP/1.1 2"))
 }
 
-/// Repeats `find` until it returns a value.
-fn until<T>(find: impl Fn() -> Option<T>) -> T {
-    let begun = Instant::now();
-    loop {
-        if let Some(found) = find() {
-            return found;
-        }
-        assert!(begun.elapsed() < PATIENCE, "no node answers, or none leads");
-        std::thread::sleep(Duration::from_millis(50));
-    }
+/// The addresses of the nodes for clients, and then those for other nodes.
+fn reserve_addresses() -> [String; 2 * NODES] {
+    std::array::from_fn(|_| ports::reserve_address())
 }
 
 pub struct BlockDb {
@@ -74,7 +67,7 @@ pub struct BlockDb {
 
 impl BlockDb {
     pub fn start(folder: &Path, links: &Arc<Links>) -> BlockDb {
-        let ports = free_ports(2 * NODES);
+        let ports = reserve_addresses();
         let dir = |node: usize| folder.join(format!("node-{node}"));
         std::fs::create_dir(dir(0)).unwrap();
         let db = Db::open(dir(0).join("data")).unwrap();
@@ -117,7 +110,7 @@ impl System for BlockDb {
             let status = ask(&self.nodes[0].url, Question::Status).ok()?;
             (status.leader as usize).checked_sub(1)
         };
-        until(leader)
+        wait::until_some("a node leads", leader)
     }
 
     fn signal(&self, node: usize, signal: Signal) {
@@ -139,7 +132,8 @@ pub struct Etcd {
 
 impl Etcd {
     pub fn start(program: &OsStr, folder: &Path, links: &Arc<Links>) -> Etcd {
-        let (ports, ids) = (free_ports(2 * NODES), Arc::<OnceLock<BTreeMap<_, _>>>::default());
+        let ports = reserve_addresses();
+        let ids = Arc::<OnceLock<BTreeMap<_, _>>>::default();
         let url = |address: &str| format!("http://{address}");
         // All nodes must know a node by the same address, so the relay finds out who sends.
         let peers: Vec<String> = (0..NODES)
@@ -165,7 +159,7 @@ impl Etcd {
         let nodes = (0..NODES).map(start).collect();
         let addresses = ports[..NODES].to_vec();
         let etcd = Etcd { nodes, addresses, ids, links: links.clone() };
-        let members = until(|| {
+        let members = wait::until_some("etcd lists its members", || {
             let found = etcd.ask("/v3/cluster/member/list")?;
             let members = found["members"].as_array()?.iter();
             let named = members.map(|member| {
@@ -207,7 +201,7 @@ impl System for Etcd {
             let status = self.ask("/v3/maintenance/status")?;
             self.ids.get()?.get(&hexadecimal(&status["leader"])?).copied()
         };
-        until(leader)
+        wait::until_some("a node leads", leader)
     }
 
     fn signal(&self, node: usize, signal: Signal) {

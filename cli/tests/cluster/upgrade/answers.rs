@@ -1,8 +1,9 @@
 //! Verifiers and monitors of an earlier build accept a log with statements. An engine without maps refuses a folder with runs,
 //! because its erasures would not reach them.
 
+use blockdb_test_support::server::Server;
+
 use crate::shell::Shell;
-use crate::shell::server::Server;
 
 #[test]
 #[ignore = "`cargo xtask upgrade REVISION` builds the earlier program"]

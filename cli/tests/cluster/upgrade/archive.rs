@@ -1,6 +1,7 @@
 //! Legal holds, erasures and moves of archived records while two builds run in one cluster.
 
 use blockdb::{Code, ConnectOptions, Db, Reads, doc};
+use blockdb_test_support::wait;
 
 use super::Mixed;
 
@@ -53,7 +54,7 @@ impl Archived {
     fn await_moves(&self, mixed: &Mixed) {
         for ((name, _), at) in COLLECTIONS.iter().flat_map(|it| [0, 1, 2].map(|at| (it, at))) {
             let local = ConnectOptions::new().reads(Reads::Local).connect(&mixed.url(at)).unwrap();
-            mixed.wait_until(&format!("node {} moves a segment of {name}", at + 1), || {
+            wait::until(&format!("node {} moves a segment of {name}", at + 1), || {
                 let archive = local.collection(name).describe().unwrap().archive;
                 archive.is_some_and(|it| it.segments >= self.count / SEGMENT_RECORDS)
             });
@@ -72,7 +73,7 @@ impl Archived {
             assert!(ran.status != 0 && ran.stderr.contains("legal hold"), "{ran:?}");
             // On a busy machine, the removal can take longer than a client waits. The call may be repeated.
             let erase = format!("{command} erase {name} r{erased} --reason r --yes");
-            mixed.wait_until(&erase, || {
+            wait::until(&erase, || {
                 let ran = mixed.shell.run(&erase);
                 assert!(ran.status == 0 || ran.stderr.contains("timeout"), "{ran:?}");
                 ran.status == 0
@@ -89,8 +90,7 @@ impl Archived {
             COLLECTIONS.iter().flat_map(|it| (0..self.rounds).map(move |n| (it, n)))
         {
             let text = secret(name, 2 * round + 1);
-            mixed
-                .wait_until(&format!("{text} leaves the archive"), || !is_in_archive(mixed, &text));
+            wait::until(&format!("{text} leaves the archive"), || !is_in_archive(mixed, &text));
         }
         for ((name, _), at) in COLLECTIONS.iter().flat_map(|it| [0, 1, 2].map(|at| (it, at))) {
             let options = ConnectOptions::new().reads(Reads::Linearizable);

@@ -1,9 +1,9 @@
 //! The bucket keeps remains, is away, hangs, or loses an object.
 
 use std::sync::mpsc;
-use std::time::Duration;
 
 use blockdb::{Code, VerifyOptions};
+use blockdb_test_support::wait;
 
 use super::{DUE_US, bucket, close_segment, pick_archived, settle};
 use crate::checks;
@@ -18,8 +18,6 @@ use crate::steps::{erasing, records};
 const REQUESTS_MAX: u64 = 16;
 /// After this time, the database asks a bucket again that was away.
 const REST_US: i64 = 10_000_000;
-/// A write that takes so long waits for the bucket.
-const PATIENCE: Duration = Duration::from_secs(60);
 
 /// The address of an object without its generation, and the generation. `None` for a purged object.
 fn generation(address: &str) -> Option<(&str, u32)> {
@@ -134,13 +132,15 @@ pub fn hang(life: &mut Life) -> Outcome {
             checks::no_alarm(&engine)
         });
         let watchdog = scope.spawn(move || {
-            let is_late = watchdog.recv_timeout(PATIENCE) == Err(mpsc::RecvTimeoutError::Timeout);
+            // A write that takes so long waits for the bucket.
+            let is_late =
+                watchdog.recv_timeout(wait::TIMEOUT) == Err(mpsc::RecvTimeoutError::Timeout);
             service.hang(false);
             is_late
         });
-        while service.held().hanging == 0 && !waiting.is_finished() {
-            std::thread::sleep(Duration::from_millis(1));
-        }
+        wait::until("the client waits for the bucket, or has ended", || {
+            service.held().hanging > 0 || waiting.is_finished()
+        });
         let wrote = (0..3).try_for_each(|_| write_new(life));
         drop(written);
         let panicked = |_| Failure("a panic, whose message is printed above".to_owned());
