@@ -182,15 +182,26 @@ fn commands_that_write_at_once_wait_for_each_other() {
 fn a_command_waits_for_another_writer_by_default() {
     let shell = Shell::new();
     shell.ok("blockdb create events");
-    for line in ["insert events {}", "repair"] {
-        let holder = blockdb::Db::open(shell.path("data")).unwrap();
-        let mut running = shell.blockdb(line).stdout(Stdio::null()).spawn().unwrap();
-        // A command that does not wait fails within this time. The default wait is five seconds.
-        std::thread::sleep(std::time::Duration::from_secs(1));
-        let ended_early = running.try_wait().unwrap();
-        holder.close().unwrap();
-        let status = running.wait().unwrap();
-        assert!(ended_early.is_none() && status.success(), "{line}: {ended_early:?} {status}");
+    let holder = blockdb::Db::open(shell.path("data")).unwrap();
+    let start = |arguments: &str| {
+        shell.blockdb(arguments).stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap()
+    };
+    let lines = ["insert events {}", "repair"];
+    let mut with_long_wait = lines.map(|line| start(&format!("{line} --wait 600")));
+    for running in lines.map(start) {
+        let ended = running.wait_with_output().unwrap();
+        let message = String::from_utf8_lossy(&ended.stderr);
+        assert!(!ended.status.success() && message.contains("waited for 5000 ms"), "{ended:?}");
+    }
+
+    // Commands that still wait continue when the folder is free.
+    for running in &mut with_long_wait {
+        assert_eq!(running.try_wait().unwrap(), None);
+    }
+    holder.close().unwrap();
+    for running in with_long_wait {
+        let ended = running.wait_with_output().unwrap();
+        assert!(ended.status.success(), "{ended:?}");
     }
     assert_eq!(shell.ok("blockdb count events").trim(), "1");
 }

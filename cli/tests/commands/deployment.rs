@@ -10,9 +10,10 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use blockdb_server::Config;
+use blockdb_test_support::ports;
+use blockdb_test_support::server::Server;
 
 use crate::shell::Shell;
-use crate::shell::server::Server;
 
 const MANIFESTS: [&str; 4] = [
     "kubernetes/cluster.yaml",
@@ -140,10 +141,12 @@ fn health_finds_the_server_of_its_machine_and_needs_no_token() {
     let shell = Shell::new();
     shell.ok("blockdb certs certs --host db.example.com");
     shell.write("blockdb.toml", "[alerts]\ndisk_free_bytes_min = 1\n");
-    let arguments = ["--config", "blockdb.toml", "--certs", "certs", "--auth"];
+    // The test also asks this address after the server has ended.
+    let address = ports::reserve_address();
+    let arguments =
+        ["--config", "blockdb.toml", "--certs", "certs", "--auth", "--listen", &address];
     let server = Server::start_with(&shell.path(""), &arguments);
     let url = server.url.clone();
-    let address = url.trim_start_matches("https://");
     // Only the server has the credentials of the bucket.
     shell.write("bucket.toml", "[publish]\nplace = \"s3://audit\"\n");
     let local = format!(
@@ -157,7 +160,7 @@ fn health_finds_the_server_of_its_machine_and_needs_no_token() {
     assert_eq!(shell.run(&format!("blockdb --db {url} health")).status, 1);
     assert!(server.terminate().success());
     let ran = shell.run(&local);
-    assert!(ran.status == 1 && ran.stderr.contains(address), "{ran:?}");
+    assert!(ran.status == 1 && ran.stderr.contains(&address), "{ran:?}");
 }
 
 #[test]

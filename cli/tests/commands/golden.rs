@@ -11,16 +11,17 @@ mod features;
 
 use std::fs;
 use std::net::UdpSocket;
-use std::time::{Duration, Instant};
 
 use blockdb::internals::host::Host;
 use blockdb_audit::witness::{Witness, WitnessOptions};
 use blockdb_storage::runtime::block_on;
 use blockdb_storage::{Place, backup};
+use blockdb_test_support::server::Server;
+use blockdb_test_support::{clusters, wait};
 use tokio::runtime::Runtime;
 
-use crate::shell::server::Server;
-use crate::shell::{PATIENCE, Shell, golden};
+use crate::shell::cluster::Elections;
+use crate::shell::{Shell, golden};
 
 const SHOP: [&str; 4] = ["orders", "users", "notes", "events"];
 
@@ -61,7 +62,8 @@ impl Golden {
         let folder = self.0.path(&format!("served-{db}"));
         fs::create_dir(&folder).unwrap();
         fs::rename(self.0.path(db), folder.join("data")).unwrap();
-        Server::start_in(&folder, arguments, &[("BLOCKDB_MASTER_KEY", "../master.key")])
+        let variables = [("BLOCKDB_MASTER_KEY", "../master.key"), Elections::Long.variable()];
+        Server::start_in(&folder, arguments, &variables)
     }
 
     /// Starts the witness. Returns the command that asks it.
@@ -189,15 +191,9 @@ fn witness_monitor_and_auditors_refuse_a_history_that_lacks_what_they_have_seen(
 
 #[test]
 fn a_cluster_with_groups_starts_and_takes_writes() {
-    // The nodes keep their addresses. Like `shell::cluster::free_ports`, this reserves them among the tests of a machine.
-    let begun = Instant::now();
-    let _reserved = loop {
-        match UdpSocket::bind("127.0.0.1:20701") {
-            Ok(socket) => break socket,
-            Err(error) => assert!(begun.elapsed() < PATIENCE, "the port stays in use: {error}"),
-        }
-        std::thread::sleep(Duration::from_millis(200));
-    };
+    clusters::run_alone();
+    // The nodes keep their addresses. As in `ports::reserve`, a UDP socket keeps the tests of other checkouts away.
+    let _reserved = wait::until_ok("the ports are free", || UdpSocket::bind("127.0.0.1:20701"));
     for golden in archives() {
         let serve = |node| {
             golden.serve(&format!("node-{node}"), &["--listen", &format!("127.0.0.1:2070{node}")])

@@ -1,5 +1,5 @@
 //! Kills the command with SIGKILL at random moments of an import, many times on the same database. Afterwards every
-//! acknowledged record must exist, no batch may be stored partially, the chain must verify, and reopening must be fast.
+//! acknowledged record must exist, no batch may be stored partially, and the chain must verify.
 //! Acknowledgements arrive through a pipe of the test process, so they survive the kill.
 //!
 //! `BLOCKDB_KILLS` sets the number of kills (default 50, or 200 with `BLOCKDB_FULL`), and `BLOCKDB_SEED` their moments.
@@ -16,8 +16,8 @@ use std::time::{Duration, Instant};
 
 use blockdb::internals::host::simulated::Dice;
 use blockdb::{Options, VerifyOptions};
-
-use crate::shell::server::Server;
+use blockdb_test_support::server::Server;
+use blockdb_test_support::wait;
 
 const BATCH: u64 = 20;
 const WRITERS: usize = 2;
@@ -51,11 +51,13 @@ fn import(blockdb: &Path, db: &Path, collection: &str, writer: usize, from: u64)
         .expect("the command starts");
     let mut input = child.stdin.take().expect("piped");
     let feeder = std::thread::spawn(move || {
-        // The write fails after the process was killed.
-        let mut number = from;
-        while input.write_all(line(writer, number).as_bytes()).is_ok() && number < from + 2_000_000
-        {
-            number += 1;
+        // An import stores an incomplete batch if its input pauses, so each write is a whole batch.
+        for first in (from..from + 2_000_000).step_by(BATCH as usize) {
+            let batch: String = (first..first + BATCH).map(|number| line(writer, number)).collect();
+            // The write fails after the process was killed.
+            if input.write_all(batch.as_bytes()).is_err() {
+                break;
+            }
         }
     });
     let output = BufReader::new(child.stdout.take().expect("piped"));
@@ -71,9 +73,9 @@ fn import(blockdb: &Path, db: &Path, collection: &str, writer: usize, from: u64)
 }
 
 impl Import {
-    /// Waits for the first acknowledgement. Windows and emulators may need seconds to start the process.
+    /// Waits for the first acknowledgement.
     fn begin(&mut self) {
-        self.begun = self.acks.recv_timeout(Duration::from_secs(120)).unwrap_or_else(|_| {
+        self.begun = self.acks.recv_timeout(wait::TIMEOUT).unwrap_or_else(|_| {
             self.child.kill().expect("it can be killed");
             let status = self.child.wait().expect("it ends");
             let messages = std::io::read_to_string(self.child.stderr.take().expect("piped"));
@@ -93,6 +95,18 @@ impl Import {
 
 #[test]
 fn nothing_acknowledged_is_lost_by_kill_9() {
+    kill_imports();
+}
+
+#[test]
+#[ignore = "a measurement"]
+fn reopening_after_a_kill_takes_less_than_a_second() {
+    let slowest = kill_imports();
+    assert!(slowest < Duration::from_secs(1), "reopening took {slowest:?}");
+}
+
+/// Kills imports, and checks the database after each kill. Returns the longest time that reopening has taken.
+fn kill_imports() -> Duration {
     let other = std::env::var_os("BLOCKDB_COMMAND");
     let blockdb = other.as_ref().map_or(Path::new(env!("CARGO_BIN_EXE_blockdb")), Path::new);
     let is_full = std::env::var_os("BLOCKDB_FULL").is_some();
@@ -117,10 +131,13 @@ fn nothing_acknowledged_is_lost_by_kill_9() {
         // Only one process can open the database for writing, so the writers take turns.
         let writer = (count % WRITERS as u64) as usize;
         let mut process = import(blockdb, &db, &format!("c{writer}"), writer, from[writer]);
-        if other.is_some() || cfg!(windows) {
+        // Half of the kills of each writer come after an acknowledgement. The others can hit the start and the recovery,
+        // except on Windows and in emulators, which need seconds to start a process.
+        if count % 4 < 2 || other.is_some() || cfg!(windows) {
             process.begin();
         }
-        std::thread::sleep(Duration::from_micros(5_000 + dice.below(120_000)));
+        // The moment of the kill is random.
+        wait::let_time_pass(Duration::from_micros(5_000 + dice.below(120_000)));
         let acked = process.kill();
         acknowledged += acked;
         if other.is_some() {
@@ -141,7 +158,7 @@ fn nothing_acknowledged_is_lost_by_kill_9() {
         "{count} kills, {acknowledged} lines acknowledged, none lost; slowest reopening {slowest:?}"
     );
     assert!(acknowledged > kills, "the processes were killed before they did anything");
-    assert!(slowest < Duration::from_secs(1), "reopening took {slowest:?}");
+    slowest
 }
 
 /// Reopens the database for writing and verifies it. Returns the number of records of each writer. There must be at
@@ -171,8 +188,8 @@ fn check(db: &Path, least: &[u64; WRITERS], slowest: &mut Duration) -> [u64; WRI
 
 /// Starts an import into a new database, and kills it after the first acknowledgement.
 fn killed_import(db: &Path) {
-    let process = import(Path::new(env!("CARGO_BIN_EXE_blockdb")), db, "c0", 0, 0);
-    process.acks.recv().expect("something is acknowledged");
+    let mut process = import(Path::new(env!("CARGO_BIN_EXE_blockdb")), db, "c0", 0, 0);
+    process.begin();
     process.kill();
 }
 

@@ -19,14 +19,15 @@ use std::time::{Duration, Instant};
 use blockdb::{
     Code, CollectionOptions, Db, Durability, LogBound, Options, Place, VerifyOptions, doc,
 };
-
-use crate::shell::PATIENCE;
+use blockdb_test_support::wait;
 
 /// What a process does: a word and two numbers.
 const ROLE: &str = "BLOCKDB_TEST_ROLE";
 const FOLDER: &str = "BLOCKDB_TEST_FOLDER";
 /// Begins the lines in which a process reports its progress. The others are those of the test program.
 const REPORT: char = '@';
+/// The number of records that a writer inserts before it needs a [`permit`].
+const AHEAD_MAX: u64 = 16;
 
 fn variable(name: &str, default: u64) -> u64 {
     std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(default)
@@ -62,9 +63,16 @@ fn another_process() {
 }
 
 /// Inserts `count` records. Every sixteenth one is counted in the same transaction.
+///
+/// While its standard input is open, the writer waits for permits, and does not end. So the test decides what happens
+/// before the last write, however slowly it runs.
 fn write(db: &Db, writer: u64, count: u64) {
     let events = db.collection("events");
+    let mut permits = std::io::stdin().lines();
     for n in 0..count {
+        if n >= AHEAD_MAX {
+            permits.next().transpose().unwrap();
+        }
         let document = doc! { "writer": writer as i64, "n": n as i64 };
         if n % 16 > 0 {
             events.insert(document).unwrap();
@@ -80,6 +88,20 @@ fn write(db: &Db, writer: u64, count: u64) {
         }
         report(n + 1);
     }
+    permits.for_each(drop);
+}
+
+/// Lets a writer insert `count` more records.
+fn permit(writer: &mut Child, count: usize) {
+    if let Some(input) = &mut writer.stdin {
+        // The write fails if the writer was killed.
+        let _ = input.write_all("\n".repeat(count).as_bytes());
+    }
+}
+
+/// Lets a writer insert all its records, and end.
+fn release(writer: &mut Child) {
+    drop(writer.stdin.take());
 }
 
 /// Reports the sequence number of each record after `after`.
@@ -95,6 +117,7 @@ fn start(folder: &Path, role: &str, number: u64, reports: &Sender<(u64, Option<u
         .args(["processes::another_process", "--exact", "--nocapture"])
         .env(ROLE, role)
         .env(FOLDER, folder)
+        .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .spawn()
         .unwrap();
@@ -146,7 +169,7 @@ fn kill_owners(
     let (mut killed, mut last_killed, mut complete) = (0, None, None);
     let mut is_feed_killed = false;
     loop {
-        let (number, report) = reports.recv_timeout(PATIENCE).expect("it goes on");
+        let (number, report) = reports.recv_timeout(wait::TIMEOUT).expect("it goes on");
         match (number, report) {
             (0, Some(seq)) => seen.push(seq),
             (0, None) => {
@@ -157,15 +180,15 @@ fn kill_owners(
                 feed = start(folder, &format!("watch {last} 0"), 0, &sender);
             }
             (_, Some(count)) => {
-                acknowledged += count - writers[&number].acknowledged;
-                writers.get_mut(&number).unwrap().acknowledged = count;
+                let writer = writers.get_mut(&number).unwrap();
+                acknowledged += count - writer.acknowledged;
+                writer.acknowledged = count;
+                permit(&mut writer.process, 1);
             }
             (_, None) => {
                 let writer = writers.get_mut(&number).unwrap();
                 let ended = writer.process.wait().unwrap();
-                // It can have ended just before it was killed.
-                assert!(ended.success() || writer.is_killed, "writer {number} failed");
-                writer.is_killed = !ended.success();
+                assert_eq!(ended.success(), !writer.is_killed, "writer {number}: {ended}");
                 let left = writer.count - writer.acknowledged;
                 match writer.is_killed && left > 0 {
                     true => {
@@ -193,7 +216,11 @@ fn kill_owners(
             };
             assert_eq!(process.id(), owner);
             process.kill().unwrap();
-            (killed, last_killed) = (killed + 1, Some(owner));
+            killed += 1;
+            last_killed = Some(owner);
+        }
+        if killed == kills {
+            writers.values_mut().for_each(|writer| release(&mut writer.process));
         }
         if running == 0 && complete.is_none() {
             complete = Some(open(folder).collection("events").count().unwrap());
@@ -204,8 +231,7 @@ fn kill_owners(
     }
     feed.kill().unwrap();
     feed.wait().unwrap();
-    // The last writers can end before the last kill.
-    assert!(killed + 1 >= kills, "{killed} of {kills} kills");
+    assert_eq!(killed, kills);
     (writers, seen)
 }
 
@@ -260,18 +286,16 @@ fn an_owner_that_closes_the_database_hands_over_at_once() {
     db.create_collection("counters", CollectionOptions::new().revisions(true)).unwrap();
     let (sender, reports) = channel();
     let mut writer = start(&folder, "write 1 2000", 1, &sender);
-    let next = || reports.recv_timeout(PATIENCE).unwrap().1;
+    let next = || reports.recv_timeout(wait::TIMEOUT).unwrap().1;
+    permit(&mut writer, 500);
     while next() != Some(20) {}
     // A database that is in use is not closed by another handle.
     open(&folder).close().unwrap();
     assert!(events.count().unwrap() >= 20);
-    let begun = Instant::now();
     db.close().unwrap();
-    while owner(&folder) != Some(writer.id()) {
-        assert!(begun.elapsed() < PATIENCE);
-        std::thread::sleep(Duration::from_millis(5));
-    }
-    println!("another process was the owner after {:?}", begun.elapsed());
+    // The writer takes the folder over with its next call.
+    permit(&mut writer, 500);
+    wait::until("the writer is the owner", || owner(&folder) == Some(writer.id()));
 
     // This process is a guest now, and becomes the owner again when the other one has ended.
     let db = open(&folder);
@@ -279,6 +303,7 @@ fn an_owner_that_closes_the_database_hands_over_at_once() {
     let events = db.collection("events");
     let tx = db.begin(Default::default()).unwrap();
     tx.collection("events").insert(doc! { "writer": 2, "n": 0 }).unwrap();
+    release(&mut writer);
     while next().is_some() {}
     assert!(writer.wait().unwrap().success());
     assert_eq!(events.count().unwrap(), 2000);
@@ -307,11 +332,7 @@ fn start_owner(folder: &Path) -> Owner {
     db.create_collection("events", CollectionOptions::new().revisions(true)).unwrap();
     db.close().unwrap();
     let process = Owner(start(folder, "watch 0 0", 0, &channel().0));
-    let begun = Instant::now();
-    while owner(folder) != Some(process.0.id()) {
-        assert!(begun.elapsed() < PATIENCE);
-        std::thread::sleep(Duration::from_millis(5));
-    }
+    wait::until("the process is the owner", || owner(folder) == Some(process.0.id()));
     process
 }
 
@@ -340,7 +361,7 @@ fn a_transaction_may_pause_for_as_long_as_with_an_embedded_database() {
         let events = tx.collection("events");
         events.get_for_update("a")?;
         // A server rolls a transaction back if its client sends nothing for ten seconds.
-        std::thread::sleep(Duration::from_secs(12));
+        wait::let_time_pass(Duration::from_secs(12));
         events.put("a", doc! { "n": 1 }, None)
     });
     changed.unwrap();
@@ -352,36 +373,41 @@ fn other_options_than_those_of_the_open_database_are_refused_at_once() {
     let temporary = tempfile::tempdir().unwrap();
     let folder = temporary.path().join("data");
     let _db = open(&folder);
-    let other = Options::new().durability(Durability::None).wait_ms(PATIENCE.as_millis() as u64);
-    let begun = Instant::now();
+    // A call that waits would never return.
+    let other = Options::new().durability(Durability::None).wait_ms(u64::MAX);
     let refused = blockdb_server::shared(other).unwrap().open(&folder).unwrap_err();
     assert_eq!(refused.code(), Code::Locked);
     assert!(refused.detail().contains("durability"), "{refused}");
-    assert!(begun.elapsed() < PATIENCE / 2);
 }
 
 #[test]
 fn commands_use_a_folder_that_processes_share_and_not_one_that_is_open_alone() {
     let temporary = tempfile::tempdir().unwrap();
     let folder = temporary.path().join("data");
-    let insert = || {
+    let insert = |wait_seconds: &str| {
         let mut command = Command::new(env!("CARGO_BIN_EXE_blockdb"));
-        command.arg("--db").arg(&folder).args(["--wait", "0", "insert", "default", "{\"a\":1}"]);
+        command.arg("--db").arg(&folder).args([
+            "--wait",
+            wait_seconds,
+            "insert",
+            "default",
+            "{\"a\":1}",
+        ]);
         command.output().unwrap()
     };
     let db = open(&folder);
     db.collection("default").insert(doc! {}).unwrap();
-    assert!(insert().status.success());
+    assert!(insert("120").status.success());
     assert_eq!(db.collection("default").count().unwrap(), 2);
     db.close().unwrap();
 
     let db = Db::open(&folder).unwrap();
-    let refused = insert();
+    let refused = insert("0");
     let told = String::from_utf8_lossy(&refused.stderr);
     assert!(!refused.status.success() && told.contains("option `shared`"), "{told}");
     // Another handle of the same process lets others in.
     let shared = open(&folder);
-    assert!(insert().status.success());
+    assert!(insert("120").status.success());
     assert_eq!(shared.collection("default").count().unwrap(), 3);
     db.close().unwrap();
 }
@@ -391,12 +417,13 @@ fn a_person_is_erased_by_commands_while_processes_share_the_folder() {
     let temporary = tempfile::tempdir().unwrap();
     let run = |line: &str| {
         let mut command = Command::new(env!("CARGO_BIN_EXE_blockdb"));
-        command.current_dir(temporary.path()).args(["--db", "data", "--wait", "0"]);
+        command.current_dir(temporary.path()).args(["--db", "data"]);
         let done = command.args(line.split(' ')).output().unwrap();
         (done.status.success(), String::from_utf8_lossy(&done.stderr).into_owned())
     };
     let ok = |line: &str| {
-        let (is_done, message) = run(line);
+        // This process never releases the folder, so the long wait only allows for slow responses.
+        let (is_done, message) = run(&format!("--wait 120 {line}"));
         assert!(is_done, "{line}: {message}");
     };
     let db = open(&temporary.path().join("data"));
@@ -410,7 +437,7 @@ fn a_person_is_erased_by_commands_while_processes_share_the_folder() {
     ok("index create users by_name name");
     ok("configure users retain_max_days=90");
     ok("hold set users case-7");
-    assert!(run("erase users bo --reason first --yes").1.contains("retained"));
+    assert!(run("--wait 120 erase users bo --reason first --yes").1.contains("retained"));
     ok("hold release users case-7");
     ok("erase users bo --all --reason first --yes");
     ok("erase --subject ada --reason second --yes");
@@ -422,7 +449,7 @@ fn a_person_is_erased_by_commands_while_processes_share_the_folder() {
     assert!(temporary.path().join("copy/collections").exists());
     ok("seal users");
     ok("drop users --purge --yes");
-    for line in ["encrypt", "key rotate"] {
+    for line in ["--wait 0 encrypt", "--wait 0 key rotate"] {
         assert!(run(line).1.contains("needs the folder alone"), "{line}");
     }
 }

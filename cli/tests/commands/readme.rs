@@ -3,7 +3,7 @@
 //! commands of the other pages are only parsed.
 //!
 //! A server listens on 127.0.0.1:7420 by default, and that port may be in use. So the test replaces this address in the
-//! page by one with a free port, and sets `BLOCKDB_SERVER_LISTEN` to it.
+//! page by one with a reserved port, and sets `BLOCKDB_SERVER_LISTEN` to it.
 #![cfg(unix)] // The README shows command lines for bash.
 #![allow(
     clippy::disallowed_methods,
@@ -14,8 +14,9 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use blockdb_test_support::{ports, wait};
+
 use crate::shell::Shell;
-use crate::shell::cluster::free_ports;
 
 /// The default address of a server.
 const ADDRESS: &str = "127.0.0.1:7420";
@@ -28,7 +29,6 @@ const NOT_RUN: &[&str] = &[
     // The demonstration has a test of its own, and CI runs the second command.
     "cargo xtask demo",
     "cargo xtask test",
-    "cargo build --release -p blockdb-cli",
     // The tests of `follow` run this with their own PostgreSQL, and those of the console run the next one.
     "blockdb follow postgres://audit@localhost/shop --tables orders,payments",
     "blockdb demo --ui",
@@ -112,13 +112,23 @@ fn root() -> PathBuf {
 fn run(steps: &[Step], bash: Command, address: &str) {
     // A user sees both outputs together. The shell ends its servers, also after a failure.
     let mut script = "exec 2>&1\ntrap 'kill $(jobs -p) 2> /dev/null; wait' EXIT\n".to_owned();
+    // The steps share the variables and jobs of one shell, so the shell itself waits for their conditions.
+    let timeout_seconds = wait::TIMEOUT.as_secs();
+    script += &format!(
+        "wait_until() {{
+            local deadline=$((SECONDS + {timeout_seconds}))
+            until eval \"$1\"; do
+                [ $SECONDS -lt $deadline ] || return 1
+                sleep 0.1
+            done
+        }}\n"
+    );
     for step in steps {
         script += &match step.command.ends_with(REPEAT) {
             true => {
-                let tried = format!("for _ in $(seq 60); do {} > tried 2>&1", step.plain());
-                format!(
-                    "{tried}; status=$?; [ $status = 1 ] || break; sleep 1; done; cat tried; (exit $status)\n"
-                )
+                let attempt = format!("attempt() {{ {} > tried 2>&1; }}", step.plain());
+                let repeat = "wait_until 'attempt; status=$?; [ $status != 1 ]'";
+                format!("{attempt}\n{repeat}\ncat tried; (exit $status)\n")
             }
             false => format!("{}\n", step.command),
         };
@@ -126,8 +136,7 @@ fn run(steps: &[Step], bash: Command, address: &str) {
             // A user types more slowly than the server starts.
             let own = step.plain().split_once("--listen ").and_then(|it| it.1.split(' ').next());
             let port = own.unwrap_or(address).replace(':', "/");
-            let connects = format!("(: < /dev/tcp/{port}) 2> /dev/null");
-            script += &format!("timeout 60 bash -c 'until {connects}; do sleep 0.1; done'\n");
+            script += &format!("wait_until '(: < /dev/tcp/{port}) 2> /dev/null'\n");
         }
         // Zero bytes separate the outputs and the exit statuses.
         script += "printf '\\0%s\\0' $?\n";
@@ -151,13 +160,14 @@ fn run(steps: &[Step], bash: Command, address: &str) {
 
 #[test]
 fn the_commands_of_the_readme_run_as_printed() {
-    let address = free_ports(1).remove(0);
+    let address = ports::reserve_address();
     let page = read("README.md").replace(ADDRESS, &address);
     let (left_out, steps): (Vec<Step>, Vec<Step>) =
         steps(&page).into_iter().partition(|step| NOT_RUN.contains(&step.plain()));
     let left_out: Vec<&str> = left_out.iter().map(Step::plain).collect();
     assert_eq!(left_out, NOT_RUN, "NOT_RUN must list commands as README.md shows them");
 
+    // The new folder has no `target/demo`, so the shell finds the command of this build next in `PATH`.
     let mut bash = Command::new("bash");
     bash.arg("steps.sh");
     run(&steps, bash, &address);
@@ -177,7 +187,8 @@ fn the_commands_of_the_tutorial_print_what_it_shows() {
 /// The three machines of the page are one here, and all its addresses are replaced by loopback addresses.
 #[test]
 fn the_ten_steps_to_production_run_as_printed() {
-    let [server, witness] = <[String; 2]>::try_from(free_ports(2)).unwrap();
+    let server = ports::reserve_address();
+    let witness = ports::reserve_address();
     let page = read("docs/start/production.md")
         .replace("https://db.example.com:7420", &format!("https://{server}"));
     let page = page.replace("witness.example.com:7440", &witness).replace("0.0.0.0:7440", &witness);

@@ -4,14 +4,14 @@
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use blockdb::internals::host::simulated::SimClock;
 use blockdb::internals::host::{Background, Host};
 use blockdb::{CollectionOptions, Options, doc};
+use blockdb_test_support::server::Server;
+use blockdb_test_support::wait;
 
 use crate::shell::Shell;
-use crate::shell::server::Server;
 
 /// A database whose collection `logs` has three records that are ten days old.
 fn with_old_records() -> Shell {
@@ -44,20 +44,19 @@ fn commands_show_the_number_of_records_before_they_protect_or_erase_them() {
 #[test]
 fn a_server_logs_and_counts_expired_records() {
     let shell = with_old_records();
-    let server = Server::start_in(&shell.path(""), &[], &[("BLOCKDB_HEALTH_INTERVAL_MS", "50")]);
+    let mut server =
+        Server::start_in(&shell.path(""), &[], &[("BLOCKDB_HEALTH_INTERVAL_MS", "50")]);
     shell.ok(&format!("blockdb --db {} configure logs retain_max_days=5 --yes", server.url));
-    let begun = Instant::now();
-    while !server.log().contains("expired records were erased") {
-        assert!(begun.elapsed() < Duration::from_secs(30), "{}", server.log());
-        std::thread::sleep(Duration::from_millis(20));
-    }
-    assert!(server.log().contains(r#""records":3"#), "{}", server.log());
-    let mut stream = TcpStream::connect(server.url.trim_start_matches("http://")).unwrap();
-    write!(stream, "GET /metrics HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n")
-        .unwrap();
-    let mut metrics = String::new();
-    stream.read_to_string(&mut metrics).unwrap();
-    assert!(metrics.contains("blockdb_expired_records_total 3"), "{metrics}");
+    let line = server.next_line_with("expired records were erased");
+    assert!(line.contains(r#""records":3"#), "{line}");
+    wait::until_ok("the metrics count the records", || {
+        let mut stream = TcpStream::connect(server.url.trim_start_matches("http://")).unwrap();
+        write!(stream, "GET /metrics HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n")
+            .unwrap();
+        let mut metrics = String::new();
+        stream.read_to_string(&mut metrics).unwrap();
+        metrics.contains("blockdb_expired_records_total 3").then_some(()).ok_or(metrics)
+    });
 }
 
 #[test]

@@ -3,6 +3,7 @@
 //! then stderr, then the exit status if it is not 0. `[..]` matches any text within a line. The same sessions also run
 //! through a server, except for commands after `$$ ` and the sessions in `sessions/files/`, because these use the files
 //! of the database. The sessions in `sessions/unix/` do not run on Windows.
+//! No server listens at [`NO_SERVER`].
 #![allow(
     clippy::disallowed_methods,
     clippy::unwrap_used,
@@ -11,12 +12,18 @@
 
 use std::path::{Path, PathBuf};
 
+use blockdb_test_support::ports;
+
 use crate::shell::Shell;
+
+/// In a session, this address stands for a reserved one.
+const NO_SERVER: &str = "127.0.0.1:1";
 
 /// Runs one session and returns the steps whose output differs.
 fn play(file: &Path, shell: &Shell, has_files: bool) -> String {
     let mut otherwise = String::new();
     let text = std::fs::read_to_string(file).unwrap();
+    let text = text.replace(NO_SERVER, &ports::reserve_address());
     for step in text.split("\n\n") {
         let step = step.trim_matches('\n');
         let of_files = step.strip_prefix("$$ ").filter(|_| has_files);

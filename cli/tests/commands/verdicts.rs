@@ -7,6 +7,7 @@ use blockdb::internals::host::simulated::SimClock;
 use blockdb::internals::host::{Background, Host};
 use blockdb::proof::{Note, VerifierKeys, WitnessKey};
 use blockdb::{Code, CollectionOptions, Db, Options, doc};
+use blockdb_test_support::server::Server;
 
 use crate::shell::Shell;
 
@@ -270,7 +271,7 @@ fn a_record_that_a_killed_process_has_added_is_not_called_signed_or_witnessed() 
     cosign(&shell, &key);
     shell.ok("blockdb verifier-key --witness-keys witness.keys > auditor.key");
     shell.ok("blockdb verify pay --verifier-key auditor.key && rm -r data/global_metadata/keys");
-    let server = crate::shell::server::Server::start_with(&shell.path(""), &[]);
+    let server = Server::start_with(&shell.path(""), &[]);
     put(&shell, &server.url, "p-1", 17, 1);
     server.kill();
     let ran = shell.run("blockdb verify pay --verifier-key auditor.key");

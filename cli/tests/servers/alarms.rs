@@ -7,9 +7,9 @@ mod removals;
 mod withheld;
 
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
 
 use blockdb::{Collection, Db, IndexOptions, Options, VerifyOptions, VerifyReport, doc};
+use blockdb_test_support::wait;
 
 use crate::shell::Shell;
 use crate::shell::cluster::Cluster;
@@ -30,7 +30,8 @@ fn file_of(dir: &Path, collection: &Collection, name: &str) -> PathBuf {
 #[test]
 fn killed_nodes_report_no_fault_but_a_checkpoint_that_their_log_lacks_is_one() {
     let shell = Shell::new();
-    let mut cluster = Cluster::start(&shell.path(""), |db| {
+    // Each restart needs an election, and any node may win it.
+    let mut cluster = Cluster::start_with_short_elections(&shell.path(""), |db| {
         db.create_collection("events", Default::default()).unwrap();
     });
     let folder = |node: u64| shell.path(&format!("node-{node}/data"));
@@ -46,7 +47,7 @@ fn killed_nodes_report_no_fault_but_a_checkpoint_that_their_log_lacks_is_one() {
         assert!(report.is_clean(), "node {node}: {report:?}");
     }
 
-    (1..=3).for_each(|node| cluster.start_node(node));
+    cluster.start_all();
     assert_eq!(Db::connect(&cluster.urls()).unwrap().collection("events").count().unwrap(), 100);
     for node in 1..=3 {
         assert!(!cluster.log(node).contains("integrity_failure"), "{}", cluster.logs());
@@ -55,7 +56,7 @@ fn killed_nodes_report_no_fault_but_a_checkpoint_that_their_log_lacks_is_one() {
     // All nodes return to an earlier state, except for this file.
     cluster.terminate();
     shell.ok("mkdir earlier && cp -r node-1 node-2 node-3 earlier");
-    (1..=3).for_each(|node| cluster.start_node(node));
+    cluster.start_all();
     let events = Db::connect(&cluster.urls()).unwrap().collection("events");
     events.insert(doc! {}).unwrap();
     let later = events.checkpoint().unwrap();
@@ -63,20 +64,16 @@ fn killed_nodes_report_no_fault_but_a_checkpoint_that_their_log_lacks_is_one() {
     for node in 1..=3 {
         std::fs::remove_dir_all(shell.path(&format!("node-{node}"))).unwrap();
         shell.ok(&format!("mv earlier/node-{node} node-{node}"));
-        cluster.start_node(node);
     }
+    cluster.start_all();
     let db = Db::connect(&cluster.urls()).unwrap();
     let in_folder = note.strip_prefix(folder(leader)).unwrap();
-    let deadline = Instant::now() + Duration::from_secs(20);
-    loop {
+    wait::until_ok("the verification reports the rollback", || {
         (1..=3).for_each(|node| std::fs::write(folder(node).join(in_folder), &later).unwrap());
         let report = verify(&db);
-        if report.faults.iter().any(|fault| fault.what.contains("rolled back")) {
-            break;
-        }
-        assert!(Instant::now() < deadline, "{report:?}");
-        std::thread::sleep(Duration::from_millis(100));
-    }
+        let is_reported = report.faults.iter().any(|fault| fault.what.contains("rolled back"));
+        is_reported.then_some(()).ok_or(format!("{report:?}"))
+    });
 }
 
 #[test]

@@ -8,10 +8,10 @@ use blockdb::internals::shard::commit::acts::Act;
 use blockdb::proof::answer::Statement;
 use blockdb::proof::{LeafKind, Positions};
 use blockdb::{CollectionOptions, Db, doc};
+use blockdb_test_support::server::Server;
 use serde_json::{Value, json};
 
 use crate::monitor::receive;
-use crate::shell::server::Server;
 use crate::shell::{Ran, Shell};
 
 /// The customer of the record `secret`. A run stores this value whole, because no other one begins like it.

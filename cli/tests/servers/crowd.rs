@@ -12,8 +12,7 @@ use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 use blockdb::{Db, doc};
-
-use crate::shell::server::Server;
+use blockdb_test_support::server::Server;
 
 /// Limit for the resident memory of the server. Its own budget is 256 MiB; the rest is for threads, connection buffers
 /// and request bodies.

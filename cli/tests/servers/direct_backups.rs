@@ -5,33 +5,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::mpsc::{Sender, channel};
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
 
 use blockdb::proof::VerifierKeys;
 use blockdb::{Code, CollectionOptions, ConnectOptions, Db, EraseOptions, MasterKey, doc};
 use blockdb_server::node::cluster::{GroupsResponse, Order, order};
 use blockdb_storage::Place;
+use blockdb_test_support::server::Server;
+use blockdb_test_support::{clusters, ports, wait};
 
 use crate::moto::{Fault, Moto, proxy};
-use crate::shell::cluster::free_ports;
-use crate::shell::server::Server;
-use crate::shell::{PATIENCE, Ran, Shell};
+use crate::shell::cluster::Elections;
+use crate::shell::{Ran, Shell};
 use crate::storage_faults::environment;
 
 const PLACE: &str = "s3://plain/shop";
-
-/// Repeats `attempt` until it succeeds.
-#[track_caller]
-fn until<T, E: std::fmt::Debug>(mut attempt: impl FnMut() -> Result<T, E>) -> T {
-    let begun = Instant::now();
-    loop {
-        match attempt() {
-            Ok(value) => return value,
-            Err(error) => assert!(begun.elapsed() < PATIENCE, "{error:?}"),
-        }
-        std::thread::sleep(Duration::from_millis(100));
-    }
-}
 
 /// Decides which request to the bucket gets no answer.
 #[derive(Default)]
@@ -89,7 +76,10 @@ struct Site<'a> {
 
 impl<'a> Site<'a> {
     fn new(moto: &'a Moto, endpoints: &'a [String], master_key: &'a str) -> Self {
-        let (running, shell, addresses) = (BTreeMap::new(), Shell::new(), free_ports(6));
+        clusters::run_alone();
+        let running = BTreeMap::new();
+        let shell = Shell::new();
+        let addresses = (0..6).map(|_| ports::reserve_address()).collect();
         (1..=3).for_each(|node| std::fs::create_dir(shell.path(&format!("n{node}"))).unwrap());
         Site { running, shell, moto, endpoints, master_key, addresses, take_over: String::new() }
     }
@@ -129,6 +119,7 @@ impl<'a> Site<'a> {
         let at = node as usize - 1;
         let mut arguments = vec!["--listen", self.addresses[at].as_str()];
         let mut variables = self.variables(node);
+        variables.push(Elections::Long.variable());
         if node == 1 {
             variables.push(("BLOCKDB_BACKUP_PLACE", PLACE));
             variables.push(("BLOCKDB_BACKUP_TAKE_OVER", &self.take_over));
@@ -153,14 +144,16 @@ impl<'a> Site<'a> {
     /// Waits until the state of the groups is as wanted.
     #[track_caller]
     fn await_groups(&self, is_wanted: impl Fn(&GroupsResponse) -> bool) {
-        until(|| match order(&self.url(), &Order::Show(None), &ConnectOptions::new()) {
-            Ok(status) if is_wanted(&status) => Ok(()),
-            other => Err(format!("{other:?}")),
+        wait::until_ok("the groups are as wanted", || {
+            match order(&self.url(), &Order::Show(None), &ConnectOptions::new()) {
+                Ok(status) if is_wanted(&status) => Ok(()),
+                other => Err(format!("{other:?}")),
+            }
         });
     }
 
     fn back_up(&self) -> blockdb::BackupReport {
-        until(|| Db::connect(&self.url())?.backup(""))
+        wait::until_ok("a backup succeeds", || Db::connect(&self.url())?.backup(""))
     }
 }
 
@@ -178,7 +171,8 @@ fn is_whole(status: &GroupsResponse) -> bool {
 
 /// The number of records in the collections `a`, `b` and `c`, which are in the groups 0, 1 and 2 at first.
 fn counts(db: &Db) -> [u64; 3] {
-    ["a", "b", "c"].map(|name| until(|| db.collection(name).count()))
+    ["a", "b", "c"]
+        .map(|name| wait::until_ok("the collection is available", || db.collection(name).count()))
 }
 
 fn erase(db: &Db, name: &str, key: &str) {
@@ -195,7 +189,7 @@ fn kill_sender(
     folder: &'static str,
 ) -> String {
     let url = site.url();
-    until(|| {
+    wait::until_ok("one of the nodes sends such an object", || {
         let db = Db::connect(&url).unwrap();
         for name in ["a", "b", "c"] {
             db.collection(name).insert(doc! {}).unwrap();
@@ -204,7 +198,7 @@ fn kill_sender(
         *trap.lock().unwrap() =
             Trap::new(Wanted { nodes, method: "PUT", folder, after: 0 }, notify.clone());
         let backup = std::thread::spawn(move || (db.backup(""), notify.send(())).0);
-        notified.recv_timeout(PATIENCE).expect("the backup ends or waits for the bucket");
+        notified.recv_timeout(wait::TIMEOUT).expect("the backup ends or waits for the bucket");
         let caught = std::mem::take(&mut *trap.lock().unwrap()).caught;
         if let Some((node, _)) = &caught {
             site.restart(*node);
@@ -269,7 +263,9 @@ fn leaders_send_a_backup_despite_kills_and_a_new_cluster_restores_its_groups() {
     assert_eq!(Vec::from_iter(folders), ["backups", "parts"]);
     assert!(!held.iter().any(|it| unused.ends_with(&it.name)), "{unused}");
     // The cluster may still record the end of the move.
-    until(|| Some(old.back_up().bytes).filter(|bytes| *bytes > 0).map_or(Ok(()), Err));
+    wait::until_ok("a backup has nothing to send", || {
+        Some(old.back_up().bytes).filter(|bytes| *bytes > 0).map_or(Ok(()), Err)
+    });
     erase(&db, "c", "bob");
     let (expected, erasures) = (counts(&db), db.erasures().unwrap());
     let record = db.collection("b").get("eve").unwrap();
@@ -295,16 +291,20 @@ fn leaders_send_a_backup_despite_kills_and_a_new_cluster_restores_its_groups() {
         true => Ok(()),
         false => Err(error),
     };
-    let impatient = until(|| ConnectOptions::new().timeout_ms(1000).connect(&url));
-    until(|| is_refused(impatient.collections("").unwrap_err()));
-    until(|| is_refused(impatient.collection("b").count().unwrap_err()));
+    let impatient = wait::until_ok("the first node responds", || {
+        ConnectOptions::new().timeout_ms(1000).connect(&url)
+    });
+    wait::until_ok("the list is refused", || is_refused(impatient.collections("").unwrap_err()));
+    wait::until_ok("the count is refused", || {
+        is_refused(impatient.collection("b").count().unwrap_err())
+    });
 
     // A node is killed at the first piece of its group, after the catalog and the state.
     let (notify, notified) = channel();
     let first_piece = Wanted { nodes: &[2, 3], method: "GET", folder: "/parts/", after: 2 };
     *trap.lock().unwrap() = Trap::new(first_piece, notify);
     new.start(3);
-    notified.recv_timeout(PATIENCE).expect("the nodes share the groups");
+    notified.recv_timeout(wait::TIMEOUT).expect("the nodes share the groups");
     let (node, _) = trap.lock().unwrap().caught.take().unwrap();
     new.restart(node);
     new.await_groups(|status| is_whole(status) && status.groups[2].voters.len() == 3);

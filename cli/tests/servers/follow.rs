@@ -5,14 +5,14 @@
 use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};
 use std::process::Stdio;
-use std::thread::sleep;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use blockdb_test_support::postgres::Server as Postgres;
+use blockdb_test_support::server::Server;
+use blockdb_test_support::{ports, wait};
 use serde_json::Value;
 
-use crate::postgres::Server as Postgres;
-use crate::shell::server::Server;
-use crate::shell::{PATIENCE, Shell, golden};
+use crate::shell::{Shell, golden};
 
 const GUIDE: &str = include_str!("../../../docs/guides/postgres.md");
 const GUIDE_URL: &str = "postgres://audit@localhost/shop";
@@ -41,13 +41,17 @@ fn log(shell: &Shell) -> String {
     fs::read_to_string(shell.path("log")).unwrap()
 }
 
+/// Waits for a condition, and fails at once if a command of [`start`] logs an error.
 #[track_caller]
-fn wait(shell: &Shell, mut holds: impl FnMut() -> bool) {
-    let begun = Instant::now();
-    while !holds() {
-        assert!(begun.elapsed() < PATIENCE && !log(shell).contains("error:"), "{}", log(shell));
-        sleep(Duration::from_millis(50));
-    }
+fn wait_without_error(shell: &Shell, what: &str, mut is_true: impl FnMut() -> bool) {
+    wait::until_ok(what, || {
+        if is_true() {
+            return Ok(());
+        }
+        let log = log(shell);
+        assert!(!log.contains("error:"), "{log}");
+        Err(log)
+    });
 }
 
 #[test]
@@ -80,9 +84,11 @@ fn the_example_of_the_guide_works_and_shows_no_password() {
     assert!(surplus.stderr.contains("unexpected argument"), "{surplus:?}");
 
     let follower = start(&shell, follow);
-    wait(&shell, || log(&shell).contains("following"));
+    wait_without_error(&shell, "the follower has started", || log(&shell).contains("following"));
     postgres.psql("\\c shop\nUPDATE orders SET total = 12.50");
-    wait(&shell, || shell.ok(&format!("blockdb {history}")).contains("12.50"));
+    wait_without_error(&shell, "the history has the update", || {
+        shell.ok(&format!("blockdb {history}")).contains("12.50")
+    });
     assert_eq!(shell.ok(&format!("blockdb {compare}")), "tables: 2, rows: 1, differences: 0\n");
     let notes = || shell.run("blockdb evidence orders --all-revisions -o 42.html").stderr;
     assert!(!notes().contains("another program"));
@@ -100,7 +106,9 @@ fn the_example_of_the_guide_works_and_shows_no_password() {
         log(&shell).matches("another follower has the slot").count() > 1
             && shell.run(&format!("blockdb {compare}")).status == 0
     };
-    wait(&shell, || log(&shell).contains("has stored the differences") || has_taken_over());
+    wait_without_error(&shell, "the differences are stored", || {
+        log(&shell).contains("has stored the differences") || has_taken_over()
+    });
     shell.ok(&format!("blockdb {compare}"));
     assert!(asking.terminate().success() && follower.terminate().success());
 
@@ -130,9 +138,13 @@ fn the_history_of_an_earlier_build_continues_with_its_tables_and_excluded_column
         assert!(ran.status == 1 && ran.stderr.contains("another server"), "{ran:?}");
 
         let follower = start(&shell, &format!("follow {url} --resync"));
-        wait(&shell, || log(&shell).contains("following"));
+        wait_without_error(&shell, "the follower has started", || {
+            log(&shell).contains("following")
+        });
         postgres.psql("UPDATE users SET name = 'Ann' WHERE id = 1");
-        wait(&shell, || shell.ok("blockdb get users 1").contains("Ann"));
+        wait_without_error(&shell, "the update is stored", || {
+            shell.ok("blockdb get users 1").contains("Ann")
+        });
         shell.ok(&format!("blockdb compare {url}"));
         assert!(follower.terminate().success());
         // The earlier build has stored five revisions. Only the new row, the update and both ends of the gap are added.
@@ -164,14 +176,16 @@ fn each_transaction_of_pgbench_is_stored_once_and_whole_although_each_side_is_ki
         Server::spawn(command)
     };
     let follow = format!("follow {url} --tables {}", TABLES.join(","));
-    // Waits for a commit of the follower, and then for a time that differs in each round.
+    // Waits for a commit of the follower, and then for a time that moves the kill in each round.
     let works = |postgres: &Postgres, round: u64| {
         let end = postgres.psql("SELECT pg_current_wal_lsn()");
         let query = format!(
             "SELECT bool_or(confirmed_flush_lsn > '{end}') FROM pg_replication_slots WHERE active"
         );
-        wait(&shell, || postgres.psql(&query) == "t");
-        sleep(Duration::from_millis(round * 37 % 100));
+        wait_without_error(&shell, "the follower confirms a commit", || {
+            postgres.psql(&query) == "t"
+        });
+        wait::let_time_pass(Duration::from_millis(round * 37 % 100));
     };
 
     // The follower has the folder, so its kill is also one of the database.
@@ -190,10 +204,13 @@ fn each_transaction_of_pgbench_is_stored_once_and_whole_although_each_side_is_ki
     follower.kill();
 
     // Two followers write to a server.
-    let mut server = Server::start(&shell.path(""), "127.0.0.1:0");
-    let (db, address) = (format!("--db {}", server.url), server.url.replace("http://", ""));
+    let address = ports::reserve_address();
+    let mut server = Server::start(&shell.path(""), &address);
+    let db = format!("--db {}", server.url);
     let followers = [(); 2].map(|()| start(&shell, &format!("{db} {follow}")));
-    wait(&shell, || log(&shell).contains("another follower"));
+    wait_without_error(&shell, "one follower is the standby", || {
+        log(&shell).contains("another follower")
+    });
     for round in 0..kills {
         works(&postgres, round);
         server.kill();
@@ -201,7 +218,7 @@ fn each_transaction_of_pgbench_is_stored_once_and_whole_although_each_side_is_ki
     }
     assert_eq!(shell.json(&format!("{db} compare {url}"), 0)[0]["pending"], 0);
     pgbench.kill();
-    wait(&shell, || {
+    wait_without_error(&shell, "the sessions of pgbench have ended", || {
         postgres.psql("SELECT count(*) FROM pg_stat_activity WHERE application_name = 'pgbench'")
             == "0"
     });
@@ -246,10 +263,12 @@ fn reads_use_the_times_and_users_of_postgresql_and_notes_name_what_can_be_missin
     let follow = |options: &str| {
         shell.write("log", "");
         let follower = start(&shell, &format!("follow {url} {options}"));
-        wait(&shell, || log(&shell).contains("following"));
+        wait_without_error(&shell, "the follower has started", || {
+            log(&shell).contains("following")
+        });
         shell.ok(&format!("blockdb compare {url}"));
         assert!(follower.terminate().success());
-        wait(&shell, || {
+        wait_without_error(&shell, "the slot is free", || {
             postgres.psql("SELECT count(*) FROM pg_replication_slots WHERE active") == "0"
         });
     };

@@ -2,16 +2,15 @@
 #![cfg(unix)]
 #![allow(clippy::disallowed_methods, clippy::unwrap_used, reason = "tests wait for real processes")]
 
-use std::thread::sleep;
-use std::time::{Duration, Instant};
-
 use blockdb::Db;
+use blockdb_test_support::postgres::Server as Postgres;
+use blockdb_test_support::process::Signal;
+use blockdb_test_support::server::Server;
+use blockdb_test_support::wait;
 use serde_json::Value;
 
-use crate::postgres::Server as Postgres;
+use crate::shell::Shell;
 use crate::shell::cluster::Cluster;
-use crate::shell::server::Server;
-use crate::shell::{PATIENCE, Shell};
 
 const TABLES: &str =
     "CREATE TABLE orders (id int PRIMARY KEY); CREATE TABLE payments (id int PRIMARY KEY);
@@ -20,15 +19,10 @@ const TABLES: &str =
 /// Waits until the answer to a request contains `text`, and returns it.
 #[track_caller]
 fn wait_for(shell: &Shell, url: &str, text: &str) -> String {
-    let begun = Instant::now();
-    loop {
+    wait::until_ok(&format!("{url} has {text}"), || {
         let answer = shell.run(&format!("curl -s {url}")).stdout;
-        if answer.contains(text) {
-            return answer;
-        }
-        assert!(begun.elapsed() < PATIENCE, "{url} lacks {text}: {answer}");
-        sleep(Duration::from_millis(100));
-    }
+        if answer.contains(text) { Ok(answer) } else { Err(answer) }
+    })
 }
 
 #[test]
@@ -67,7 +61,7 @@ fn a_server_reports_its_source_and_raises_an_alert_until_the_cause_is_removed() 
     wait("/metrics", "blockdb_source_following{source=\"blockdb_postgres\"} 0");
 
     configure("orders");
-    server.signal(crate::shell::process::Signal::HUP);
+    server.signal(Signal::HUP);
     wait("/health/sources", r#""state":"following""#);
     postgres.psql("INSERT INTO orders VALUES (1)");
     let state: Value = serde_json::from_str(&wait("/health/sources", r#""changes":1"#)).unwrap();
@@ -84,13 +78,12 @@ fn another_node_continues_when_the_leader_is_killed_also_with_several_groups() {
     let postgres = Postgres::start();
     postgres.psql(TABLES);
     let shell = Shell::new();
-    let mut cluster = Cluster::start(&shell.path(""), |_| {});
+    let mut cluster = Cluster::create(&shell.path(""), |_| {});
     cluster.variables = vec![
         ("BLOCKDB_FOLLOW_ADDRESS", postgres.url()),
         ("BLOCKDB_FOLLOW_TABLES", "orders,payments".to_owned()),
     ];
-    (1..=3).for_each(|node| cluster.kill(node));
-    (1..=3).for_each(|node| cluster.start_node(node));
+    cluster.start_all();
     let blockdb = format!("blockdb --db {}", cluster.urls());
     let write = |id: u32| {
         let insert = |table| format!("INSERT INTO {table} VALUES ({id});");

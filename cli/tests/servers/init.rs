@@ -1,11 +1,13 @@
 //! `init`, and the settings files that operators extend. `commands/readme.rs` runs the whole job, with a witness and a restore.
 #![cfg(unix)]
 
-use crate::shell::Shell;
-use crate::shell::server::Server;
+use blockdb_test_support::ports;
+use blockdb_test_support::server::Server;
 
-const WITNESS: &str =
-    "http://127.0.0.1:9 witness.example/w1+20324abe+BCmsuuFBvMrwsi4alNNNC8c2HlJtC/4SyJeUvJMilm3X";
+use crate::shell::Shell;
+
+const WITNESS_KEY: &str =
+    "witness.example/w1+20324abe+BCmsuuFBvMrwsi4alNNNC8c2HlJtC/4SyJeUvJMilm3X";
 
 #[test]
 fn a_new_server_is_encrypted_needs_tokens_and_names_its_console() {
@@ -57,7 +59,8 @@ fn init_overwrites_nothing_and_a_failure_leaves_nothing() {
 #[test]
 fn the_auditors_file_is_refused_until_it_has_the_key_of_the_witness() {
     let shell = Shell::new();
-    shell.ok(&format!("blockdb init shop --witness '{WITNESS}'"));
+    let address = ports::reserve_address();
+    shell.ok(&format!("blockdb init shop --witness 'http://{address} {WITNESS_KEY}'"));
     let verify = "BLOCKDB_MASTER_KEY=shop/master.key blockdb --db shop/data verify --verifier-key shop/auditor/auditor.key";
     let refused = shell.run(verify);
     assert!(refused.status == 2 && refused.stderr.contains("witness"), "{refused:?}");

@@ -16,12 +16,12 @@ mod lies;
 mod proxy;
 
 use blockdb::internals::host::simulated::Dice;
+use blockdb_test_support::server::Server;
 use blockdb_tests::simulation::campaign::{Campaign, Name};
 
 use self::auditor::{Audit, Auditor};
 use self::lies::{Demand, LIES, Lie, Truth};
 use self::proxy::{Manner, Proxy};
-use crate::shell::server::Server;
 use crate::shell::{Ran, Shell};
 
 #[test]

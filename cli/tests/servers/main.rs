@@ -2,8 +2,6 @@
 
 #[path = "../../../libs/storage/tests/moto/mod.rs"]
 mod moto;
-#[path = "../../../libs/postgres/tests/postgres/server.rs"]
-mod postgres;
 #[path = "../shell/mod.rs"]
 mod shell;
 

@@ -10,9 +10,10 @@ use std::net::{TcpListener, TcpStream};
 use std::thread::{JoinHandle, spawn};
 
 use blockdb::{Code, ConnectOptions};
+use blockdb_test_support::ports;
+use blockdb_test_support::server::Server;
 use serde_json::Value;
 
-use crate::shell::server::Server;
 use crate::shell::{Ran, Shell};
 
 /// A database with three records, and its verifier key in `auditor.key`.
@@ -121,7 +122,7 @@ pub fn receive(statuses: &'static [&'static str]) -> (String, JoinHandle<Vec<Val
 #[test]
 fn a_stopped_server_is_an_alarm_that_the_webhook_gets_as_soon_as_it_works() {
     let shell = database();
-    let server = serve(&shell);
+    let server = Server::start(&shell.path(""), &ports::reserve_address());
     let url = server.url.clone();
     assert_eq!(monitor(&shell, &url, "").status, 0);
     server.terminate();
@@ -251,16 +252,18 @@ fn a_monitor_with_a_master_key_encrypts_its_copy() {
 #[test]
 fn wrong_usage_and_a_damaged_memory_are_refused_at_once() {
     let shell = database();
-    let ran = monitor(&shell, "127.0.0.1:1", "");
+    let address = ports::reserve_address();
+    let url = format!("http://{address}");
+    let ran = monitor(&shell, &address, "");
     assert!(ran.status == 2 && ran.stderr.contains("http://"), "{ran:?}");
-    let ran = shell.run("blockdb monitor http://127.0.0.1:1 --verifier-key missing.key --once");
+    let ran = shell.run(&format!("blockdb monitor {url} --verifier-key missing.key --once"));
     assert!(ran.status == 2 && ran.stderr.contains("missing.key"), "{ran:?}");
     shell.ok("mkdir seen");
     shell.write("seen/monitor.json", "{\"version\":1");
-    let ran = monitor(&shell, "http://127.0.0.1:1", "");
+    let ran = monitor(&shell, &url, "");
     assert!(ran.status == 3 && ran.stderr.contains("monitor.json"), "{ran:?}");
     shell.write("seen/monitor.json", "{\"version\":2}");
-    let ran = monitor(&shell, "http://127.0.0.1:1", "");
+    let ran = monitor(&shell, &url, "");
     assert!(ran.status == 1 && ran.stderr.contains("newer version"), "{ran:?}");
 }
 

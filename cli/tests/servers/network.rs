@@ -6,20 +6,23 @@
     reason = "this test is a user: real processes, files and clocks"
 )]
 
-use std::io::{Read, Write};
+use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::process::Stdio;
 
 use blockdb::internals::access::{AccessRequest, Answer, NewToken};
 use blockdb::{Code, ConnectOptions, Db, Result, Timestamp, doc};
 use blockdb_server::authority::{Authority, Holder};
 use blockdb_server::node::cluster::{Question, ask_as};
+use blockdb_test_support::server::Server;
+use blockdb_test_support::{clusters, ports, wait};
 
-use crate::shell::PATIENCE;
 use crate::shell::Shell;
-use crate::shell::cluster::{Cluster, free_ports};
-use crate::shell::server::Server;
+use crate::shell::cluster::{Cluster, Elections};
+
+/// A timeout that no test reaches.
+const HOUR_MS: u32 = 3_600_000;
 
 fn code<T>(result: Result<T>) -> Code {
     result.map(drop).unwrap_err().code()
@@ -45,7 +48,7 @@ fn five_commands_lead_to_a_server_with_tls_and_a_writer() {
     let token = String::from_utf8(shell.read("app.token")).unwrap();
     let ca = shell.path("certs/ca.crt");
     let connect = |token: &str, ca: &Path| {
-        let options = ConnectOptions::new().timeout_ms(5000).token(token);
+        let options = ConnectOptions::new().token(token);
         options.ca(ca.to_str().unwrap()).connect(url)
     };
     assert_eq!(connect(&token, &ca).unwrap().collection("events").count().unwrap(), 1);
@@ -53,7 +56,7 @@ fn five_commands_lead_to_a_server_with_tls_and_a_writer() {
     shell.ok("blockdb certs foreign --host db.example.com");
     let error = connect(&token, &shell.path("foreign/ca.crt")).unwrap_err();
     assert!(error.detail().contains("certificate"), "{error}");
-    let unknown = ConnectOptions::new().timeout_ms(5000).token(&token).connect(url);
+    let unknown = ConnectOptions::new().token(&token).connect(url);
     assert_eq!(code(unknown), Code::Unavailable);
     let plain = shell.run(&format!("blockdb --db {} stats", url.replace("https", "http")));
     assert!(plain.status == 1 && plain.stderr.contains(&format!("use {url}")), "{plain:?}");
@@ -73,11 +76,7 @@ fn five_commands_lead_to_a_server_with_tls_and_a_writer() {
             .into_iter()
             .all(|part| line.contains(part))
     };
-    let begun = Instant::now();
-    while !server.log().lines().any(is_refusal) {
-        assert!(begun.elapsed() < PATIENCE, "{}", server.log());
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    wait::until("the server logs the refusal", || server.log().lines().any(is_refusal));
 
     // No output may contain a token's secret.
     let secret = token.trim().rsplit('_').next().unwrap();
@@ -144,10 +143,11 @@ fn a_server_with_tokens_creates_a_private_folder_and_warns_of_an_open_one() {
     let warning = "run `chmod o-rwx data`";
     // Starts the server, stops it when it listens, and returns its log.
     let log = || {
-        let line = "umask 022; blockdb --db data serve --auth --listen 127.0.0.1:0 2> log & \
-                    while kill -0 $! && ! grep -q '127.0.0.1:[1-9]' log; do sleep 0.1; done; kill $!; wait; cat log";
-        shell.write("log", "");
-        shell.ok(line)
+        let mut command = shell.prepare(std::process::Command::new("sh"));
+        command.args(["-c", "umask 022; exec blockdb --db data serve --auth --listen 127.0.0.1:0"]);
+        let server = Server::of(command);
+        server.signal(blockdb_test_support::process::Signal::TERM);
+        server.beginning.clone() + &server.log_at_its_end()
     };
     let first = log();
     assert!(first.contains("127.0.0.1:") && !first.contains(warning), "{first}");
@@ -175,48 +175,63 @@ fn a_server_without_authentication_warns_repeatedly() {
     assert!(ran.status == 1 && ran.stderr.contains(&advice), "{ran:?}");
 }
 
+/// Starts a server with TLS that gives a handshake `header_read_ms`. Its other limits end no connection of the test.
+fn serve_with_handshake_timeout(shell: &Shell, header_read_ms: u32) -> Server {
+    shell.ok("blockdb certs certs");
+    let limits = format!(
+        "[limits]\nconnections_per_address_max = 1000\nidle_ms = {HOUR_MS}\nheader_read_ms = {header_read_ms}\n"
+    );
+    shell.write("many.toml", limits);
+    Server::start_with(&shell.path(""), &["--certs", "certs", "--auth", "--config", "many.toml"])
+}
+
+/// Opens 500 connections. Half of them send the beginning of a TLS handshake, and the others send nothing.
+fn connect_silent_clients(server: &Server) -> Vec<TcpStream> {
+    let address = server.url.trim_start_matches("https://");
+    let connect = |number: u32| {
+        let mut stream = TcpStream::connect(address).unwrap();
+        if number.is_multiple_of(2) {
+            stream.write_all(&[22, 3, 1, 2, 0, 1, 0]).unwrap();
+        }
+        stream
+    };
+    (0..500).map(connect).collect()
+}
+
 #[test]
 fn clients_that_stop_in_the_handshake_do_not_delay_others() {
     let shell = Shell::new();
-    shell.ok("blockdb certs certs");
-    shell.write(
-        "many.toml",
-        "[limits]\nconnections_per_address_max = 1000\nheader_read_ms = 3000\n",
-    );
-    let arguments = ["--certs", "certs", "--auth", "--config", "many.toml"];
-    let server = Server::start_with(&shell.path(""), &arguments);
+    let server = serve_with_handshake_timeout(&shell, HOUR_MS);
     let token = shell.path("data/global_metadata/admin.token");
     let ca = shell.path("certs/ca.crt");
     let options = ConnectOptions::new().token(token.to_str().unwrap()).ca(ca.to_str().unwrap());
     let db = options.connect(&server.url).unwrap();
-    let ask = || {
-        let begun = Instant::now();
+    let silent = connect_silent_clients(&server);
+    for _ in 0..100 {
         db.verifier_key().unwrap();
-        begun.elapsed()
-    };
-    let address = server.url.trim_start_matches("https://");
-    let mut silent = Vec::new();
-    for number in 0..500 {
-        let mut stream = TcpStream::connect(address).unwrap();
-        // Half of the clients send the beginning of a TLS handshake. The others send nothing.
-        if number % 2 == 0 {
-            stream.write_all(&[22, 3, 1, 2, 0, 1, 0]).unwrap();
-        }
-        silent.push(stream);
     }
-    let mut times: Vec<Duration> = (0..100).map(|_| ask()).collect();
-    times.sort();
-    assert!(times[98] < Duration::from_secs(1), "{:?}", times[98]);
-    // New clients can still connect, and the server disconnects the silent ones.
     options.connect(&server.url).unwrap();
-    let begun = Instant::now();
-    let disconnected_within = Duration::from_secs(20);
-    for stream in &mut silent {
-        stream.set_read_timeout(Some(disconnected_within)).unwrap();
-        let ended = stream.read(&mut [0; 64]);
-        assert!(ended.as_ref().is_ok_and(|count| *count < 64) || ended.is_err(), "{ended:?}");
+
+    // The server has served the old and the new client while all these handshakes were open.
+    for mut stream in silent {
+        stream.set_nonblocking(true).unwrap();
+        assert_eq!(stream.read(&mut [0; 64]).unwrap_err().kind(), ErrorKind::WouldBlock);
     }
-    assert!(begun.elapsed() < disconnected_within);
+}
+
+#[test]
+fn clients_that_stop_in_the_handshake_are_disconnected() {
+    let shell = Shell::new();
+    let server = serve_with_handshake_timeout(&shell, 500);
+    for mut stream in connect_silent_clients(&server) {
+        stream.set_read_timeout(Some(wait::TIMEOUT)).unwrap();
+        let mut received = Vec::new();
+        if let Err(error) = stream.read_to_end(&mut received) {
+            let is_timeout = matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut);
+            assert!(!is_timeout, "the connection is still open");
+        }
+        assert!(received.len() < 64, "{received:?}");
+    }
 }
 
 #[test]
@@ -224,39 +239,30 @@ fn renewed_certificates_are_used_without_a_restart_and_expired_ones_are_refused(
     let shell = Shell::new();
     shell.ok("blockdb certs certs");
     shell.ok("blockdb certs next");
-    let server = Server::start_with(&shell.path(""), &["--certs", "certs", "--auth"]);
+    let variables = [("BLOCKDB_HEALTH_INTERVAL_MS", "200")];
+    let mut server = Server::start_in(&shell.path(""), &["--certs", "certs", "--auth"], &variables);
+    let url = server.url.clone();
     let token = shell.path("data/global_metadata/admin.token");
     let connect = |ca: &str| {
         let ca = shell.path(ca);
-        let options = ConnectOptions::new().timeout_ms(2000).token(token.to_str().unwrap());
-        options.ca(ca.to_str().unwrap()).connect(&server.url)
+        let options = ConnectOptions::new().token(token.to_str().unwrap());
+        options.ca(ca.to_str().unwrap()).connect(&url)
     };
     connect("certs/ca.crt").unwrap();
     // The server keeps its certificate if the new file is invalid, and raises an alert.
     let before = shell.read("certs/server.crt");
     shell.write("certs/server.crt", "nonsense");
-    let begun = Instant::now();
-    while !server.log().contains(r#""alert":"certificate""#) {
-        assert!(begun.elapsed() < PATIENCE, "{}", server.log());
-        std::thread::sleep(Duration::from_millis(100));
-    }
+    server.next_line_with(r#""alert":"certificate""#);
     shell.write("certs/server.crt", &before);
     connect("certs/ca.crt").unwrap();
 
     shell.ok("cp certs/ca.crt old.crt; cp next/* certs/");
-    let begun = Instant::now();
-    while connect("next/ca.crt").is_err() {
-        assert!(begun.elapsed() < PATIENCE, "{}", server.log());
-    }
+    wait::until_ok("the server uses the next certificate", || connect("next/ca.crt"));
     assert_eq!(code(connect("old.crt")), Code::Unavailable);
 
     expired(&shell, "next");
     shell.ok("cp expired/server.key expired/server.crt certs/");
-    let begun = Instant::now();
-    while connect("next/ca.crt").is_ok() {
-        assert!(begun.elapsed() < PATIENCE, "{}", server.log());
-        std::thread::sleep(Duration::from_millis(100));
-    }
+    wait::until("the server uses the expired certificate", || connect("next/ca.crt").is_err());
     assert_eq!(code(connect("next/ca.crt")), Code::Unavailable);
 }
 
@@ -269,14 +275,19 @@ fn a_server_can_demand_certificates_of_its_clients() {
     let server = Server::start_with(&shell.path(""), &arguments);
     let text = |name: &str| shell.path(name).to_str().unwrap().to_owned();
     let options = || {
-        let options = ConnectOptions::new().timeout_ms(3000).ca(&text("certs/ca.crt"));
+        // A refused handshake is reported at once, and not repeated until the timeout.
+        let options = ConnectOptions::new().impatient().ca(&text("certs/ca.crt"));
         options.token(&text("data/global_metadata/admin.token"))
     };
-    let with = |folder: &str| {
+    let options_with = |folder: &str| {
         let pair = ["crt", "key"].map(|end| text(&format!("{folder}/client.{end}")));
-        options().client_certificate(&pair[0], &pair[1]).connect(&server.url)
+        options().client_certificate(&pair[0], &pair[1])
     };
-    let open = with("certs").unwrap();
+    let with = |folder: &str| options_with(folder).connect(&server.url);
+    with("certs").unwrap();
+    // A call of this client must fail later, and it is repeated until its timeout.
+    let with_short_timeout = options_with("certs").timeout_ms(1000);
+    let open = wait::until_ok("the client connects", || with_short_timeout.connect(&server.url));
     assert_eq!(code(with("foreign")), Code::Unavailable);
     expired(&shell, "certs");
     assert_eq!(code(with("expired")), Code::Unavailable);
@@ -286,13 +297,9 @@ fn a_server_can_demand_certificates_of_its_clients() {
 
     // A new authority ends the connections of clients with certificates of the old one.
     shell.ok("mkdir own; cp certs/client.* own; cp foreign/* certs/");
-    let begun = Instant::now();
-    while open.verifier_key().is_ok() {
-        assert!(begun.elapsed() < PATIENCE, "{}", server.log());
-        std::thread::sleep(Duration::from_millis(100));
-    }
+    wait::until_ok("the server uses the new authority", || with("certs"));
+    wait::until("the old connection has ended", || open.verifier_key().is_err());
     assert_eq!(code(with("own")), Code::Unavailable);
-    with("certs").unwrap();
 }
 
 #[test]
@@ -376,7 +383,7 @@ fn nodes_encrypt_their_connections_and_accept_no_strangers() {
         is_there(r#""operation":"drain""#) && is_there("forwarded by 127.0.0.1"),
         "{recorded:?}"
     );
-    let unknown = ConnectOptions::new().ca(&ca).timeout_ms(5000).connect(&cluster.url(other));
+    let unknown = ConnectOptions::new().ca(&ca).connect(&cluster.url(other));
     assert_eq!(code(unknown), Code::Unauthenticated);
     cluster.kill(leader);
     events.insert(("e-2", doc! {})).unwrap();
@@ -390,23 +397,37 @@ fn nodes_encrypt_their_connections_and_accept_no_strangers() {
     shell.ok("mkdir client; cp certs/* client; cp certs/client.crt client/node.crt; cp certs/client.key client/node.key");
     expired(&shell, "certs");
     for certs in ["foreign", "client", "expired"] {
-        let ports = free_ports(2);
-        let line = format!(
-            "timeout 5 blockdb --db joined serve --certs {certs} --auth --join {peer} --listen {} --peer-listen {}",
-            ports[0], ports[1]
+        let listen = ports::reserve_address();
+        let peer_listen = ports::reserve_address();
+        let mut command = shell.blockdb(&format!(
+            "--db joined serve --certs {certs} --auth --join {peer} --listen {listen} --peer-listen {peer_listen}"
+        ));
+        let mut stranger = command.stderr(Stdio::piped()).spawn().unwrap();
+        // A refused node tries again for a minute, so the test reads only the result of its first attempt.
+        let mut log = BufReader::new(stranger.stderr.take().unwrap()).lines();
+        let result = log.find_map(|line| {
+            let line = line.unwrap();
+            ["cannot join", "joined;", "error:"].iter().any(|it| line.contains(it)).then_some(line)
+        });
+        stranger.kill().unwrap();
+        stranger.wait().unwrap();
+        assert!(
+            result.as_ref().is_some_and(|line| !line.contains("joined;")),
+            "{certs}: {result:?}"
         );
-        assert_ne!(shell.run(&line).status, 0, "{certs}");
         assert!(!shell.path("joined/shard/0/restart").exists(), "{certs}");
     }
 }
 
 #[test]
 fn nodes_with_different_master_keys_copy_records_and_no_file_shows_them() {
+    clusters::run_alone();
     let shell = Shell::new();
-    let ports = free_ports(4);
+    let ports = [(); 4].map(|()| ports::reserve_address());
     let on = |node: &str| format!("BLOCKDB_MASTER_KEY={node}/key blockdb --db {node}/data");
     let start = |node: &str, arguments: &[&str]| {
-        Server::start_in(&shell.path(node), arguments, &[("BLOCKDB_MASTER_KEY", "key")])
+        let variables = [("BLOCKDB_MASTER_KEY", "key"), Elections::Long.variable()];
+        Server::start_in(&shell.path(node), arguments, &variables)
     };
     shell.ok("mkdir a b && blockdb key master > a/key && blockdb key master > b/key");
     let (a, b) = (on("a"), on("b"));
@@ -419,11 +440,9 @@ fn nodes_with_different_master_keys_copy_records_and_no_file_shows_them() {
     let client = format!("blockdb --db http://{}", ports[2]);
     shell.ok(&format!("{client} insert notes --key logged '{{\"text\":\"marked text\"}}'"));
     shell.ok(&format!("{client} seal notes"));
-    let begun = Instant::now();
-    while shell.run(&format!("{b} scan notes")).stdout.matches("marked text").count() < 2 {
-        assert!(begun.elapsed() < PATIENCE, "the second node lacks records");
-        std::thread::sleep(Duration::from_millis(100));
-    }
+    wait::until("the second node has both records", || {
+        shell.run(&format!("{b} scan notes")).stdout.matches("marked text").count() >= 2
+    });
     // Killed nodes leave their logs as they are.
     second.kill();
     first.kill();

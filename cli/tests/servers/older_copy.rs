@@ -1,9 +1,9 @@
 //! Tests that `verify --against` does not accept an older copy which is served and has grown past the checkpoint.
 
 use blockdb::{CollectionOptions, Db, VerifyReport, doc};
+use blockdb_test_support::server::Server;
 
 use crate::shell::Shell;
-use crate::shell::server::Server;
 
 #[test]
 fn records_that_are_in_no_block_do_not_hide_a_rollback() {

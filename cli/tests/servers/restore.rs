@@ -6,12 +6,12 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::sync::mpsc::{Sender, channel};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
 use blockdb::{Code, Db, Options, doc};
+use blockdb_test_support::server::Server;
+use blockdb_test_support::wait;
 
 use crate::shell::Shell;
-use crate::shell::server::Server;
 
 /// The bucket `b` in memory.
 #[derive(Default)]
@@ -183,7 +183,7 @@ fn a_restore_from_a_bucket_removes_what_a_killed_one_has_left_and_names_the_buck
     bucket.lock().unwrap().stall = Some((2, notify));
     let mut command = shell.blockdb("--db killed restore s3://b/shop");
     let mut child = command.envs(variables.iter().cloned()).spawn().unwrap();
-    let held = stalled.recv_timeout(Duration::from_secs(60));
+    let held = stalled.recv_timeout(wait::TIMEOUT);
     // Another restore leaves the folder of a running one alone.
     let early = run(&shell, "--db early restore s3://b/shop --at 2001-01-01T00:00:00Z", &variables);
     child.kill().unwrap();
@@ -309,11 +309,16 @@ fn a_server_warns_of_backups_on_the_disk_of_its_database_but_not_of_those_in_a_b
         let shell = Shell::new();
         let folder = shell.path("backup").display().to_string();
         let place = if is_local { folder.as_str() } else { "s3://b/shop" };
-        let mut server = serve(&shell, place, &variables);
-        server.next_line_with("a backup was made");
+        let server = serve(&shell, place, &variables);
+        let beginning = server.beginning.clone();
+        wait::until_ok("the first backup is made, and its place is checked", || {
+            let log = beginning.clone() + &server.log();
+            let is_done = log.contains("a backup was made") && (!is_local || log.contains(WARNING));
+            is_done.then_some(()).ok_or(log)
+        });
         let stats = shell.ok(&format!("blockdb --db {} stats", server.url));
         assert_eq!(stats.contains(WARNING), is_local, "{stats}");
-        let log = server.beginning.clone() + &server.log();
+        let log = beginning + &server.log_after_kill();
         assert_eq!(log.matches(WARNING).count(), usize::from(is_local), "{log}");
     }
 }

@@ -9,9 +9,9 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 
 use blockdb_server::{Config, Sources};
+use blockdb_test_support::server::Server;
 
 use crate::shell::Shell;
-use crate::shell::server::Server;
 
 #[test]
 fn the_printed_configuration_has_the_defaults_and_can_be_read_back() {
@@ -56,7 +56,7 @@ fn serve_creates_a_database_only_in_a_folder_that_is_named() {
 /// Makes the server read its configuration again.
 #[cfg(unix)]
 fn reload(server: &Server) {
-    server.signal(crate::shell::process::Signal::HUP);
+    server.signal(blockdb_test_support::process::Signal::HUP);
 }
 
 /// On Windows, the server notices the changed file by itself.
@@ -80,7 +80,7 @@ fn a_server_answers_reloads_its_configuration_and_shuts_down_cleanly() {
     assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
 
     // Commands use the folder through the server.
-    shell.ok("blockdb create others --wait 0 && blockdb insert others '{\"n\":2}' --wait 0");
+    shell.ok("blockdb create others --wait 120 && blockdb insert others '{\"n\":2}' --wait 120");
     assert_eq!(shell.ok("blockdb count others").trim(), "1");
     assert_eq!(shell.ok("blockdb count events").trim(), "1");
 

@@ -11,17 +11,17 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::channel;
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use blockdb::internals::host::simulated::Dice;
 use blockdb::proof::{Checkpoint, Note};
 use blockdb::{Code, CollectionOptions, Db, Options, Result, VerifyOptions, doc};
 use blockdb_storage::{Place, PlaceOptions, name_of};
+use blockdb_test_support::server::Server;
+use blockdb_test_support::{ports, wait};
 
 use crate::moto::{Fault, Moto, proxy};
-use crate::shell::PATIENCE;
 use crate::shell::Shell;
-use crate::shell::server::Server;
 
 const BACKUPS: &str = "s3://plain/backup";
 const CHECKPOINTS: &str = "s3://plain/audit";
@@ -153,13 +153,13 @@ fn reported_backups_and_published_checkpoints_survive_faults_and_kills() {
          [publish]\nplace = {CHECKPOINTS:?}\ninterval_ms = 1000\ntimeout_ms = 1000\n"
     );
     shell.write("blockdb.toml", settings);
-    let start = |listen: &str| {
-        let arguments = ["--config", "blockdb.toml", "--listen", listen];
+    let listen = ports::reserve_address();
+    let start = || {
+        let arguments = ["--config", "blockdb.toml", "--listen", &listen];
         Server::start_in(&shell.path("."), &arguments, &with_faults)
     };
-    let mut server = start("127.0.0.1:0");
+    let mut server = start();
     let url = server.url.clone();
-    let listen = url.strip_prefix("http://").unwrap();
     let db = Db::connect(&url).unwrap();
     let events = db.create_collection("events", CollectionOptions::new()).unwrap();
     let others = db.collection("_system").count().unwrap();
@@ -189,11 +189,10 @@ fn reported_backups_and_published_checkpoints_survive_faults_and_kills() {
     let await_newest = || {
         let note = events.checkpoint().unwrap();
         let checkpoint = Checkpoint::parse_text(Note::parse(&note).unwrap().text()).unwrap();
-        let (name, begun) = (name_of(&checkpoint), Instant::now());
-        while runtime.block_on(published.get(&name)).unwrap().is_none() {
-            assert!(begun.elapsed() < PATIENCE, "{name} is not published");
-            std::thread::sleep(Duration::from_millis(50));
-        }
+        let name = name_of(&checkpoint);
+        wait::until(&format!("{name} is published"), || {
+            runtime.block_on(published.get(&name)).unwrap().is_some()
+        });
     };
     events.insert(doc! { "n": 0 }).unwrap();
     await_newest();
@@ -212,10 +211,10 @@ fn reported_backups_and_published_checkpoints_survive_faults_and_kills() {
                 held.send(()).unwrap();
                 done
             });
-            ended.recv_timeout(PATIENCE).expect("the backup ends or waits for the storage");
+            ended.recv_timeout(wait::TIMEOUT).expect("the backup ends or waits for the storage");
             faults.lock().unwrap().held = None;
             server.kill();
-            server = start(listen);
+            server = start();
             match interrupted.join().unwrap() {
                 Ok(records) => reported = records,
                 Err(error) => assert_eq!(error.code(), Code::Unavailable, "{error}"),

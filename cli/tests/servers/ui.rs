@@ -1,18 +1,15 @@
 //! `blockdb ui` and `blockdb demo --ui`, without a browser. `console/test` has the tests with one.
-#![allow(clippy::disallowed_methods, reason = "the test waits for another process")]
 #![allow(clippy::unwrap_used, reason = "a test")]
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::process::{Child, Stdio};
-use std::time::{Duration, Instant};
 
 use blockdb::{Db, doc};
+use blockdb_test_support::{process, wait};
 use serde_json::{Value, json};
 
-use crate::shell::{Shell, process};
-
-const PATIENCE: Duration = Duration::from_secs(60);
+use crate::shell::Shell;
 
 /// A running console.
 struct Console {
@@ -35,7 +32,7 @@ impl Console {
 
     fn send(&self, request: &str, body: &str) -> TcpStream {
         let mut stream = TcpStream::connect(&self.host).unwrap();
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(wait::TIMEOUT)).unwrap();
         let accept = if request.contains("/changes") { "text/event-stream" } else { "*/*" };
         let head = format!(
             "{request} HTTP/1.0\r\nauthorization: Bearer {}\r\naccept: {accept}\r\n\
@@ -62,11 +59,9 @@ impl Console {
     }
 
     fn wait_for_count(&self, count: u64) {
-        let begun = Instant::now();
-        while self.post("/v1/collections/events/count", json!({}))["count"] != count {
-            assert!(begun.elapsed() < PATIENCE, "the console does not show {count} records");
-            std::thread::sleep(Duration::from_millis(50));
-        }
+        wait::until(&format!("the console shows {count} records"), || {
+            self.post("/v1/collections/events/count", json!({}))["count"] == count
+        });
     }
 }
 

@@ -9,20 +9,19 @@
 mod histories;
 
 use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
 
 use blockdb::Durability;
 use blockdb::internals::disk::simulated::CrashMode;
 use blockdb::proof::WitnessKey;
 use blockdb::proof::{Checkpoint, Note, VerifierKey};
+use blockdb_test_support::server::Server;
+use blockdb_test_support::{ports, wait};
 use blockdb_tests::simulation::{Machine, tiny};
 
-use crate::shell::PATIENCE;
 use crate::shell::Shell;
-use crate::shell::server::Server;
 
 /// A third-party program that is killed at the end of the test.
 struct Process(Child);
@@ -68,7 +67,8 @@ fn a_witness_cosigns_the_logs_that_it_knows_also_after_it_was_killed() {
         shell.ok(&format!("blockdb insert events '{{\"n\":{number}}}'"));
     }
 
-    let ran = shell.run(&format!("blockdb witness ask --witness 'http://127.0.0.1:1 {key}'"));
+    let unused = ports::reserve_address();
+    let ran = shell.run(&format!("blockdb witness ask --witness 'http://{unused} {key}'"));
     assert!(ran.status == 1 && ran.stderr.contains("only 0 of 1 needed witnesses"), "{ran:?}");
     let ran = shell.run("blockdb witness serve new --print-key");
     assert!(ran.status == 2 && ran.stderr.contains("--name"), "{ran:?}");
@@ -112,32 +112,25 @@ fn converse(command: &mut Command) -> (Process, impl FnMut() -> String) {
 
 /// Starts litewitness with the key `fingerprint`. Returns its URL and its verifier key.
 fn start_litewitness(shell: &Shell, fingerprint: &str) -> (Process, String) {
-    let begin = Instant::now();
-    loop {
-        // It cannot choose a free port itself. If another program takes this one first, litewitness ends.
-        let free = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
-        let mut command = foreign("litewitness");
-        command.args(["-name", "lite.example", "-db", "lite.db", "-ssh-agent", "agent"]);
-        command.args(["-key", fingerprint, "-listen", &free.to_string()]);
-        command.current_dir(shell.path("")).stderr(Stdio::null());
-        let mut process = Process(command.spawn().unwrap());
-        while process.0.try_wait().unwrap().is_none() {
-            assert!(begin.elapsed() < PATIENCE, "litewitness does not answer");
-            // Its page shows its key.
-            let mut page = String::new();
-            let is_read = TcpStream::connect(free).is_ok_and(|mut stream| {
-                stream.set_read_timeout(Some(PATIENCE)).unwrap();
-                let asked = stream.write_all(b"GET / HTTP/1.0\r\n\r\n");
-                asked.and_then(|()| stream.read_to_string(&mut page)).is_ok()
-            });
-            let key = page.lines().find(|line| line.starts_with("lite.example+"));
-            if let Some(key) = key.filter(|_| is_read) {
-                return (process, format!("http://{free} {key}"));
-            }
-            std::thread::sleep(Duration::from_millis(20));
-        }
-        assert!(begin.elapsed() < PATIENCE, "litewitness ends at once");
-    }
+    // It cannot choose a free port itself.
+    let address = ports::reserve_address();
+    let mut command = foreign("litewitness");
+    command.args(["-name", "lite.example", "-db", "lite.db", "-ssh-agent", "agent"]);
+    command.args(["-key", fingerprint, "-listen", &address]);
+    command.current_dir(shell.path("")).stderr(Stdio::null());
+    let mut process = Process(command.spawn().unwrap());
+    let mut stream = wait::until_ok("litewitness listens", || {
+        assert_eq!(process.0.try_wait().unwrap(), None, "litewitness has ended");
+        TcpStream::connect(&address)
+    });
+
+    // Its page shows its key.
+    stream.set_read_timeout(Some(wait::TIMEOUT)).unwrap();
+    stream.write_all(b"GET / HTTP/1.0\r\n\r\n").unwrap();
+    let mut page = String::new();
+    stream.read_to_string(&mut page).unwrap();
+    let key = page.lines().find(|line| line.starts_with("lite.example+")).expect(&page);
+    (process, format!("http://{address} {key}"))
 }
 
 #[test]

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Lines, Write};
 use std::process::{Child, ChildStdin, ChildStdout, Stdio};
 
+use blockdb_test_support::process;
 use serde_json::Value;
 
-use crate::shell;
 use crate::shell::{Shell, objects};
 
 const SAMPLE: &[u8] = include_bytes!("../../data/packages-sample.jsonl.gz");
@@ -210,7 +210,6 @@ fn each_batch_is_acknowledged_as_soon_as_it_is_committed_and_outlives_a_kill() {
         stdin.flush().unwrap();
         assert_eq!(acknowledged.next().unwrap().unwrap(), (batch * 3).to_string());
     }
-    stdin.write_all(b"{\"a\":1}\n").unwrap();
     import.kill().unwrap();
     import.wait().unwrap();
     assert_eq!(shell.ok("blockdb count events").trim(), "12");
@@ -291,13 +290,16 @@ fn an_interrupted_import_reports_how_many_records_were_stored() {
     // The input stays open, so that only the signal ends the import.
     stdin.write_all(b"{\"a\":1}\n{\"a\":2}\n{\"a\":3}\n{\"a\":4}\n").unwrap();
     assert_eq!(acknowledged.next().unwrap().unwrap(), "3");
-    shell::process::interrupt(&import);
+    process::interrupt(&import);
+    // The import stores the fourth line too, if its input pauses for long enough before the signal.
+    let stored = acknowledged.last().map_or("3".to_owned(), Result::unwrap);
     let ended = import.wait_with_output().unwrap();
-    let told = String::from_utf8(ended.stderr).unwrap();
-    assert!(told.contains("the import was interrupted; 3 records were stored"), "{told}");
+    let message = String::from_utf8(ended.stderr).unwrap();
+    let expected = format!("the import was interrupted; {stored} records were stored");
+    assert!(message.contains(&expected), "{message}");
     assert_eq!(ended.status.code(), Some(1));
     drop(stdin);
-    assert_eq!(shell.ok("blockdb count events").trim(), "3");
+    assert_eq!(shell.ok("blockdb count events").trim(), stored);
 }
 
 #[cfg(target_os = "linux")]

@@ -5,6 +5,9 @@ use std::ops::Range;
 use std::process::Stdio;
 use std::time::{Duration, SystemTime};
 
+use blockdb::{IndexOptions, Options, TransactionOptions, doc};
+use blockdb_test_support::wait;
+
 use crate::shell::{Shell, objects};
 
 /// Lines with the field `n` for each number.
@@ -274,7 +277,6 @@ fn a_changed_file_with_keys_is_imported_again() {
 }
 
 #[test]
-#[allow(clippy::disallowed_methods, reason = "it kills a real process after a real time")]
 fn an_import_that_is_killed_again_and_again_stores_every_document_once() {
     let shell = Shell::new();
     shell.ok("mkdir logs");
@@ -282,11 +284,32 @@ fn an_import_that_is_killed_again_and_again_stores_every_document_once() {
     for (name, numbers) in [("a", 0..5000), ("b", 5000..5001), ("c", 5001..12_000)] {
         shell.write(&format!("logs/{name}.jsonl"), lines(numbers));
     }
-    let mut was_killed = false;
+    let start = || {
+        let mut import = shell.blockdb("import events logs --state s --batch 300 --wait 120");
+        import.stdout(Stdio::null()).spawn().unwrap()
+    };
+
+    // The first kill hits the sixth batch, which waits for the lock of a unique value.
+    let db = blockdb_server::shared(Options::new()).unwrap().open(shell.path("data")).unwrap();
+    let events = db.create_collection("events", Default::default()).unwrap();
+    let unique = IndexOptions { unique: true, ..Default::default() };
+    events.create_index("by_n", &["n"], unique).unwrap();
+    let holder = db.begin(TransactionOptions::default().timeout_ms(600_000)).unwrap();
+    holder.collection("events").insert(doc! { "n": 1500 }).unwrap();
+    let mut import = start();
+    wait::until("the import waits for the lock", || db.stats().unwrap().waiting_for_locks == 1);
+    import.kill().unwrap();
+    import.wait().unwrap();
+    assert_eq!(events.count().unwrap(), 1500);
+    drop(holder);
+    // The index would prevent the duplicates that this test looks for.
+    events.drop_index("by_n").unwrap();
+    db.close().unwrap();
+
     for attempt in 1.. {
-        let mut import = shell.blockdb("import events logs --state s --batch 300");
-        let mut import = import.stdout(Stdio::null()).spawn().unwrap();
-        std::thread::sleep(Duration::from_millis(30) * attempt);
+        let mut import = start();
+        // Each further kill comes at a later moment of the import.
+        wait::let_time_pass(Duration::from_millis(30) * attempt);
         if let Some(status) = import.try_wait().unwrap() {
             assert!(status.success(), "{status}");
             break;
@@ -294,9 +317,7 @@ fn an_import_that_is_killed_again_and_again_stores_every_document_once() {
         import.kill().unwrap();
         import.wait().unwrap();
         assert!(attempt < 200, "the import does not end");
-        was_killed = true;
     }
-    assert!(was_killed);
     assert_eq!(stored(&shell, "events"), expected);
     assert_eq!(shell.run("blockdb verify").status, 0);
 }

@@ -163,9 +163,31 @@ pub(crate) fn read_all(path: &Path) -> Result<Vec<u8>> {
 
 #[cfg(all(test, unix))]
 mod tests {
+    use std::cell::{Cell, RefCell};
+    use std::time::Duration;
+
+    use blockdb_test_support::wait;
     use rustix::io::Errno;
 
-    use super::lacks_locks;
+    use super::{append, lacks_locks, lock, locked};
+
+    #[test]
+    fn a_waiting_caller_gets_the_lock_when_its_holder_releases_it() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("file");
+        let holder = RefCell::new(lock(&path, Duration::ZERO).unwrap());
+        let attempts = Cell::new(0);
+        // Each attempt opens the file. The holder releases the lock before the third one.
+        let open = || {
+            attempts.set(attempts.get() + 1);
+            if attempts.get() == 3 {
+                holder.take().unwrap().unlock().unwrap();
+            }
+            append(&path)
+        };
+        assert!(locked(&path, open, wait::TIMEOUT).unwrap().is_some());
+        assert_eq!(attempts.get(), 3);
+    }
 
     #[test]
     fn only_errors_about_missing_locks_let_a_file_stay_unlocked() {

@@ -5,7 +5,7 @@ use std::io::Write;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use blockdb::{Code, CollectionOptions, Db, LogBound, OnError, Result, Timestamp, doc};
 use tempfile::TempDir;
@@ -239,13 +239,14 @@ fn an_export_waits_for_the_earlier_writer_of_its_file() {
     let (records, path) = (place.db.collection("c"), place.path("c.jsonl"));
     let earlier = crate::files::lock_output(&path, Duration::ZERO).unwrap().unwrap();
     let options = ExportOptions { documents: true, ..Default::default() };
-    std::thread::scope(|scope| {
-        let export = scope.spawn(|| export_file(&records, &path, &options));
-        std::thread::sleep(Duration::from_millis(200));
-        (&earlier).write_all(&[b'x'; 1000]).unwrap();
-        drop(earlier);
-        assert_eq!(export.join().unwrap().unwrap().exported, 3);
-    });
+    (&earlier).write_all(&[b'x'; 1000]).unwrap();
+    let begun = Instant::now();
+    assert_eq!(export_file(&records, &path, &options).unwrap_err().code(), Code::Locked);
+    assert!(begun.elapsed() >= Duration::from_secs(5), "the export has not waited");
+    assert_eq!(earlier.metadata().unwrap().len(), 1000);
+
+    drop(earlier);
+    assert_eq!(export_file(&records, &path, &options).unwrap().exported, 3);
     assert_eq!(std::fs::read_to_string(&path).unwrap(), numbers(3));
 }
 

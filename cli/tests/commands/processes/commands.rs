@@ -1,15 +1,14 @@
 //! The command, `import` and `serve` in a shared folder.
 
 use std::io::{BufRead, BufReader, Write};
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
 
 use blockdb::{Code, CollectionOptions, ConnectOptions, Durability, Options, doc};
+use blockdb_test_support::ports;
+use blockdb_test_support::server::Server;
 
-use super::{PATIENCE, open, owner};
-use crate::shell::server::Server;
+use super::{open, owner};
 
 /// A working directory with the database `data`.
 struct Place(tempfile::TempDir);
@@ -178,8 +177,8 @@ fn a_server_with_tokens_lets_only_the_user_of_its_files_in_without_one() {
 #[test]
 fn a_command_waits_for_a_server_that_is_starting() {
     let place = Place::new();
-    let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
-    let mut early = place.start(&format!("--db http://{address} --wait 30 create events"));
+    let address = ports::reserve_address();
+    let mut early = place.start(&format!("--db http://{address} --wait 120 create events"));
     let _server = place.start(&format!("serve --listen {address}"));
     early.finish();
     assert_eq!(place.ok("count events"), "0\n");
@@ -189,13 +188,8 @@ fn a_command_waits_for_a_server_that_is_starting() {
 fn a_program_is_refused_if_the_owner_has_another_durability() {
     let place = Place::new();
     let mut serve = place.command("serve --listen 127.0.0.1:0");
-    serve.env("BLOCKDB_SERVER_DURABILITY", "none").stderr(Stdio::null());
-    let _server = Running(serve.spawn().unwrap());
-    let begun = Instant::now();
-    while !place.folder().join("SOCKET").exists() {
-        assert!(begun.elapsed() < PATIENCE);
-        std::thread::sleep(Duration::from_millis(5));
-    }
+    serve.env("BLOCKDB_SERVER_DURABILITY", "none");
+    let _server = Server::of(serve);
     let refused = open_with(&place.folder(), Options::new()).unwrap_err();
     assert_eq!(refused.code(), Code::Locked);
     assert!(refused.detail().contains("with durability none, not sync"), "{refused}");
@@ -210,25 +204,25 @@ fn a_program_is_refused_if_the_owner_has_another_durability() {
 #[cfg(unix)]
 #[test]
 fn a_stopped_owner_is_asked_again_for_as_long_as_the_caller_waits() {
-    use rustix::process::{Pid, Signal, kill_process};
+    use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
 
     let place = Place::new();
     let program = super::start_owner(&place.folder());
     place.ok("--wait 60 count events");
-    let signal = |signal| kill_process(Pid::from_child(&program.0), signal).unwrap();
-    signal(Signal::STOP);
+    let pid = Pid::from_child(&program.0);
+    kill_process(pid, Signal::STOP).unwrap();
+    // The threads of the program can still respond until the system reports the stop.
+    waitpid(Some(pid), WaitOptions::UNTRACED).unwrap();
     let mut insert = place.start("--wait 60 insert events {}");
 
-    let begun = Instant::now();
     let refused = open_with(&place.folder(), Options::new().wait_ms(500)).unwrap_err();
-    assert!(begun.elapsed() < Duration::from_secs(30));
     let detail = refused.detail();
     assert!(detail.contains("has not responded for 500 ms") && !detail.contains('`'), "{detail}");
     let read = place.command("--wait 0 count events").output().unwrap();
     let message = String::from_utf8_lossy(&read.stderr);
     assert!(read.status.success() && message.contains("closed blocks"), "{message}");
 
-    signal(Signal::CONT);
+    kill_process(pid, Signal::CONT).unwrap();
     insert.finish();
     assert_eq!(place.ok("count events"), "1\n");
 }

@@ -3,7 +3,8 @@
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
 
-use crate::shell::server::Server;
+use blockdb_test_support::server::Server;
+
 use crate::shell::{Ran, Shell};
 
 pub fn serve(shell: &Shell) -> Server {

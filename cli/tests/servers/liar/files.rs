@@ -3,13 +3,13 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use blockdb::internals::host::simulated::Dice;
+use blockdb_test_support::server::Server;
 use serde_json::json;
 
 use super::auditor::{Audit, Auditor};
 use super::lies::{Demand, LIES, Truth};
 use super::proxy::Proxy;
 use crate::shell::Shell;
-use crate::shell::server::Server;
 
 const SEED: u64 = 1;
 const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/vectors/lies.jsonl.gz");

@@ -4,13 +4,13 @@ use std::path::Path;
 
 use blockdb::internals::host::simulated::Dice;
 use blockdb::{Collection, CollectionOptions, Db, doc};
+use blockdb_test_support::server::Server;
 
 use super::auditor::{Audit, Auditor};
 use super::proxy::Manner;
 use crate::answers::state_without;
 use crate::operator::{erase, forget_rules, open_ahead, withhold};
 use crate::shell::Shell;
-use crate::shell::server::Server;
 
 /// The genuine database, earlier copies of its folder, and the files of an auditor who has seen it.
 pub struct Truth {

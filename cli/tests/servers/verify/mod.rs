@@ -6,10 +6,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use blockdb::proof::{Standing, VerifierKeys};
 use blockdb::{Db, VerifyOptions, doc};
+use blockdb_test_support::server::Server;
 
 use self::mock::Mock;
 use crate::operator::{expire_secretly, open_ahead};
-use crate::shell::server::Server;
 use crate::shell::{Ran, Shell};
 
 /// A database with `orders` and `pay`, an older copy of it, and the files of an auditor.

@@ -2,9 +2,10 @@
 
 use blockdb::proof::{Checkpoint, KeyKind, Note, SigningKey, VerifiedCheckpoint, VerifierKeys};
 use blockdb::{Code, Db, Options, doc};
+use blockdb_test_support::server::Server;
+use blockdb_test_support::wait;
 
 use super::start;
-use crate::shell::server::Server;
 use crate::shell::{Ran, Shell};
 
 /// A database with two records, and all defences against its operator. `old` and `backup` have only the first record.
@@ -379,15 +380,10 @@ fn a_server_whose_witness_has_signed_another_history_raises_a_critical_alert() {
     let config = format!("[health]\ninterval_ms = 1000\n[witness]\nwitnesses = [{witness:?}]\n");
     watched.shell.write("config.toml", config);
     let server = Server::start_with(&watched.shell.path(""), &["--config", "config.toml"]);
-    let begun = std::time::Instant::now();
-    let alert = loop {
-        let log = server.log();
-        if let Some(line) = log.lines().find(|line| line.contains("other_history")) {
-            break line.to_owned();
-        }
-        assert!(begun.elapsed() < super::PATIENCE, "{log}");
-        std::thread::sleep(std::time::Duration::from_millis(50));
-    };
+    let alert = wait::until_ok("the server logs the alert", || {
+        let log = server.beginning.clone() + &server.log();
+        log.lines().find(|line| line.contains("other_history")).map(str::to_owned).ok_or(log)
+    });
     assert!(alert.contains("critical") && alert.contains("serve the newest one"), "{alert}");
 }
 

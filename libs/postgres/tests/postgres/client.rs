@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use blockdb::{Code, Error, Result};
 use blockdb_postgres::client::{Address, Connection, Mode, identifier, literal};
-
-use crate::server::Server;
+use blockdb_test_support::postgres::Server;
+use blockdb_test_support::wait;
 
 fn parse(text: &str) -> Result<Address> {
     Address::parse_with(text, |name| (name == "USER").then(|| "ada".to_owned()))
@@ -303,7 +303,7 @@ fn a_stream_carries_messages_both_ways_until_the_server_ends() {
     assert!(second.start_copy_both(START).unwrap_err().retryable());
 
     server.psql("INSERT INTO t VALUES (repeat('a', 1000000))");
-    let next = |stream: &mut Connection| stream.receive(Duration::from_secs(60));
+    let next = |stream: &mut Connection| stream.receive(wait::TIMEOUT);
     while next(&mut stream).unwrap().unwrap().len() < 1_000_000 {}
     while stream.receive(Duration::from_millis(100)).unwrap().is_some() {}
     while stream.receive(Duration::ZERO).unwrap().is_some() {}

@@ -3,5 +3,4 @@
 
 mod client;
 mod following;
-mod server;
 mod values;

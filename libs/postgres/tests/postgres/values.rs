@@ -3,8 +3,7 @@
 use blockdb::{Document, Object, Value};
 use blockdb_postgres::client::{Address, Connection, Mode, literal};
 use blockdb_postgres::values::{Kind, Types};
-
-use crate::server::Server;
+use blockdb_test_support::postgres::Server;
 
 /// The type, the input for PostgreSQL, and the value in the JSON of a document.
 const CASES: &[(&str, &str, &str)] = &[

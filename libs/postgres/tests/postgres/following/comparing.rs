@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use blockdb_postgres::client::Address;
 use blockdb_postgres::{Progress, Settings, compare};
+use blockdb_test_support::wait;
 use serde_json::json;
 
 use super::{Pair, assert_has};
@@ -33,7 +34,8 @@ fn changes_behind_the_stream_are_found_and_those_of_the_application_are_not() {
                      DELETE FROM public.t WHERE id = {old}"
                 );
                 session.query(&statements).unwrap();
-                thread::sleep(Duration::from_millis(3));
+                // The pause sets the rate of the writes.
+                wait::let_time_pass(Duration::from_millis(3));
             }
         });
         let results = [pair.compare().0, pair.compare().0];
@@ -81,8 +83,12 @@ fn a_suspended_comparison_is_aborted_for_a_migration() {
     let settings =
         Settings { address: relay(pair.postgres.port(), gate.clone()), ..pair.settings("") };
     let compared = compare(&pair.db, &settings, &Progress::new(|_, _| {}), |_| {
+        // This statement of the comparison keeps watching for migrations while its client is suspended.
+        let watching = "SELECT count(*) FROM pg_stat_activity \
+                        WHERE wait_event = 'PgSleep' AND query LIKE '%pg_terminate_backend%'";
+        wait::until("the comparison watches for migrations", || pair.sql(watching) == "1");
         let _suspended = gate.write().unwrap();
-        pair.sql("SELECT pg_sleep(0.5); SET lock_timeout = '20s'; ALTER TABLE z ADD v int");
+        pair.sql("SET lock_timeout = '120s'; ALTER TABLE z ADD v int");
         Ok(())
     });
     assert_has(compared.unwrap_err().detail(), &["given way"]);

@@ -2,10 +2,12 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
+use std::time::Duration;
 
 use blockdb_postgres::{Phase, Progress, compare};
+use blockdb_test_support::wait;
 
-use super::{LARGE, Pair, assert_has, wait};
+use super::{LARGE, Pair, assert_has};
 
 #[test]
 #[ignore = "needs PostgreSQL"]
@@ -41,7 +43,7 @@ fn a_copy_that_waits_holds_no_lock_and_stops_no_other_table() {
     // A comparison ends rather than make a migration wait.
     pair.falsify("a", "9", serde_json::json!({"id": 9}));
     let compared = compare(&pair.db, &pair.settings(""), &Progress::new(|_, _| {}), |_| {
-        migration.query("SET lock_timeout = '20s'; TRUNCATE public.late").map(drop)
+        migration.query("SET lock_timeout = '120s'; TRUNCATE public.late").map(drop)
     });
     assert_has(compared.unwrap_err().detail(), &["given way"]);
     assert_eq!(pair.sql("SELECT count(*) FROM late"), "0");
@@ -68,12 +70,13 @@ fn rows_that_change_during_a_copy_end_as_the_table_has_them() {
                     "UPDATE public.t SET n = {n}, id = {moving} WHERE id = {large}; DELETE FROM public.t WHERE id = {id} AND body IS NULL"
                 );
                 session.query(&statements).unwrap();
-                thread::sleep(std::time::Duration::from_millis(5));
+                // The pause sets the rate of the writes.
+                wait::let_time_pass(Duration::from_millis(5));
             }
         });
         let running = pair.follow("t");
         pair.sql("ALTER TABLE t ALTER body TYPE text USING upper(body)");
-        wait(|| pair.events("snapshot").len() == 2);
+        wait::until("the second copy has ended", || pair.events("snapshot").len() == 2);
         has_ended.store(true, Ordering::Relaxed);
         running
     });

@@ -4,10 +4,11 @@ use std::process::Command;
 
 use blockdb_postgres::client::Address;
 use blockdb_postgres::{Phase, Settings, remove};
+use blockdb_test_support::postgres::Server;
+use blockdb_test_support::wait;
 use serde_json::json;
 
-use super::{Pair, Running, SLOT, assert_has, wait};
-use crate::server::Server;
+use super::{Pair, Running, SLOT, assert_has};
 
 /// The first version that copies slots to standbys.
 const SYNC_VERSION: u32 = 170_000;
@@ -31,12 +32,12 @@ impl Pair {
         if self.version() >= SYNC_VERSION {
             standby.configure(&["sync_replication_slots = on"]);
             standby.restart();
-            return wait(|| {
+            return wait::until("the standby has the slot", || {
                 advance(running);
                 standby.psql("SELECT count(*) FROM pg_replication_slots WHERE NOT temporary") == "1"
             });
         }
-        wait(|| {
+        wait::until("the slot has passed the start of the standby", || {
             advance(running);
             self.sql(&format!("SELECT restart_lsn >= '{begin}' FROM pg_replication_slots WHERE slot_name = '{SLOT}'")) == "t"
         });
@@ -45,8 +46,10 @@ impl Pair {
         let copy =
             |from, to| Command::new("cp").arg("-Rp").args([from, to]).status().unwrap().success();
         // The primary can rename or delete a file of the slot while it is copied.
-        wait(|| copy(from.join("pg_replslot").join(SLOT), to.clone()));
-        wait(|| standby.psql(&format!("SELECT pg_last_wal_replay_lsn() >= '{end}'")) == "t");
+        wait::until("the slot is copied", || copy(from.join("pg_replslot").join(SLOT), to.clone()));
+        wait::until("the standby has caught up", || {
+            standby.psql(&format!("SELECT pg_last_wal_replay_lsn() >= '{end}'")) == "t"
+        });
         standby.stop();
         assert!(copy(to.join(SLOT), standby.data().join("pg_replslot")));
         standby.restart();
@@ -67,7 +70,9 @@ fn a_switchover_loses_nothing_and_a_fork_is_a_recorded_gap() {
     standby.replicate(&pair.postgres);
     let mut running = pair.follow_with(pair.listing(&standby, "t"));
     standby.stop();
-    wait(|| pair.postgres.try_psql("SELECT pg_drop_replication_slot('standby')").is_ok());
+    wait::until("the slot of the standby is dropped", || {
+        pair.postgres.try_psql("SELECT pg_drop_replication_slot('standby')").is_ok()
+    });
     pair.equip(&mut standby, &mut running);
     pair.sql("INSERT INTO t VALUES (2)");
     pair.postgres.stop();

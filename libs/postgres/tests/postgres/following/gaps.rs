@@ -2,9 +2,10 @@
 
 use blockdb::{Code, Db};
 use blockdb_postgres::{Phase, Progress, Settings, compare, remove};
+use blockdb_test_support::postgres::Server;
+use blockdb_test_support::wait;
 
-use super::{JOURNAL, Pair, SLOT, assert_has, wait};
-use crate::server::Server;
+use super::{JOURNAL, Pair, SLOT, assert_has};
 
 const SCHEMA: &str =
     "CREATE TABLE t (id int PRIMARY KEY, v int); INSERT INTO t VALUES (1, 0), (2, 0);
@@ -58,7 +59,7 @@ fn a_slot_that_does_not_continue_the_history_is_a_gap() {
     let overflow =
         "INSERT INTO other SELECT max(id) + 1 FROM other; SELECT pg_switch_wal(); CHECKPOINT;
         SELECT wal_status FROM pg_replication_slots";
-    wait(|| pair.sql(overflow).ends_with("lost"));
+    wait::until("the slot is invalidated", || pair.sql(overflow).ends_with("lost"));
     pair.sql("ALTER SYSTEM RESET max_slot_wal_keep_size; SELECT pg_reload_conf()");
     assert_gap(&pair, "invalidated");
 
@@ -69,7 +70,7 @@ fn a_slot_that_does_not_continue_the_history_is_a_gap() {
     let mut running = pair.follow("t");
     pair.change(&mut running, "UPDATE t SET v = 3");
     let stored = pair.document(JOURNAL, "position")["lsn"].as_str().unwrap().to_owned();
-    wait(|| {
+    wait::until("the slot has the stored position", || {
         pair.sql(&format!("SELECT confirmed_flush_lsn >= '{stored}' FROM pg_replication_slots"))
             == "t"
     });
@@ -163,7 +164,9 @@ fn a_running_follower_takes_the_snapshot_that_another_one_asks_for() {
         );
     }
     let mut asking = pair.start(Settings { resync: true, ..pair.settings("t") });
-    wait(|| asking.notes().contains("has stored the differences"));
+    wait::until("the differences are stored", || {
+        asking.notes().contains("has stored the differences")
+    });
     assert_eq!(
         (pair.ops("t", "1"), pair.ops("t", "2")),
         ("snapshot".into(), "snapshot false snapshot".into())

@@ -17,16 +17,14 @@ mod seeded;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
-use std::time::{Duration, Instant};
 
 use blockdb::{Db, Error, Result};
 use blockdb_postgres::client::{Address, Connection, Mode};
 use blockdb_postgres::{Comparison, Phase, Progress, Settings, Status};
+use blockdb_test_support::postgres::Server;
+use blockdb_test_support::wait;
 use serde_json::Value;
 
-use crate::server::Server;
-
-const PATIENCE: Duration = Duration::from_secs(120);
 const SLOT: &str = "blockdb_postgres";
 const JOURNAL: &str = "postgres.blockdb_postgres";
 /// A text that PostgreSQL stores outside of its row, because it is large and hard to compress.
@@ -185,7 +183,7 @@ impl Pair {
     fn released(&self) {
         let busy = "SELECT count(*) FROM (SELECT FROM pg_locks WHERE locktype = 'advisory' \
                     UNION ALL SELECT FROM pg_replication_slots WHERE active) busy";
-        wait(|| self.sql(busy) == "0");
+        wait::until("the follower has no session", || self.sql(busy) == "0");
     }
 }
 
@@ -205,18 +203,18 @@ impl Running {
         self.notes.lock().unwrap().clone()
     }
 
+    /// Waits for a condition, and fails at once if the follower stops before it holds.
     #[track_caller]
     fn until(&mut self, mut holds: impl FnMut(&Status) -> bool) {
-        let begun = Instant::now();
-        while !holds(&self.status()) {
+        wait::until_ok("the follower has reached the state", || {
             let status = self.status();
-            assert!(
-                status.state != Phase::Stopped && begun.elapsed() < PATIENCE,
-                "{status:?}\n{}",
-                self.notes()
-            );
-            thread::sleep(Duration::from_millis(10));
-        }
+            if holds(&status) {
+                return Ok(());
+            }
+            let found = format!("{status:?}\n{}", self.notes());
+            assert!(status.state != Phase::Stopped, "{found}");
+            Err(found)
+        });
     }
 
     #[track_caller]
@@ -237,15 +235,6 @@ impl Drop for Running {
         if let Some(thread) = self.thread.take().filter(|_| !thread::panicking()) {
             thread.join().unwrap().unwrap();
         }
-    }
-}
-
-#[track_caller]
-fn wait(mut holds: impl FnMut() -> bool) {
-    let begun = Instant::now();
-    while !holds() {
-        assert!(begun.elapsed() < PATIENCE);
-        thread::sleep(Duration::from_millis(20));
     }
 }
 

@@ -2,9 +2,10 @@
 
 use blockdb::{EraseOptions, ErasedRevisions, doc};
 use blockdb_postgres::Settings;
+use blockdb_test_support::wait;
 use serde_json::json;
 
-use super::{Pair, Running, wait};
+use super::{Pair, Running};
 
 impl Pair {
     /// Whether any revision of any collection has `text`.
@@ -18,7 +19,7 @@ impl Pair {
 
 fn await_twin(running: &Running, table: &str, original: &str) {
     let note = format!("{table} is not followed: it looks like a copy of {original},");
-    wait(|| running.notes().contains(&note));
+    wait::until("the follower logs the note", || running.notes().contains(&note));
 }
 
 #[test]
@@ -61,7 +62,9 @@ fn an_excluded_table_is_not_stored_as_a_partition() {
     let detach = "ALTER TABLE p DETACH PARTITION old";
     let mut running = pair.follow_with(settings.clone());
     pair.sql(attach);
-    wait(|| running.notes().contains("p is not followed: its partition old is excluded"));
+    wait::until("the follower reports the excluded partition", || {
+        running.notes().contains("p is not followed: its partition old is excluded")
+    });
     pair.change(&mut running, "INSERT INTO other VALUES (1)");
     assert_eq!(pair.ops("other", "1"), "insert");
     pair.sql(detach);

@@ -1,6 +1,7 @@
 //! Interruptions, a second follower, and the WAL that the slot keeps.
 
 use blockdb_postgres::Phase;
+use blockdb_test_support::wait;
 
 use super::{JOURNAL, Pair, assert_has, lsn};
 
@@ -131,7 +132,9 @@ fn the_follower_leaves_before_it_counts_as_a_synchronous_standby() {
     };
     set("ANY 1 (*)");
     running.until(|status| status.error.as_ref().is_some_and(|it| it.contains("replace *")));
-    super::wait(|| pair.sql("SELECT count(*) FROM pg_stat_replication") == "0");
+    wait::until("the follower has left", || {
+        pair.sql("SELECT count(*) FROM pg_stat_replication") == "0"
+    });
     pair.sql("SET synchronous_commit = off; SELECT pg_logical_emit_message(true, 'other', repeat('x', 3000000))");
     running.until(|status| status.retained_bytes > Some(2_000_000));
     set("");

@@ -10,9 +10,10 @@ use blockdb::internals::host::simulated::Dice;
 use blockdb::proof::answer::followed::{GAPS_KEY, Gap, committed};
 use blockdb::{Code, EraseOptions, ErasedRevisions, Timestamp};
 use blockdb_postgres::client::Connection;
+use blockdb_test_support::postgres::Server;
+use blockdb_test_support::wait;
 
 use super::{LARGE, Pair, Running};
-use crate::server::Server;
 
 /// Each write gives `n` a new number. The application leaves the rows of `a` from 1000 on alone.
 const SCHEMA: &str = "CREATE SCHEMA audit; CREATE TABLE audit.writes (n bigint, name text, at timestamptz);
@@ -70,7 +71,8 @@ fn write(mut session: Connection, mut dice: Dice, numbers: &AtomicU64, has_ended
             ),
         };
         session.query(&statement).unwrap();
-        thread::sleep(Duration::from_millis(10));
+        // The pause sets the rate of the writes.
+        wait::let_time_pass(Duration::from_millis(10));
     }
 }
 
@@ -106,11 +108,13 @@ impl World {
         let steps: Vec<_> = (0..count).map(|_| (self.migration(), self.dice.below(700))).collect();
         let (has_ended, dice) = (&AtomicBool::new(false), Dice::new(self.dice.bits()));
         let (session, numbers) = (self.pair.session(), &self.numbers);
+        let first = numbers.load(Ordering::Relaxed);
         thread::scope(|scope| {
             scope.spawn(move || write(session, dice, numbers, has_ended));
-            thread::sleep(Duration::from_millis(200));
+            wait::until("the application writes", || numbers.load(Ordering::Relaxed) > first + 20);
             let outcome = steps.iter().try_for_each(|(statement, pause_ms)| {
-                thread::sleep(Duration::from_millis(*pause_ms));
+                // The moment of a migration is random.
+                wait::let_time_pass(Duration::from_millis(*pause_ms));
                 self.pair.postgres.try_psql(statement).map(drop)
             });
             has_ended.store(true, Ordering::Relaxed);
@@ -141,7 +145,7 @@ impl World {
             }
             Trouble::LossyFailover => {
                 let end = self.pair.sql("SELECT pg_current_wal_flush_lsn()");
-                super::wait(|| {
+                wait::until("the standby has caught up", || {
                     self.standby.psql(&format!("SELECT pg_last_wal_replay_lsn() >= '{end}'")) == "t"
                 });
                 self.standby.stop();
