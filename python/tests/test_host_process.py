@@ -204,7 +204,7 @@ def test_a_second_interpreter_is_refused(folder: Path) -> None:
 
 def test_a_program_ends_in_the_middle_of_calls(folder: Path) -> None:
     program = """
-        import asyncio
+        import asyncio, dataclasses
         import blockdb.aio
         db = blockdb.open(path)
         events = db.create_collection("default")
@@ -216,6 +216,15 @@ def test_a_program_ends_in_the_middle_of_calls(folder: Path) -> None:
         def write():
             while True:
                 events.insert({})
+
+        @dataclasses.dataclass
+        class Checked:
+            def __post_init__(self):
+                os.stat(path)
+
+        def write_models():
+            while True:
+                db.collection("default", Checked).insert(Checked()).document
 
         def read_source():
             while True:
@@ -231,6 +240,7 @@ def test_a_program_ends_in_the_middle_of_calls(folder: Path) -> None:
 
         for act in (
             write,
+            write_models,
             lambda: events.insert_many(read_source()),
             lambda: asyncio.run(write_awaited()),
             lambda: list(events.watch()),

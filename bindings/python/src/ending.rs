@@ -60,7 +60,7 @@ pub fn attach<T>(act: impl FnOnce(Python<'_>) -> T) -> Option<T> {
     done.flatten()
 }
 
-/// Runs Python code of the caller, such as its iterator. If another thread ends the interpreter, this one pauses first.
+/// Runs Python code of the caller, such as its iterator or model. If another thread ends the interpreter, this one pauses first.
 /// PyO3 then stops it safely when it asks for the interpreter again.
 pub fn call_back<T>(py: Python<'_>, act: impl FnOnce() -> T) -> T {
     if IS_ENDING.load(Ordering::Relaxed)

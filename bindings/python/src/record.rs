@@ -9,6 +9,7 @@ use pyo3::prelude::*;
 use pyo3::sync::PyOnceLock;
 use pyo3::types::{PyBytes, PyDict, PyIterator, PyType};
 
+use crate::ending;
 use crate::error::OrRaise;
 use crate::value;
 
@@ -43,8 +44,15 @@ impl Model {
     /// return the same.
     pub fn document(&self, given: &Bound<'_, PyAny>) -> PyResult<Document> {
         let py = given.py();
+        match &self.0 {
+            Some(convert) => ending::call_back(py, || Model::validated(convert, given)),
+            None => value::document(given).or_raise(py),
+        }
+    }
+
+    fn validated(convert: &Py<PyAny>, given: &Bound<'_, PyAny>) -> PyResult<Document> {
+        let py = given.py();
         let encode = |value: &Bound<'_, PyAny>| value::document(value).or_raise(py);
-        let Some(convert) = &self.0 else { return encode(given) };
         let models = models(py)?;
         let (object, convert): (Bound<'_, PyAny>, Bound<'_, PyAny>) =
             models.call_method1("validated", (convert.bind(py), given))?.extract()?;
@@ -175,7 +183,8 @@ impl Record {
         // The object may take over parts of the `dict`, so it gets its own.
         let read = || {
             let blockdb::Record { collection, key, document, .. } = &self.record;
-            model.call1(py, (value::dict(py, document)?,)).or_else(|error| {
+            let fields = value::dict(py, document)?;
+            ending::call_back(py, || model.call1(py, (fields,))).or_else(|error| {
                 let note = format!("in the record '{key}' of '{collection}'");
                 models(py)?.call_method1("add_note", (error.value(py), note))?;
                 Err(error)

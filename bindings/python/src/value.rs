@@ -250,7 +250,8 @@ fn decimal(value: &Bound<'_, PyAny>) -> PyResult<Option<String>> {
 /// Returns the fields of a dataclass or of a pydantic model. `None` for other values.
 fn fields_of_model<'py>(value: &Bound<'py, PyAny>) -> PyResult<Option<Bound<'py, PyAny>>> {
     static FIELDS: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
-    let fields = FIELDS.import(value.py(), "blockdb.models", "fields")?.call1((value,))?;
+    let fields_of = FIELDS.import(value.py(), "blockdb.models", "fields")?;
+    let fields = crate::ending::call_back(value.py(), || fields_of.call1((value,)))?;
     Ok((!fields.is_none()).then_some(fields))
 }
 
