@@ -288,3 +288,35 @@ def test_children_log_although_the_handlers_of_their_parent_have_waiting_threads
             assert os.waitpid(child, 0) == (child, 0)
     """
     assert run(program, folder) == ["24"] * 4
+
+
+@pytest.mark.skipif(not hasattr(os, "fork"), reason="there is no fork here")
+def test_children_open_folders_although_threads_of_their_parent_were_opening_one(
+    folder: Path,
+) -> None:
+    program = """
+        import signal
+        import blockdb
+        from waiting import TIMEOUT
+
+        def open_again():
+            while not is_done.is_set():
+                blockdb.open(f"{path}/parent", durability="none").close()
+
+        db = blockdb.open(f"{path}/parent", durability="none")
+        is_done = threading.Event()
+        threads = [threading.Thread(target=open_again, daemon=True) for _ in range(3)]
+        for thread in threads:
+            thread.start()
+        for _ in range(40):
+            child = os.fork()
+            if child == 0:
+                signal.alarm(TIMEOUT)
+                blockdb.open(f"{path}/child", durability="none").close()
+                os._exit(0)
+            assert os.waitpid(child, 0) == (child, 0)
+        is_done.set()
+        for thread in threads:
+            thread.join()
+    """
+    run(program, folder)

@@ -3,8 +3,9 @@
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, LazyLock, Weak};
+use std::sync::{Arc, Weak};
 
+use arc_swap::ArcSwapOption;
 use parking_lot::Mutex;
 
 use crate::database::memory::is_in_memory;
@@ -24,8 +25,30 @@ struct Opened {
 
 type Folder = Arc<Mutex<Opened>>;
 
-/// Open folders by process and path. A forked process inherits the map, but cannot use the databases of its parent.
-static FOLDERS: LazyLock<Mutex<HashMap<(u32, PathBuf), Folder>>> = LazyLock::new(Mutex::default);
+/// The open folders of one process.
+struct Folders {
+    process: u32,
+    by_path: Mutex<HashMap<PathBuf, Folder>>,
+}
+
+impl Folders {
+    /// Returns those of this process. A forked process gets its own, because it cannot use the databases of its parent,
+    /// and a thread of the parent may have held the mutex during the fork.
+    fn here() -> Arc<Folders> {
+        static FOLDERS: ArcSwapOption<Folders> = ArcSwapOption::const_empty();
+        let process = std::process::id();
+        loop {
+            let known = FOLDERS.load_full();
+            if let Some(own) = known.as_ref().filter(|known| known.process == process) {
+                return own.clone();
+            }
+            let own = Arc::new(Folders { process, by_path: Mutex::default() });
+            drop(FOLDERS.compare_and_swap(&known, Some(own)));
+            // The map of the parent may be in the middle of a change, so it must not be dropped.
+            std::mem::forget(known);
+        }
+    }
+}
 
 /// Opens the database in `path`, or returns another handle if this process has it open for writing.
 pub fn open(options: &Options, path: &Path) -> Result<Arc<Database>> {
@@ -35,10 +58,11 @@ pub fn open(options: &Options, path: &Path) -> Result<Arc<Database>> {
     let folder = options.host.vfs.identity(path).filter(|_| is_shared);
     let Some(folder) = folder else { return options.open_database(path) };
     let folder = {
-        let mut folders = FOLDERS.lock();
+        let here = Folders::here();
+        let mut folders = here.by_path.lock();
         let is_open = |folder: &Folder| folder.try_lock().is_none_or(|it| it.is_open());
         folders.retain(|_, folder| Arc::strong_count(folder) > 1 || is_open(folder));
-        folders.entry((std::process::id(), folder)).or_default().clone()
+        folders.entry(folder).or_default().clone()
     };
     // Another thread may be opening the folder.
     let mut opened = folder.lock();
@@ -72,7 +96,7 @@ pub fn open(options: &Options, path: &Path) -> Result<Arc<Database>> {
 #[cfg(feature = "client")]
 pub fn is_open(options: &Options, path: &Path) -> bool {
     let Some(folder) = options.host.vfs.identity(path) else { return false };
-    let folder = FOLDERS.lock().get(&(std::process::id(), folder)).cloned();
+    let folder = Folders::here().by_path.lock().get(&folder).cloned();
     folder.is_some_and(|folder| {
         let handles = &folder.lock().handles;
         handles.iter().filter_map(Weak::upgrade).any(|handle| handle.has_handles())
