@@ -369,14 +369,18 @@ mod tests {
     use super::*;
     use crate::api::remote::security::Security;
 
-    /// A request whose call takes a second.
+    /// A request whose call lasts until [`END_OF_SLOW_CALL`] is notified.
     const SLOW: u64 = 7;
+    static END_OF_SLOW_CALL: tokio::sync::Notify = tokio::sync::Notify::const_new();
 
     /// Answers each request with the number of requests in its call.
     fn count_all(_: Arc<Transport>, requests: Vec<v1::CountResponse>) -> Exchanged<usize> {
         Box::pin(async move {
-            let is_slow = requests.iter().any(|request| request.count == SLOW);
-            tokio::time::sleep(Duration::from_millis(if is_slow { 1000 } else { 2 })).await;
+            if requests.iter().any(|request| request.count == SLOW) {
+                END_OF_SLOW_CALL.notified().await;
+            }
+            // The round trip, during which further requests arrive.
+            tokio::time::sleep(Duration::from_millis(2)).await;
             let count = requests.len();
             Ok(requests.iter().map(|_| Some(Ok(count))).collect())
         })
@@ -430,6 +434,7 @@ mod tests {
                 ask(&counting, 1);
             }
             assert!(!slow.is_finished());
+            END_OF_SLOW_CALL.notify_one();
         });
     }
 }
