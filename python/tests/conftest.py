@@ -68,7 +68,7 @@ class Server:
 class Cluster:
     """Three nodes on this machine, started by `blockdb dev`. Call `stop` to end them.
 
-    By default, elections begin so late that a busy machine causes none.
+    By default, the election timeout is long, so that a busy machine causes no election.
     """
 
     def __init__(self, folder: Path, election_ms: int = 2000) -> None:

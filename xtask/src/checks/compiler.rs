@@ -30,6 +30,9 @@ const OPTIMISED: [&str; 5] = [
     "-Cdebug-assertions=on",
     "-Coverflow-checks=on",
 ];
+/// Links a program for a fixed address. Otherwise the unoptimised command relocates some 350,000 pointers at each start, and the
+/// tests start it thousands of times.
+const FIXED_ADDRESS: &str = "-Crelocation-model=static";
 /// The package in `tests/benchmarks/compiled`.
 const BENCHMARKS: &str = "blockdb-benchmarks-compiled";
 /// The argument that `cargo clippy -- -D warnings` passes to its driver.
@@ -90,6 +93,9 @@ fn compile(target: &Path, rustc: &Path, mut words: Vec<OsString>) -> anyhow::Res
     if is_engine(&words) {
         words.extend(OPTIMISED.map(OsString::from));
     }
+    if cfg!(all(target_os = "linux", target_arch = "x86_64")) && is_program(&words) {
+        words.push(FIXED_ADDRESS.into());
+    }
     // No test runs a benchmark, so its code is not generated.
     if std::env::var_os("CARGO_PKG_NAME").is_some_and(|name| name == BENCHMARKS) {
         let emit = words.iter_mut().filter(|word| *word == "--emit=dep-info,link");
@@ -134,10 +140,20 @@ fn command(program: &Path, words: &[OsString]) -> Command {
 
 /// Whether these arguments compile the library of the engine or of its verifier. The command has the engine's name.
 fn is_engine(words: &[OsString]) -> bool {
-    let has =
-        |option: &str, value: &str| words.windows(2).any(|it| it[0] == option && it[1] == value);
-    let is_named = has("--crate-name", "blockdb") || has("--crate-name", "blockdb_verifier");
-    is_named && has("--crate-type", "lib")
+    let is_named = |name| has_option(words, "--crate-name", name);
+    (is_named("blockdb") || is_named("blockdb_verifier"))
+        && has_option(words, "--crate-type", "lib")
+}
+
+/// Whether these arguments compile a program or tests. Cargo also asks the compiler about all types of crates, without a folder
+/// for results.
+fn is_program(words: &[OsString]) -> bool {
+    let has = |wanted: &str| words.iter().any(|word| word == wanted);
+    has("--out-dir") && (has("--test") || has_option(words, "--crate-type", "bin"))
+}
+
+fn has_option(words: &[OsString], option: &str, value: &str) -> bool {
+    words.windows(2).any(|pair| pair[0] == option && pair[1] == value)
 }
 
 /// Returns the arguments of `rustdoc` if `cargo doc` would document this crate: libraries and programs, but no tests,
@@ -188,6 +204,14 @@ mod tests {
         assert!(!is_engine(&words("--crate-name blockdb core/src/lib.rs --test")));
         assert!(!is_engine(&words("--crate-name blockdb cli/src/main.rs --crate-type bin")));
         assert!(!is_engine(&words("--crate-name blockdb_server src/lib.rs --crate-type lib")));
+    }
+
+    #[test]
+    fn only_programs_and_tests_get_a_fixed_address() {
+        assert!(is_program(&words("src/main.rs --crate-type bin --out-dir deps")));
+        assert!(is_program(&words("src/lib.rs --test --out-dir deps")));
+        assert!(!is_program(&words("src/lib.rs --crate-type cdylib --out-dir deps")));
+        assert!(!is_program(&words("- --crate-type bin --crate-type cdylib --print=cfg")));
     }
 
     #[test]

@@ -69,15 +69,15 @@ mod tests {
     use crate::step::Step;
     use std::os::unix::process::ExitStatusExt;
 
-    fn sleep(seconds: &str) -> std::process::Child {
+    fn start_sleeper(seconds: &str) -> std::process::Child {
         Step::cargo("sleep", [seconds]).program("sleep").command().unwrap().spawn().unwrap()
     }
 
     #[test]
     fn a_process_that_outlives_its_part_is_named_and_killed_and_others_are_not() {
-        let mut other = sleep("60");
+        let mut other = start_sleeper("60");
         let (mut own, left) = after("part", Duration::from_millis(200), || {
-            let own = sleep("60");
+            let own = start_sleeper("60");
             // The system needs a moment until it shows the environment of a new process.
             let environment = format!("/proc/{}/environ", own.id());
             while !String::from_utf8_lossy(&std::fs::read(&environment).unwrap()).contains("=part-")
@@ -97,7 +97,7 @@ mod tests {
 
     #[test]
     fn a_process_that_ends_soon_after_its_part_is_accepted() {
-        let (mut own, left) = after("part", GRACE, || sleep("0.2"));
+        let (mut own, left) = after("part", GRACE, || start_sleeper("0.2"));
         assert!(own.wait().unwrap().success());
         assert!(left.is_empty(), "{left:?}");
     }

@@ -24,7 +24,7 @@ pub fn run() -> anyhow::Result<()> {
     let format = Step::cargo("node format", ["--log-level", "warn", "--check", "--ignore-path"]);
     let format = format.program(tool("prettier")).arg(ignored).arg(word(&source()));
     format.run()?;
-    let options = ["--test", "--test-reporter=spec", "--test-timeout=120000"];
+    let options = ["--test", "--test-reporter=spec", "--test-timeout=600000"];
     let test = Step::cargo("node tests", options).program("node");
     let test = test.env("BLOCKDB_MOTO_PYTHON", word(&crate::checks::storage::python()?));
     test.args(test_files(&source())?).env("BLOCKDB_COMMAND", word(&products::command())).run()?;

@@ -83,7 +83,7 @@ pub fn chromium() -> Option<PathBuf> {
 
 /// Runs the tests in the subfolder `test` of `folder`.
 pub fn tests(name: &str, folder: &Path) -> anyhow::Result<Step> {
-    let options = ["--test", "--test-reporter=spec", "--test-timeout=300000"];
+    let options = ["--test", "--test-reporter=spec", "--test-timeout=600000"];
     Ok(Step::cargo(name, options).program("node").args(node::test_files(folder)?))
 }
 

@@ -8,14 +8,23 @@ const CALLS: &[&str] = &["sleep(", "setTimeout(", "waitForTimeout(", "delay("];
 const SOURCES: &[&str] = &["kt", "mjs", "py", "rs", "swift"];
 
 /// The modules through which tests wait.
-const WAITING_MODULES: &[&str] =
-    &["tests/support/src/wait.rs", "python/tests/waiting.py", "node/test/support/waiting.mjs"];
+const WAITING_MODULES: &[&str] = &[
+    "tests/support/src/wait.rs",
+    "python/tests/waiting.py",
+    "node/test/support/waiting.mjs",
+    "bindings/mobile/kotlin/src/test/kotlin/blockdb/Waiting.kt",
+    "bindings/mobile/swift/Tests/BlockDBTests/Waiting.swift",
+];
 
 /// Beginnings of the paths of other files that may sleep.
 const EXEMPT: &[&str] = &[
-    // Their clock is simulated.
+    // Their clock is simulated or paused.
+    "server/src/grpc/feed.rs",
+    "server/src/http/progress.rs",
     "tests/tests/cluster/",
     "tests/tests/groups/",
+    // An asynchronous mock needs time for its responses.
+    "core/src/api/remote/shared.rs",
     // These programs measure, and CI does not run them.
     "tests/archive/",
     "tests/benchmarks/",

@@ -49,7 +49,7 @@ impl Links {
     }
 
     /// Returns how much longer the next packet takes.
-    fn delay(&self, from: usize, to: usize, dice: &mut Dice) -> Duration {
+    fn latency(&self, from: usize, to: usize, dice: &mut Dice) -> Duration {
         let link = &self.0[from][to];
         let mut delay = Duration::from_millis(link.delay_ms.load(Ordering::Relaxed));
         let (lost, mut resend) = (link.lost.load(Ordering::Relaxed), RESEND);
@@ -135,7 +135,7 @@ fn pass(
         let (mut dice, mut buffer, mut due) = (Dice::new(seed), vec![0; 64 << 10], Instant::now());
         while let Ok(count @ 1..) = from.read(&mut buffer) {
             let bytes = &buffer[..count];
-            let delay = link(bytes).map_or(Duration::ZERO, |(a, b)| links.delay(a, b, &mut dice));
+            let delay = link(bytes).map_or(Duration::ZERO, |(a, b)| links.latency(a, b, &mut dice));
             // Later bytes never overtake earlier ones.
             due = due.max(Instant::now() + delay);
             if give.send((due, bytes.to_vec())).is_err() {

@@ -90,7 +90,7 @@ final class Cluster {
             let port = Int.random(in: 20_000..<32_000)
             try Data().write(to: log)
             let process = try command(["--db", "\(folder)/cluster-\(attempt)", "dev", "--port", "\(port)"])
-            // Elections begin so late that a busy machine causes none.
+            // The election timeout is long, so that a busy machine causes no election.
             process.environment = environment.merging(["BLOCKDB_CLUSTER_ELECTION_MS": "2000"]) { $1 }
             process.standardOutput = try FileHandle(forWritingTo: log)
             process.standardError = process.standardOutput

@@ -69,7 +69,7 @@ internal class Server(folder: Path, private val certs: Path? = null) : AutoClose
     }
 }
 
-/** Three nodes on this machine, started by `blockdb dev`. By default, elections begin so late that a busy machine causes none. */
+/** Three nodes on this machine, started by `blockdb dev`. By default, the election timeout is long, so that a busy machine causes no election. */
 internal class Cluster(folder: Path, electionMs: Int = 2000) : AutoCloseable {
     /** The first of the six ports that the command uses. */
     private val port = reservePorts(listOf(0, 1, 2, 10, 11, 12))
