@@ -49,7 +49,9 @@ def messages_of(folder: Path, program: str, status: int = 0) -> list[str]:
     ended = subprocess.run(
         [sys.executable, "program.py"], cwd=folder, capture_output=True, timeout=TIMEOUT
     )
-    assert ended.returncode == status and b"blockdb" not in ended.stderr, ended.stderr
+    # The path of the program can contain any word.
+    errors = ended.stderr.replace(bytes(folder), b"")
+    assert ended.returncode == status and b"blockdb" not in errors, ended.stderr
     with blockdb.open(folder / "data") as db:
         return [line["message"] for line in documents(db)]
 

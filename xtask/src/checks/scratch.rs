@@ -22,7 +22,7 @@ pub fn during<T>(work: impl FnOnce() -> T) -> anyhow::Result<T> {
         terminal::text(&format!("{MEMORY} is missing, small or noexec, so tests use the disk.\n"));
         return Ok(work());
     }
-    let folder = tempfile::Builder::new().prefix("blockdb-").tempdir_in(MEMORY)?;
+    let folder = tempfile::Builder::new().prefix("tests-").tempdir_in(MEMORY)?;
     open_to_all(folder.path())?;
     set(Some(folder.path().to_owned()));
     let result = work();
