@@ -52,8 +52,8 @@ export async function serve(data, certs) {
 const DEV_CLUSTER_OFFSETS = [0, 1, 2, 10, 11, 12]
 
 /**
- * Starts three nodes with their data in `folder`. `leader` is the process id of the leader. By default, elections begin
- * so late that a busy machine causes none.
+ * Starts three nodes with their data in `folder`. `leader` is the process id of the leader. By default, the election
+ * timeout is long, so that a busy machine causes no election.
  */
 export async function cluster(folder, { electionMs = 2000 } = {}) {
   const port = await reservePort(DEV_CLUSTER_OFFSETS)
