@@ -62,7 +62,7 @@ enum Task {
         /// Run all other checks and tests of CI instead
         #[arg(long, group = "instead")]
         rest: bool,
-        /// Run the checks of other platforms and with third-party programs instead, which CI leaves out
+        /// Run the checks that CI leaves out instead: Kotlin, and the types of `sql/` and for Windows and ARM
         #[arg(long, group = "instead")]
         compatibility: bool,
         /// Run only these parts of `--rest` and `--compatibility`

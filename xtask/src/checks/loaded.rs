@@ -9,13 +9,16 @@ use super::{Part, finish, in_pairs, in_turn, scratch};
 use crate::terminal;
 
 /// The parts of CI whose tests start processes, longest first.
-const PARTS: [Part; 7] = [
+const PARTS: [Part; 10] = [
     Part::Processes,
     Part::Python,
     Part::Console,
     Part::Machine,
     Part::Node,
     Part::Storage,
+    Part::Verifier,
+    Part::Openapi,
+    Part::Clients,
     Part::Otlp,
 ];
 

@@ -106,8 +106,10 @@ pub fn check(parts: &[Part]) -> anyhow::Result<()> {
         "The run installs pinned tools and packages below {} and in the folders node_modules.",
         workspace::target().display()
     ));
-    if parts.contains(&Part::Cross) {
-        terminal::text("It adds the standard libraries for Windows and WebAssembly with rustup.");
+    for (part, target) in [(Part::Wasm, "WebAssembly"), (Part::Cross, "Windows on ARM")] {
+        if parts.contains(&part) {
+            terminal::text(&format!("It adds the standard library for {target} with rustup."));
+        }
     }
     Ok(())
 }

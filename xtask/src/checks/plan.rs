@@ -23,31 +23,27 @@ pub const REST: Plan = Plan {
         Part::Tests,
         Part::Python,
         Part::Console,
-        Part::Machine,
-        Part::Doctest,
         Part::Node,
+        Part::Machine,
         Part::Storage,
         Part::Verifier,
+        Part::Wasm,
+        Part::Doctest,
+        Part::Openapi,
+        Part::Foreign,
+        Part::Clients,
         Part::Otlp,
         Part::Deny,
     ],
     last: &[Part::Network],
 };
 
-/// The checks of other platforms and with third-party programs. They depend on little but the public API, and each needs a
-/// long build or installation of its own. CI leaves them out to end in time.
+/// The checks of other platforms and of the program for SQL. They depend on little but the public API, and each needs a long build
+/// of its own. CI leaves them out to end in time.
 pub const COMPATIBILITY: Plan = Plan {
     option: "--compatibility",
     first: &[Part::Build],
-    queue: &[
-        Part::Kotlin,
-        Part::Sql,
-        Part::Cross,
-        Part::Wasm,
-        Part::Openapi,
-        Part::Foreign,
-        Part::Clients,
-    ],
+    queue: &[Part::Sql, Part::Kotlin, Part::Cross],
     last: &[],
 };
 
