@@ -251,7 +251,7 @@ pub trait Session: Debug + Send + Sync {
     fn get(&self, name: &str, key: &str, for_update: bool) -> Result<Option<Record>>;
     /// Returns the records in a range of keys.
     fn scan(&self, name: &str, range: &KeyRange, limit: Option<u64>) -> Result<Records>;
-    /// Returns the records that match.
+    /// Returns the records that match. The caller applies `skip`, so the query has none.
     fn find(&self, name: &str, query: &FindQuery) -> Result<Records>;
     /// Counts the records that match.
     fn count(&self, name: &str, query: &FindQuery) -> Result<u64>;
@@ -274,7 +274,12 @@ pub trait Session: Debug + Send + Sync {
 
     /// Rolls the transaction back. A second call does nothing.
     fn rollback(&self);
-    /// Begins a new attempt after a conflict or deadlock. It keeps the age of this transaction, so that it
+    /// Whether the database has ended the transaction without a commit, for a cause that another attempt can avoid: a
+    /// conflict, a deadlock or the loss of its server.
+    fn was_aborted(&self) -> bool {
+        false
+    }
+    /// Begins a new attempt after an abort. It keeps the age of this transaction, so that it
     /// wins against younger ones.
     fn again(&self) -> Result<Box<dyn Session>>;
     /// The clock and the random source for pauses between attempts.

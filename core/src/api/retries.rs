@@ -1,4 +1,4 @@
-//! Decides whether and when a function runs again after its transaction failed with a conflict or a deadlock.
+//! Decides whether and when a function runs again after its transaction was aborted.
 //!
 //! A new attempt keeps the age of the transaction (`transaction/locks`). So with each attempt it wins against
 //! more of the other transactions. A short random pause before each attempt lets the transaction that won
@@ -7,7 +7,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::api::transaction::is_run_again;
 use crate::error::Code;
 use crate::host::backoff::Backoff;
 use crate::host::real::{RealClock, RealRandom};
@@ -15,6 +14,14 @@ use crate::host::{Background, Clock, Host, Random};
 
 /// The upper limits of the random pauses. Many commits to disk take longer than the last one.
 const PAUSES: Backoff = Backoff::new(Duration::from_micros(100), Duration::from_micros(12_800));
+
+/// Minimum number of attempts, including the first, before a function is given up.
+pub(crate) const ATTEMPTS_MIN: u32 = 6;
+
+/// Whether the engine aborts transactions with this code, so that another attempt can succeed.
+pub(crate) fn is_abort(code: Code) -> bool {
+    matches!(code, Code::Conflict | Code::Deadlock)
+}
 
 /// The clock and the random source for pauses between attempts.
 #[derive(Clone, Debug)]
@@ -69,10 +76,13 @@ impl Retries {
 
     /// Pauses and returns the state of the next attempt. Returns `None` if the failure with `code` is final.
     pub fn next(&self, code: Code) -> Option<Retries> {
-        // Until the deadline, the number of attempts is not limited.
-        let in_time = self.pace.clock.monotonic_us() < self.until_us;
-        let counted = if in_time { 1 } else { self.attempts };
-        if !is_run_again(code, counted) {
+        is_abort(code).then(|| self.after_abort())?
+    }
+
+    /// Pauses and returns the state of the next attempt. Returns `None` if the time is over and there were enough attempts.
+    pub(crate) fn after_abort(&self) -> Option<Retries> {
+        let is_in_time = self.pace.clock.monotonic_us() < self.until_us;
+        if !is_in_time && self.attempts >= ATTEMPTS_MIN {
             return None;
         }
         let pause = PAUSES.after(self.pause);

@@ -1,6 +1,9 @@
 //! Transactions of the public API. A caller begins and ends one explicitly, or passes a function, which runs
-//! again after a conflict or a deadlock.
+//! again if its transaction was aborted.
 
+mod order;
+
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::api::db::Db;
@@ -10,7 +13,7 @@ use crate::api::place::LogBound;
 use crate::api::range::{IntoItem, KeyBounds, Keyed};
 use crate::api::record::Record;
 use crate::api::request::RequestId;
-use crate::api::retries::Retries;
+use crate::api::retries::{ATTEMPTS_MIN, Retries, is_abort};
 use crate::collection::query::Aggregate;
 use crate::document::{Document, Object, Timestamp};
 use crate::error::{Code, Error, Result};
@@ -19,8 +22,8 @@ use crate::shard::read::KeyRange;
 pub use crate::transaction::locks::Running;
 use crate::transaction::{Commit, CommittedRecord, TransactionOptions, TransactionState};
 
-/// Minimum number of attempts, including the first, before [`Db::transaction`] gives up.
-const ATTEMPTS_MIN: u32 = 6;
+#[doc(hidden)]
+pub use order::WriteOrder;
 
 /// An open transaction. Dropping it rolls it back. It can be used from any thread, for one call at a time.
 ///
@@ -50,6 +53,7 @@ const ATTEMPTS_MIN: u32 = 6;
 pub struct Transaction {
     session: Box<dyn Session>,
     retries: Retries,
+    written: Mutex<WriteOrder>,
 }
 
 /// The result of a commit.
@@ -110,9 +114,13 @@ impl Db {
     /// the database or a collection that would wait for the transaction's locks is refused with
     /// `invalid_argument`.
     ///
-    /// After a `conflict` or `deadlock`, `body` runs again. This continues until `timeout_ms` has passed
-    /// since the first attempt, and for at least six attempts. Any other error rolls the transaction back and
-    /// is returned. Because of the repetitions, `body` must have no effects except through `tx`.
+    /// An error of `body` rolls the transaction back and is returned, unless the transaction was aborted: by a conflict, a
+    /// deadlock or a restart of the server. Then `body` runs again, whichever error it has returned. This continues until
+    /// `timeout_ms` has passed since the first attempt, and for at least six attempts. So `body` must have no effects except
+    /// through `tx`.
+    ///
+    /// An error of your own with the code `conflict` or `deadlock` asks for another attempt too. To return your own type of
+    /// error, use [`Db::try_transaction`].
     ///
     /// ```
     /// # let dir = tempfile::tempdir().unwrap();
@@ -139,27 +147,91 @@ impl Db {
         options: TransactionOptions,
         mut body: impl FnMut(&Transaction) -> Result<T>,
     ) -> Result<T> {
+        self.run_function(options, &mut body, |error| Some(error.code()))
+    }
+
+    /// Like [`Db::transaction`], for a function that returns the program's own type of error. The function runs again only
+    /// if the transaction was aborted.
+    ///
+    /// ```
+    /// # let db = blockdb::Db::open(":memory:")?;
+    /// # db.create_collection("users", Default::default())?;
+    /// use blockdb::doc;
+    ///
+    /// #[derive(Debug)]
+    /// enum SignUpError {
+    ///     NameTaken,
+    ///     Database(blockdb::Error),
+    /// }
+    ///
+    /// impl From<blockdb::Error> for SignUpError {
+    ///     fn from(error: blockdb::Error) -> Self {
+    ///         SignUpError::Database(error)
+    ///     }
+    /// }
+    ///
+    /// let sign_up = |name: &str| {
+    ///     db.try_transaction(|tx| {
+    ///         let users = tx.collection("users");
+    ///         if users.get_for_update(name)?.is_some() {
+    ///             return Err(SignUpError::NameTaken);
+    ///         }
+    ///         Ok(users.insert((name, doc! {}))?)
+    ///     })
+    /// };
+    /// assert!(sign_up("ada").is_ok());
+    /// assert!(matches!(sign_up("ada"), Err(SignUpError::NameTaken)));
+    /// # Ok::<(), blockdb::Error>(())
+    /// ```
+    pub fn try_transaction<T, E: From<Error>>(
+        &self,
+        body: impl FnMut(&Transaction) -> Result<T, E>,
+    ) -> Result<T, E> {
+        self.try_transaction_with(TransactionOptions::default(), body)
+    }
+
+    /// [`Db::try_transaction`] with options.
+    pub fn try_transaction_with<T, E: From<Error>>(
+        &self,
+        options: TransactionOptions,
+        mut body: impl FnMut(&Transaction) -> Result<T, E>,
+    ) -> Result<T, E> {
+        self.run_function(options, &mut body, |_| None)
+    }
+
+    /// Runs `body` in transactions until one commits or its error is final.
+    fn run_function<T, E: From<Error>>(
+        &self,
+        options: TransactionOptions,
+        body: &mut impl FnMut(&Transaction) -> Result<T, E>,
+        code_of: fn(&E) -> Option<Code>,
+    ) -> Result<T, E> {
         let attempt = |tx: &Transaction| {
             let value = tx.run(|| body(tx))?;
             tx.session.commit(false, None)?;
             Ok(value)
         };
         // The function must not run again because of a wait, so it blocks the thread.
-        suspension::blocking(|| self.begin(options)?.retried(attempt))
+        suspension::blocking(|| self.begin(options)?.retried(attempt, code_of))
     }
 }
 
 /// True if a transaction that failed with `code` runs again regardless of the time passed. `attempts` is the
 /// number of attempts so far. [`Transaction::retry`] also considers the time.
+#[doc(hidden)]
 pub fn is_run_again(code: Code, attempts: u32) -> bool {
-    attempts < ATTEMPTS_MIN && matches!(code, Code::Conflict | Code::Deadlock)
+    attempts < ATTEMPTS_MIN && is_abort(code)
 }
 
 impl Transaction {
     /// Creates the first attempt from a session that was begun with `options`.
     pub(crate) fn of(session: Box<dyn Session>, options: TransactionOptions) -> Self {
         let retries = Retries::begin(session.pace(), options.timeout_ms);
-        Transaction { session, retries }
+        Transaction::attempt(session, retries)
+    }
+
+    fn attempt(session: Box<dyn Session>, retries: Retries) -> Self {
+        Transaction { session, retries, written: Mutex::default() }
     }
 
     /// The session that executes the calls.
@@ -167,18 +239,20 @@ impl Transaction {
         &*self.session
     }
 
-    /// Runs `attempt` on this transaction, and again on a new one after a conflict or a deadlock.
-    pub(crate) fn retried<T>(
+    /// Runs `attempt` on this transaction, and again on a new one after an abort. `code_of` returns the code of an error
+    /// of BlockDB.
+    pub(crate) fn retried<T, E: From<Error>>(
         self,
-        mut attempt: impl FnMut(&Transaction) -> Result<T>,
-    ) -> Result<T> {
+        mut attempt: impl FnMut(&Transaction) -> Result<T, E>,
+        code_of: fn(&E) -> Option<Code>,
+    ) -> Result<T, E> {
         let mut tx = self;
         loop {
             let error = match attempt(&tx) {
                 Ok(value) => return Ok(value),
                 Err(error) => error,
             };
-            match tx.retry(error.code())? {
+            match tx.next_attempt(code_of(&error))? {
                 Some(next) => tx = next,
                 None => return Err(error),
             }
@@ -188,12 +262,25 @@ impl Transaction {
     /// Returns the transaction for the next attempt, after this one failed with `code`; `None` if the failure
     /// is final. Rolls this transaction back and pauses for at most 13 ms. This is for callers that cannot
     /// pass a function to [`Db::transaction`].
+    #[cfg_attr(doc, doc(hidden))]
     pub fn retry(&self, code: Code) -> Result<Option<Transaction>> {
+        self.next_attempt(Some(code))
+    }
+
+    /// Like [`Transaction::retry`], after any error of the transaction's function. `code` is `None` if the error is not one
+    /// of BlockDB. There is another attempt if the transaction was aborted, or if the function has asked for it with
+    /// `conflict` or `deadlock`. There is none after a commit.
+    #[doc(hidden)]
+    pub fn next_attempt(&self, code: Option<Code>) -> Result<Option<Transaction>> {
         // These steps must not run again because of a wait.
         suspension::blocking(|| {
             self.rollback();
-            let Some(retries) = self.retries.next(code) else { return Ok(None) };
-            Ok(Some(Transaction { session: self.session.again()?, retries }))
+            let is_wanted = self.session.was_aborted() || code.is_some_and(is_abort);
+            if !is_wanted || self.state() == TransactionState::Committed {
+                return Ok(None);
+            }
+            let Some(retries) = self.retries.after_abort() else { return Ok(None) };
+            Ok(Some(Transaction::attempt(self.session.again()?, retries)))
         })
     }
 
@@ -215,11 +302,13 @@ impl Transaction {
     /// this thread through the database or a collection are refused with `invalid_argument` if they would
     /// wait for the transaction's locks. Use this only for functions that run on one thread from start to
     /// end. [`Db::transaction`] does it automatically.
+    #[cfg_attr(doc, doc(hidden))]
     pub fn enter(&self) {
         self.session.enter();
     }
 
     /// Ends the effect of [`Transaction::enter`].
+    #[cfg_attr(doc, doc(hidden))]
     pub fn leave(&self) {
         self.session.leave();
     }
@@ -227,6 +316,7 @@ impl Transaction {
     /// Returns the list of running functions for the function of this transaction: the list of the current
     /// thread and this transaction. It is for asynchronous functions, which do not run on one thread. Run each
     /// call of the function with [`Running::within`].
+    #[cfg_attr(doc, doc(hidden))]
     pub fn inside(&self) -> Running {
         Running::here().within(|| {
             self.enter();
@@ -239,19 +329,19 @@ impl Transaction {
         self.session.id()
     }
 
-    /// Its state.
+    /// Whether the transaction is open, or how it has ended.
     pub fn state(&self) -> TransactionState {
         self.session.state()
     }
 
-    /// When it began.
+    /// The time at which the transaction began.
     pub fn started_at(&self) -> Timestamp {
         self.session.started_at()
     }
 
     /// Returns a handle to a collection within the transaction.
     pub fn collection<'t>(&'t self, name: &str) -> TransactionCollection<'t> {
-        TransactionCollection { session: &*self.session, name: name.to_owned() }
+        TransactionCollection { session: &*self.session, written: &self.written, name: name.to_owned() }
     }
 
     /// Commits all writes atomically. After the errors `conflict`, `deadlock`, `lock_timeout` and
@@ -261,15 +351,27 @@ impl Transaction {
     }
 
     /// [`Transaction::commit`] for callers that only borrow the transaction, such as bindings.
+    #[cfg_attr(doc, doc(hidden))]
     pub fn commit_now(&self) -> Result<CommitInfo> {
-        let info = self.session.commit(true, None)?;
-        Ok(info.expect("commit returns its info if it is asked to"))
+        self.commit_as(None)
     }
 
-    /// [`Transaction::commit_now`] with the request id `id`. [`Db::committed`] returns the result later.
+    /// [`Transaction::commit`] with the request id `id`. [`Db::committed`] returns the result later.
     pub fn commit_once(&self, id: &RequestId) -> Result<CommitInfo> {
-        let info = self.session.commit(true, Some(id))?;
-        Ok(info.expect("commit returns its info if it is asked to"))
+        self.commit_as(Some(id))
+    }
+
+    fn commit_as(&self, request: Option<&RequestId>) -> Result<CommitInfo> {
+        let info = self.session.commit(true, request)?;
+        let info = info.expect("commit returns its info if it is asked to");
+        // A client may have repeated the commit, and received the stored result.
+        Ok(self.written.lock().restore(info))
+    }
+
+    /// The order of the writes so far, for a server that answers repeated commits.
+    #[doc(hidden)]
+    pub fn write_order(&self) -> WriteOrder {
+        self.written.lock().clone()
     }
 
     /// Like [`Transaction::commit_once`], but the result may lack the records. In a cluster with several groups this is faster.
@@ -280,9 +382,10 @@ impl Transaction {
 
     /// Begins a new attempt after a `conflict` or `deadlock`. It keeps the age of this transaction, so that
     /// it wins against younger ones.
+    #[cfg_attr(doc, doc(hidden))]
     pub fn again(&self) -> Result<Transaction> {
         let session = suspension::blocking(|| self.session.again())?;
-        Ok(Transaction { session, retries: self.retries.clone() })
+        Ok(Transaction::attempt(session, self.retries.clone()))
     }
 
     /// Rolls the transaction back. A second call does nothing.
@@ -296,22 +399,27 @@ impl Transaction {
 #[derive(Clone, Debug)]
 pub struct TransactionCollection<'t> {
     session: &'t dyn Session,
+    written: &'t Mutex<WriteOrder>,
     name: String,
 }
 
 impl<'t> TransactionCollection<'t> {
-    /// [`Collection::insert`](crate::Collection::insert); returns the key.
+    /// Inserts a document under a new key, as [`Collection::insert`](crate::Collection::insert) does. Returns the key.
     pub fn insert(&self, item: impl IntoItem) -> Result<String> {
-        self.session.insert(&self.name, Keyed::of(item))
+        let key = self.session.insert(&self.name, Keyed::try_of(item)?)?;
+        self.written.lock().add(&self.name);
+        Ok(key)
     }
 
-    /// [`Collection::put`](crate::Collection::put); returns the key. `expect` includes revisions that the
-    /// transaction has written.
+    /// Appends the next revision of `key`, as [`Collection::put`](crate::Collection::put) does. Returns the key. `expect`
+    /// includes revisions that the transaction has written.
     pub fn put(&self, key: &str, document: Document, expect: Option<u64>) -> Result<String> {
-        self.session.put(&self.name, key, document, expect)
+        let key = self.session.put(&self.name, key, document, expect)?;
+        self.written.lock().add(&self.name);
+        Ok(key)
     }
 
-    /// [`Collection::get`](crate::Collection::get).
+    /// Returns the newest revision of `key`; `None` if the key does not exist.
     pub fn get(&self, key: &str) -> Result<Option<Record>> {
         self.session.get(&self.name, key, false)
     }
@@ -323,29 +431,29 @@ impl<'t> TransactionCollection<'t> {
         self.session.get(&self.name, key, true)
     }
 
-    /// [`Collection::scan`](crate::Collection::scan). The result does not include writes that the transaction
+    /// Scans a range of keys in key order. The result does not include writes that the transaction
     /// makes after this call.
     pub fn scan(&self, range: impl KeyBounds) -> Result<Records> {
         self.scan_range(range.into_key_range(), None)
     }
 
-    /// [`Collection::scan_prefix`](crate::Collection::scan_prefix).
+    /// Scans the keys that begin with `prefix`, in key order.
     pub fn scan_prefix(&self, prefix: &str) -> Result<Records> {
         self.scan_range(KeyRange::prefix(prefix.as_bytes()), None)
     }
 
-    /// [`Collection::scan_range`](crate::Collection::scan_range), at most `limit` records.
+    /// Scans a range of keys with explicit bounds, and returns at most `limit` records.
     pub fn scan_range(&self, range: KeyRange, limit: Option<u64>) -> Result<Records> {
         self.session.scan(&self.name, &range, limit)
     }
 
-    /// [`Collection::find`](crate::Collection::find).
+    /// Creates a query for the records that match `filter`, as [`Collection::find`](crate::Collection::find) does.
     pub fn find(&self, filter: impl IntoFilter) -> Result<TransactionFind<'t>> {
         let query = FindQuery::new(filter.into_filter()?)?;
         Ok(TransactionFind { session: self.session, name: self.name.clone(), query })
     }
 
-    /// [`Collection::find_as`](crate::Collection::find_as).
+    /// [`TransactionCollection::find`] with an existing query.
     pub fn find_as(&self, query: FindQuery) -> TransactionFind<'t> {
         TransactionFind { session: self.session, name: self.name.clone(), query }
     }
@@ -355,8 +463,8 @@ impl<'t> TransactionCollection<'t> {
         self.find(Object::new())?.count()
     }
 
-    /// [`Collection::aggregate`](crate::Collection::aggregate). It reads all records that match, and a server sends the
-    /// needed fields of them to the client.
+    /// Groups records, as [`Collection::aggregate`](crate::Collection::aggregate) does. It reads all records that match, and a
+    /// server sends the needed fields of them to the client.
     pub fn aggregate(&self, query: &Aggregate) -> Result<Vec<Document>> {
         refuse_past(
             LogBound::moment(query.as_of.as_deref(), query.as_of_seq)?,
@@ -393,10 +501,22 @@ impl TransactionFind<'_> {
     /// Returns an iterator that reads records on demand.
     pub fn iter(&self) -> Result<Records> {
         refuse_past(self.query.as_of, self.query.all_revisions)?;
-        self.session.find(&self.name, &self.query)
+        if self.query.skip == 0 {
+            return self.session.find(&self.name, &self.query);
+        }
+        // The records are skipped here, because the transaction may be on a node that does not know `skip`.
+        let limit = self.query.search_limit();
+        let query = FindQuery { skip: 0, limit, ..self.query.clone() };
+        let mut skip = self.query.skip;
+        let is_wanted = move |record: &Result<Record>| {
+            let is_skipped = skip > 0 && record.is_ok();
+            skip -= u64::from(is_skipped);
+            !is_skipped
+        };
+        Ok(Box::new(self.session.find(&self.name, &query)?.filter(is_wanted)))
     }
 
-    /// Counts the records that match. The limit is ignored.
+    /// Counts the records that match. `skip` and `limit` are ignored.
     pub fn count(&self) -> Result<u64> {
         refuse_past(self.query.as_of, self.query.all_revisions)?;
         self.session.count(&self.name, &self.query)

@@ -77,9 +77,7 @@ impl Watch {
     }
 
     /// Returns the next event. Returns `None` if none was committed within `timeout`, or if the watch was
-    /// stopped. Errors: `closed`; `collection_not_found` after the collection was dropped; `rate_limited` if
-    /// a server ended the feed because the reader was too slow. In the last case, start a new watch after the
-    /// last event.
+    /// stopped. Errors: `closed`; `collection_not_found` after the collection was dropped.
     pub fn next_within(&mut self, timeout: Duration) -> Result<Option<Event>> {
         if let Some(follow) = &mut self.follow { follow.next(timeout) } else { Ok(None) }
     }

@@ -7,6 +7,19 @@ use crate::document::{Object, Timestamp, Value};
 use crate::error::{Result, Violation};
 use crate::proof::answer::Definition;
 
+/// Options of a new index.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct IndexOptions {
+    /// No two records may have the same values (default no).
+    pub unique: bool,
+    /// Leave out records that have none of the fields (default no).
+    pub sparse: bool,
+    /// Return immediately and build the index in the background (default: block until it is ready).
+    pub background: bool,
+    /// Accept an existing index with the same name, fields and options.
+    pub if_not_exists: bool,
+}
+
 /// The lifecycle state of an index.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum IndexState {

@@ -12,6 +12,7 @@
 //! unique among live collections. Ids are never reused.
 
 pub mod columns;
+pub mod declaration;
 pub mod descriptor;
 pub mod id;
 pub mod index;

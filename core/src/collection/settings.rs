@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use crate::collection::columns::ColumnChoice;
+use crate::collection::declaration::IndexDeclaration;
 use crate::collection::query::path::argument;
 use crate::collection::query::{EventTime, FieldPath};
 use crate::disk::compression::Compression;
@@ -136,14 +137,18 @@ impl Default for Settings {
     }
 }
 
-/// The options of a new collection. Missing settings have their defaults.
+/// The declaration of a collection: its settings, its schema and its indexes. Missing settings have their defaults.
+/// [`Db::create_collection`](crate::Db::create_collection) has an example.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct CollectionOptions {
     changes: Vec<(String, Value)>,
-    /// Return an existing collection if it has the settings and the schema that these options name.
+    /// Accept an existing collection, and give it the schema and the indexes that it lacks.
     pub if_not_exists: bool,
     /// The JSON Schema for new documents.
     pub schema: Option<Object>,
+    pub(crate) indexes: Vec<IndexDeclaration>,
+    /// The dotted paths of the fields that the program's type of document stores.
+    pub(crate) model_fields: Option<Vec<String>>,
 }
 
 impl CollectionOptions {
@@ -184,7 +189,8 @@ impl CollectionOptions {
         self.set("seal_interval_ms", interval_ms as i64)
     }
 
-    /// Returns an existing collection instead of `collection_exists`, unless a setting of these options differs.
+    /// Accepts an existing collection instead of returning `collection_exists`, unless a setting of these options differs.
+    /// The collection gets the schema and the indexes that it lacks.
     pub fn if_not_exists(mut self, on: bool) -> Self {
         self.if_not_exists = on;
         self

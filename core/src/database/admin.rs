@@ -6,7 +6,7 @@ use crate::collection::descriptor::{SchemaVersion, Tombstone};
 use crate::collection::name::{is_reserved, validate_name};
 use crate::collection::schema::Schema;
 use crate::collection::settings::is_confirmed;
-use crate::collection::{CollectionId, CollectionOptions, Descriptor, Settings, Status};
+use crate::collection::{CollectionId, CollectionOptions, Descriptor, Status};
 use crate::database::Database;
 use crate::database::confirmation::{check_harmless, check_minimum};
 use crate::document::{Document, Value};
@@ -20,8 +20,8 @@ use crate::shard::state::View;
 use crate::sorting::ColdSort;
 
 impl Database {
-    /// Creates a collection. With `if_not_exists`, an existing collection is returned instead of an error, if it has the
-    /// settings and the schema that `options` name.
+    /// Creates a collection, and begins to build its indexes. With `if_not_exists`, an existing collection is returned
+    /// instead of an error, if it has all that `options` declare (`declaration.rs`).
     pub fn create_collection(
         &self,
         name: &str,
@@ -44,17 +44,18 @@ impl Database {
         if self.is_full
             && let Ok(view) = self.shard.snapshot().by_name(name)
         {
-            return self.check_open().and_then(|()| existing(view, options, &options.settings()?));
+            return self.check_open().and_then(|()| self.accept_existing(view, options));
         }
         self.check_writable()?;
         let settings = options.settings()?;
         options.schema.as_ref().map(Schema::compile).transpose()?;
+        options.check_names(&settings)?;
         let first =
             |source| SchemaVersion { version: 1, set_us: self.shard.env.times.now_us(), source };
         let schema = options.schema.clone().map(first);
         let act = Act::requested(&self.shard, actor)?;
         if let Ok(view) = self.shard.snapshot().by_name(name) {
-            return existing(view, options, &settings);
+            return self.accept_existing(view, options);
         }
         let state = self.shard.snapshot();
         let missing = state.missing(name);
@@ -86,6 +87,10 @@ impl Database {
         };
         let genesis = descriptor.genesis_body(self.shard.env.root_id)?;
         act.record(&descriptor, Some((LeafKind::Genesis, &genesis)))?;
+        // Other workers that start now wait for `act`, so they find the collection with all its indexes.
+        for index in &options.indexes {
+            self.begin_index(&act, name, index, true)?;
+        }
         self.shard.snapshot().by_name(name).cloned()
     }
 
@@ -228,37 +233,6 @@ impl Database {
         }
         purged.map(|()| Some(Tombstone { erased, ..tombstone }))
     }
-}
-
-fn existing(view: &View, options: &CollectionOptions, settings: &Settings) -> Result<View> {
-    let name = &view.descriptor.name;
-    if !options.if_not_exists {
-        return Err(Error::new(Code::CollectionExists, format!("collection {name:?} exists")));
-    }
-    // An operator may have changed other settings since the program first ran.
-    let (has, wanted) = (view.descriptor.settings.to_object(), settings.to_object());
-    let is_different = |key: &&str| match *key {
-        "provable" => view.descriptor.settings.provable != settings.provable,
-        "time_field" => view.descriptor.settings.time_field != settings.time_field,
-        "time_format" => view.descriptor.settings.time_format != settings.time_format,
-        "time_zone" => view.descriptor.settings.time_zone != settings.time_zone,
-        _ => has.get(key) != wanted.get(key),
-    };
-    let named = options.changes().iter().map(|(key, _)| key.as_str());
-    let mut different: Vec<&str> = named.filter(is_different).collect();
-    let schema = view.descriptor.schema.as_ref().map(|schema| &schema.source);
-    if options.schema.is_some() && schema != options.schema.as_ref() {
-        different.push("schema");
-    }
-    if different.is_empty() {
-        return Ok(view.clone());
-    }
-    let detail = format!(
-        "collection {name:?} exists with another value for {}; describe shows it, and configure or set_schema \
-         changes it",
-        different.join(", ")
-    );
-    Err(Error::new(Code::CollectionExists, detail))
 }
 
 pub(super) fn refuse_system(name: &str, what: &str) -> Result<()> {

@@ -19,6 +19,7 @@ pub mod archive;
 pub mod background;
 pub mod backup;
 mod confirmation;
+mod declaration;
 pub mod encrypt;
 pub mod erasure;
 pub(crate) mod folder_lock;

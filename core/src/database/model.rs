@@ -2,10 +2,10 @@
 //! valid. An index is requested by one log entry and becomes ready, or failed, by another; the
 //! existing records are indexed in between.
 
+use crate::collection::declaration::IndexDeclaration;
 use crate::collection::descriptor::SchemaVersion;
+pub use crate::collection::index::IndexOptions;
 use crate::collection::index::{IndexDescriptor, IndexState};
-use crate::collection::name::validate_name_of;
-use crate::collection::query::IndexFields;
 use crate::collection::schema::Schema;
 use crate::collection::{CollectionId, Descriptor};
 use crate::database::Database;
@@ -21,19 +21,6 @@ use crate::shard::state::View;
 
 /// Limit of invalid documents listed when a schema is refused.
 const VIOLATIONS_MAX: usize = 10;
-
-/// Options of a new index.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct IndexOptions {
-    /// No two records may have the same values (default no).
-    pub unique: bool,
-    /// Leave out records that have none of the fields (default no).
-    pub sparse: bool,
-    /// Return immediately and build the index in the background (default: block until it is ready).
-    pub background: bool,
-    /// Accept an existing index with the same name, fields and options.
-    pub if_not_exists: bool,
-}
 
 /// The state of an index.
 #[derive(Clone, Debug, PartialEq)]
@@ -61,6 +48,18 @@ impl Database {
         source: &Object,
         actor: &Actor,
         shows_data: bool,
+    ) -> Result<u32> {
+        self.set_schema_if(name, source, actor, shows_data, &|_| Ok(true))
+    }
+
+    /// [`Database::set_schema`], unless `is_wanted` returns false when no other change of the collection can come between.
+    pub(super) fn set_schema_if(
+        &self,
+        name: &str,
+        source: &Object,
+        actor: &Actor,
+        shows_data: bool,
+        is_wanted: &dyn Fn(&View) -> Result<bool>,
     ) -> Result<u32> {
         self.check_writable()?;
         refuse_system(name, "given a schema")?;
@@ -90,7 +89,8 @@ impl Database {
         let act = Act::requested(&self.shard, actor)?;
         let view = self.shard.snapshot().by_name(name)?.clone();
         let old = view.descriptor.schema.as_ref();
-        if let Some(old) = old.filter(|old| is_known(old)) {
+        let is_wanted = is_wanted(&view)?;
+        if let Some(old) = old.filter(|old| is_known(old) || !is_wanted) {
             return Ok(old.version);
         }
         let version = old.map_or(1, |old| old.version + 1);
@@ -129,11 +129,17 @@ impl Database {
     ) -> Result<IndexProgress> {
         self.check_writable()?;
         refuse_system(name, "indexed")?;
-        validate_name_of("index", index_name)?;
-        if IndexFields::parse(fields)?.words().is_some() && options.unique {
-            return Err(Error::invalid("a word index cannot be unique; leave out this option"));
-        }
-        let id = self.begin_index(name, index_name, fields, options, actor)?;
+        let declared = IndexDeclaration {
+            name: index_name.to_owned(),
+            fields: fields.iter().map(|field| (*field).to_owned()).collect(),
+            unique: options.unique,
+            sparse: options.sparse,
+            background: options.background,
+        };
+        declared.check()?;
+        let act = Act::requested(&self.shard, actor)?;
+        let id = self.begin_index(&act, name, &declared, options.if_not_exists)?;
+        drop(act);
         match options.background {
             true => self.index_progress(name, index_name),
             false => self.wait_for_index(id, index_name),
@@ -141,22 +147,17 @@ impl Database {
     }
 
     /// Logs the start of an index build. With `if_not_exists`, an existing equal index is used.
-    fn begin_index(
+    pub(super) fn begin_index(
         &self,
+        act: &Act<'_>,
         name: &str,
-        index_name: &str,
-        fields: &[&str],
-        options: &IndexOptions,
-        actor: &Actor,
+        declared: &IndexDeclaration,
+        if_not_exists: bool,
     ) -> Result<CollectionId> {
-        let act = Act::requested(&self.shard, actor)?;
         let view = self.shard.snapshot().by_name(name)?.clone();
-        let wanted: Vec<String> = fields.iter().map(|field| (*field).to_owned()).collect();
+        let index_name = &declared.name;
         if let Some(there) = view.descriptor.index(index_name) {
-            let same = there.fields == wanted
-                && (there.unique, there.sparse) == (options.unique, options.sparse)
-                && there.is_live();
-            return match options.if_not_exists && same {
+            return match if_not_exists && declared.describes(there) && there.is_live() {
                 true => Ok(view.collection.id),
                 false => Err(Error::invalid(format!(
                     "collection {name:?} has an index {index_name:?} on {} ({}); drop it first",
@@ -177,9 +178,9 @@ impl Database {
         let index = IndexDescriptor {
             id: descriptor.next_index_id,
             name: index_name.to_owned(),
-            fields: wanted,
-            unique: options.unique,
-            sparse: options.sparse,
+            fields: declared.fields.clone(),
+            unique: declared.unique,
+            sparse: declared.sparse,
             created_us: self.shard.env.times.now_us(),
             since_seq: view.end_seq,
             state: IndexState::Building,
@@ -201,7 +202,7 @@ impl Database {
             let index = view.descriptor.index(index_name).ok_or_else(gone)?;
             match &index.state {
                 IndexState::Ready => Ok(Some(progress_of(view, index))),
-                IndexState::Failed(errors) => Err(failed(index, errors)),
+                IndexState::Failed(errors) => Err(failed_build(&index.name, errors)),
                 IndexState::Building if self.locks.is_closing() => {
                     let detail = format!(
                         "the database is closing; the next opening continues to build index {index_name:?}"
@@ -343,7 +344,8 @@ fn is_named(schema: &Object, path: &str) -> bool {
     true
 }
 
-fn failed(index: &IndexDescriptor, errors: &[Violation]) -> Error {
+/// The error of an index whose build has found `errors`.
+pub(crate) fn failed_build(index_name: &str, errors: &[Violation]) -> Error {
     let first = errors.first().map(|error| error.found.as_str()).unwrap_or_default();
     let code = match errors.first().map(|error| error.rule.as_str()) {
         Some("too_large") => Code::TooLarge,
@@ -351,7 +353,7 @@ fn failed(index: &IndexDescriptor, errors: &[Violation]) -> Error {
         Some("corrupt") => Code::Corrupt,
         _ => Code::DuplicateKey,
     };
-    let detail = format!("index {:?} could not be built: {first}", index.name);
+    let detail = format!("index {index_name:?} could not be built: {first}");
     // The reason applies only to `duplicate_key`.
     Error::new(code, detail).with_reason(Reason::UniqueValue).with_errors(errors.to_vec())
 }

@@ -4,7 +4,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use crate::error::{Error, Reason, Result};
+use crate::error::{Error, Reason, Result, Violation};
 use crate::ledger::Slot;
 use crate::shard::index::{Index, RecordKeys};
 use crate::shard::open_collection::OpenCollection;
@@ -121,16 +121,18 @@ impl<'a> Accepted<'a> {
     }
 }
 
+/// The error for an item that has the values of the key `other` in a unique index. Its violation names the fields and the index.
 pub(super) fn not_unique(index: &Index, item: &Item, other: &str) -> Error {
-    Error::because(
-        Reason::UniqueValue,
-        format!(
-            "key {:?}: unique index {:?} on {} holds the same values for key {other:?}",
-            item.key,
-            index.name,
-            index.field_words()
-        ),
-    )
+    let detail = format!(
+        "key {:?}: unique index {:?} on {} holds the same values for key {other:?}",
+        item.key,
+        index.name,
+        index.field_words()
+    );
+    let fields: Vec<&str> = index.fields.fields().iter().map(|it| it.target.as_str()).collect();
+    let violation =
+        Violation { path: fields.join(","), rule: "unique".to_owned(), found: index.name.to_string() };
+    Error::because(Reason::UniqueValue, detail).with_errors(vec![violation])
 }
 
 /// The error for the key of `item`, which `exists` somewhere with the same or with another document.

@@ -144,6 +144,8 @@ reasons! {
     IdenticalDocument "identical_document" DuplicateKey "The key exists with the same document.";
     KeyErased "key_erased" DuplicateKey "The key belongs to an erased record.";
     UniqueValue "unique_value" DuplicateKey "Another key has the same values in a unique index.";
+    DeclarationDiffers "declaration_differs" CollectionExists "The collection lacks the declared schema or a declared index, and the call may not change it.";
+    TransactionLost "transaction_lost" TransactionExpired "The server does not know the transaction, for example after a restart. Nothing was committed.";
     TimeAhead "time_ahead" PreconditionFailed "A group refuses a time that is ahead of its leader's clock.";
     SourceProblems "source_problems" PreconditionFailed "PostgreSQL has several problems; `errors` lists them.";
     OtherHistory "other_history" IntegrityViolation "After a restore or a drop, a log with another origin does not continue the known one.";
@@ -210,7 +212,7 @@ pub struct Violation {
     pub path: String,
     /// The rule: a keyword of the schema, or the expected value in a filter.
     pub rule: String,
-    /// The value that was found.
+    /// The value that was found. If a write violates the rule `unique`, this is the name of the index.
     pub found: String,
 }
 
@@ -417,7 +419,7 @@ impl Error {
         self.0.code.retryable()
     }
 
-    /// The violated rules, if the error is about a schema, a filter or a document.
+    /// The violated rules, if the error is about a schema, a filter, a document or a unique index.
     pub fn errors(&self) -> &[Violation] {
         &self.0.errors
     }

@@ -58,6 +58,13 @@ pub struct Records {
     /// Only in the last message of `Find` with `count_left_out`. This message has no records.
     #[prost(message, repeated, tag = "3")]
     pub left_out: ::prost::alloc::vec::Vec<LeftOut>,
+    /// The state that `Scan`, `Find` or `Changes` reads. Only in the second message, and not in a transaction. If the stream
+    /// fails, pass it as `as_of`, or as `until` of `Changes`, to read the rest of the same result.
+    #[prost(message, optional, tag = "4")]
+    pub snapshot: ::core::option::Option<Place>,
+    /// True in the first message of `Find` with `skip`. A server of an earlier version ignores `skip`, and never sets this.
+    #[prost(bool, tag = "5")]
+    pub has_skipped: bool,
 }
 /// The records in which a query could not compare or sort the value of one field.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -152,7 +159,7 @@ pub struct ListCollectionsRequest {
     #[prost(string, optional, tag = "3")]
     pub cursor: ::core::option::Option<::prost::alloc::string::String>,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CreateCollectionRequest {
     #[prost(string, tag = "1")]
     pub collection: ::prost::alloc::string::String,
@@ -162,9 +169,27 @@ pub struct CreateCollectionRequest {
     /// A JSON Schema.
     #[prost(message, optional, tag = "3")]
     pub schema: ::core::option::Option<Document>,
-    /// Accept an existing collection if its settings are equal.
+    /// Accept an existing collection if its settings are equal. It gets a new schema and missing indexes, which needs the
+    /// permission `configure`. A schema that it had earlier leaves the current one in place.
     #[prost(bool, tag = "4")]
     pub if_not_exists: bool,
+    /// The indexes that the collection must have.
+    #[prost(message, repeated, tag = "5")]
+    pub indexes: ::prost::alloc::vec::Vec<IndexDeclaration>,
+}
+/// An index in the declaration of a collection. The fields are those of `CreateIndexRequest`.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct IndexDeclaration {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(string, repeated, tag = "2")]
+    pub fields: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(bool, tag = "3")]
+    pub unique: bool,
+    #[prost(bool, tag = "4")]
+    pub sparse: bool,
+    #[prost(bool, tag = "5")]
+    pub background: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ConfigureCollectionRequest {
@@ -513,10 +538,14 @@ pub struct FindRequest {
     /// Return `left_out`. Ignored in a transaction.
     #[prost(bool, tag = "9")]
     pub count_left_out: bool,
+    /// Omit this many records at the beginning of the result. `limit` counts the records after them.
+    #[prost(uint64, tag = "10")]
+    pub skip: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FindPageRequest {
-    /// Its fields `limit` and `transaction` are ignored. Without `sort`, pages are ordered by `$seq`.
+    /// Its fields `limit` and `transaction` are ignored, and `skip` applies only to the first page. Without `sort`, pages are
+    /// ordered by `$seq`.
     #[prost(message, optional, tag = "1")]
     pub query: ::core::option::Option<FindRequest>,
     /// Maximum number of records, from 1 to 1,000.
@@ -535,6 +564,9 @@ pub struct Page {
     pub next_cursor: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(message, repeated, tag = "3")]
     pub left_out: ::prost::alloc::vec::Vec<LeftOut>,
+    /// True if the query has `skip`. A server of an earlier version ignores `skip`, and never sets this.
+    #[prost(bool, tag = "4")]
+    pub has_skipped: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CountRequest {
@@ -1097,7 +1129,7 @@ pub mod block_db_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// Creates a collection and returns its description.
+        /// Creates a collection, or brings an existing one up to date, and returns its description.
         pub async fn create_collection(
             &mut self,
             request: impl tonic::IntoRequest<super::CreateCollectionRequest>,
@@ -1593,7 +1625,8 @@ pub mod block_db_client {
             req.extensions_mut().insert(GrpcMethod::new("blockdb.v1.BlockDB", "Count"));
             self.inner.unary(req, path, codec).await
         }
-        /// Streams all revisions of one collection in sequence order, and ends at the present.
+        /// Streams all revisions of one collection in sequence order, and ends at the present. To continue after a record, name
+        /// it in `Place.record`.
         pub async fn changes(
             &mut self,
             request: impl tonic::IntoRequest<super::ChangesRequest>,
@@ -2209,7 +2242,7 @@ pub mod block_db_server {
     /// Generated trait containing gRPC methods that should be implemented for use with BlockDbServer.
     #[async_trait]
     pub trait BlockDb: std::marker::Send + std::marker::Sync + 'static {
-        /// Creates a collection and returns its description.
+        /// Creates a collection, or brings an existing one up to date, and returns its description.
         async fn create_collection(
             &self,
             request: tonic::Request<super::CreateCollectionRequest>,
@@ -2356,7 +2389,8 @@ pub mod block_db_server {
             >
             + std::marker::Send
             + 'static;
-        /// Streams all revisions of one collection in sequence order, and ends at the present.
+        /// Streams all revisions of one collection in sequence order, and ends at the present. To continue after a record, name
+        /// it in `Place.record`.
         async fn changes(
             &self,
             request: tonic::Request<super::ChangesRequest>,

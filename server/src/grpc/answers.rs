@@ -4,6 +4,7 @@
 use std::pin::Pin;
 
 use blockdb::Tally;
+use blockdb::api::parts::Snapshot;
 use blockdb::api::remote::lanes::{KEEP_SECONDS, client_of};
 use blockdb::api::remote::status::status_of;
 use blockdb::api::remote::wire;
@@ -155,41 +156,59 @@ pub async fn administer<T: Send + 'static>(
     app.administer(act).await.map(Response::new).map_err(|error| status_of(&error))
 }
 
+/// The records of a response, and what its messages say about them.
+pub struct Listed {
+    records: Records,
+    /// The state that they come from. `None` in a transaction.
+    snapshot: Option<Snapshot>,
+    /// Receives what a query has left out. If it has entries after the last record, a further message has them.
+    pub tally: Tally,
+    /// Whether the query has omitted its first records.
+    pub has_skipped: bool,
+}
+
+impl Listed {
+    /// Records that a client can read again from `snapshot`.
+    pub fn of_snapshot((records, snapshot): (Records, Snapshot)) -> Self {
+        Listed { snapshot: Some(snapshot), ..Listed::of_transaction(records) }
+    }
+
+    /// Records that a transaction reads.
+    pub fn of_transaction(records: Records) -> Self {
+        Listed { records, snapshot: None, tally: Tally::default(), has_skipped: false }
+    }
+
+    fn send(self, form: Form, pieces: &Pieces<v1::Records>) -> Result<()> {
+        let Listed { records, mut snapshot, tally, has_skipped } = self;
+        let mut groups = Groups::new(records.map(|record| record.map(|it| form.record(it))));
+
+        let mut records = groups.next_group(FIRST_PIECE_RECORDS, PIECE_BYTES)?;
+        if !records.is_empty() {
+            pieces.put(v1::Records { records, has_skipped, ..Default::default() })?;
+            records = groups.next_group(PIECE_RECORDS, PIECE_BYTES)?;
+        }
+        while !records.is_empty() {
+            // Naming the snapshot reads a leaf, which a short result does not need.
+            let moment = snapshot.take().map(|snapshot| snapshot.moment()).transpose()?;
+            let snapshot = moment.and_then(wire::place);
+            pieces.put(v1::Records { records, snapshot, ..Default::default() })?;
+            records = groups.next_group(PIECE_RECORDS, PIECE_BYTES)?;
+        }
+
+        let last = v1::Records { left_out: wire::left_out(&tally), ..Default::default() };
+        if last.left_out.is_empty() { Ok(()) } else { pieces.put(last) }
+    }
+}
+
 /// Streams the records that `read` returns. If the request `has_moment`, the response begins only with its first message.
 /// Until then, a node of a cluster can forward the request or confirm that it leads.
 pub async fn records(
     app: &App,
     form: Form,
     has_moment: bool,
-    read: impl FnOnce(&App) -> Result<Records> + Send + 'static,
+    read: impl FnOnce(&App) -> Result<Listed> + Send + 'static,
 ) -> Answer<Answers<v1::Records>> {
-    tallied_records(app, form, has_moment, Tally::default(), read).await
-}
-
-/// Like [`records`]. If `tally` has entries after the last record, a further message has them.
-pub async fn tallied_records(
-    app: &App,
-    form: Form,
-    has_moment: bool,
-    tally: Tally,
-    read: impl FnOnce(&App) -> Result<Records> + Send + 'static,
-) -> Answer<Answers<v1::Records>> {
-    let response = stream(app, move |app, pieces| {
-        let records = read(app)?.map(|record| record.map(|record| form.record(record)));
-        let mut groups = Groups::new(records);
-        let mut records_max = FIRST_PIECE_RECORDS;
-        loop {
-            let records = groups.next_group(records_max, PIECE_BYTES)?;
-            if records.is_empty() {
-                let left_out = blockdb::api::remote::wire::left_out(&tally);
-                let last = v1::Records { left_out, ..Default::default() };
-                return if last.left_out.is_empty() { Ok(()) } else { pieces.put(last) };
-            }
-            pieces.put(v1::Records { records, ..Default::default() })?;
-            records_max = PIECE_RECORDS;
-        }
-    })
-    .await?;
+    let response = stream(app, move |app, pieces| read(app)?.send(form, pieces)).await?;
     if !has_moment {
         return Ok(response);
     }

@@ -1,5 +1,6 @@
 //! Collections, their schemas and their indexes. Each function answers the call of the same name.
 
+use blockdb::api::operation::collections::IndexDeclaration;
 use blockdb::api::remote::wire;
 use blockdb::{CollectionOptions, IndexOptions, Result};
 use blockdb_proto::v1;
@@ -19,6 +20,10 @@ pub async fn create_collection(
         }
         if request.schema.is_some() {
             options = options.schema(wire::read_object(request.schema)?);
+        }
+        for v1::IndexDeclaration { name, fields, unique, sparse, background } in request.indexes {
+            options =
+                options.with_index(IndexDeclaration { name, fields, unique, sparse, background });
         }
         let collection = app.db.create_collection(&request.collection, options)?;
         collection.describe().map(|info| wire::told(&info))

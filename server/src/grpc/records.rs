@@ -4,6 +4,7 @@
 use blockdb::api::each::Insert;
 use blockdb::api::find::FindQuery;
 use blockdb::api::parts::Snapshot;
+use blockdb::api::place::Span;
 use blockdb::api::remote::status::status_of;
 use blockdb::api::remote::wire;
 use blockdb::hosting::supervision::{self, QUICK_BYTES_MAX, QUICK_RECORDS_MAX};
@@ -13,7 +14,7 @@ use tonic::Response;
 
 use crate::app::App;
 use crate::grpc::answers::{
-    Answer, Answers, Form, Received, answer, ready, records, request_of, tallied_records,
+    Answer, Answers, Form, Listed, Received, answer, ready, records, request_of,
 };
 use crate::grpc::messages::part;
 
@@ -142,7 +143,7 @@ pub async fn history(received: Received<v1::HistoryRequest>) -> Answer<v1::Recor
         let (records, has_more) = part(records, request.in_parts)?;
         let last = records.last().filter(|_| has_more);
         let next_cursor = last.map(|last| revisions.cursor_of(last.seq, last.time_us));
-        Ok(v1::Records { records, next_cursor, left_out: Vec::new() })
+        Ok(v1::Records { records, next_cursor, ..Default::default() })
     })
     .await
 }
@@ -155,15 +156,13 @@ pub async fn scan(received: Received<v1::ScanRequest>) -> Answer<Answers<v1::Rec
         match &request.transaction {
             Some(id) => {
                 refuse_moment(request.as_of.as_ref())?;
-                app.transactions.using(id)?.collection(name).scan_range(range, request.limit)
+                let using = app.transactions.using(id)?;
+                using.collection(name).scan_range(range, request.limit).map(Listed::of_transaction)
             }
             None => {
                 let as_of = wire::read_place(request.as_of)?;
-                let mut scan = app.db.collection(name).scan_range(range).as_of(as_of);
-                if let Some(limit) = request.limit {
-                    scan = scan.limit(limit);
-                }
-                scan.iter()
+                let engine = app.reach("scan", name)?;
+                Snapshot::of_scan(engine, name, &range, request.limit, as_of).map(Listed::of_snapshot)
             }
         }
     })
@@ -172,8 +171,8 @@ pub async fn scan(received: Received<v1::ScanRequest>) -> Answer<Answers<v1::Rec
 
 /// Answers a short query on this thread, with one message at most. `None` if it needs another thread, or fails.
 fn find_at_once(app: &App, form: Form, request: &v1::FindRequest) -> Option<Answers<v1::Records>> {
-    let is_short =
-        request.limit? <= QUICK_RECORDS_MAX && request.encoded_len() <= QUICK_QUERY_BYTES_MAX;
+    let is_short = request.limit?.saturating_add(request.skip) <= QUICK_RECORDS_MAX
+        && request.encoded_len() <= QUICK_QUERY_BYTES_MAX;
     if !is_short || request.transaction.is_some() {
         return None;
     }
@@ -183,8 +182,10 @@ fn find_at_once(app: &App, form: Form, request: &v1::FindRequest) -> Option<Answ
         app.db.collection(&name).find_as(query).all()
     });
     let records = found?.ok()?.into_iter().map(|record| form.record(record)).collect();
-    let all = v1::Records { records, next_cursor: None, left_out: wire::left_out(&tally) };
-    Some(ready(if all == v1::Records::default() { Vec::new() } else { vec![all] }))
+    let left_out = wire::left_out(&tally);
+    let all = v1::Records { records, left_out, has_skipped: request.skip > 0, ..Default::default() };
+    let is_empty = all.records.is_empty() && all.left_out.is_empty();
+    Some(ready(if is_empty { Vec::new() } else { vec![all] }))
 }
 
 pub async fn find(received: Received<v1::FindRequest>) -> Answer<Answers<v1::Records>> {
@@ -192,14 +193,21 @@ pub async fn find(received: Received<v1::FindRequest>) -> Answer<Answers<v1::Rec
     if let Some(messages) = find_at_once(&app, form, &request) {
         return Ok(Response::new(messages));
     }
-    let tally = Tally::default();
-    tallied_records(&app, form, request.as_of.is_some(), tally.clone(), move |app| {
+    records(&app, form, request.as_of.is_some(), move |app| {
         let transaction = request.transaction.clone();
+        let tally = Tally::default();
         let (name, query) = query(request, &tally)?;
-        match &transaction {
-            Some(id) => app.transactions.using(id)?.collection(&name).find_as(query).iter(),
-            None => app.db.collection(&name).find_as(query).iter(),
-        }
+        let has_skipped = query.skip > 0;
+        let mut listed = match &transaction {
+            Some(id) => {
+                let using = app.transactions.using(id)?;
+                Listed::of_transaction(using.collection(&name).find_as(query).iter()?)
+            }
+            None => Listed::of_snapshot(Snapshot::of_query(app.reach("find", &name)?, &name, &query)?),
+        };
+        listed.tally = tally;
+        listed.has_skipped = has_skipped;
+        Ok(listed)
     })
     .await
 }
@@ -209,6 +217,7 @@ pub async fn find_page(received: Received<v1::FindPageRequest>) -> Answer<v1::Pa
     answer(&app, move |app| {
         let tally = Tally::default();
         let (name, query) = query(wire::needed(request.query, "query")?, &tally)?;
+        let has_skipped = query.skip > 0;
         let find = app.db.collection(&name).find_as(query.page_bytes(PAGE_BYTES_MAX));
         let mut limit = request.limit;
         loop {
@@ -217,7 +226,7 @@ pub async fn find_page(received: Received<v1::FindPageRequest>) -> Answer<v1::Pa
             let (records, has_more) = part(records, true)?;
             if !has_more {
                 let left_out = wire::left_out(&tally);
-                return Ok(v1::Page { records, next_cursor: page.next_cursor, left_out });
+                return Ok(v1::Page { records, next_cursor: page.next_cursor, left_out, has_skipped });
             }
             // The limit applies to documents in CBOR. Keys or JSON can need more room than is left. Read a shorter page,
             // so that its cursor follows the last record that fits.
@@ -259,7 +268,9 @@ pub async fn changes(received: Received<v1::ChangesRequest>) -> Answer<Answers<v
     let Received { app, form, request } = received;
     records(&app, form, request.until.is_some(), move |app| {
         let (after, until) = (wire::read_place(request.after)?, wire::read_place(request.until)?);
-        app.db.collection(&request.collection).changes(after, until)
+        let name = &request.collection;
+        let engine = app.reach("changes", name)?;
+        Snapshot::of_changes(engine, name, Span { after, until }).map(Listed::of_snapshot)
     })
     .await
 }

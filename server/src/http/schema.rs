@@ -270,6 +270,8 @@ fn records() -> Value {
             "transaction?": text(),
             "actor?": text(),
             "document": named("Document"),
+            // Only in a feed.
+            "cursor?": text(),
         })),
         "Event": object(json!({ "cursor": text(), "record": named("Record") })),
         "NewRecord": closed(json!({ "key?": or_null(key()), "document": named("Document") })),

@@ -5,6 +5,7 @@ mod administration;
 mod audit;
 mod callers;
 mod console;
+mod declarations;
 mod encryption;
 mod guarded;
 mod holds;

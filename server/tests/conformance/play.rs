@@ -5,7 +5,7 @@ use std::path::Path;
 
 use blockdb::hosting::text::hex;
 use blockdb::proof::{CheckOptions, VerifierKeys};
-use blockdb::{
+use blockdb::{Event, 
     AnswerOptions, ArchiveOptions, Collection, CollectionOptions, Db, Document, EraseOptions,
     ErasedRevisions, Find, FindVerifiedOptions, IndexOptions, InsertMany, LogBound, Object,
     OnError, OperationList, OperationResult, Options, ProveFindOptions, ProveOptions, Record,
@@ -58,21 +58,23 @@ impl<'a> Play<'a> {
 
     /// Replaces the names of variables in arguments with their values.
     fn filled(&self, arguments: &Object) -> Object {
-        let fill = |value: &Value| {
+        let fill = |argument: &str, value: &Value| {
             let Some(name) = value.as_str().and_then(|text| text.strip_prefix('$')) else {
                 return value.clone();
             };
             if let Some(path) = name.strip_prefix("DIR/") {
                 return self.folder.join(path).display().to_string().into();
             }
-            let (name, field) = name.split_once('.').unwrap_or((name, ""));
+            // A record in the place of a document means its document.
+            let whole = if argument == "document" { "document" } else { "" };
+            let (name, field) = name.split_once('.').unwrap_or((name, whole));
             match self.variables.get(name) {
                 Some(Thing::Value(value)) if field.is_empty() => value.clone(),
                 Some(Thing::Value(Value::Object(value))) => value.get(field).unwrap().clone(),
                 _ => panic!("there is no value ${name}"),
             }
         };
-        arguments.iter().map(|(name, value)| (name.to_owned(), fill(value))).collect()
+        arguments.iter().map(|(name, value)| (name.to_owned(), fill(name, value))).collect()
     }
 
     fn call(&mut self, command: &Command, arguments: &mut Arguments) -> Result<Answer> {
@@ -156,6 +158,10 @@ impl<'a> Play<'a> {
                 if let Some(schema) = a.object("schema") {
                     options = options.schema(schema);
                 }
+                let indexes = if a.given("indexes") { a.list("indexes") } else { Vec::new() };
+                for index in indexes {
+                    options = options.with_index(blockdb::Document::from_serialize(&index)?.deserialize()?);
+                }
                 for (setting, value) in a.rest() {
                     options = options.set(&setting, value);
                 }
@@ -195,12 +201,14 @@ impl<'a> Play<'a> {
                 Ok(self.keep(command, Thing::Transaction(transaction)))
             }
             "changes" => {
-                let (prefix, cursor) = (a.text("prefix").unwrap_or_default(), a.text("cursor"));
+                let prefix = a.text("prefix").unwrap_or_default();
+                let cursor = a.text("after").or(a.text("cursor"));
                 let events = db.changes(&prefix, cursor.as_deref())?;
-                Answer::records(events.map(|event| event.map(|event| event.record)))
+                feed_items(command, events)
             }
             "watch" => {
-                let (prefix, cursor) = (a.text("prefix").unwrap_or_default(), a.text("cursor"));
+                let prefix = a.text("prefix").unwrap_or_default();
+                let cursor = a.text("after").or(a.text("cursor"));
                 let feed = db.watch(&prefix, cursor.as_deref())?;
                 Ok(self.keep(command, Thing::Feed(feed)))
             }
@@ -291,7 +299,11 @@ impl<'a> Play<'a> {
                 }
             },
             "aggregate" => groups(on.aggregate(&a.groups())?),
-            "changes" => Answer::records(on.changes(a.place("after"), a.place("until"))?)?,
+            "changes" => {
+                let records = on.changes(a.place("after"), a.place("until"))?;
+                let event = |record: blockdb::Record| Event { cursor: record.cursor(), record };
+                feed_items(command, records.map(|record| record.map(event)))?
+            }
             "watch" => {
                 let feed = match (a.place("after"), a.object("filter")) {
                     (after, None) => on.watch(after)?,
@@ -441,6 +453,14 @@ fn verify(db: &Db, collection: Option<String>, a: &mut Arguments) -> Result<Answ
     Answer::of(&db.verify(&options, &|_, _| {})?)
 }
 
+/// The records of a feed. A variable gets its last event instead.
+fn feed_items(command: &Command, events: impl Iterator<Item = Result<Event>>) -> Result<Answer> {
+    if command.variable.is_some() {
+        return Ok(events.last().transpose()?.map_or(Value::Null, answer::event).into());
+    }
+    Answer::records(events.map(|event| event.map(|event| event.record)))
+}
+
 fn find(on: &Collection, a: &mut Arguments) -> Result<Find> {
     let mut find = on.find(a.object("filter").unwrap_or_default())?.as_of(a.moment());
     find = find.all_revisions(a.flag("all_revisions").unwrap_or_default());
@@ -450,6 +470,7 @@ fn find(on: &Collection, a: &mut Arguments) -> Result<Find> {
     if a.given("fields") {
         find = find.fields(&a.texts("fields"))?;
     }
+    find = find.skip(a.number("skip").unwrap_or_default());
     Ok(a.number("limit").into_iter().fold(find, |find, limit| find.limit(limit)))
 }
 
@@ -481,6 +502,7 @@ fn within(
             if a.given("sort") {
                 find = find.sort_by(&a.texts("sort"))?;
             }
+            find = find.skip(a.number("skip").unwrap_or_default());
             let find = a.number("limit").into_iter().fold(find, |find, limit| find.limit(limit));
             Answer::records(find.iter()?)?
         }

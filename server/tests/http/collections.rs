@@ -85,3 +85,13 @@ fn the_html_page_explains_every_error_that_links_to_it() {
     assert!(page.text().contains("id=\"collection_not_found\""));
     assert!(!page.text().contains("<script"));
 }
+
+#[test]
+fn a_declaration_adds_an_index_to_an_existing_collection() {
+    let (server, _events) = Served::with_events();
+    let declaration = r#"{"name": "events", "if_not_exists": true, "indexes": [{"name": "by_n", "fields": ["n"]}]}"#;
+    let info = server.post("/v1/collections", declaration).json(200);
+    assert_eq!(info["indexes"][0]["state"], "ready");
+    let misspelt = declaration.replace("fields", "feilds");
+    assert!(server.post("/v1/collections", &misspelt).problem(400).1.contains("feilds"));
+}

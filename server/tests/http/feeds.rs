@@ -215,3 +215,15 @@ fn a_feed_reports_why_it_ends() {
     assert_eq!((&*last.name, &last.data["code"]), ("error", &"collection_not_found".into()));
     assert_eq!(read_chunk(&mut feed.reader), Some(Vec::new()), "it ends whole");
 }
+
+#[test]
+fn each_item_of_a_feed_has_a_cursor_for_after() {
+    let (server, events) = Served::with_events();
+    events.insert_many(["a", "b"].map(|key| (key, blockdb::doc! {}))).unwrap();
+    for (path, list) in [("/v1/collections/events/changes", "records"), ("/v1/changes", "events")] {
+        let all = server.get(path).json(200);
+        let cursor = all[list][0]["cursor"].as_str().unwrap();
+        let rest = server.get(&format!("{path}?after={cursor}")).json(200);
+        assert_eq!(rest[list].as_array().unwrap()[..], all[list].as_array().unwrap()[1..]);
+    }
+}

@@ -4,7 +4,7 @@ use std::io::Write;
 use std::sync::Arc;
 
 use axum::body::{Body, to_bytes};
-use blockdb::{Code, Db, doc};
+use blockdb::{Db, doc};
 use blockdb_test_support::wait;
 use flate2::Compression;
 use flate2::write::GzEncoder;
@@ -73,12 +73,45 @@ fn over_http_2_an_answer_that_is_not_read_in_time_is_reset() {
 fn over_grpc_an_answer_that_is_not_read_in_time_ends_with_an_error() {
     let server = Served::fresh(|config| config.limits.idle_ms = IDLE_MS);
     fill(&server);
-    let remote = Db::connect(&server.url).unwrap();
     let streams = server.free_streams();
-    let mut records = remote.collection("events").scan(..).iter().unwrap();
-    records.next().unwrap().unwrap();
+    let mut client = server.client();
+    let request = blockdb_proto::v1::ScanRequest { collection: "events".into(), ..Default::default() };
+    let mut messages = server.block_on(client.scan(request)).unwrap().into_inner();
+    server.server().running().config.store(Arc::new(serving::config()));
     wait_until_given_up(&server, streams);
-    assert_eq!(records.find_map(Result::err).unwrap().code(), Code::RateLimited);
+    let end = std::iter::repeat_with(|| server.block_on(messages.message()))
+        .find(|message| !matches!(message, Ok(Some(_))));
+    assert_eq!(end.unwrap().unwrap_err().code(), tonic::Code::ResourceExhausted);
+}
+
+#[test]
+fn a_client_continues_a_slow_loop_in_the_same_snapshot() {
+    let server = Served::fresh(|config| config.limits.idle_ms = IDLE_MS);
+    fill(&server);
+    let local = server.db.collection("events");
+    let keys: Vec<String> = local.scan(..).all().unwrap().into_iter().map(|it| it.key).collect();
+    let reversed: Vec<String> = keys.iter().rev().cloned().collect();
+    let streams = server.free_streams();
+
+    // Each read has its own client, because the streams of a connection share its buffers.
+    let events = || Db::connect(&server.url).unwrap().collection("events");
+    let all = || events().find(doc! {}).unwrap();
+    let mut reads = [
+        (events().scan(..).reverse(true).limit(380).iter(), &reversed[..380]),
+        (all().iter(), &keys[..]),
+        (all().sort("-$key").unwrap().skip(2).limit(380).iter(), &reversed[2..382]),
+        (events().changes(None, None), &keys[..]),
+    ];
+    let mut feed = events().watch(0).unwrap();
+    wait_until_given_up(&server, streams);
+
+    local.insert(("later", doc! {})).unwrap();
+    for (records, expected) in &mut reads {
+        let found: Vec<String> = records.as_mut().unwrap().map(|it| it.unwrap().key).collect();
+        assert_eq!(found, *expected);
+    }
+    let followed = feed.by_ref().take(keys.len() + 1).map(|event| event.unwrap().record.key);
+    assert!(followed.eq(keys.iter().cloned().chain(["later".to_owned()])));
 }
 
 #[test]

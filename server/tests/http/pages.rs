@@ -231,3 +231,12 @@ fn reads_show_the_state_of_an_earlier_moment() {
         assert_eq!(post("aggregate"), json!({ "groups": [{ "count": 2 }] }));
     }
 }
+
+#[test]
+fn a_query_can_skip_records() {
+    let (server, events) = Served::with_events();
+    events.insert_many((0..5).map(|n| blockdb::doc! { "n": n })).unwrap();
+    let query = r#"{"sort": "-n", "skip": 3, "limit": 1}"#;
+    let page = server.post("/v1/collections/events/find", query).json(200);
+    assert_eq!(page["records"][0]["document"]["n"], 1);
+}

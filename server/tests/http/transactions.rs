@@ -187,3 +187,18 @@ fn a_commit_does_not_queue_behind_requests_that_wait_for_it() {
         }
     });
 }
+
+#[test]
+fn a_repeated_commit_has_its_records_in_the_order_of_the_writes() {
+    let (server, _events) = Served::with_events();
+    server.db.create_collection("other", Default::default()).unwrap();
+    let begun = server.post(&format!("{TRANSACTIONS}/begin"), "").json(201);
+    let path = format!("{TRANSACTIONS}/{}", begun["transaction"].as_str().unwrap());
+    let insert = |name| json!({ "op": "insert", "collection": name, "document": {} });
+    let writes = json!(["events", "other", "events"].map(insert));
+    server.post(&format!("{path}/operations"), &writes.to_string()).json(200);
+    let commit = || server.post(&format!("{path}/commit"), "").json(200);
+    let first = commit();
+    assert_eq!(first["records"][1]["collection"], "other");
+    assert_eq!(commit(), first);
+}

@@ -47,6 +47,9 @@ pub struct Find {
     sort: Option<String>,
     #[command(flatten)]
     listing: Listing,
+    /// Omit this many records at the beginning, for numbered pages
+    #[arg(long, value_name = "N")]
+    skip: Option<u64>,
     /// At most this many records
     #[arg(long, value_name = "N")]
     limit: Option<u64>,
@@ -75,7 +78,7 @@ impl Find {
         if let Some(fields) = &self.sort {
             find = find.sort(fields)?;
         }
-        find = self.listing.narrow(find)?;
+        find = self.listing.narrow(find)?.skip(self.skip.unwrap_or(0));
         if let Some(limit) = self.limit {
             find = find.limit(limit);
         }

@@ -65,7 +65,7 @@ impl Collection {
         };
         // The function must not run again because of a wait, so it blocks the thread.
         suspension::blocking(|| {
-            Transaction::of(self.engine.begin(options)?, options).retried(attempt)
+            Transaction::of(self.engine.begin(options)?, options).retried(attempt, |error| Some(error.code()))
         })
     }
 
@@ -102,6 +102,7 @@ struct Staged(Record);
 
 impl Transaction {
     /// [`Transaction::commit_now`]. Returns the newest record that the transaction has written under `key`.
+    #[cfg_attr(doc, doc(hidden))]
     pub fn commit_record(&self, collection: &str, key: &str) -> Result<Record> {
         let staged = match suspension::repeatable(suspension::take) {
             Some(Staged(record)) => record,

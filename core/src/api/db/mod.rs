@@ -1,6 +1,7 @@
 //! The database handle. It is cheap to clone and can be used from any thread. It behaves the same for an
 //! embedded database and for a server.
 
+mod declare;
 pub(super) mod opened;
 #[cfg(feature = "client")]
 pub(super) mod shared_folder;
@@ -18,13 +19,12 @@ use crate::api::embedded::Embedded;
 use crate::api::engine::{CollectionInfos, Engine, Events};
 use crate::api::info::CollectionInfo;
 use crate::api::operation::access::ManageAccess;
-use crate::api::operation::collections::{CreateCollection, DropCollection};
+use crate::api::operation::collections::DropCollection;
 use crate::api::operation::database::{StatsOfDatabase, VerifierKey};
 use crate::api::operation::encryption::{Encrypt, Encryption, RotateMasterKey};
 use crate::api::operation::{self, Control, Operation};
 use crate::api::trust::Trust;
 use crate::api::watch::Watch;
-use crate::collection::CollectionOptions;
 use crate::collection::descriptor::Tombstone;
 use crate::database::backup::BackupReport;
 use crate::database::encrypt::EncryptionStatus;
@@ -69,6 +69,10 @@ impl Options {
     /// ```
     pub fn open(&self, path: impl AsRef<Path>) -> Result<Db> {
         let path = path.as_ref();
+        if path.as_os_str().is_empty() {
+            let detail = "the path of the database is empty; name a folder, or \".\" for the current one";
+            return Err(Error::invalid(detail));
+        }
         if path.starts_with("http:") || path.starts_with("https:") {
             let detail = format!("{} is a server's address; use connect", path.display());
             return Err(Error::invalid(detail));
@@ -141,18 +145,6 @@ impl Db {
         operation::perform(&*self.engine, operation, &Control::default())
     }
 
-    /// Creates a collection. Errors: `collection_exists`, unless `if_not_exists` is set and the named settings
-    /// are equal; `invalid_argument`.
-    pub fn create_collection(&self, name: &str, options: CollectionOptions) -> Result<Collection> {
-        self.perform(&CreateCollection {
-            name: name.to_owned(),
-            settings: options.changes().iter().cloned().collect(),
-            schema: options.schema,
-            if_not_exists: options.if_not_exists,
-        })?;
-        Ok(self.collection(name))
-    }
-
     /// Returns a handle to a collection, without I/O. If the collection does not exist, calls on the handle
     /// return `collection_not_found`. The collection `default` is created by its first write.
     pub fn collection(&self, name: &str) -> Collection {
@@ -181,7 +173,7 @@ impl Db {
     }
 
     /// Returns all changes up to the present of the collections whose names begin with `prefix`, in commit
-    /// order. With `cursor`, the result starts after the event that has this cursor. A time such as
+    /// order. With `after`, the result starts after the event that has this cursor. A time such as
     /// `2026-01-31T12:00:00Z` is also a valid cursor. The result then starts after everything committed up to
     /// that time.
     ///
@@ -197,14 +189,14 @@ impl Db {
     /// assert_eq!(db.changes("acme.", Some(&all[0].cursor))?.count(), 1);
     /// # Ok::<(), blockdb::Error>(())
     /// ```
-    pub fn changes(&self, prefix: &str, cursor: Option<&str>) -> Result<Events> {
-        self.engine.changes_of(prefix, cursor)
+    pub fn changes(&self, prefix: &str, after: Option<&str>) -> Result<Events> {
+        self.engine.changes_of(prefix, after)
     }
 
-    /// Like [`Db::changes`], but without an end: it waits for new commits. Without `cursor` it starts with
+    /// Like [`Db::changes`], but without an end: it waits for new commits. Without `after` it starts with
     /// the next commit. Collections created later are included.
-    pub fn watch(&self, prefix: &str, cursor: Option<&str>) -> Result<Watch> {
-        Ok(Watch::new(self.engine.watch_of(prefix, cursor)?))
+    pub fn watch(&self, prefix: &str, after: Option<&str>) -> Result<Watch> {
+        Ok(Watch::new(self.engine.watch_of(prefix, after)?))
     }
 
     /// Writes a backup into the folder `dir` while the database is in use. If `dir` already has a backup of

@@ -7,21 +7,25 @@ use std::sync::Arc;
 
 use crate::api::db::Db;
 use crate::api::embedded::places::first_behind;
+use crate::api::embedded::query::find_with_view;
 use crate::api::embedded::target::Target;
+use crate::api::engine::Records;
+use crate::api::find::FindQuery;
 use crate::api::mark::Mark;
 use crate::api::operation_list::OperationResult;
-use crate::api::place::LogBound;
+use crate::api::place::{LogBound, Span};
 use crate::api::record::Record;
 use crate::database::Database;
 use crate::error::{Code, Error, Result};
 use crate::ledger::StoredLeaf;
 use crate::proof::LeafKind;
 use crate::shard::operations::Counted;
+use crate::shard::read::KeyRange;
 use crate::shard::state::{View, collection_not_found};
 use crate::shard::two_phase::Reach;
 use crate::table::Entry;
 
-/// One state of a collection, from which the newest revisions of several keys are read.
+/// One state of a collection, from which a list is read.
 pub struct Snapshot {
     database: Arc<Database>,
     name: String,
@@ -44,6 +48,36 @@ impl Snapshot {
         Ok(Snapshot { database: database.clone(), name: name.to_owned(), view })
     }
 
+    /// Begins a query. Returns its records, and the state that it reads.
+    pub fn of_query(
+        database: &Arc<Database>,
+        name: &str,
+        query: &FindQuery,
+    ) -> Result<(Records, Self)> {
+        let (view, records) = find_with_view(Target { database, name, actor: &None }, query)?;
+        Ok((records, Snapshot { database: database.clone(), name: name.to_owned(), view }))
+    }
+
+    /// Begins a scan. Returns its records, and the state that it reads.
+    pub fn of_scan(
+        database: &Arc<Database>,
+        name: &str,
+        range: &KeyRange,
+        limit: Option<u64>,
+        as_of: LogBound,
+    ) -> Result<(Records, Self)> {
+        let target = Target { database, name, actor: &None };
+        let view = target.settled_as_of(Reach::Range(range), as_of)?;
+        let records = target.scan_in(&view, range, limit)?;
+        Ok((records, Snapshot { database: database.clone(), name: name.to_owned(), view }))
+    }
+
+    /// Begins to read a range of the log. Returns its records, and the state at its end.
+    pub fn of_changes(database: &Arc<Database>, name: &str, span: Span) -> Result<(Records, Self)> {
+        let (view, records) = Target { database, name, actor: &None }.changes_with_view(span)?;
+        Ok((records, Snapshot { database: database.clone(), name: name.to_owned(), view }))
+    }
+
     /// Runs `read`, which reads several keys, and counts it as one operation in the statistics.
     pub fn counted<T>(&self, read: impl FnOnce() -> Result<T>) -> Result<T> {
         let target = Target { database: &self.database, name: &self.name, actor: &None };
@@ -61,6 +95,11 @@ impl Snapshot {
 
     /// Returns the cursor of this state.
     pub fn cursor(&self) -> Result<String> {
+        self.moment().map(|moment| moment.to_string())
+    }
+
+    /// Returns the position in the log that has this state.
+    pub fn moment(&self) -> Result<LogBound> {
         let collection = &self.view.collection;
         let mut reader = collection.ledger.reader();
         // The last leaf can be the header of a block that this node or another one has not written yet. Its time
@@ -76,7 +115,7 @@ impl Snapshot {
         let newest = newest.ok_or_else(|| {
             Error::new(Code::Corrupt, format!("the log of collection {:?} is empty", self.name))
         })?;
-        Ok(Mark { time_us: newest.time_us, id: collection.id, seq: newest.seq }.encode())
+        Ok(LogBound::Event(Mark { time_us: newest.time_us, id: collection.id, seq: newest.seq }))
     }
 }
 

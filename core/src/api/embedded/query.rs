@@ -4,7 +4,7 @@
 use crate::api::embedded::ended::Ended;
 use crate::api::embedded::target::Target;
 use crate::api::engine::Records;
-use crate::api::find::{Explain, FindQuery, Page};
+use crate::api::find::{Explain, FindQuery, Page, ParsedQuery};
 use crate::api::place::{LogBound, Place};
 use crate::api::record::Record;
 use crate::collection::query::left_out::Subject;
@@ -36,37 +36,46 @@ fn missing_at(target: Target<'_>, as_of: LogBound) -> Result<Vec<LeftOut>> {
 
 /// Finds the records that match. In an attempt (`host/quick.rs`), it reads all of them at once, or gives up without an effect.
 pub fn find(target: Target<'_>, query: &FindQuery) -> Result<Records> {
-    if query.as_of != LogBound::Open || query.limit_of().is_none_or(|it| it > QUICK_RECORDS_MAX) {
+    find_with_view(target, query).map(|(_, records)| records)
+}
+
+/// Like [`find`], but also returns the state that the query reads.
+pub fn find_with_view(target: Target<'_>, query: &FindQuery) -> Result<(View, Records)> {
+    let is_short = query.search_limit().is_some_and(|limit| limit <= QUICK_RECORDS_MAX);
+    if query.as_of != LogBound::Open || !is_short {
         quick::check()?;
     }
+    let parsed = query.parse()?;
     let view = view_of(target, query.as_of, query.all_revisions)?;
     if quick::is_attempted() {
         let found: Result<Vec<Record>> =
-            Answer::new(target, view.clone(), query).and_then(Iterator::collect);
+            Answer::new(target, view.clone(), query, parsed).and_then(Iterator::collect);
         if found.is_err() || quick::has_failed() {
             query.tally.iter().for_each(|tally| drop(tally.take()));
             quick::check()?;
         }
         view.collection.operations.count(Counted::Find);
-        return Ok(Box::new(found?.into_iter().map(Ok)));
+        return Ok((view, Box::new(found?.into_iter().map(Ok))));
     }
     view.collection.operations.count(Counted::Find);
-    Ok(Box::new(Answer::new(target, view, query)?))
+    let records = Answer::new(target, view.clone(), query, parsed)?;
+    Ok((view, Box::new(records)))
 }
 
 /// Counts the records that match, or all keys if there is no query.
 pub fn count(target: Target<'_>, query: Option<&FindQuery>) -> Result<u64> {
-    let as_of = query.map_or(LogBound::Open, |query| query.as_of);
-    let all_revisions = query.is_some_and(|query| query.all_revisions);
-    let view = view_of(target, as_of, all_revisions)?;
-    if let Some(tally) = query.and_then(|query| query.tally.as_ref()) {
-        tally.add(missing_at(target, as_of)?);
+    let all = FindQuery::default();
+    let asked = query.unwrap_or(&all);
+    let search = asked.parse()?.search;
+    let view = view_of(target, asked.as_of, asked.all_revisions)?;
+    if let Some(tally) = &asked.tally {
+        tally.add(missing_at(target, asked.as_of)?);
     }
-    let Some(asked) = query.filter(|query| !query.query.filter.is_all()) else {
-        return Ended::of_query(&view, all_revisions)?.count(&view);
-    };
+    if search.filter.is_all() {
+        return Ended::of_query(&view, asked.all_revisions)?.count(&view);
+    }
     let view = view.with_doubts(asked.tally.is_some());
-    let query = Ended::query_in(&view, &asked.query)?;
+    let query = Ended::query_in(&view, &search)?;
     let count = view.count(&query.filter)?;
     let absent = Subject::of_result(&query.filter, count == 0);
     asked.report(view.left_out(&query.filter, &Sort::default(), absent)?);
@@ -100,13 +109,13 @@ pub fn page(
     limit: u64,
     cursor: Option<&str>,
 ) -> Result<Page> {
+    let mut parsed = query.parse()?;
     // A cursor contains its moment.
     let as_of = if cursor.is_some() { LogBound::Open } else { query.as_of };
     let view = view_of(target, as_of, query.all_revisions)?;
     view.collection.operations.count(Counted::Find);
-    let mut query = query.clone();
-    if query.query.sort.is_empty() {
-        query.query.sort = Sort::parse(&["$seq".to_owned()])?;
+    if parsed.search.sort.is_empty() {
+        parsed.search.sort = Sort::parse(&["$seq".to_owned()])?;
     }
     // After a restore, the log is another one, but the collection keeps its id.
     let mut scope = view.collection.id.0.to_vec();
@@ -115,7 +124,7 @@ pub fn page(
     if query.all_revisions {
         scope.extend_from_slice(b" all revisions");
     }
-    let hash = query_hash(&scope, &query.query.filter, &query.query.sort);
+    let hash = query_hash(&scope, &parsed.search.filter, &parsed.search.sort);
     let view = match cursor {
         None => view,
         Some(cursor) => {
@@ -124,19 +133,21 @@ pub fn page(
             if cursor.end_seq > view.end_seq || cursor.last_seq >= cursor.end_seq {
                 return Err(Error::invalid("the cursor points beyond the collection's end"));
             }
-            query.query.after_seq = Some(cursor.last_seq);
+            parsed.search.after_seq = Some(cursor.last_seq);
+            parsed.skip = 0;
             view.before(cursor.end_seq)
         }
     };
     // One additional record shows whether there is a next page.
-    query.query.limit = Some(limit + 1);
-    let mut answer = Answer::new(target, view.clone(), &query)?;
+    parsed.search.limit = Some(parsed.skip.saturating_add(limit + 1));
+    let mut answer = Answer::new(target, view.clone(), query, parsed)?;
+    let bytes_max = query.page_bytes_max.unwrap_or(usize::MAX);
     let (mut records, mut bytes, mut more) = (Vec::new(), 0, false);
     for record in answer.by_ref() {
         let record: Record = record?;
         let length = record.document.len_bytes();
         let is_full = records.len() as u64 == limit || bytes >= PAGE_BYTES_MAX;
-        more = is_full || (!records.is_empty() && bytes + length > query.page_bytes_max);
+        more = is_full || (!records.is_empty() && bytes + length > bytes_max);
         if more {
             break;
         }
@@ -156,12 +167,13 @@ pub fn page(
 
 /// Executes the query, and returns its plan and how much it read.
 pub fn explain(target: Target<'_>, query: &FindQuery) -> Result<Explain> {
+    let ParsedQuery { search, skip, .. } = query.parse()?;
     let view = view_of(target, query.as_of, query.all_revisions)?.with_doubts(true);
-    let query = Ended::query_in(&view, &query.query)?;
+    let query = Ended::query_in(&view, &search)?;
     let before = Traffic::of_thread();
     let (plan, index) = view.plan(&query)?;
     let mut found = view.find_by(&query, &plan, index.clone())?;
-    let mut records_found = 0;
+    let mut records_found: u64 = 0;
     for leaf in found.by_ref() {
         leaf?;
         records_found += 1;
@@ -192,7 +204,7 @@ pub fn explain(target: Target<'_>, query: &FindQuery) -> Result<Explain> {
         index: index.map(|index| index.name.clone()),
         entries_read: reads.entries,
         records_read: reads.records,
-        records_found,
+        records_found: records_found.saturating_sub(skip),
         plan: serde_json::to_value(Document::from_value(&plan)?)
             .map_err(|error| Error::invalid(error.to_string()))?,
     })
@@ -203,15 +215,17 @@ struct Answer {
     found: Found,
     name: String,
     projection: Projection,
+    /// The number of results that are still to be omitted.
+    skip: u64,
     /// The receiver of what the query leaves out, until it is counted.
     tally: Option<(Tally, View, Query)>,
     is_empty: bool,
 }
 
 impl Answer {
-    fn new(target: Target<'_>, view: View, asked: &FindQuery) -> Result<Self> {
+    fn new(target: Target<'_>, view: View, asked: &FindQuery, parsed: ParsedQuery) -> Result<Self> {
         let view = view.with_doubts(asked.tally.is_some());
-        let query = Ended::query_in(&view, &asked.query)?;
+        let query = Ended::query_in(&view, &parsed.search)?;
         let found = view.find(&query)?;
         if let Some(tally) = &asked.tally {
             tally.add(missing_at(target, asked.as_of)?);
@@ -220,7 +234,8 @@ impl Answer {
         Ok(Answer {
             found,
             name: target.name.to_owned(),
-            projection: asked.projection.clone(),
+            projection: parsed.projection,
+            skip: parsed.skip,
             tally,
             is_empty: true,
         })
@@ -254,6 +269,10 @@ impl Iterator for Answer {
                 && let Err(error) = self.report()
             {
                 return Some(Err(error));
+            }
+            if self.skip > 0 && matches!(leaf, Some(Ok(_))) {
+                self.skip -= 1;
+                continue;
             }
             let record = leaf?.and_then(|leaf| self.record(leaf)).transpose();
             if record.is_some() {

@@ -303,9 +303,13 @@ impl Target<'_> {
 
     /// Returns the records in a range of keys.
     pub fn scan(&self, range: &KeyRange, limit: Option<u64>, as_of: LogBound) -> Result<Records> {
-        let view = self.settled_as_of(Reach::Range(range), as_of)?;
+        self.scan_in(&self.settled_as_of(Reach::Range(range), as_of)?, range, limit)
+    }
+
+    /// Returns the records of `view` in a range of keys.
+    pub fn scan_in(&self, view: &View, range: &KeyRange, limit: Option<u64>) -> Result<Records> {
         view.collection.operations.count(Counted::Scan);
-        let (name, ended) = (self.name.to_owned(), Ended::of(&view)?);
+        let (name, ended) = (self.name.to_owned(), Ended::of(view)?);
         let mut leaves = view.scan(range).expecting(limit);
         let records =
             std::iter::from_fn(move || leaves.next_as(|leaf| Record::from_borrowed(&name, leaf)));
@@ -342,12 +346,18 @@ impl Target<'_> {
 
     /// Returns records in sequence order.
     pub fn changes(&self, span: Span) -> Result<Records> {
+        self.changes_with_view(span).map(|(_, records)| records)
+    }
+
+    /// Like [`Target::changes`], but also returns the state at the end of the range.
+    pub fn changes_with_view(&self, span: Span) -> Result<(View, Records)> {
         let horizon = Horizon::of(&self.database.shard, span.until);
         let view = self.settled_until(Reach::Collection, span.until)?;
         let from_seq = first_after(self.database, &view, span.after, 0)?;
         let end_seq = first_behind(self.database, &view, span.until, u64::MAX)?;
         horizon.map_or(Ok(()), |horizon| horizon.check(&view, span.until, end_seq))?;
-        Ok(Box::new(Changes { end_seq, ..Changes::new(&view, from_seq) }))
+        let changes = Changes { end_seq, ..Changes::new(&view, from_seq) };
+        Ok((view.before(end_seq), Box::new(changes)))
     }
 
     /// Seals pending records, and returns the newest block.

@@ -6,11 +6,11 @@ use crate::api::embedded::ended::Ended;
 use crate::api::embedded::named;
 use crate::api::embedded::target::Target;
 use crate::api::engine::{self, Records};
-use crate::api::find::FindQuery;
+use crate::api::find::{FindQuery, ParsedQuery};
 use crate::api::range::Keyed;
 use crate::api::record::Record;
 use crate::api::request::RequestId;
-use crate::api::retries::Pace;
+use crate::api::retries::{Pace, is_abort};
 use crate::api::transaction::CommitInfo;
 use crate::collection::query::Projection;
 use crate::database::Database;
@@ -159,14 +159,16 @@ impl engine::Session for EmbeddedSession {
     }
 
     fn find(&self, name: &str, query: &FindQuery) -> Result<Records> {
-        let find = |view: &View| self.session.find(view, &*Ended::query_in(view, &query.query)?);
+        let ParsedQuery { search, projection, .. } = query.parse()?;
+        let find = |view: &View| self.session.find(view, &*Ended::query_in(view, &search)?);
         let merged = self.read(name, Counted::Find, find)?;
-        Ok(Box::new(Read { merged, name: name.to_owned(), projection: query.projection.clone() }))
+        Ok(Box::new(Read { merged, name: name.to_owned(), projection }))
     }
 
     fn count(&self, name: &str, query: &FindQuery) -> Result<u64> {
+        let search = query.parse()?.search;
         let view = self.view(name)?;
-        let query = Ended::query_in(&view, &query.query)?;
+        let query = Ended::query_in(&view, &search)?;
         repeatable(|| self.session.count(&view, &query))
     }
 
@@ -181,6 +183,10 @@ impl engine::Session for EmbeddedSession {
 
     fn rollback(&self) {
         self.session.rollback();
+    }
+
+    fn was_aborted(&self) -> bool {
+        self.session.failure().is_some_and(is_abort)
     }
 
     fn again(&self) -> Result<Box<dyn engine::Session>> {

@@ -3,6 +3,7 @@
 
 pub(super) mod aggregate;
 pub(super) mod notes;
+mod query;
 
 use std::sync::Arc;
 
@@ -12,11 +13,12 @@ use serde_json::Value as Json;
 use crate::api::engine::{Engine, Records};
 use crate::api::place::LogBound;
 use crate::api::record::Record;
-use crate::collection::query::{Filter, Projection, Sort, Tally};
 use crate::document::{Document, Object};
 use crate::error::{Error, Result, check_limit};
 use crate::limits::PAGE_RECORDS_MAX;
-use crate::shard::read::find::Query;
+
+pub use query::FindQuery;
+pub(crate) use query::ParsedQuery;
 
 /// A query on a collection. Each call reads the newest snapshot, unless [`Find::as_of`] names an earlier one. All
 /// pages show the snapshot of the first page.
@@ -41,92 +43,6 @@ pub struct Find {
     pub(crate) engine: Arc<dyn Engine>,
     pub(crate) name: String,
     pub(crate) query: FindQuery,
-}
-
-/// A query in two forms: as the caller wrote it, which is sent to a server, and parsed.
-#[derive(Clone, Debug)]
-pub struct FindQuery {
-    /// The filter as the caller wrote it.
-    pub filter: Object,
-    /// The sort fields; a leading `-` means descending.
-    pub sort: Vec<String>,
-    /// The fields to return; all if empty.
-    pub fields: Vec<String>,
-    /// The moment whose state is read. [`LogBound::Open`] means the present.
-    pub as_of: LogBound,
-    /// Whether all revisions are searched, and not only the newest one of each key.
-    pub all_revisions: bool,
-    pub(crate) query: Query,
-    pub(crate) projection: Projection,
-    /// Maximum size of the documents of a page, unless it has a single one.
-    pub(crate) page_bytes_max: usize,
-    /// Receives what the query leaves out.
-    pub(crate) tally: Option<Tally>,
-}
-
-impl FindQuery {
-    /// Creates a query for all records that match `filter`. `invalid_argument` names the fault in the filter.
-    pub fn new(filter: Object) -> Result<Self> {
-        let query = Query {
-            filter: Filter::parse(&filter)?,
-            sort: Sort::default(),
-            limit: None,
-            after_seq: None,
-        };
-        Ok(FindQuery {
-            filter,
-            sort: Vec::new(),
-            fields: Vec::new(),
-            as_of: LogBound::Open,
-            all_revisions: false,
-            query,
-            projection: Projection::all(),
-            page_bytes_max: usize::MAX,
-            tally: None,
-        })
-    }
-
-    /// Sorts by these fields; a leading `-` means descending.
-    pub fn sort_by(mut self, fields: &[String]) -> Result<Self> {
-        self.query.sort = Sort::parse(fields)?;
-        self.sort = fields.to_vec();
-        Ok(self)
-    }
-
-    /// Returns only these fields of each document.
-    pub fn fields(mut self, fields: &[String]) -> Result<Self> {
-        self.projection = Projection::parse(fields)?;
-        self.fields = fields.to_vec();
-        Ok(self)
-    }
-
-    /// Returns at most `limit` records.
-    pub fn limit(mut self, limit: u64) -> Self {
-        self.query.limit = Some(limit);
-        self
-    }
-
-    /// Reads the state of an earlier moment ([`Find::as_of`]).
-    pub fn as_of(self, moment: impl Into<LogBound>) -> Self {
-        FindQuery { as_of: moment.into(), ..self }
-    }
-
-    /// Searches all revisions ([`Find::all_revisions`]).
-    pub fn all_revisions(self, all_revisions: bool) -> Self {
-        FindQuery { all_revisions, ..self }
-    }
-
-    /// Limits the documents of a page to `bytes_max` bytes, unless it has a single one. A server uses this for
-    /// clients that refuse long messages.
-    #[doc(hidden)]
-    pub fn page_bytes(self, bytes_max: usize) -> Self {
-        FindQuery { page_bytes_max: bytes_max, ..self }
-    }
-
-    /// The maximum number of records, if there is one.
-    pub fn limit_of(&self) -> Option<u64> {
-        self.query.limit
-    }
 }
 
 /// How a query was executed, and how much it read.
@@ -193,6 +109,13 @@ macro_rules! query_methods {
         pub fn fields(mut self, fields: &[String]) -> Result<Self> {
             self.query = self.query.fields(fields)?;
             Ok(self)
+        }
+
+        /// Omits the first `count` records, for numbered pages: `skip(40).limit(20)` is the third page of 20. Give a sort
+        /// too. The omitted records are still searched, so a page with a high number takes longer.
+        pub fn skip(mut self, count: u64) -> Self {
+            self.query = self.query.skip(count);
+            self
         }
 
         /// Returns at most `limit` records.
@@ -264,13 +187,14 @@ impl Find {
         self.engine.find(&self.name, &self.query)
     }
 
-    /// Counts the records that match. The limit is ignored.
+    /// Counts the records that match. `skip` and `limit` are ignored.
     pub fn count(&self) -> Result<u64> {
         self.engine.count(&self.name, Some(&self.query))
     }
 
     /// Returns a page of up to `limit` records (1,000 at most). Without `cursor` it is the first page. All
     /// pages of a query show the snapshot of the first one. Without a sort, pages are ordered by `$seq`.
+    /// `skip` applies to the first page only.
     /// Errors: `invalid_argument` if the cursor belongs to another query.
     pub fn page(&self, limit: u64, cursor: Option<&str>) -> Result<Page> {
         if limit == 0 {

@@ -25,7 +25,7 @@ impl Find {
     /// # Ok::<(), blockdb::Error>(())
     /// ```
     pub fn notes(&self, _has_matches: bool) -> Result<Vec<String>> {
-        let query = &self.query.query;
+        let query = self.query.parse()?.search;
         if !query.filter.needs_document() && query.sort.paths().next().is_none() {
             return Ok(Vec::new());
         }

@@ -193,6 +193,10 @@ impl Session for GuardedSession {
         self.session.rollback();
     }
 
+    fn was_aborted(&self) -> bool {
+        self.session.was_aborted()
+    }
+
     fn again(&self) -> Result<Box<dyn Session>> {
         let session = self.session.again()?;
         let (guard, database) = (self.guard.clone(), self.database.clone());

@@ -7,6 +7,7 @@ use super::text::{Hexadecimal, Time};
 use super::{Answer, Context, Facts, Offer, Operation, Scope, on_collection, on_database};
 use crate::access::{Guard, Needs, Permission};
 use crate::api::info::CollectionInfo;
+pub use crate::collection::declaration::IndexDeclaration;
 use crate::collection::descriptor::Tombstone;
 use crate::collection::name::validate_name;
 use crate::collection::{CollectionOptions, Settings};
@@ -66,9 +67,44 @@ pub struct CreateCollection {
     /// The JSON Schema for new documents.
     #[serde(default)]
     pub schema: Option<Object>,
-    /// Accept an existing collection if it has the given settings and the given schema.
+    /// Accept an existing collection if it has the given settings and indexes, and has or had the given schema.
     #[serde(default)]
     pub if_not_exists: bool,
+    /// The indexes that the collection must have.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub indexes: Vec<IndexDeclaration>,
+    /// The dotted paths of the fields that the program's model stores. Other names are checked against them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub model_fields: Option<Vec<String>>,
+    /// Give an existing collection the schema and the indexes that it lacks. This needs the permission `configure`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub update: bool,
+}
+
+impl CreateCollection {
+    /// The arguments for the collection `name` with `options`.
+    pub(crate) fn of(name: &str, options: CollectionOptions) -> Self {
+        CreateCollection {
+            name: name.to_owned(),
+            settings: options.changes().iter().cloned().collect(),
+            schema: options.schema,
+            if_not_exists: options.if_not_exists,
+            indexes: options.indexes,
+            model_fields: options.model_fields,
+            update: false,
+        }
+    }
+
+    pub(crate) fn options(&self) -> CollectionOptions {
+        let mut options = CollectionOptions::new().if_not_exists(self.if_not_exists);
+        for (name, value) in self.settings.iter() {
+            options = options.set(name, value.clone());
+        }
+        options.schema = self.schema.clone();
+        options.indexes = self.indexes.clone();
+        options.model_fields = self.model_fields.clone();
+        options
+    }
 }
 
 impl Answer for CollectionInfo {
@@ -98,6 +134,9 @@ impl Operation for CreateCollection {
     }
 
     fn check_limits(&self, database: &Database, guard: &Guard) -> Result<()> {
+        if self.update {
+            guard.check(Self::FACTS.name, Needs::One(Permission::Configure), Some(&self.name))?;
+        }
         // The settings of an existing collection do not change.
         if database.shard.snapshot().by_name(&self.name).is_err() {
             let (operation, name) = (Self::FACTS.name, &self.name);
@@ -118,13 +157,15 @@ impl Operation for CreateCollection {
     }
 
     fn run(&self, on: &Context<'_>) -> Result<CollectionInfo> {
-        let mut options = CollectionOptions::new().if_not_exists(self.if_not_exists);
-        for (name, value) in self.settings.iter() {
-            options = options.set(name, value.clone());
-        }
-        options.schema = self.schema.clone();
-        let created = on.database.create_collection(&self.name, &options, on.actor);
-        created.map(|view| CollectionInfo::of(&view))
+        let (name, options) = (&self.name, self.options());
+        let view = match self.update {
+            true => {
+                validate_name(name)?;
+                on.database.apply_declaration(name, &options, on.actor, on.may_see_documents(name))
+            }
+            false => on.database.create_collection(name, &options, on.actor),
+        };
+        view.map(|view| CollectionInfo::of(&view))
     }
 }
 

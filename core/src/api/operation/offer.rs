@@ -88,6 +88,9 @@ impl Db {
     #[doc(hidden)]
     pub fn perform_named(&self, path: &str, arguments: &Document) -> Result<String> {
         let (offer, control) = (find(path)?, Control { stop: stop_flag(), ..Control::default() });
+        if offer.facts.name == collections::CreateCollection::FACTS.name {
+            return json_of(&self.declare(arguments.deserialize()?)?);
+        }
         let answer = offer.perform(self, arguments, &control)?;
         // As in `Db::drop_collection`.
         if offer.facts.name == collections::DropCollection::FACTS.name
@@ -110,8 +113,11 @@ fn perform_document<O: Operation>(
     control: &Control<'_>,
 ) -> Result<String> {
     let operation: O = arguments.deserialize()?;
-    let answer = perform(engine, &operation, control)?;
-    serde_json::to_string(&answer).map_err(|error| Error::new(Code::Internal, error.to_string()))
+    json_of(&perform(engine, &operation, control)?)
+}
+
+fn json_of(answer: &impl serde::Serialize) -> Result<String> {
+    serde_json::to_string(answer).map_err(|error| Error::new(Code::Internal, error.to_string()))
 }
 
 const FAMILIES: &[&[Offer]] = &[

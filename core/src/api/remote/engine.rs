@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::path::Path;
 
 use blockdb_proto::v1;
-use tonic::{Response, Status, Streaming};
 
 use crate::api::Db;
 use crate::api::engine::{
@@ -22,9 +21,9 @@ use crate::api::range::Keyed;
 use crate::api::record::Record;
 use crate::api::remote::client::Remote;
 use crate::api::remote::feed::{Feed, Scope};
+use crate::api::remote::resuming::Remainder;
 use crate::api::remote::session::RemoteSession;
-use crate::api::remote::stream::RecordStream;
-use crate::api::remote::transport::{Client, Repeat, ask, calling, read};
+use crate::api::remote::transport::{Repeat, ask, calling, read};
 use crate::api::remote::{import, parts, perform, verified, wire};
 use crate::api::request::RequestId;
 use crate::api::results::{BulkResult, InsertMany};
@@ -38,21 +37,6 @@ use crate::error::{Error, Result};
 use crate::host::suspension;
 use crate::shard::read::KeyRange;
 use crate::transaction::TransactionOptions;
-
-impl Remote {
-    /// Returns the records of a call that only reads the collection `name`.
-    fn records<F>(
-        &self,
-        name: &str,
-        ask: impl Fn(Client) -> F + Send + Sync + 'static,
-    ) -> Result<Records>
-    where
-        F: Future<Output = Result<Response<Streaming<v1::Records>>, Status>> + Send + 'static,
-    {
-        let to = self.transport.reader_of(name);
-        Ok(Box::new(RecordStream::begin(&self.transport, Repeat::Safe, to, None, ask)?))
-    }
-}
 
 impl Engine for Remote {
     fn perform(&self, execution: &dyn Execution) -> Result<()> {
@@ -238,26 +222,12 @@ impl Engine for Remote {
         as_of: LogBound,
     ) -> Result<Records> {
         self.require_as_of(name, as_of)?;
-        let (lower, upper) = wire::range(range);
-        let request = v1::ScanRequest {
-            collection: name.to_owned(),
-            lower,
-            upper,
-            reverse: range.reverse,
-            limit,
-            transaction: None,
-            as_of: wire::place(as_of),
-        };
-        self.records(name, calling!(scan, request))
+        Remainder::Scan { range: range.clone(), limit, as_of }.read(&self.transport, name)
     }
 
     fn find(&self, name: &str, query: &FindQuery) -> Result<Records> {
         self.require_options(name, query)?;
-        let (to, ask) =
-            (self.transport.reader_of(name), calling!(find, wire::query(name, query, None)?));
-        let records =
-            RecordStream::begin(&self.transport, Repeat::Safe, to, query.limit_of(), ask)?;
-        Ok(Box::new(records.tallying(query.tally.clone(), query.limit_of())))
+        Remainder::of_query(query).read(&self.transport, name)
     }
 
     fn page(
@@ -296,12 +266,7 @@ impl Engine for Remote {
     }
 
     fn changes(&self, name: &str, span: Span) -> Result<Records> {
-        let request = v1::ChangesRequest {
-            collection: name.to_owned(),
-            after: wire::place(span.after),
-            until: wire::place(span.until),
-        };
-        self.records(name, calling!(changes, request))
+        Remainder::Changes(span).read(&self.transport, name)
     }
 
     fn watch(

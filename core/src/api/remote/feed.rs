@@ -1,5 +1,5 @@
-//! Feeds of a server's events. After a connection error, a feed of new commits reconnects and continues after
-//! the last event that it returned. So no event is lost or repeated.
+//! Feeds of a server's events. After a connection error, and if the server has given up a slow reader, a feed reconnects and
+//! continues after the last event that it returned. So no event is lost or repeated.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -273,7 +273,7 @@ impl Feed {
                 Ok(true) => {}
                 Ok(false) => return Ok(None),
                 // The next round connects again.
-                Err(error) if is_passing(&error) && error.code() != Code::RateLimited => {}
+                Err(error) if is_passing(&error) => {}
                 // A caller that does not wait may ignore the error. So the next call returns it again.
                 Err(error) if is_over => self.failed = Some(error),
                 Err(error) => return Err(error),
@@ -295,6 +295,12 @@ impl Iterator for Feed {
             match heard.and_then(|heard| self.take(heard)) {
                 Ok(true) => {}
                 Ok(false) => return None,
+                // The caller reads slowly. The next stream ends at a later present.
+                Err(error) if error.code() == Code::RateLimited => {
+                    if let Err(error) = suspension::blocking(|| self.connect()) {
+                        return Some(Err(error));
+                    }
+                }
                 Err(error) => return Some(Err(error)),
             }
         }

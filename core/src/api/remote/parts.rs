@@ -139,6 +139,7 @@ pub async fn page(
         let limit_left = limit - records.len() as u64;
         let request = v1::FindPageRequest { query: Some(query.clone()), limit: limit_left, cursor };
         let part = asking.read(&query.collection, calling!(find_page, request)).await?;
+        wire::check_skipped(query.skip, part.has_skipped)?;
         let count = part.records.len() as u64;
         wire::read_left_out(part.left_out, tally.as_ref());
         for record in part.records {

@@ -1,6 +1,5 @@
 //! A transaction that a server keeps open for this client.
 
-use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
@@ -22,16 +21,16 @@ use crate::api::remote::stream::RecordStream;
 use crate::api::remote::transport::{Client, Repeat, Transport, ask, calling};
 use crate::api::remote::{inside, parts, wire};
 use crate::api::request::RequestId;
-use crate::api::retries::Pace;
-use crate::api::transaction::{CommitInfo, WrittenInfo};
+use crate::api::retries::{Pace, is_abort};
+use crate::api::transaction::CommitInfo;
 use crate::document::{Document, Timestamp};
-use crate::error::{Code, Error, Result};
+use crate::error::{Code, Error, Reason, Result};
 use crate::host::suspension;
 use crate::shard::read::KeyRange;
 use crate::transaction::locks::Running;
 use crate::transaction::{TransactionOptions, TransactionState};
 
-/// How often the lease of a transaction in a shared folder is renewed. It lasts for ten seconds.
+/// How often the lease of a transaction is renewed. It lasts for ten seconds.
 const RENEWED_EVERY: Duration = Duration::from_secs(3);
 
 /// A transaction, identified by its id. Calls within it are never repeated, because the server may have
@@ -43,43 +42,70 @@ pub struct RemoteSession {
     started_us: i64,
     options: TransactionOptions,
     state: Mutex<TransactionState>,
-    /// Whether the commit has begun.
-    is_committing: Arc<AtomicBool>,
+    progress: Arc<Progress>,
     writes: Arc<Writes>,
-    /// The collection of each write.
-    written: Mutex<Vec<String>>,
     /// Renews the lease while the transaction is open.
-    renewing: Option<JoinHandle<()>>,
+    renewing: JoinHandle<()>,
 }
 
-/// Renews the lease of a transaction. The server rolls a transaction back if it gets no request for it. In a shared folder, its
-/// function may take as long as with an embedded database, unless the process has ended.
+/// What a transaction shares with the iterators over its records.
+#[derive(Debug, Default)]
+struct Progress {
+    /// Whether the commit has begun.
+    is_committing: AtomicBool,
+    /// The error with which the transaction was aborted. It has committed nothing, and all later calls return this error.
+    abort: Mutex<Option<Error>>,
+}
+
+impl Progress {
+    fn abort(&self) -> Option<Error> {
+        self.abort.lock().unwrap_or_else(PoisonError::into_inner).as_ref().map(Error::again)
+    }
+
+    /// Notes whether the error of a call has aborted the transaction, and returns the error for the caller.
+    ///
+    /// Before its commit, a transaction that has lost its server has written nothing. Once the commit has begun, only the
+    /// server can say so, because a second attempt could write everything twice.
+    fn note(&self, transport: &Transport, error: Error) -> Error {
+        let is_lost = matches!(error.code(), Code::Unavailable | Code::NotLeader)
+            && !self.is_committing.load(Ordering::Acquire);
+        let error = match is_lost && transport.has_successors() {
+            true => {
+                let detail = format!("the transaction has lost its server: {}", error.detail());
+                Error::new(Code::Conflict, detail)
+            }
+            false => error,
+        };
+        let is_aborted = match error.reason() {
+            Some(Reason::TransactionLost) => true,
+            // The server is there, and another attempt would fail in the same way.
+            Some(Reason::ArchiveUnavailable) => false,
+            _ => is_lost || is_abort(error.code()),
+        };
+        if is_aborted {
+            let mut abort = self.abort.lock().unwrap_or_else(PoisonError::into_inner);
+            abort.get_or_insert_with(|| error.again());
+        }
+        error
+    }
+}
+
+/// Renews the lease of a transaction. The server rolls a transaction back if it gets no request for it. With this, the function
+/// of a transaction may take as long as with an embedded database, unless its process has ended.
 async fn renew(transport: Weak<Transport>, id: String) {
     loop {
         sleep(RENEWED_EVERY).await;
         let Some(transport) = transport.upgrade() else { return };
+        if transport.check_open().is_err() {
+            return;
+        }
         let request = inside::request_within(&id, greeting());
         let list = |mut client: Client| async move { client.list_collections(request).await };
         let renewed = transport.ask_once(&Destination::CURRENT, list).await;
-        // The next owner does not know the transaction.
+        // The next server does not know the transaction.
         if renewed.is_err_and(|status| error_of(&status).code() != Code::RateLimited) {
             return;
         }
-    }
-}
-
-/// Converts an error of a read or a write. Before its commit, a transaction that has lost its node in a cluster, or the
-/// process that had a shared folder open, has written nothing. So the error becomes `conflict`, after which the function
-/// of the transaction runs again. After the commit has begun, the error stays as it is, because a second run could write
-/// everything twice.
-fn before_commit(transport: &Transport, is_committing: &AtomicBool, error: Error) -> Error {
-    let is_safe = transport.has_successors() && !is_committing.load(Ordering::Acquire);
-    match error.code() {
-        Code::Unavailable | Code::NotLeader if is_safe => {
-            let detail = format!("the transaction has lost its server: {}", error.detail());
-            Error::new(Code::Conflict, detail)
-        }
-        _ => error,
     }
 }
 
@@ -95,44 +121,37 @@ impl RemoteSession {
         let repeat = if request.again.is_none() { Repeat::Safe } else { Repeat::Never };
         let begun =
             transport.ask(deadline, repeat, Destination::CURRENT, calling!(begin, request))?;
-        let renewing = transport.is_local().then(|| {
-            let renew = renew(Arc::downgrade(transport), begun.transaction.clone());
-            transport.spawn(Box::pin(renew))
-        });
+        let renew = renew(Arc::downgrade(transport), begun.transaction.clone());
+        let renewing = transport.spawn(Box::pin(renew));
         Ok(Box::new(RemoteSession {
             transport: transport.clone(),
             id: begun.transaction,
             started_us: begun.started_us,
             options,
             state: Mutex::new(TransactionState::Active),
-            is_committing: Arc::default(),
+            progress: Arc::default(),
             writes: Arc::default(),
-            written: Mutex::default(),
             renewing,
         }))
     }
 
     /// Notes how the transaction has ended.
     fn set(&self, state: TransactionState) {
-        self.renewing.iter().for_each(JoinHandle::abort);
+        self.renewing.abort();
         *self.state.lock().unwrap_or_else(PoisonError::into_inner) = state;
     }
 
-    /// Marks the transaction as rolled back if `result` is an error with which the server ends transactions.
+    /// Notes what the error of a call means for the transaction.
     fn noted<T>(&self, result: Result<T>) -> Result<T> {
-        result.inspect_err(|error| {
+        result.map_err(|error| {
+            // With these errors, the server has ended the transaction.
             let ends =
                 [Code::Conflict, Code::Deadlock, Code::LockTimeout, Code::TransactionExpired];
-            if ends.contains(&error.code()) {
+            if ends.contains(&error.code()) && self.state() == TransactionState::Active {
                 self.set(TransactionState::RolledBack);
             }
+            self.progress.note(&self.transport, error)
         })
-    }
-
-    /// [`RemoteSession::noted`] for a call before the commit.
-    fn noted_before_commit<T>(&self, result: Result<T>) -> Result<T> {
-        self.noted(result)
-            .map_err(|error| before_commit(&self.transport, &self.is_committing, error))
     }
 
     /// Returns the records of a scan or a query. The node can also be lost while they are read.
@@ -140,42 +159,42 @@ impl RemoteSession {
     where
         F: Future<Output = Result<Response<Streaming<v1::Records>>, Status>> + Send + 'static,
     {
-        self.check_writes()?;
-        let (transport, is_committing) = (self.transport.clone(), self.is_committing.clone());
+        self.check_usable()?;
+        let transport = self.transport.clone();
+        let progress = self.progress.clone();
         let records =
             RecordStream::begin(&transport, Repeat::Never, Destination::CURRENT, None, ask);
-        let noted = move |record: Result<Record>| {
-            record.map_err(|error| before_commit(&transport, &is_committing, error))
+        let noted =
+            move |record: Result<Record>| record.map_err(|error| progress.note(&transport, error));
+        Ok(Box::new(self.noted(records)?.map(noted)))
+    }
+
+    /// Rolls the transaction back and fails if it was aborted, or if a write was given up before the commit began. The server
+    /// may stage such a write at any time, also after a later one.
+    fn check_usable(&self) -> Result<()> {
+        let has_open_write =
+            !self.progress.is_committing.load(Ordering::Acquire) && self.writes.header().is_some();
+        let error = match self.progress.abort() {
+            Some(abort) => abort,
+            None if has_open_write => Error::invalid(
+                "a write of the transaction was cancelled or got no response, and the server may still execute it, so \
+                 nothing was committed; run the transaction again",
+            ),
+            None => return Ok(()),
         };
-        Ok(Box::new(self.noted_before_commit(records)?.map(noted)))
-    }
-
-    /// Rolls the transaction back and fails if a write was given up before the commit began. The server may stage that write at
-    /// any time, also after a later one.
-    fn check_writes(&self) -> Result<()> {
-        if self.is_committing.load(Ordering::Acquire) || self.writes.header().is_none() {
-            return Ok(());
-        }
         self.rollback();
-        Err(Error::invalid(
-            "a write of the transaction was cancelled or got no response, and the server may still execute it, so \
-             nothing was committed; run the transaction again",
-        ))
+        Err(error)
     }
 
-    /// Makes a write to the collection `name`, and returns its key.
-    fn write<F>(
-        &self,
-        name: &str,
-        ask: impl Fn(Client) -> F + Send + Sync + 'static,
-    ) -> Result<String>
+    /// Makes a write, and returns its key.
+    fn write<F>(&self, ask: impl Fn(Client) -> F + Send + Sync + 'static) -> Result<String>
     where
         F: Future<Output = Result<Response<v1::Record>, Status>> + Send + 'static,
     {
         let (deadline, to) = (self.transport.deadline(), Destination::CURRENT);
         let record = self.transport.complete(|transport| {
             // In this order, a write that is cancelled meanwhile is either not sent, or noticed by the next call.
-            let (sent, checked) = (self.writes.begin(suspension::stop_flag()), self.check_writes());
+            let (sent, checked) = (self.writes.begin(suspension::stop_flag()), self.check_usable());
             async move {
                 checked?;
                 let record = transport.call(deadline, Repeat::Never, &to, ask).await;
@@ -186,25 +205,8 @@ impl RemoteSession {
                 record
             }
         });
-        let key = self.noted_before_commit(record)?.key;
-        self.written.lock().unwrap_or_else(PoisonError::into_inner).push(name.to_owned());
-        Ok(key)
+        Ok(self.noted(record)?.key)
     }
-}
-
-/// Restores the order of the writes to the collections `names`. The stored result of a repeated commit is grouped by collection.
-fn as_written(records: Vec<WrittenInfo>, names: &[String]) -> Vec<WrittenInfo> {
-    if records.len() != names.len() {
-        return records;
-    }
-    let mut queues = BTreeMap::<String, VecDeque<WrittenInfo>>::new();
-    records
-        .into_iter()
-        .for_each(|it| queues.entry(it.collection.clone()).or_default().push_back(it));
-    let mut ordered: Vec<_> =
-        names.iter().filter_map(|name| queues.get_mut(name)?.pop_front()).collect();
-    ordered.extend(queues.into_values().flatten());
-    ordered
 }
 
 impl Session for RemoteSession {
@@ -227,7 +229,7 @@ impl Session for RemoteSession {
             transaction: Some(self.id.clone()),
             request: None,
         };
-        self.write(name, calling!(insert, request))
+        self.write(calling!(insert, request))
     }
 
     fn put(
@@ -245,11 +247,11 @@ impl Session for RemoteSession {
             transaction: Some(self.id.clone()),
             request: None,
         };
-        self.write(name, calling!(put, request))
+        self.write(calling!(put, request))
     }
 
     fn get(&self, name: &str, key: &str, for_update: bool) -> Result<Option<Record>> {
-        self.check_writes()?;
+        self.check_usable()?;
         let request = v1::GetRequest {
             collection: name.to_owned(),
             key: key.to_owned(),
@@ -259,7 +261,7 @@ impl Session for RemoteSession {
             as_of: None,
         };
         let found = ask!(self.transport, Repeat::Never, get, request);
-        self.noted_before_commit(found)?.record.map(wire::read_record).transpose()
+        self.noted(found)?.record.map(wire::read_record).transpose()
     }
 
     fn scan(&self, name: &str, range: &KeyRange, limit: Option<u64>) -> Result<Records> {
@@ -282,7 +284,7 @@ impl Session for RemoteSession {
     }
 
     fn count(&self, name: &str, query: &FindQuery) -> Result<u64> {
-        self.check_writes()?;
+        self.check_usable()?;
         let request = v1::CountRequest {
             collection: name.to_owned(),
             filter: Some(wire::object(&query.filter)?),
@@ -292,12 +294,12 @@ impl Session for RemoteSession {
             count_left_out: false,
         };
         let counted = ask!(self.transport, Repeat::Never, count, request);
-        self.noted_before_commit(counted).map(|counted| counted.count)
+        self.noted(counted).map(|counted| counted.count)
     }
 
     fn commit(&self, told: bool, request: Option<&RequestId>) -> Result<Option<CommitInfo>> {
-        self.check_writes()?;
-        self.is_committing.store(true, Ordering::Release);
+        self.check_usable()?;
+        self.progress.is_committing.store(true, Ordering::Release);
         let request = v1::CommitRequest {
             transaction: self.id.clone(),
             request: request.map(wire::request),
@@ -311,8 +313,6 @@ impl Session for RemoteSession {
         let committed = self.noted(committed)?;
         self.set(TransactionState::Committed);
         let records = committed.records.into_iter().map(wire::read_written).collect();
-        let records =
-            as_written(records, &self.written.lock().unwrap_or_else(PoisonError::into_inner));
         Ok(told.then(|| CommitInfo {
             transaction: self.id.clone(),
             timestamp: committed.timestamp,
@@ -331,15 +331,20 @@ impl Session for RemoteSession {
         let _ = suspension::blocking(|| ask!(self.transport, Repeat::Never, rollback, request));
     }
 
+    fn was_aborted(&self) -> bool {
+        self.progress.abort().is_some()
+    }
+
     fn again(&self) -> Result<Box<dyn Session>> {
         let deadline = self.transport.deadline();
         let next =
             RemoteSession::begin(&self.transport, deadline, self.options, Some(self.id.clone()));
         let is_lost = next.as_ref().is_err_and(|error| {
-            matches!(error.code(), Code::Conflict | Code::Unavailable | Code::NotLeader)
+            use Code::{Conflict, NotLeader, TransactionExpired, Unavailable};
+            matches!(error.code(), Conflict | NotLeader | TransactionExpired | Unavailable)
         });
         match is_lost {
-            // Another node or process serves the database now. It does not know this transaction and its age.
+            // The server does not know this transaction and its age any more.
             true => RemoteSession::begin(&self.transport, deadline, self.options, None),
             false => next,
         }
@@ -361,23 +366,5 @@ impl Session for RemoteSession {
 impl Drop for RemoteSession {
     fn drop(&mut self) {
         self.rollback();
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_result_of_a_repeated_commit_gets_the_order_of_the_writes() {
-        let written = |(name, seq): (&str, u64)| WrittenInfo {
-            collection: name.into(),
-            key: "k".into(),
-            seq,
-            revision: 1,
-        };
-        let records = [("a", 1), ("a", 2), ("b", 7), ("b", 8)].map(written);
-        let records = as_written(records.into(), &["b", "a", "b", "a"].map(String::from));
-        assert!(records.iter().map(|it| it.seq).eq([7, 1, 8, 2]), "{records:?}");
     }
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use blockdb_proto::{Message, v1};
 use tonic::{Response, Status, Streaming};
 
+use crate::api::place::LogBound;
 use crate::api::record::Record;
 use crate::api::remote::routes::Destination;
 use crate::api::remote::status::error_of;
@@ -32,6 +33,10 @@ pub struct RecordStream {
     left: Option<u64>,
     /// The error that follows the records that are ready.
     failed: Option<Error>,
+    /// The state that the server reads, once it has named it.
+    snapshot: Option<v1::Place>,
+    /// Whether the first message has confirmed `skip`.
+    has_skipped: bool,
 }
 
 impl RecordStream {
@@ -60,14 +65,39 @@ impl RecordStream {
                 };
                 first.records.extend(next.records);
                 first.left_out.extend(next.left_out);
+                first.snapshot = first.snapshot.or(next.snapshot);
+                first.has_skipped |= next.has_skipped;
                 if !is_short || first.encoded_len() > AT_ONCE_BYTES {
                     return Ok((first, Some(stream), None));
                 }
             }
         })?;
-        let (transport, ready, left_out) =
-            (transport.clone(), first.records.into_iter(), first.left_out);
-        Ok(RecordStream { transport, stream, ready, left_out, tally: None, left: None, failed })
+        Ok(RecordStream {
+            transport: transport.clone(),
+            stream,
+            ready: first.records.into_iter(),
+            left_out: first.left_out,
+            tally: None,
+            left: None,
+            failed,
+            snapshot: first.snapshot,
+            has_skipped: first.has_skipped,
+        })
+    }
+
+    /// Fails if the server has ignored the `skip` of the query. A result without records is right in either case.
+    pub fn check_skipped(&self, skip: u64) -> Result<()> {
+        wire::check_skipped(skip, self.has_skipped || self.ready.as_slice().is_empty())
+    }
+
+    /// Whether all records have arrived.
+    pub fn is_complete(&self) -> bool {
+        self.stream.is_none() && self.failed.is_none()
+    }
+
+    /// The state that the server reads. `None` until the server has named it, which earlier versions never do.
+    pub fn snapshot(&self) -> Result<Option<LogBound>> {
+        self.snapshot.clone().map(|place| wire::read_place(Some(place))).transpose()
     }
 
     /// Passes what a query with this `limit` has left out to `tally`.
@@ -85,6 +115,9 @@ impl RecordStream {
         let mut message = message.map_err(|status| error_of(&status))?;
         let left_out = message.as_mut().map(|message| std::mem::take(&mut message.left_out));
         wire::read_left_out(left_out.unwrap_or_default(), self.tally.as_ref());
+        if let Some(snapshot) = message.as_mut().and_then(|message| message.snapshot.take()) {
+            self.snapshot = Some(snapshot);
+        }
         self.stream = message.is_some().then_some(stream);
         Ok(message)
     }

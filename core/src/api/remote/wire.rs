@@ -191,7 +191,8 @@ pub fn query(name: &str, query: &FindQuery, transaction: Option<&str>) -> Result
         filter: Some(object(&query.filter)?),
         sort: query.sort.clone(),
         fields: query.fields.clone(),
-        limit: query.limit_of(),
+        skip: query.skip,
+        limit: query.limit,
         transaction: transaction.map(str::to_owned),
         as_of: place(query.as_of),
         all_revisions: query.all_revisions,
@@ -223,18 +224,27 @@ pub(super) fn read_left_out(entries: Vec<v1::LeftOut>, tally: Option<&Tally>) {
     }
 }
 
-/// Reads a query.
+/// Reads a query. Its filter, sort and fields are checked when it runs.
 pub fn read_query(request: v1::FindRequest) -> Result<FindQuery> {
-    let as_of = read_place(request.as_of)?;
-    let query = FindQuery::new(read_object(request.filter)?)?.as_of(as_of);
-    let mut query = query.all_revisions(request.all_revisions);
-    if !request.sort.is_empty() {
-        query = query.sort_by(&request.sort)?;
+    Ok(FindQuery {
+        as_of: read_place(request.as_of)?,
+        filter: read_object(request.filter)?,
+        sort: request.sort,
+        fields: request.fields,
+        skip: request.skip,
+        limit: request.limit,
+        all_revisions: request.all_revisions,
+        ..FindQuery::default()
+    })
+}
+
+/// Fails if the server has returned records from the beginning of a result, although the query has `skip`.
+pub(super) fn check_skipped(skip: u64, has_skipped: bool) -> Result<()> {
+    if skip == 0 || has_skipped {
+        return Ok(());
     }
-    if !request.fields.is_empty() {
-        query = query.fields(&request.fields)?;
-    }
-    Ok(if let Some(limit) = request.limit { query.limit(limit) } else { query })
+    let detail = "the server is older than this client and cannot skip records; upgrade the server first";
+    Err(Error::new(Code::Unsupported, detail))
 }
 
 /// Converts the options of a transaction.

@@ -36,6 +36,7 @@ mod bound;
 mod check;
 mod compatible;
 mod compile;
+mod declared;
 mod default;
 mod findings;
 mod keyword;
@@ -55,6 +56,7 @@ mod tests;
 use std::fmt;
 
 use self::compatible::Side;
+pub use self::declared::{DeclaredFields, Lookup};
 use self::findings::{Findings, Path};
 use self::kinds::Kinds;
 use self::node::{ANYTHING, Node, NodeId};

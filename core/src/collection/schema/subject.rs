@@ -6,7 +6,7 @@
 //! As in queries, a dot in a name can also separate two names. So the marks of `{"a.b": …}` and of `{"a": {"b": …}}` apply to
 //! documents of both forms.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::findings::Findings;
 use super::kinds::Kinds;
@@ -57,6 +57,45 @@ impl<'s> SubjectMarks<'s> {
         let unescaped = Unescaped::of(path);
         let routes = [Some(Route::as_written(path)), unescaped.as_ref().map(Unescaped::route)];
         routes.into_iter().flatten().any(|route| self.covers_route(route))
+    }
+
+    /// Names a mark of this schema that `newer` lacks: by the dotted path of its field, or else by its place in the schema.
+    pub fn missing_in(&self, newer: Option<&SubjectMarks<'_>>) -> Option<String> {
+        let (fields, others) = self.marks();
+        let is_kept = |path: &String| newer.is_some_and(|newer| newer.covers(path));
+        let kept_others = newer.map(|newer| newer.marks().1).unwrap_or_default();
+        let lost_field = fields.into_iter().find(|path| !is_kept(path));
+        lost_field.or(others.into_iter().find(|place| !kept_others.contains(place)))
+    }
+
+    /// Returns the dotted paths of the marked fields. Marks without such a path, as in
+    /// `patternProperties`, are in the second list as JSON pointers.
+    fn marks(&self) -> (Vec<String>, Vec<String>) {
+        let mut fields = Vec::new();
+        let mut reached = BTreeSet::new();
+        // A part is visited once for each field of the document that leads to it, so recursive schemas end.
+        let mut visited = BTreeSet::new();
+        let mut open = VecDeque::from([(0, 0, String::new())]);
+        while let Some((at, field, path)) = open.pop_front() {
+            if !self.leads_to_mark[at] || !visited.insert((at, field)) {
+                continue;
+            }
+            let part = &self.parts[at];
+            if part.is_subject {
+                fields.push(path.clone());
+                reached.insert(at);
+            }
+            let unions = part.any_of.iter().chain(&part.one_of).copied();
+            let items = part.items.filter(|_| part.prefix.is_empty());
+            open.extend(part.together().chain(unions).chain(items).map(|it| (it, field, path.clone())));
+            for (name, child) in &part.properties {
+                let dot = if path.is_empty() { "" } else { "." };
+                let first = if field == 0 { *child } else { field };
+                open.push_back((*child, first, format!("{path}{dot}{name}")));
+            }
+        }
+        let others = (0..self.parts.len()).filter(|at| self.parts[*at].is_subject && !reached.contains(at));
+        (fields, others.map(|at| format!("#{}", Pointer(&self.parts, at))).collect())
     }
 
     fn covers_route(&self, route: Route<'_>) -> bool {

@@ -18,7 +18,7 @@ use crate::api::range::Keyed;
 use crate::api::record::Record;
 use crate::api::remote::wire;
 use crate::api::request::RequestId;
-use crate::api::retries::Pace;
+use crate::api::retries::{Pace, is_abort};
 use crate::api::transaction::CommitInfo;
 use crate::document::{Document, Timestamp};
 use crate::error::{Code, Error, Result};
@@ -388,6 +388,10 @@ impl Session for Coordinator {
         if inner.state == TransactionState::Active {
             self.end(&mut inner, TransactionState::RolledBack);
         }
+    }
+
+    fn was_aborted(&self) -> bool {
+        self.inner.lock().failure.as_ref().is_some_and(|failure| is_abort(failure.code()))
     }
 
     fn again(&self) -> Result<Box<dyn Session>> {

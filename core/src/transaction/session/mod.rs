@@ -187,6 +187,11 @@ impl Session {
         self.inner.lock().state
     }
 
+    /// The code of the error that has ended the transaction, unless its caller has ended it.
+    pub fn failure(&self) -> Option<Code> {
+        self.inner.lock().failure.as_ref().map(Error::code)
+    }
+
     /// Returns the collection called `name` as the transaction sees it.
     pub fn view(&self, name: &str) -> Result<View> {
         match &self.snapshot {

@@ -117,7 +117,8 @@ impl Session {
         if inner.readings.len() >= TRANSACTION_READINGS_MAX {
             let limit = "the number of ranges and filters read by a transaction";
             let found = inner.readings.len() as u64 + 1;
-            return Err(Error::too_large(limit, found, TRANSACTION_READINGS_MAX as u64));
+            let error = Error::too_large(limit, found, TRANSACTION_READINGS_MAX as u64);
+            return Err(error.note("look up many values with one filter and $in, or by their keys"));
         }
         let deadline = self.wait_until();
         let note = |error: Error| {

@@ -63,7 +63,8 @@ pub fn routes() -> Vec<Route> {
             )
             .query("prefix", text(), "Only collections whose names start with this.")
             .query("limit", schema::page_limit(), "Maximum number of events.")
-            .query("cursor", text(), "The cursor of the last event. Later events follow.")
+            .query("after", text(), "Only changes after the event with this cursor, or after this time.")
+            .query("cursor", text(), "The `next_cursor` of the previous page. It replaces `after`.")
             .gives(
                 200,
                 "A page. The cursor of its last event stays valid for later requests.",
@@ -112,7 +113,7 @@ async fn changes(call: Call) -> Answer {
                 Ok(record) => wants(&filter, &record).map(|is| is.then_some(record)).transpose(),
                 Err(error) => Some(Err(error)),
             });
-            Ok(wanted.take(limit).map(|record| record.map(|record| record.to_json())))
+            Ok(wanted.take(limit).map(|record| record.map(|record| with_cursor(&record))))
         })
         .await;
     }
@@ -154,7 +155,7 @@ impl Asked {
             (looked_at, last_seq) = (looked_at + 1, record.seq);
             if wants(&filter, &record)? {
                 bytes += record.document.len_bytes();
-                shown.push(record.to_json());
+                shown.push(with_cursor(&record));
             }
         }
         if records.next().transpose()?.is_none() {
@@ -192,7 +193,8 @@ impl Asked {
 }
 
 async fn all_changes(call: Call) -> Answer {
-    let (prefix, cursor) = (call.query("prefix").unwrap_or_default(), call.query("cursor"));
+    let prefix = call.query("prefix").unwrap_or_default();
+    let cursor = call.query("cursor").or_else(|| call.query("after"));
     if call.accepts(EVENTS) {
         call.refuse(&["limit"], NOT_OF_EVENTS)?;
         let scope = Scope::Prefix(prefix.clone());
@@ -224,6 +226,11 @@ async fn all_changes(call: Call) -> Answer {
         })
         .await?;
     Ok(json_text(page("events", array(events), next_cursor.as_deref())))
+}
+
+/// A record of a collection's feed as JSON.
+fn with_cursor(record: &Record) -> String {
+    feed::record_with_cursor(record, &record.cursor())
 }
 
 fn shown(event: &Event) -> String {

@@ -1,7 +1,8 @@
 //! Routes that list, create and configure collections.
 
 use axum::http::Method;
-use blockdb::{Code, CollectionOptions, Error, Object, Result, Value};
+use blockdb::api::operation::collections::IndexDeclaration;
+use blockdb::{Code, CollectionOptions, Document, Error, Object, Result, Value};
 use serde_json::json;
 
 use crate::app::App;
@@ -19,6 +20,13 @@ pub fn routes() -> Vec<Route> {
     of_new["personal_keys?"] = json!({ "type": ["boolean", "null"] });
     of_new["name"] = collection_name();
     of_new["schema?"] = json!({ "type": "object" });
+    of_new["indexes?"] = schema::list(closed(json!({
+        "name": text(),
+        "fields": schema::list(text()),
+        "unique?": flag(),
+        "sparse?": flag(),
+        "background?": flag(),
+    })));
     of_new["if_not_exists?"] = flag();
     vec![
         Route::new(Method::GET, "/v1/collections", "listCollections", "Lists collections.", all)
@@ -31,7 +39,7 @@ pub fn routes() -> Vec<Route> {
             Method::POST,
             "/v1/collections",
             "createCollection",
-            "Creates a collection.",
+            "Creates a collection. With `if_not_exists`, an existing one gets a new schema and missing indexes.",
             create,
         )
         .takes(closed(of_new))
@@ -39,7 +47,8 @@ pub fn routes() -> Vec<Route> {
         .gives(201, "The collection was created.", named("Collection"))
         .leads("name", "collection", &["describeCollection", "insertRecords", "scanRecords"])
         .writes()
-        .fails(&[Code::CollectionExists, Code::PreconditionFailed]),
+        .fails(&[Code::CollectionExists, Code::PreconditionFailed])
+        .fails(&[Code::SchemaViolation, Code::DuplicateKey]),
         on!(
             Method::PATCH,
             "",
@@ -101,7 +110,12 @@ fn read_options(asked: &Object) -> Result<(String, CollectionOptions)> {
             ("name", Value::String(given)) => name = Some(given.clone()),
             ("schema", Value::Object(schema)) => options = options.schema(schema.clone()),
             ("if_not_exists", Value::Bool(on)) => options = options.if_not_exists(*on),
-            ("name" | "schema" | "if_not_exists", other) => {
+            ("indexes", Value::Array(indexes)) => {
+                for index in indexes {
+                    options = options.with_index(read_index(index)?);
+                }
+            }
+            ("name" | "schema" | "if_not_exists" | "indexes", other) => {
                 let (wanted, found) = (wanted(field), other.type_name());
                 return Err(Error::invalid(format!("{field} must be {wanted}, found {found}")));
             }
@@ -112,10 +126,16 @@ fn read_options(asked: &Object) -> Result<(String, CollectionOptions)> {
     Ok((name, options))
 }
 
+fn read_index(index: &Value) -> Result<IndexDeclaration> {
+    let read = Document::from_serialize(index).and_then(|index| index.deserialize());
+    read.map_err(|error| error.within("indexes"))
+}
+
 fn wanted(field: &str) -> &'static str {
     match field {
         "name" => "a string",
         "schema" => "an object",
+        "indexes" => "an array",
         _ => "true or false",
     }
 }

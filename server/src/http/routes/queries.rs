@@ -21,6 +21,7 @@ pub fn routes() -> Vec<Route> {
         "filter?": named_or_null("Filter"),
         "sort?": or_null(sort()),
         "fields?": or_null(fields()),
+        "skip?": schema::optional_count(),
         "limit?": or_null(schema::page_limit()),
         "cursor?": schema::optional_text(),
         "explain?": flag(),
@@ -67,6 +68,7 @@ pub(super) struct Query {
     pub filter: Option<Box<RawValue>>,
     pub sort: Option<Fields>,
     pub fields: Option<Vec<String>>,
+    pub skip: Option<u64>,
     pub limit: Option<u64>,
     pub cursor: Option<String>,
     #[serde(default)]
@@ -113,13 +115,13 @@ async fn find_records(mut call: Call) -> Answer {
         Ok::<_, Error>((filter(query.filter.take().as_deref())?, as_of, query))
     };
     let (filter, as_of, query) = call.convert(length, read).await?;
-    let Query { sort, fields, limit, cursor, explain, all_revisions, .. } = query;
+    let Query { sort, fields, skip, limit, cursor, explain, all_revisions, .. } = query;
     let name = call.path("collection");
     let ask = move |app: &App| {
         let sort = sort.map(Fields::into_list).unwrap_or_default();
         let fields = fields.unwrap_or_default();
         let find = app.db.collection(&name).find(filter)?.sort_by(&sort)?.fields(&fields)?;
-        Ok::<_, Error>(find.as_of(as_of).all_revisions(all_revisions))
+        Ok::<_, Error>(find.skip(skip.unwrap_or(0)).as_of(as_of).all_revisions(all_revisions))
     };
     if explain {
         let limit = limit.map(|limit| page_limit(Some(limit))).transpose()?;

@@ -86,6 +86,7 @@ struct Search<'a> {
     filter: Option<&'a RawValue>,
     sort: Option<Fields>,
     fields: Option<Vec<String>>,
+    skip: Option<u64>,
     limit: Option<u64>,
 }
 
@@ -105,6 +106,7 @@ pub struct Find {
     filter: Object,
     sort: Vec<String>,
     fields: Vec<String>,
+    skip: u64,
     limit: Option<u64>,
 }
 
@@ -139,6 +141,7 @@ impl Step {
                     filter: filter(search.filter)?,
                     sort: search.sort.map(Fields::into_list).unwrap_or_default(),
                     fields: search.fields.unwrap_or_default(),
+                    skip: search.skip.unwrap_or(0),
                     limit: search.limit,
                 })
             }
@@ -194,7 +197,7 @@ impl Step {
                 let limit = page_limit(find.limit)?;
                 let found = transaction.collection(&find.collection).find(find.filter)?;
                 let found = found.sort_by(&find.sort)?.fields(&find.fields)?;
-                some(found.limit(limit + 1).iter()?, limit)
+                some(found.skip(find.skip).limit(limit + 1).iter()?, limit)
             }
             Step::Count(name, filter) => {
                 let count = transaction.collection(&name).find(filter)?.count()?;

@@ -156,6 +156,7 @@ fn searches() -> Vec<Value> {
         "filter?": named_or_null("Filter"),
         "sort?": or_null(sort()),
         "fields?": or_null(fields()),
+        "skip?": optional_count(),
         "limit?": or_null(schema::page_limit()),
     });
     let count = json!({ "filter?": named_or_null("Filter") });

@@ -4,8 +4,22 @@
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Mutex, PoisonError};
 
+use blockdb::TransactionState;
+use blockdb::api::transaction::WriteOrder;
+
 /// Number of outcomes that are kept. The oldest are removed first.
 const ENDINGS_MAX: usize = 100_000;
+/// Number of writes whose order is kept, in all outcomes together. Each takes eight bytes.
+const WRITES_MAX: usize = 2_000_000;
+
+/// How a transaction has ended.
+#[derive(Clone, Debug)]
+pub struct Ending {
+    /// `None` if its commit has an unknown outcome. Then only the log knows.
+    pub state: Option<TransactionState>,
+    /// The order of its writes, which the stored result of its commit lacks.
+    pub order: WriteOrder,
+}
 
 /// Outcomes by transaction.
 #[derive(Debug, Default)]
@@ -15,28 +29,34 @@ pub struct Endings {
 
 #[derive(Debug, Default)]
 struct Known {
-    by_id: HashMap<String, &'static str>,
+    by_id: HashMap<String, Ending>,
     oldest_first: VecDeque<String>,
+    /// The number of writes in the orders of `by_id`.
+    writes: usize,
 }
 
 impl Endings {
-    /// Remembers that the transaction `id` ended in `state`.
-    pub fn note(&self, id: &str, state: &'static str) {
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        if known.by_id.insert(id.to_owned(), state).is_some() {
-            return;
+    /// Remembers how the transaction `id` has ended.
+    pub fn note(&self, id: &str, mut ending: Ending) {
+        if ending.order.mixed_writes() == 0 {
+            ending.order = WriteOrder::default();
         }
-        known.oldest_first.push_back(id.to_owned());
-        if known.oldest_first.len() > ENDINGS_MAX
+        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        known.writes += ending.order.mixed_writes();
+        match known.by_id.insert(id.to_owned(), ending) {
+            Some(earlier) => known.writes -= earlier.order.mixed_writes(),
+            None => known.oldest_first.push_back(id.to_owned()),
+        }
+        while (known.oldest_first.len() > ENDINGS_MAX || known.writes > WRITES_MAX)
             && let Some(oldest) = known.oldest_first.pop_front()
         {
-            known.by_id.remove(&oldest);
+            known.writes -= known.by_id.remove(&oldest).map_or(0, |it| it.order.mixed_writes());
         }
     }
 
-    /// The outcome of the transaction `id`, if it is still known.
-    pub fn of(&self, id: &str) -> Option<&'static str> {
+    /// How the transaction `id` has ended, if this is still known.
+    pub fn of(&self, id: &str) -> Option<Ending> {
         let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        known.by_id.get(id).copied()
+        known.by_id.get(id).cloned()
     }
 }

@@ -11,10 +11,10 @@ use blockdb::hosting::access::Guard;
 use blockdb::hosting::node::LocalReplica;
 use blockdb::hosting::node::raft::Permit;
 use blockdb::hosting::system::Mutex;
-use blockdb::{Code, CommitInfo, Db, Error, RequestId, Result, Transaction, TransactionState};
+use blockdb::{Code, CommitInfo, Db, Error, Reason, RequestId, Result, Transaction, TransactionState};
 use tokio::time::Instant;
 
-use self::endings::Endings;
+use self::endings::{Ending, Endings};
 
 /// A transaction is rolled back after this time without a call.
 pub const LEASE: Duration = Duration::from_secs(10);
@@ -93,8 +93,20 @@ impl Transactions {
         }
     }
 
-    fn note(&self, id: &str, caller: &Option<Arc<str>>, state: TransactionState) {
-        self.all.endings.note(&ending_of(id, caller), word(state));
+    /// Remembers that `transaction` has ended in `state`.
+    fn note(
+        &self,
+        transaction: &Transaction,
+        caller: &Option<Arc<str>>,
+        state: Option<TransactionState>,
+    ) {
+        let ending = Ending { state, order: transaction.write_order() };
+        self.all.endings.note(&ending_of(&transaction.id(), caller), ending);
+    }
+
+    /// How the caller's transaction `id` has ended on this server.
+    fn ending(&self, id: &str) -> Option<Ending> {
+        self.all.endings.of(&ending_of(id, &self.caller))
     }
 
     /// Registers a transaction and returns its id. `rate_limited` if too many are open.
@@ -126,6 +138,12 @@ impl Transactions {
                     "there is no open transaction {id}: another server took over, or it ended; begin a new one"
                 );
                 return Err(Error::new(Code::Conflict, detail));
+            }
+            if self.ending(id).is_none() {
+                let detail = format!(
+                    "there is no open transaction {id}: the server may have restarted; begin again"
+                );
+                return Err(Error::because(Reason::TransactionLost, detail));
             }
             let detail = format!(
                 "there is no open transaction {id}: it ended or its lease ran out; begin again"
@@ -185,12 +203,16 @@ impl Transactions {
         let request = self.commit_of(id);
         let using = match self.using(id) {
             Ok(using) => using,
-            Err(error) => return self.all.db.committed(&request)?.ok_or(error),
+            Err(error) => {
+                let stored = self.all.db.committed(&request)?.ok_or(error)?;
+                return Ok(self.ending(id).map(|it| it.order).unwrap_or_default().restore(stored));
+            }
         };
         let committed = match commit(&using, &request) {
             // An earlier call of the same commit has succeeded meanwhile.
             Err(error) if using.state() == TransactionState::Committed => {
-                self.all.db.committed(&request)?.ok_or(error)
+                let stored = self.all.db.committed(&request)?.ok_or(error);
+                stored.map(|stored| using.write_order().restore(stored))
             }
             committed => committed,
         };
@@ -198,16 +220,20 @@ impl Transactions {
             // The transaction stays until its lease runs out, so that the client can call `again`.
             Err(Code::Conflict | Code::Deadlock) => {}
             // Only the log knows the outcome.
-            Err(Code::Unavailable | Code::Timeout) => drop(self.all.open.lock().remove(id)),
-            _ => self.end(id, using.state()),
+            Err(Code::Unavailable | Code::Timeout) => {
+                self.note(&using, &self.caller, None);
+                self.all.open.lock().remove(id);
+            }
+            _ => self.end(&using),
         }
         committed
     }
 
-    fn end(&self, id: &str, state: TransactionState) {
+    fn end(&self, transaction: &Transaction) {
+        let state = transaction.state();
         if state != TransactionState::Active {
-            self.note(id, &self.caller, state);
-            self.all.open.lock().remove(id);
+            self.note(transaction, &self.caller, Some(state));
+            self.all.open.lock().remove(&transaction.id());
         }
     }
 
@@ -215,7 +241,7 @@ impl Transactions {
     pub fn rollback(&self, id: &str) {
         if let Ok(using) = self.using(id) {
             using.rollback();
-            self.end(id, using.state());
+            self.end(&using);
         }
     }
 
@@ -236,8 +262,7 @@ impl Transactions {
         };
         // This waits for calls of the transaction, so other transactions must not be locked.
         let state = own.map(|transaction| transaction.state());
-        let ended = || self.all.endings.of(&ending_of(id, &self.caller));
-        let known = state.map(word).or_else(ended);
+        let known = state.or_else(|| self.ending(id)?.state).map(word);
         // A commit with an unknown outcome ends like a rollback, and a restart forgets all states. Then only the log knows.
         let is_in_log = || Ok::<_, Error>(self.all.db.committed(&self.commit_of(id))?.is_some());
         match known {
@@ -275,7 +300,7 @@ impl Transactions {
         };
         for held in abandoned {
             held.transaction.rollback();
-            self.note(&held.transaction.id(), &held.caller, held.transaction.state());
+            self.note(&held.transaction, &held.caller, Some(held.transaction.state()));
         }
     }
 }

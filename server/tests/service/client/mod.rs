@@ -4,6 +4,7 @@
 mod cancelling;
 mod connections;
 mod lone;
+mod restarts;
 
 use std::net::TcpListener;
 use std::time::Duration;

@@ -17,6 +17,14 @@ use crate::limits::{
 const OPERATORS: &str = "one of the operators $eq $ne $gt $gte $lt $lte $in $nin $exists $prefix $contains \
                          $icontains $regex $cidr $words $elemMatch $not";
 const COMPARABLE: &str = "a boolean, number, string, binary or timestamp";
+/// Operators of MongoDB that BlockDB lacks, with what replaces them.
+const OF_MONGODB: &[(&str, &str)] = &[
+    ("$all", "use $and with one condition for each value"),
+    ("$nor", "use $not around $or"),
+    ("$options", "begin the pattern of $regex with its flags, such as (?i)"),
+    ("$size", "store the length in a field of its own"),
+    ("$text", "use $words"),
+];
 
 pub(super) fn parse(object: &Object) -> Result<Node> {
     let mut parser = Parser::default();
@@ -40,7 +48,9 @@ fn sentence(fault: &Violation) -> String {
     let Violation { path, rule, found } = fault;
     let place = if path.is_empty() { String::new() } else { format!("{path}: ") };
     let expected = if rule.starts_with('$') { "" } else { "expected " };
-    format!("{place}{expected}{rule}, found {found}")
+    let advice = OF_MONGODB.iter().find(|(name, _)| found.trim_matches('"') == *name);
+    let advice = advice.map(|(_, advice)| format!(" ({advice})")).unwrap_or_default();
+    format!("{place}{expected}{rule}, found {found}{advice}")
 }
 
 #[derive(Default)]

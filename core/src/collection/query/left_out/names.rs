@@ -31,6 +31,20 @@ pub(crate) fn meant(path: &str, value: &Value) -> Option<String> {
     })
 }
 
+/// The name in queries of the record's property `name`, which is no field of its document.
+pub(crate) fn of_record(name: &str) -> Option<String> {
+    let target = match name {
+        "key" | "_id" => Target::Key,
+        "seq" => Target::Seq,
+        "timestamp" => Target::Time,
+        "revision" => Target::Revision,
+        "actor" => Target::Actor,
+        "transaction" => Target::Transaction,
+        _ => return None,
+    };
+    Some(target.as_str().to_owned())
+}
+
 /// Whether two names differ only in case and separators, and in one letter or the order of two. A digit makes another name.
 pub fn is_near(a: &str, b: &str) -> bool {
     let is_kept = |it: &char| it.is_alphanumeric() || *it == '.';

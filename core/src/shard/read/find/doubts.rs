@@ -135,7 +135,8 @@ impl View {
         Ok(entries)
     }
 
-    /// The entry for a field that no record has, if a record that the query has examined has nearly its name.
+    /// The entry for a field that no record has, if a record that the query has examined has nearly its name, or if it is the
+    /// name of a record's own property.
     fn misspelt(&self, of: &Subject, filter: &Filter, reads_max: u64) -> Result<Option<LeftOut>> {
         let (view, name) = (self.clone().with_all_revisions(true), of.path.as_str());
         let (mut plan, index) = view.plan_unfit(filter)?;
@@ -153,7 +154,8 @@ impl View {
             if !query::Reached::in_object(&document, &of.path).is_missing() {
                 break;
             }
-            let Some(meant) = names::meant(name, &Value::Object(document)) else { continue };
+            let meant = names::meant(name, &Value::Object(document));
+            let Some(meant) = meant.or_else(|| names::of_record(name)) else { continue };
             // A filter can name both spellings on purpose.
             if meant == name || FieldPath::parse(&meant).is_ok_and(|it| filter.names(&it)) {
                 break;

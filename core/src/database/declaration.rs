@@ -1,0 +1,184 @@
+//! Compares the declaration of a program with an existing collection, and applies what is new.
+//!
+//! Each worker of a program declares its collections when it starts. During a deployment, workers of two versions do so in any
+//! order. A declaration has no version number, but the system collection keeps every earlier descriptor. So a worker whose
+//! schema is among them is an old one, and does not undo what a newer one has changed.
+//!
+//! | the declared | is | effect |
+//! |---|---|---|
+//! | schema | the current one, or an earlier one | none |
+//! | schema | new | it is set, unless it lacks a mark for erasure |
+//! | index | there | none |
+//! | index | missing | it is created, unless an old worker declares one that was dropped |
+//! | index | there with another definition | refused, unless an old worker declares its earlier definition |
+
+use std::collections::BTreeSet;
+
+use crate::collection::declaration::IndexDeclaration;
+use crate::collection::schema::SubjectMarks;
+use crate::collection::{CollectionOptions, Descriptor};
+use crate::database::Database;
+use crate::document::{Document, Object};
+use crate::error::{Code, Error, Reason, Result};
+use crate::ledger::Slot;
+use crate::shard::commit::acts::Act;
+use crate::shard::commit::entry::Actor;
+use crate::shard::state::View;
+
+/// The parts of a declaration that a collection lacks.
+#[derive(Default)]
+struct Additions<'a> {
+    schema: Option<&'a Object>,
+    indexes: Vec<&'a IndexDeclaration>,
+}
+
+impl Database {
+    /// Accepts an existing collection for `create_collection` if the declaration changes nothing. The reason
+    /// `declaration_differs` says that [`Database::apply_declaration`] would change it.
+    pub(super) fn accept_existing(&self, view: &View, options: &CollectionOptions) -> Result<View> {
+        let name = &view.descriptor.name;
+        let additions = self.additions(view, options)?;
+        let schema = additions.schema.map(|_| "the declared schema".to_owned());
+        let indexes = additions.indexes.iter().map(|index| format!("the index {:?}", index.name));
+        let lacking: Vec<String> = schema.into_iter().chain(indexes).collect();
+        if lacking.is_empty() {
+            return Ok(view.clone());
+        }
+        let detail = format!("collection {name:?} exists without {}", lacking.join(" and "));
+        Err(Error::because(Reason::DeclarationDiffers, detail))
+    }
+
+    /// Gives an existing collection the schema of `options`, and begins to build the indexes that it lacks. Keys and values
+    /// of records that violate the schema are only named with `shows_data`.
+    pub(crate) fn apply_declaration(
+        &self,
+        name: &str,
+        options: &CollectionOptions,
+        actor: &Actor,
+        shows_data: bool,
+    ) -> Result<View> {
+        self.check_writable()?;
+        options.check_names(&options.settings()?)?;
+        let current = || self.shard.snapshot().by_name(name).cloned();
+
+        // Other workers can change the collection meanwhile, so each step compares again when it has its turn.
+        if let Some(schema) = self.additions(&current()?, options)?.schema {
+            let is_new = |view: &View| Ok(self.additions(view, options)?.schema.is_some());
+            self.set_schema_if(name, schema, actor, shows_data, &is_new)?;
+        }
+        let act = Act::requested(&self.shard, actor)?;
+        for index in self.additions(&current()?, options)?.indexes {
+            self.begin_index(&act, name, index, true)?;
+        }
+        current()
+    }
+
+    /// Returns what the collection lacks. Fails with `collection_exists` if the declaration contradicts it.
+    fn additions<'a>(&self, view: &View, options: &'a CollectionOptions) -> Result<Additions<'a>> {
+        let current = &*view.descriptor;
+        if !options.if_not_exists {
+            return Err(exists(current, "exists"));
+        }
+        check_settings(current, options)?;
+        let mut additions = Additions::default();
+
+        let mut old_indexes = Vec::new();
+        if let Some(schema) = options.schema.as_ref().filter(|it| !has_schema(current, it)) {
+            let history = self.history_of(current)?;
+            if history.iter().any(|earlier| has_schema(earlier, schema)) {
+                old_indexes.extend(history.into_iter().flat_map(|earlier| earlier.indexes));
+            } else {
+                check_new_schema(current, &history, schema)?;
+                additions.schema = Some(schema);
+            }
+        }
+
+        for declared in &options.indexes {
+            match current.index(&declared.name) {
+                Some(index) if declared.describes(index) => {}
+                _ if old_indexes.iter().any(|index| declared.describes(index)) => {}
+                None => additions.indexes.push(declared),
+                Some(index) => {
+                    let fault = format!(
+                        "has the index {:?} with another definition, on {}; declare the new index under another name",
+                        index.name,
+                        index.fields.join(",")
+                    );
+                    return Err(exists(current, &fault));
+                }
+            }
+        }
+        Ok(additions)
+    }
+
+    /// Returns all descriptors that the collection has had in this group.
+    fn history_of(&self, descriptor: &Descriptor) -> Result<Vec<Descriptor>> {
+        let state = self.shard.snapshot();
+        let system = &state.collections[&state.system];
+        let mut history = Vec::new();
+        for entry in system.revisions(descriptor.key().as_bytes())? {
+            if let Slot::Live { body, .. } = system.collection.read(entry.seq)?.slot {
+                history.push(Descriptor::from_document(&Document::from_trusted(body))?);
+            }
+        }
+        Ok(history)
+    }
+}
+
+fn has_schema(descriptor: &Descriptor, source: &Object) -> bool {
+    descriptor.schema.as_ref().is_some_and(|schema| schema.source == *source)
+}
+
+fn exists(descriptor: &Descriptor, fault: &str) -> Error {
+    Error::new(Code::CollectionExists, format!("collection {:?} {fault}", descriptor.name))
+}
+
+/// Refuses settings that the collection does not have. An operator may have changed those that `options` do not name.
+fn check_settings(current: &Descriptor, options: &CollectionOptions) -> Result<()> {
+    let has = &current.settings;
+    let wanted = options.settings()?;
+    let (has_stored, wanted_stored) = (has.to_object(), wanted.to_object());
+    let is_different = |key: &&str| match *key {
+        "provable" => has.provable != wanted.provable,
+        "time_field" => has.time_field != wanted.time_field,
+        "time_format" => has.time_format != wanted.time_format,
+        "time_zone" => has.time_zone != wanted.time_zone,
+        _ => has_stored.get(key) != wanted_stored.get(key),
+    };
+    let named = options.changes().iter().map(|(key, _)| key.as_str());
+    let different: Vec<&str> = named.filter(is_different).collect();
+    if different.is_empty() {
+        return Ok(());
+    }
+    let fault = format!(
+        "exists with another value for {}; describe shows it, and configure changes it",
+        different.join(", ")
+    );
+    Err(exists(current, &fault))
+}
+
+/// Refuses a schema that is not in `history` if it may be an old one nevertheless, or if it drops a mark for erasure.
+fn check_new_schema(current: &Descriptor, history: &[Descriptor], source: &Object) -> Result<()> {
+    let Some(schema) = &current.schema else { return Ok(()) };
+
+    // A collection that moves to another group takes only its current descriptor along.
+    let versions = history.iter().filter_map(|it| it.schema.as_ref()).map(|it| it.version);
+    let known: BTreeSet<u32> = versions.collect();
+    if known.len() < schema.version as usize {
+        let fault = "exists with another schema, and its earlier schemas stayed in another group; if the declared \
+                     schema is the newer one, set it with set_schema";
+        return Err(exists(current, fault));
+    }
+
+    let newer = SubjectMarks::of(source);
+    match SubjectMarks::of(&schema.source).and_then(|marks| marks.missing_in(newer.as_ref())) {
+        None => Ok(()),
+        Some(field) => {
+            let fault = format!(
+                "marks {field:?} with \"x-subject\", and the declared schema does not, so erase_subject would miss \
+                 records; add the mark to the declaration, or remove it with set_schema"
+            );
+            Err(exists(current, &fault))
+        }
+    }
+}

@@ -1,0 +1,77 @@
+//! Declarations of collections by several workers, and their marks for erasure. `declarations.scenario` has the usual cases.
+
+use blockdb::{Code, CollectionOptions, Db, Document, IndexOptions, Tally, doc};
+
+fn with_schema(schema: &Document) -> CollectionOptions {
+    CollectionOptions::new().if_not_exists(true).schema(schema.to_object())
+}
+
+#[test]
+fn workers_of_two_versions_start_together_and_the_newer_version_stays() {
+    let db = Db::open(":memory:").unwrap();
+    let declaration = |fields: &[&str]| {
+        let properties: blockdb::Object = fields.iter().map(|field| (*field, true)).collect();
+        let options = with_schema(&doc! { "properties": properties });
+        fields.iter().fold(options, |it, field| it.index(field, &[field], IndexOptions::default()))
+    };
+    let start_together = |versions: [&[&str]; 2]| {
+        std::thread::scope(|scope| {
+            for fields in versions.repeat(4) {
+                scope.spawn(|| db.create_collection("users", declaration(fields)).unwrap());
+            }
+        });
+        let info = db.collection("users").describe().unwrap();
+        assert!(info.indexes.iter().all(|index| index.state == "ready"));
+        (info.schema.unwrap().version, info.indexes.len())
+    };
+    assert_eq!(start_together([&["name"], &["name"]]), (1, 1));
+    assert_eq!(start_together([&["name"], &["name", "city"]]), (2, 2));
+}
+
+#[test]
+fn a_mark_for_erasure_is_kept_wherever_the_schema_has_it() {
+    let schema = |payee: &str, by_name: bool, title: &str| {
+        doc! {
+            "title": title,
+            "properties": {
+                "payer": { "$ref": "#/$defs/person" },
+                "payees": { "items": { "$ref": payee } },
+                "by_name": { "propertyNames": { "x-subject": by_name } },
+            },
+            "$defs": {
+                "person": { "properties": { "id": { "x-subject": true }, "boss": { "$ref": "#/$defs/person" } } },
+                "company": { "properties": { "id": {} } },
+            },
+        }
+    };
+    let db = Db::open(":memory:").unwrap();
+    let declare = |schema| db.create_collection("payments", with_schema(&schema));
+    declare(schema("#/$defs/person", true, "first")).unwrap();
+    for (changed, mark) in [
+        (schema("#/$defs/company", true, "first"), "payees.id"),
+        (schema("#/$defs/person", false, "first"), "#/properties/by_name/propertyNames"),
+    ] {
+        let error = declare(changed).unwrap_err();
+        assert_eq!(error.code(), Code::CollectionExists);
+        assert!(error.detail().contains(&format!("marks {mark:?}")), "{error}");
+    }
+    let payments = declare(schema("#/$defs/person", true, "second")).unwrap();
+    assert_eq!(payments.describe().unwrap().schema.unwrap().version, 2);
+}
+
+#[test]
+fn a_query_on_a_property_of_the_record_gets_the_right_name() {
+    let db = Db::open(":memory:").unwrap();
+    let events = db.create_collection("events", Default::default()).unwrap();
+    events.insert(doc! { "n": 1 }).unwrap();
+    let tally = Tally::default();
+    let find = |filter| events.find(filter).unwrap().tallying(&tally);
+    find(doc! {}).sort("-timestamp").unwrap().all().unwrap();
+    assert!(tally.take()[0].message.ends_with("did you mean \"$time\"?"));
+    find(doc! { "revision": 1 }).count().unwrap();
+    assert!(tally.take()[0].message.ends_with("did you mean \"$revision\"?"));
+
+    events.insert(doc! { "timestamp": 5 }).unwrap();
+    find(doc! { "timestamp": 6 }).count().unwrap();
+    assert_eq!(tally.take(), []);
+}
