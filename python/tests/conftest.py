@@ -22,7 +22,9 @@ import blockdb
 CHECKOUT = Path(__file__).parents[2]
 
 # Free-threaded Python is tested without pydantic and Django.
-collect_ignore = [] if find_spec("pydantic") else ["test_pydantic.py"]
+collect_ignore = (
+    [] if find_spec("pydantic") else ["test_declarations.py", "test_pydantic.py", "test_records.py"]
+)
 collect_ignore += [] if find_spec("django") else ["test_who.py"]
 
 
@@ -39,8 +41,8 @@ class Server:
     With `certs`, a folder of certificates, it uses TLS and requires tokens.
     """
 
-    def __init__(self, folder: Path, certs: Path | None = None) -> None:
-        arguments = [str(command()), "--db", "data", "serve", "--listen", "127.0.0.1:0"]
+    def __init__(self, folder: Path, certs: Path | None = None, port: int = 0) -> None:
+        arguments = [str(command()), "--db", "data", "serve", "--listen", f"127.0.0.1:{port}"]
         if certs is not None:
             arguments += ["--certs", str(certs), "--auth"]
         self.process = subprocess.Popen(

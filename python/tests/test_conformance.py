@@ -49,7 +49,9 @@ class Play:
             kind = f"{error.code}/{error.reason}" if error.reason else error.code
             return [f"! {kind} {error.detail}", *(f"> {each}" for each in broken)]
         if command.variable is not None:
-            self.variables[command.variable] = value
+            self.variables[command.variable] = (
+                value[-1] if command.operation == "changes" else value
+            )
             return []
         if value is None and command.operation not in ("get", "find_one", "next", "seal"):
             return []
@@ -86,8 +88,11 @@ class Play:
         target, operation = self.target(command.target), command.operation
         if operation == "insert_many":
             arguments["items"] = [
-                (item.get("key"), item["document"]) for item in arguments["items"]
+                (item.get("key"), self.filled(item["document"])) for item in arguments["items"]
             ]
+        if operation == "create_collection" and "indexes" in arguments:
+            indexes = [dict(index) for index in arguments["indexes"]]
+            arguments["indexes"] = {index.pop("name"): index for index in indexes}
         if operation == "update":
             fields = arguments.pop("set")
             arguments["function"] = lambda document: {**document, **fields}

@@ -32,10 +32,17 @@ def test_a_cursor_over_many_collections_is_refused_after_a_restore(
         events.insert({}, key="lost")
         lost = feed.next(timeout_ms=TIMEOUT * 1000)
     assert lost is not None and lost.cursor is not None
-    assert list(db.changes(cursor=lost.cursor)) == []
+    assert list(db.changes(cursor=lost.cursor)) == list(db.changes(after=lost.cursor)) == []
     blockdb.restore(folder / "backup", folder / "restored")
     with blockdb.open(folder / "restored") as restored:
         restored["events"].insert({}, key="new")
         for resume in (restored.changes, restored.watch):
             with pytest.raises(blockdb.PreconditionFailed, match="start again"):
                 list(resume(cursor=lost.cursor))
+
+
+def test_a_poller_gets_each_record_once(events: blockdb.Collection) -> None:
+    saved = events.changes().all()[-1].cursor
+    assert events.changes(after=saved).all() == []
+    events.insert({}, key="new")
+    assert [record.key for record in events.changes(after=saved)] == ["new"]

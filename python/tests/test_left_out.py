@@ -15,7 +15,7 @@ import blockdb
 def test_each_kind_of_query_warns_with_the_number_of_records(db: blockdb.Database) -> None:
     paid = db.create_collection("paid")
     paid.insert_many({"amount": amount} for amount in ("9.50", "1,200.00", "25.00"))
-    large = {"amount": {"$gt": 20}}
+    large: blockdb.Filter = {"amount": {"$gt": 20}}
     queries: list[tuple[Callable[[], object], int]] = [
         (lambda: paid.count(large), 1),
         (lambda: list(paid.find(large)), 1),
@@ -69,7 +69,7 @@ def test_a_decimal_of_a_model_is_sorted_by_its_value(db: blockdb.Database) -> No
 
 
 def test_a_date_for_timestamps_warns_also_in_a_verified_count() -> None:
-    march = {"at": {"$gte": date(2026, 3, 1)}}
+    march: blockdb.Filter = {"at": {"$gte": date(2026, 3, 1)}}
     # A database in memory trusts its own key.
     with blockdb.open(":memory:") as db:
         events = db.create_collection("events", provable=True)

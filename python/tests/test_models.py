@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from enum import IntEnum
+from datetime import date, time, timezone
+from enum import Enum, IntEnum
 from typing import TypedDict
+from uuid import UUID
 
 import pytest
 
@@ -92,3 +94,24 @@ def test_typed_dicts_stay_dicts(db: blockdb.Database) -> None:
 def test_other_types_are_refused(db: blockdb.Database) -> None:
     with pytest.raises(blockdb.InvalidArgument, match="model must be a pydantic model"):
         db.collection("default", int)
+
+
+class Colour(Enum):
+    RED = 1
+
+
+@dataclass
+class Shift:
+    id: UUID | None
+    start: time
+    colours: set[Colour]
+    hours: dict[date, dict[int, Colour]]
+    people: dict[Colour, UUID]
+
+
+def test_a_dataclass_gets_back_the_values_that_are_stored_as_text(db: blockdb.Database) -> None:
+    start, id = time(8, tzinfo=timezone.utc), UUID(int=1)
+    shift = Shift(id, start, {Colour.RED}, {date(2026, 1, 1): {8: Colour.RED}}, {Colour.RED: id})
+    record = db.collection("default", Shift).insert(shift)
+    assert record.document == shift
+    assert (record["start"], record["hours"]) == ("08:00:00Z", {"2026-01-01": {"8": 1}})

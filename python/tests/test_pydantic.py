@@ -134,7 +134,8 @@ def test_no_write_stores_a_document_that_the_model_cannot_read(db: blockdb.Datab
         payment.cents -= 10
 
     def in_transaction(tx: blockdb.Transaction) -> None:
-        tx.collection("payments", Payment).insert({"usr": "bo"})
+        misspelt: Any = {"usr": "bo"}
+        tx.collection("payments", Payment).insert(misspelt)
 
     writes: list[Callable[[], object]] = [
         lambda: payments.update("p-1", refund),
@@ -186,6 +187,20 @@ def test_a_filter_takes_the_values_of_an_object(db: blockdb.Database) -> None:
         assert [record.document for record in alarms.find({name: {"$in": [value]}})] == both[1:]
 
 
+class State(Enum):
+    OPEN = "open"
+
+
+class Report(pydantic.BaseModel):
+    counts: dict[int, dict[uuid.UUID, dict[date, dict[State, int]]]]
+
+
+def test_the_keys_of_a_dict_are_stored_as_pydantic_writes_them(db: blockdb.Database) -> None:
+    report = Report(counts={7: {uuid.UUID(int=1): {date(2026, 1, 1): {State.OPEN: 1}}}})
+    record = db.collection("default", Report).insert(report)
+    assert (record.document, record.stored) == (report, report.model_dump(mode="json"))
+
+
 class Account(pydantic.BaseModel):
     blocked: bool = pydantic.Field(False, serialization_alias="isBlocked")
 
@@ -227,7 +242,6 @@ def test_the_values_of_a_subclass_are_not_lost_in_silence(db: blockdb.Database) 
     with pytest.raises(blockdb.InvalidArgument, match="payments.a.0: a Card .* without number"):
         orders.insert(Order(payments={"a": [card]}))
     assert db.collection("default", Payment).insert(card)["number"] == "4711"
-    assert dict(orders.insert(Order(cache=card))) == {"payments": {}}
 
 
 def test_a_subclass_without_further_fields_is_accepted_in_a_field(db: blockdb.Database) -> None:
@@ -300,7 +314,7 @@ def test_a_route_without_a_return_type_sends_what_the_model_has(db: blockdb.Data
     record = db.collection("default", Order)["o-1"]
     assert jsonable_encoder([record]) == [{"payments": {"a": [payment]}}]
     assert jsonable_encoder(record, exclude={"payments"}) == {}
-    assert dict(record) == jsonable_encoder(plain) == stored
+    assert record.stored == jsonable_encoder(plain) == stored
     assert not hasattr(record, "__dict__")
     db["default"].insert({"net": "1.10", "tax": 0, "password": "made-up"}, "i-1")
     assert jsonable_encoder(db.collection("default", Invoice)["i-1"]) == {"net": "1.10", "tax": 0}
@@ -372,5 +386,5 @@ def test_a_record_keeps_its_stored_fields_for_another_model(db: blockdb.Database
     edited = old["a"]
     edited.document.n = 2
     records: list[Any] = [old["a"], edited, old["b"]]
-    stored = [dict(new.insert(each)) for each in records]
+    stored = [new.insert(each).stored for each in records]
     assert stored == [{"n": 1, "city": "Oslo"}, {"n": 2, "city": "Oslo"}, {"n": 0, "city": "Rom"}]

@@ -4,13 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import contextvars
 import dataclasses
 import signal
 import sys
 import threading
 import time
-from collections.abc import Awaitable, Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -21,7 +20,6 @@ from waiting import (
     NEVER_MS,
     let_time_pass,
     let_time_pass_async,
-    yield_to_loop,
 )
 
 import blockdb
@@ -306,14 +304,38 @@ def test_an_inner_with_statement_does_not_commit_a_part(
     assert accounts.count() == 3
 
 
-def test_a_lazy_result_is_refused(db: blockdb.Database, accounts: blockdb.Collection) -> None:
+@pytest.mark.parametrize(
+    "later",
+    [
+        lambda accounts: map(accounts.insert, [{}]),
+        lambda accounts: zip("a", map(accounts.insert, [{}]), strict=True),
+        lambda accounts: {"keys": [(accounts.insert({}) for _ in "a")]},
+        lambda accounts: accounts.find(),
+        lambda accounts: accounts.scan(),
+    ],
+)
+def test_a_lazy_result_is_refused(
+    db: blockdb.Database, accounts: blockdb.Collection, later: Callable[[object], object]
+) -> None:
     def pay(tx: blockdb.Transaction) -> object:
         tx[accounts].put("bob", {})
-        return map(tx[accounts].insert, [{"cents": 1}])
+        return later(tx[accounts])
 
-    with pytest.raises(blockdb.InvalidArgument, match="returned a map"):
+    with pytest.raises(blockdb.InvalidArgument, match="use the transaction after the commit"):
         db.transaction(pay)
     assert accounts.count() == 1
+
+
+def test_the_outermost_statement_commits_while_an_inner_one_is_open() -> None:
+    async def run() -> None:
+        async with aio.open(":memory:") as db, contextlib.AsyncExitStack() as inner:
+            notes = await db.create_collection("notes")
+            async with await db.begin() as tx:
+                await inner.enter_async_context(tx)
+                await tx[notes].insert({})
+            assert await notes.count() == 1
+
+    asyncio.run(run())
 
 
 def test_a_collection_of_another_database_is_refused(
@@ -373,11 +395,13 @@ def test_an_awaited_transaction_commits_no_part(refusal: str) -> None:
     asyncio.run(run())
 
 
-def test_an_update_can_return_a_field_unless_it_changes_its_argument(
+def test_an_update_cannot_return_a_part_of_its_argument(
     accounts: blockdb.Collection,
 ) -> None:
     accounts.put("ada", {"draft": {"first": "Ada", "last": "King", "cards": [{"n": 1}]}})
-    assert accounts.update("ada", lambda it: it["draft"])["first"] == "Ada"
+    with pytest.raises(blockdb.InvalidArgument, match="returned a part"):
+        accounts.update("ada", lambda it: it["draft"])
+    assert accounts.update("ada", lambda it: {**it["draft"]})["first"] == "Ada"
     with pytest.raises(blockdb.InvalidArgument, match="returned a part"):
         accounts.update("ada", lambda it: it["cards"].pop())
     renamed = accounts.update("ada", lambda it: {"name": {"first": it.pop("first")}})
@@ -431,25 +455,15 @@ def test_a_collection_of_another_handle_of_the_database_is_accepted(
             assert tx[files["notes"]].count() == 1
 
 
-def test_a_lazy_result_without_the_transaction_is_returned(
-    db: blockdb.Database, accounts: blockdb.Collection
-) -> None:
-    keys = db.transaction(lambda tx: map(str.upper, tx[accounts].insert_many([("bob", {})])))
-    assert list(keys) == ["BOB"]
-
-
 def test_awaited_work_that_is_complete_at_the_commit_is_accepted() -> None:
     async def add(tx: aio.Transaction) -> str:
         async with tx:
             return await tx["accounts"].update("ada", lambda it: {"n": it["n"] + 1}, {"n": 0})
 
-    async def notify(key: str) -> str:
-        return key
-
     async def pay(tx: aio.Transaction) -> list[Awaitable[str]]:
         tasks = [asyncio.create_task(add(tx)) for _ in range(3)]
-        keys = await asyncio.gather(*tasks)
-        return [tasks[0], notify(keys[1]), asyncio.create_task(notify(keys[2]))]
+        await asyncio.gather(*tasks)
+        return [*tasks]
 
     async def run() -> None:
         async with aio.open(":memory:") as db:
@@ -458,45 +472,6 @@ def test_awaited_work_that_is_complete_at_the_commit_is_accepted() -> None:
             assert [each["n"] async for each in accounts.scan()] == [3]
 
     asyncio.run(run())
-
-
-async def later(key: str) -> str:
-    await yield_to_loop()
-    return key
-
-
-def test_a_function_can_hand_unfinished_work_to_its_caller(
-    db: blockdb.Database, accounts: blockdb.Collection
-) -> None:
-    def keys(tx: blockdb.Transaction) -> Iterator[str]:
-        return (key.upper() for key in tx[accounts].insert_many([("bob", {})]))
-
-    async def pay(tx: aio.Transaction) -> list[Awaitable[object]]:
-        key = await tx["notes"].insert({}, "a")
-        return [asyncio.gather(later(key)), asyncio.shield(later(key))]
-
-    async def run() -> None:
-        assert await db.transaction(lambda tx: later(tx[accounts].insert({}, "eve")))
-        async with aio.open(":memory:") as other:
-            await other.create_collection("notes")
-            assert await asyncio.gather(*await other.transaction(pay)) == [["a"], "a"]
-
-    assert list(db.transaction(keys)) == ["BOB"]
-    asyncio.run(run())
-    assert accounts.count() == 3
-
-
-def test_a_lazy_result_can_find_the_transaction_in_a_context_variable(
-    db: blockdb.Database, accounts: blockdb.Collection
-) -> None:
-    current = contextvars.ContextVar[blockdb.Transaction]("current")
-
-    def pay(tx: blockdb.Transaction) -> object:
-        current.set(tx)
-        return map(lambda key: current.get()[accounts].put(key, {}), ["bob"])
-
-    with pytest.raises(blockdb.InvalidArgument, match="returned a map"):
-        contextvars.copy_context().run(db.transaction, pay)
 
 
 @pytest.mark.parametrize("is_remote", [False, True])
@@ -542,7 +517,7 @@ def test_an_interrupted_write_prevents_the_commit_and_a_refused_one_does_not(
         holder, tx = db.begin(), db.begin()
         holder[notes].put("a", {"by": "holder"})
         with pytest.raises(LookupError):
-            holder.collection("notes", Never).insert({})
+            holder.collection("notes", Never).insert({})  # type: ignore[arg-type]
         with pytest.raises(LookupError):
             threading.Thread(target=interrupt_the_waiter).start()
             tx[notes].put("a", {"by": "late"})

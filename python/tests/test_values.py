@@ -71,6 +71,8 @@ def test_a_value_comes_back_as_it_was(events: blockdb.Collection, value: Any) ->
     [
         (Color.RED, "red"),
         (Size.LARGE, 3),
+        (uuid.UUID(int=1), str(uuid.UUID(int=1))),
+        ({date(2026, 1, 1): date(2026, 1, 2)}, {"2026-01-01": "2026-01-02"}),
         ((1, 2), [1, 2]),
         (bytearray(b"ab"), b"ab"),
         (memoryview(b"ab"), b"ab"),
@@ -97,7 +99,6 @@ class Point:
         (Decimal("NaN"), "must be finite"),
         (Decimal("1E+999999999"), "1,000 characters"),
         (datetime(2026, 1, 1), "time zone"),
-        (date(2026, 1, 1), "isoformat"),
         ({1, 2}, "sorted(value)"),
         (frozenset("a"), "sorted(value)"),
         (2**63, "64 bits"),
@@ -106,10 +107,10 @@ class Point:
         (float("nan"), "NaN"),
         (float("inf"), "inf"),
         (1j, "found complex"),
-        (uuid.UUID(int=1), "str(value)"),
         (Point(), "found test_values.Point"),
         ("\ud800", "surrogate"),
         ({1: "a"}, "names of fields are str"),
+        ({date(2026, 1, 1): 1, "2026-01-01": 2}, "two names"),
         ({"$binary": "eA=="}, "reserved"),
     ],
     ids=repr,
@@ -170,6 +171,17 @@ def test_a_dataclass_gets_its_decimals_back(db: blockdb.Database) -> None:
     bill = Bill(Decimal("12.50"), Decimal("0.10"))
     bills.insert(bill, key="b")
     assert [repr(record.document) for record in bills.scan()] == [repr(bill)]
+
+
+def test_a_uuid_is_a_key_in_each_call(db: blockdb.Database) -> None:
+    notes = db.create_collection("notes", revisions=True)
+    key = uuid.UUID(int=1)
+    notes.insert_many([(key, {"id": key})])
+    notes.update(key, lambda it: None)
+    db.transaction(lambda tx: tx[notes].put(key, tx[notes][key]))
+    assert (notes[key].key, notes[key].revision) == (str(key), 3)
+    assert notes.get_many([key]) == notes.find({"id": key}).all() == notes.history(key)[-1:]
+    assert notes.erase(key, reason="test", all_revisions=True).records == 3
 
 
 def endless() -> Any:

@@ -284,7 +284,7 @@ def test_a_bulk_insert_keeps_only_whole_batches(events: blockdb.Collection) -> N
 
 def test_a_bulk_insert_reports_the_positions_of_skipped_items(events: blockdb.Collection) -> None:
     items = [{"n": 0}, {"n": {1}}, ("e-1", {}), {"n": 3}, 5, ("e-2", {}), {"n": 6}]
-    done = events.insert_many(items, on_error="skip", batch=3)  # type: ignore[arg-type]
+    done = events.insert_many(items, on_error="skip", batch=3)  # type: ignore[call-overload]
     assert (done.inserted, done.rejected) == (3, 4)
     assert [(error.index, error.code) for error in done.errors] == [
         (1, "invalid_argument"),

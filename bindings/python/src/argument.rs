@@ -10,6 +10,7 @@
 
 use std::path::PathBuf;
 
+use blockdb::hosting::collections::FieldPath;
 use blockdb::{Document, LogBound, Place, Timestamp};
 use pyo3::exceptions::PyOverflowError;
 use pyo3::prelude::*;
@@ -67,6 +68,22 @@ where
     }
 }
 
+/// The key of a record. A value that documents store as text, such as a UUID, stands for this text.
+pub struct Key<T>(pub T);
+
+impl<'a, 'py, T> FromPyObject<'a, 'py> for Key<T>
+where
+    T: for<'b> FromPyObject<'b, 'py> + Expected,
+{
+    type Error = PyErr;
+
+    fn extract(given: Borrowed<'a, 'py, PyAny>) -> PyResult<Self> {
+        let key = value::as_text(&given)?;
+        let converted: T = convert(None, key.as_borrowed())?;
+        Ok(Key(converted))
+    }
+}
+
 /// Converts an argument. If `name` is `None`, PyO3 adds the name to an error.
 fn convert<'a, 'py, T>(name: Option<&str>, given: Borrowed<'a, 'py, PyAny>) -> PyResult<T>
 where
@@ -88,6 +105,12 @@ pub fn text(name: &str, given: &Bound<'_, PyAny>) -> PyResult<String> {
 #[pyfunction]
 pub fn texts(name: &str, given: &Bound<'_, PyAny>) -> PyResult<Vec<String>> {
     convert(Some(name), given.as_borrowed())
+}
+
+/// Splits a list of fields at its commas, as the command does.
+#[pyfunction]
+pub fn split_fields(fields: &str) -> Vec<String> {
+    FieldPath::split_list(fields)
 }
 
 /// Checks that the argument `name` is a `bool`.

@@ -31,6 +31,7 @@ use crate::error::{OrRaise, raise, told};
 use crate::port;
 use crate::record::Model;
 use crate::transaction::running;
+use crate::value;
 use crate::wait::{Given, Style, await_answer, begin};
 
 /// Maximum number of errors with details, as in the engine.
@@ -268,6 +269,7 @@ fn item(model: &Model, item: &Bound<'_, PyAny>) -> Result<Keyed> {
     let wrong = || Error::invalid("an item must be a document, or a pair of key and document");
     let (key, document) =
         pair.extract::<(Bound<'_, PyAny>, Bound<'_, PyAny>)>().map_err(|_| wrong())?;
+    let key = value::as_text(&key).map_err(|error| Error::invalid(format!("the key: {error}")))?;
     let key = match key.cast::<PyString>() {
         Ok(key) => {
             Some(key.to_str().map_err(|_| Error::invalid("the key is not UTF-8"))?.to_owned())

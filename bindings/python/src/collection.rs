@@ -12,7 +12,7 @@ use blockdb_transfer::files::check_output;
 use pyo3::prelude::*;
 
 use crate::answers;
-use crate::argument::{Arg, place};
+use crate::argument::{Arg, Key, place};
 use crate::bulk::Bulk;
 use crate::database::Home;
 use crate::error::{OrRaise, raise, told};
@@ -104,7 +104,7 @@ impl Collection {
         &self,
         py: Python<'_>,
         document: &Bound<'_, PyAny>,
-        key: Arg<Option<String>>,
+        key: Key<Option<String>>,
         timeout_ms: Arg<Option<u64>>,
     ) -> Given {
         let handle = self.0.get().or_raise(py)?.clone();
@@ -117,7 +117,7 @@ impl Collection {
     fn put(
         &self,
         py: Python<'_>,
-        key: Arg<String>,
+        key: Key<String>,
         document: &Bound<'_, PyAny>,
         expect: Arg<Option<u64>>,
         timeout_ms: Arg<Option<u64>>,
@@ -149,21 +149,21 @@ impl Collection {
     fn get(
         &self,
         py: Python<'_>,
-        key: Arg<&str>,
+        key: Key<String>,
         revision: Arg<Option<u64>>,
         as_of: Option<&Bound<'_, PyAny>>,
     ) -> Given {
         let as_of = place("as_of", as_of)?;
         let handle = self.0.get().or_raise(py)?;
         if handle.home.reads_in_place() {
-            // This is the most frequent call, so it borrows the handle and the key.
-            return match py.detach(|| handle.get_given(key.0, revision.0, as_of)) {
+            // This is the most frequent call, so it borrows the handle.
+            return match py.detach(|| handle.get_given(&key.0, revision.0, as_of)) {
                 Ok(Some(record)) => Ok(Py::new(py, handle.model.record(record))?.into_any()),
                 Ok(None) => Ok(py.None()),
                 Err(error) => Err(raise(py, &error)),
             };
         }
-        let (home, handle, key) = (&handle.home, handle.clone(), key.0.to_owned());
+        let (home, handle, key) = (&handle.home, handle.clone(), key.0);
         home.read(py, move || {
             let found = handle.collection.get_given(&key, revision.0, as_of)?;
             Ok(found.map(|record| handle.model.record(record)))
@@ -179,7 +179,7 @@ impl Collection {
         })
     }
 
-    fn history(&self, py: Python<'_>, key: Arg<String>) -> Given {
+    fn history(&self, py: Python<'_>, key: Key<String>) -> Given {
         self.call(py, None, move |collection| {
             let found = collection.history(&key.0)?.into_iter();
             Ok(found.map(|record| collection.model.record(record)).collect::<Vec<_>>())
@@ -216,7 +216,7 @@ impl Collection {
     }
 
     #[allow(clippy::too_many_arguments, reason = "one per Python argument")]
-    #[pyo3(signature = (filter, sort, fields, limit, as_of=None, all_revisions=Arg(false)))]
+    #[pyo3(signature = (filter, sort, fields, limit, as_of=None, all_revisions=Arg(false), skip=Arg(0)))]
     fn find(
         &self,
         py: Python<'_>,
@@ -226,10 +226,12 @@ impl Collection {
         limit: Arg<Option<u64>>,
         as_of: Option<&Bound<'_, PyAny>>,
         all_revisions: Arg<bool>,
+        skip: Arg<u64>,
     ) -> PyResult<Answer> {
         let handle = self.0.get().or_raise(py)?;
         let tally = Tally::default();
-        let query = query(filter, &sort.0, &fields.0, None).or_raise(py)?.tallying(&tally);
+        let query =
+            query(filter, &sort.0, &fields.0, None).or_raise(py)?.skip(skip.0).tallying(&tally);
         let find = handle
             .collection
             .find_as(query.as_of(place("as_of", as_of)?).all_revisions(all_revisions.0));
@@ -243,7 +245,7 @@ impl Collection {
     }
 
     #[allow(clippy::too_many_arguments, reason = "one per Python argument")]
-    #[pyo3(signature = (filter, sort, fields, limit, cursor, as_of=None, all_revisions=Arg(false)))]
+    #[pyo3(signature = (filter, sort, fields, limit, cursor, as_of=None, all_revisions=Arg(false), skip=Arg(0)))]
     fn page(
         &self,
         py: Python<'_>,
@@ -254,8 +256,9 @@ impl Collection {
         cursor: Arg<Option<String>>,
         as_of: Option<&Bound<'_, PyAny>>,
         all_revisions: Arg<bool>,
+        skip: Arg<u64>,
     ) -> Given {
-        let query = query(filter, &sort.0, &fields.0, None).or_raise(py)?;
+        let query = query(filter, &sort.0, &fields.0, None).or_raise(py)?.skip(skip.0);
         let query = query.as_of(place("as_of", as_of)?).all_revisions(all_revisions.0);
         self.call(py, None, move |collection| {
             let tally = Tally::default();
@@ -270,7 +273,7 @@ impl Collection {
     }
 
     #[allow(clippy::too_many_arguments, reason = "one per Python argument")]
-    #[pyo3(signature = (filter, sort, fields, limit, as_of=None, all_revisions=Arg(false)))]
+    #[pyo3(signature = (filter, sort, fields, limit, as_of=None, all_revisions=Arg(false), skip=Arg(0)))]
     fn explain(
         &self,
         py: Python<'_>,
@@ -280,8 +283,9 @@ impl Collection {
         limit: Arg<Option<u64>>,
         as_of: Option<&Bound<'_, PyAny>>,
         all_revisions: Arg<bool>,
+        skip: Arg<u64>,
     ) -> Given {
-        let query = query(filter, &sort.0, &fields.0, limit.0).or_raise(py)?;
+        let query = query(filter, &sort.0, &fields.0, limit.0).or_raise(py)?.skip(skip.0);
         let query = query.as_of(place("as_of", as_of)?).all_revisions(all_revisions.0);
         self.call(py, None, move |events| told(&events.find_as(query.clone()).explain()?))
     }
@@ -353,7 +357,7 @@ impl Collection {
     fn prove(
         &self,
         py: Python<'_>,
-        key: Arg<String>,
+        key: Key<String>,
         revision: Arg<Option<u64>>,
         since: Arg<Option<String>>,
         block: Arg<bool>,
@@ -389,7 +393,7 @@ impl Collection {
     fn get_verified(
         &self,
         py: Python<'_>,
-        key: Arg<String>,
+        key: Key<String>,
         timeout_ms: Arg<Option<u64>>,
     ) -> Given {
         self.call(py, timeout_ms.0, move |collection| {

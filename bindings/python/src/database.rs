@@ -373,16 +373,16 @@ impl Database {
         &self,
         py: Python<'_>,
         prefix: Arg<String>,
-        cursor: Arg<Option<String>>,
+        after: Arg<Option<String>>,
     ) -> PyResult<Answer> {
         let home = self.0.get().or_raise(py)?.clone();
         let style = home.style;
-        Ok(Answer::of_events(style, move || home.db.changes(&prefix.0, cursor.0.as_deref())))
+        Ok(Answer::of_events(style, move || home.db.changes(&prefix.0, after.0.as_deref())))
     }
 
-    fn watch(&self, py: Python<'_>, prefix: Arg<String>, cursor: Arg<Option<String>>) -> Given {
+    fn watch(&self, py: Python<'_>, prefix: Arg<String>, after: Arg<Option<String>>) -> Given {
         let style = self.0.get().or_raise(py)?.style;
-        let watch = move |db: &Db| db.watch(&prefix.0, cursor.0.as_deref());
+        let watch = move |db: &Db| db.watch(&prefix.0, after.0.as_deref());
         self.call(py, move |db| Ok(Feed::new(style, Model::default(), watch(db)?)))
     }
 

@@ -4,7 +4,7 @@ use blockdb::Document;
 use blockdb::api::calls::blocking;
 use pyo3::prelude::*;
 
-use crate::argument::{Arg, place};
+use crate::argument::{Arg, Key, place};
 use crate::collection::Collection;
 use crate::value;
 use crate::wait::Given;
@@ -16,7 +16,7 @@ pub fn diff(
     of: &Collection,
     after: Option<&Bound<'_, PyAny>>,
     until: Option<&Bound<'_, PyAny>>,
-    key: Arg<Option<String>>,
+    key: Key<Option<String>>,
     limit: Arg<Option<usize>>,
 ) -> Given {
     let (after, until) = (place("after", after)?, place("until", until)?);
@@ -39,7 +39,7 @@ pub fn diff(
 pub fn diff_revisions(
     py: Python<'_>,
     of: &Collection,
-    key: Arg<String>,
+    key: Key<String>,
     from_revision: Arg<Option<u64>>,
     to_revision: Arg<Option<u64>>,
 ) -> Given {

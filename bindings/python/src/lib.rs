@@ -58,7 +58,7 @@ mod native {
     #[pymodule_export]
     use crate::answers::check_answer;
     #[pymodule_export]
-    use crate::argument::{flag, mapping, operands, text, texts, whole};
+    use crate::argument::{flag, mapping, operands, split_fields, text, texts, whole};
     #[pymodule_export]
     use crate::arrow::arrow_of;
     #[pymodule_export]

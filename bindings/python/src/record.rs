@@ -1,10 +1,13 @@
 //! Records for Python. The document is converted to a `dict` on first access, so a scan that only needs keys does not
-//! pay for it. A record is also a mapping of the fields of its document, like the rows of other databases.
+//! pay for it. A record is also a mapping of the fields of its document, like the rows of other databases. With a
+//! model, it is a mapping of the model's fields (`blockdb/models/view.py`).
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use blockdb::{Document, Error, Timestamp};
 use pyo3::basic::CompareOp;
+use pyo3::exceptions::{PyException, PyKeyError};
 use pyo3::prelude::*;
 use pyo3::sync::PyOnceLock;
 use pyo3::types::{PyBytes, PyDict, PyIterator, PyType};
@@ -21,12 +24,22 @@ fn models(py: Python<'_>) -> PyResult<&Bound<'_, PyModule>> {
     Ok(MODELS.get_or_try_init(py, || py.import("blockdb.models").map(Bound::unbind))?.bind(py))
 }
 
-/// Returns the `dict` that a write stores for a mapping. For a record, it includes the changes of its model's object.
+/// Returns the `dict` that a write stores for a mapping. For a record, it has all stored fields and the caller's changes.
 pub fn written<'py>(mapping: &Bound<'py, PyAny>) -> PyResult<Bound<'py, PyAny>> {
     let py = mapping.py();
-    match mapping.cast::<Record>().is_ok_and(|record| record.get().document.get(py).is_some()) {
-        true => models(py)?.call_method1("edited", (mapping,)),
-        false => py.get_type::<PyDict>().call1((mapping,)),
+    let Ok(record) = mapping.cast::<Record>() else {
+        return py.get_type::<PyDict>().call1((mapping,));
+    };
+    let record = record.get();
+    let stored = record.fields(py)?.into_bound(py);
+    if let Some(view) = record.view.get(py) {
+        view.call_method1(py, "save_changes", (&stored,))?;
+    }
+    match &record.model.0 {
+        Some(convert) if record.is_document_shared.load(Ordering::Relaxed) => {
+            models(py)?.call_method1("edited", (convert.bind(py), mapping))
+        }
+        _ => Ok(stored.into_any()),
     }
 }
 
@@ -54,6 +67,14 @@ impl Model {
         let py = given.py();
         let encode = |value: &Bound<'_, PyAny>| value::document(value).or_raise(py);
         let models = models(py)?;
+        if let Ok(record) = given.cast::<Record>()
+            && let Some(own) = &record.get().model.0
+            && models
+                .call_method1("is_same_model", (convert.bind(py), own.bind(py)))?
+                .is_truthy()?
+        {
+            return encode(&models.call_method1("whole", (convert.bind(py), given))?);
+        }
         let (object, convert): (Bound<'_, PyAny>, Bound<'_, PyAny>) =
             models.call_method1("validated", (convert.bind(py), given))?.extract()?;
         let read = |document: &Document| convert.call1((value::dict(py, document)?,));
@@ -80,8 +101,15 @@ impl Model {
     }
 
     pub fn record(&self, record: blockdb::Record) -> Record {
-        let (fields, document) = (PyOnceLock::new(), PyOnceLock::new());
-        Record { record, cursor: None, model: self.clone(), fields, document }
+        Record {
+            record,
+            cursor: None,
+            model: self.clone(),
+            fields: PyOnceLock::new(),
+            document: PyOnceLock::new(),
+            is_document_shared: AtomicBool::new(false),
+            view: PyOnceLock::new(),
+        }
     }
 
     pub fn event(&self, event: blockdb::Event) -> Record {
@@ -93,11 +121,17 @@ impl Model {
 #[pyclass(frozen, module = "blockdb")]
 pub struct Record {
     record: blockdb::Record,
+    /// The cursor that a feed has given it.
     cursor: Option<String>,
     model: Model,
+    /// All stored fields.
     fields: PyOnceLock<Py<PyDict>>,
     /// The document as an object of the model.
     document: PyOnceLock<Py<PyAny>>,
+    /// Whether the program has received this object, and so may have changed it.
+    is_document_shared: AtomicBool,
+    /// The `View` with the fields of the model.
+    view: PyOnceLock<Py<PyAny>>,
 }
 
 impl Record {
@@ -114,6 +148,53 @@ impl Record {
         // `get_or_try_init` would release the interpreter for each record. If another thread is faster, its `dict` stays.
         let _ = self.fields.set(py, value::dict(py, &self.record.document)?.unbind());
         self.fields(py)
+    }
+
+    /// Returns the document as an object of the model.
+    fn object(&self, py: Python<'_>, convert: &Py<PyAny>) -> PyResult<Py<PyAny>> {
+        // The object may take over parts of the `dict`, so it gets its own.
+        let read = || {
+            let blockdb::Record { collection, key, document, .. } = &self.record;
+            let fields = value::dict(py, document)?;
+            ending::call_back(py, || convert.call1(py, (fields,))).or_else(|error| {
+                let note = format!("in the record '{key}' of '{collection}'");
+                models(py)?.call_method1("add_note", (error.value(py), note))?;
+                Err(error)
+            })
+        };
+        self.document.get_or_try_init(py, read).map(|document| document.clone_ref(py))
+    }
+
+    /// Returns the fields that iteration yields: those of the model, or all stored ones if there is none.
+    fn shown<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyDict>> {
+        let stored = self.fields(py)?.into_bound(py);
+        let Some(convert) = &self.model.0 else { return Ok(stored) };
+        let convert: &Py<PyAny> = convert;
+        let create = || -> PyResult<Py<PyAny>> {
+            let object = match self.object(py, convert) {
+                Ok(object) => Some(object),
+                // `document` raises this error. The fields of such a record stay readable.
+                Err(error) if error.is_instance_of::<PyException>(py) => None,
+                Err(error) => return Err(error),
+            };
+            let models = models(py)?;
+            let view = || models.call_method1("View", (convert.bind(py), object, &stored));
+            ending::call_back(py, view).map(Bound::unbind)
+        };
+        let view = self.view.get_or_try_init(py, create)?.bind(py);
+        if self.is_document_shared.load(Ordering::Relaxed) {
+            ending::call_back(py, || view.call_method1("refresh", (&stored,)))?;
+        }
+        Ok(view.getattr("fields")?.cast_into::<PyDict>()?)
+    }
+
+    /// Returns a field of the model, or else a stored one.
+    fn field<'py>(&self, name: &Bound<'py, PyAny>) -> PyResult<Option<Bound<'py, PyAny>>> {
+        let py = name.py();
+        match self.shown(py)?.get_item(name)? {
+            None => self.fields(py)?.into_bound(py).get_item(name),
+            found => Ok(found),
+        }
     }
 
     pub fn inner(&self) -> &blockdb::Record {
@@ -172,25 +253,23 @@ impl Record {
         self.record.actor.as_deref()
     }
 
+    /// A record that is not committed has no position in the log, and so no cursor.
     #[getter]
-    fn cursor(&self) -> Option<&str> {
-        self.cursor.as_deref()
+    fn cursor(&self) -> Option<String> {
+        self.cursor.clone().or_else(|| (self.record.seq > 0).then(|| self.record.cursor()))
     }
 
     #[getter]
     fn document(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
-        let Some(model) = &self.model.0 else { return self.fields(py).map(Py::into_any) };
-        // The object may take over parts of the `dict`, so it gets its own.
-        let read = || {
-            let blockdb::Record { collection, key, document, .. } = &self.record;
-            let fields = value::dict(py, document)?;
-            ending::call_back(py, || model.call1(py, (fields,))).or_else(|error| {
-                let note = format!("in the record '{key}' of '{collection}'");
-                models(py)?.call_method1("add_note", (error.value(py), note))?;
-                Err(error)
-            })
-        };
-        self.document.get_or_try_init(py, read).map(|document| document.clone_ref(py))
+        let Some(convert) = &self.model.0 else { return self.fields(py).map(Py::into_any) };
+        let object = self.object(py, convert)?;
+        self.is_document_shared.store(true, Ordering::Relaxed);
+        Ok(object)
+    }
+
+    #[getter]
+    fn stored(&self, py: Python<'_>) -> PyResult<Py<PyDict>> {
+        self.fields(py)
     }
 
     /// `Record[Event]` in type annotations.
@@ -202,20 +281,20 @@ impl Record {
         class.py().import("types")?.getattr("GenericAlias")?.call1((class, item))
     }
 
-    fn __getitem__(&self, py: Python<'_>, name: &Bound<'_, PyAny>) -> PyResult<Py<PyAny>> {
-        self.fields(py)?.into_bound(py).as_any().get_item(name).map(Bound::unbind)
+    fn __getitem__<'py>(&self, name: &Bound<'py, PyAny>) -> PyResult<Bound<'py, PyAny>> {
+        self.field(name)?.ok_or_else(|| PyKeyError::new_err((name.clone().unbind(),)))
     }
 
-    fn __contains__(&self, py: Python<'_>, name: &Bound<'_, PyAny>) -> PyResult<bool> {
-        self.fields(py)?.bind(py).contains(name)
+    fn __contains__(&self, name: &Bound<'_, PyAny>) -> PyResult<bool> {
+        Ok(self.field(name)?.is_some())
     }
 
     fn __iter__(&self, py: Python<'_>) -> PyResult<Py<PyIterator>> {
-        self.fields(py)?.bind(py).try_iter().map(Bound::unbind)
+        self.shown(py)?.try_iter().map(Bound::unbind)
     }
 
     fn __len__(&self, py: Python<'_>) -> PyResult<usize> {
-        Ok(self.fields(py)?.bind(py).len())
+        Ok(self.shown(py)?.len())
     }
 
     /// A record is true even if its document is empty.
@@ -226,34 +305,22 @@ impl Record {
     #[pyo3(signature = (name, default = None, /))]
     fn get(
         &self,
-        py: Python<'_>,
         name: &Bound<'_, PyAny>,
         default: Option<Py<PyAny>>,
     ) -> PyResult<Option<Py<PyAny>>> {
-        Ok(self.fields(py)?.bind(py).get_item(name)?.map(Bound::unbind).or(default))
+        Ok(self.field(name)?.map(Bound::unbind).or(default))
     }
 
-    fn keys(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
-        static DIVERT: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
-        if self.model.0.is_some() {
-            DIVERT.import(py, "blockdb._fastapi", "divert")?.call0()?;
-        }
-        self.fields(py)?.call_method0(py, "keys")
+    fn keys<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
+        self.shown(py)?.call_method0("keys")
     }
 
-    /// Exists only for FastAPI.
-    #[getter]
-    fn __dict__<'py>(slf: &Bound<'py, Self>) -> PyResult<Bound<'py, PyAny>> {
-        let model = slf.get().model.0.as_deref();
-        slf.py().import("blockdb._fastapi")?.call_method1("response", (slf, model))
+    fn values<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
+        self.shown(py)?.call_method0("values")
     }
 
-    fn values(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
-        self.fields(py)?.call_method0(py, "values")
-    }
-
-    fn items(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
-        self.fields(py)?.call_method0(py, "items")
+    fn items<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
+        self.shown(py)?.call_method0("items")
     }
 
     /// For `pickle` and `copy`.

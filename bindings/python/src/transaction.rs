@@ -8,7 +8,7 @@ use blockdb::{Code, KeyRange, Keyed, TransactionState};
 use pyo3::prelude::*;
 use pyo3::sync::PyOnceLock;
 
-use crate::argument::Arg;
+use crate::argument::{Arg, Key};
 use crate::collection::{aggregate, query};
 use crate::database::Home;
 use crate::error::{OrRaise, told};
@@ -129,7 +129,7 @@ impl Transaction {
         py: Python<'_>,
         collection: Arg<String>,
         document: &Bound<'_, PyAny>,
-        key: Arg<Option<String>>,
+        key: Key<Option<String>>,
         model: Option<Py<PyAny>>,
     ) -> Given {
         let item = Keyed { key: key.0, document: Model::new(model).document(document)? };
@@ -140,7 +140,7 @@ impl Transaction {
         &self,
         py: Python<'_>,
         collection: Arg<String>,
-        key: Arg<String>,
+        key: Key<String>,
         document: &Bound<'_, PyAny>,
         expect: Arg<Option<u64>>,
         model: Option<Py<PyAny>>,
@@ -155,7 +155,7 @@ impl Transaction {
         &self,
         py: Python<'_>,
         collection: Arg<String>,
-        key: Arg<String>,
+        key: Key<String>,
         for_update: Arg<bool>,
         model: Option<Py<PyAny>>,
     ) -> Given {
@@ -198,13 +198,14 @@ impl Transaction {
         filter: Option<&Bound<'_, PyAny>>,
         sort: Arg<Vec<String>>,
         fields: Arg<Vec<String>>,
+        skip: Arg<u64>,
         limit: Arg<Option<u64>>,
         model: Option<Py<PyAny>>,
     ) -> PyResult<Answer> {
         // A part of a document has no model.
         let model = Model::new(model.filter(|_| fields.0.is_empty()));
         let session = self.0.get().or_raise(py)?.clone();
-        let query = query(filter, &sort.0, &fields.0, None).or_raise(py)?;
+        let query = query(filter, &sort.0, &fields.0, None).or_raise(py)?.skip(skip.0);
         Ok(Answer::of_records(session.home.style, &model, move |first| {
             let find = session.session.collection(&collection.0).find_as(query.clone());
             least(limit.0, first).map_or(find.clone(), |limit| find.limit(limit)).iter()
@@ -245,7 +246,7 @@ impl Transaction {
         &self,
         py: Python<'_>,
         collection: Arg<String>,
-        key: Arg<String>,
+        key: Key<String>,
         model: Option<Py<PyAny>>,
     ) -> Given {
         let model = Model::new(model);
@@ -271,12 +272,14 @@ impl Transaction {
         Ok(())
     }
 
-    /// Returns a new transaction for the next attempt after an error with `code`, or `None` if the error is final.
-    fn retry(&self, py: Python<'_>, code: &str) -> Given {
-        let (own, code) = (self.0.get().or_raise(py)?.clone(), Code::parse(code));
+    /// Returns a new transaction for the next attempt, or `None` if the error is final. `code` is `None` after an
+    /// exception that is not one of BlockDB.
+    fn next_attempt(&self, py: Python<'_>, code: Option<&str>) -> Given {
+        let own = self.0.get().or_raise(py)?.clone();
+        let code = code.and_then(Code::parse);
         // This can pause before the next attempt.
         self.call(py, move |session| {
-            let next = code.map(|code| session.retry(code)).transpose()?.flatten();
+            let next = session.next_attempt(code)?;
             own.end();
             Ok(next.map(|next| Transaction::new(own.home.clone(), next)))
         })

@@ -6,12 +6,15 @@
 //! | `bytes`, `bytearray`, `memoryview` | binary |
 //! | `datetime` with a time zone | timestamp |
 //! | `Decimal` | decimal text; in a filter `{"$decimal": text}` |
+//! | `UUID`, `date`, `time`, IP addresses, paths | text, also as the name of a field |
+//! | `Enum` | its value |
 //! | `list`, `tuple` | array |
 //! | `dict` and other mappings with names of `str`, dataclasses, pydantic models | object |
 //!
 //! Any other value is rejected with the path of its field and a suggested replacement, because an implicit conversion
 //! could change its meaning.
 
+use std::collections::BTreeSet;
 use std::sync::OnceLock;
 
 use blockdb::hosting::limits::{DECIMAL_TEXT_BYTES_MAX, DOCUMENT_BYTES_MAX, DOCUMENT_DEPTH_MAX};
@@ -169,11 +172,7 @@ impl Reader {
             let dict = written(value).map_err(|error| Refusal::new(value, error.to_string()))?;
             return self.value(&dict, depth);
         }
-        let plain = match self.is_filter {
-            true => operand_of_model(value),
-            false => fields_of_model(value),
-        };
-        match plain.map_err(|error| Refusal::new(value, error.to_string()))? {
+        match plain(value).map_err(|error| Refusal::new(value, error.to_string()))? {
             Some(plain) => self.value(&plain, depth),
             None => Err(Refusal::new(value, advice(value))),
         }
@@ -193,7 +192,10 @@ impl Reader {
         // Copy all fields first: converting a value may run Python code that changes the dict.
         let given: Vec<_> = fields.iter().collect();
         let mut fields = Vec::with_capacity(given.len());
+        let mut has_converted_names = false;
         for (name, value) in given {
+            has_converted_names |= !name.is_instance_of::<PyString>();
+            let name = as_text(&name).map_err(|error| Refusal::new(&name, error.to_string()))?;
             let Ok(text) = name.cast::<PyString>() else {
                 let what = format!("names of fields are str, found {}", type_name(&name));
                 return Err(Refusal::new(&name, what).under(&name));
@@ -203,6 +205,9 @@ impl Reader {
                 Ok(value) => fields.push((text, value)),
                 Err(refusal) => return Err(refusal.under(text)),
             }
+        }
+        if has_converted_names {
+            refuse_repeated(&fields)?;
         }
         Ok(fields.into_iter().collect())
     }
@@ -247,19 +252,32 @@ fn decimal(value: &Bound<'_, PyAny>) -> PyResult<Option<String>> {
     Ok(Some(text).filter(|text| text.len() <= DECIMAL_TEXT_BYTES_MAX))
 }
 
-/// Returns the fields of a dataclass or of a pydantic model. `None` for other values.
-fn fields_of_model<'py>(value: &Bound<'py, PyAny>) -> PyResult<Option<Bound<'py, PyAny>>> {
-    static FIELDS: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
-    let fields_of = FIELDS.import(value.py(), "blockdb.models", "fields")?;
-    let fields = crate::ending::call_back(value.py(), || fields_of.call1((value,)))?;
-    Ok((!fields.is_none()).then_some(fields))
+/// Returns what documents store for a value of another type, such as a UUID or a dataclass. `None` if there is no rule.
+fn plain<'py>(value: &Bound<'py, PyAny>) -> PyResult<Option<Bound<'py, PyAny>>> {
+    static PLAIN: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
+    let convert = PLAIN.import(value.py(), "blockdb.models.conversion", "plain")?;
+    let plain = crate::ending::call_back(value.py(), || convert.call1((value,)))?;
+    Ok((!plain.is_none()).then_some(plain))
 }
 
-/// Returns what a model stores for a value that documents do not have, such as a UUID. `None` for other values.
-fn operand_of_model<'py>(value: &Bound<'py, PyAny>) -> PyResult<Option<Bound<'py, PyAny>>> {
-    static OPERAND: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
-    let operand = OPERAND.import(value.py(), "blockdb.models", "operand")?.call1((value,))?;
-    Ok((!operand.is_none()).then_some(operand))
+/// Returns the `str` that documents store for a key or a name, such as a UUID. Other values are returned unchanged.
+pub fn as_text<'py>(value: &Bound<'py, PyAny>) -> PyResult<Bound<'py, PyAny>> {
+    static AS_TEXT: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
+    if value.is_instance_of::<PyString>() || value.is_none() {
+        return Ok(value.clone());
+    }
+    let convert = AS_TEXT.import(value.py(), "blockdb.models.conversion", "as_text")?;
+    crate::ending::call_back(value.py(), || convert.call1((value,)))
+}
+
+/// Refuses two names with the same text, such as a UUID and its `str`, because one of their values would be lost.
+fn refuse_repeated(fields: &[(String, Value)]) -> Result<(), Refusal> {
+    let mut names = BTreeSet::new();
+    let Some((name, _)) = fields.iter().find(|(name, _)| !names.insert(name.clone())) else {
+        return Ok(());
+    };
+    let what = "two names of the dict have this text; remove one of them".to_owned();
+    Err(Refusal { path: vec![name.clone()], code: Code::InvalidArgument, what, found: None })
 }
 
 fn check_depth(depth: usize) -> Result<(), Refusal> {
@@ -283,10 +301,6 @@ fn advice(value: &Bound<'_, PyAny>) -> String {
     let (why, instead) = match &*name {
         "Decimal" => ("must be finite, with at most 1,000 characters", "None, or a str"),
         "set" | "frozenset" => ("is unordered, but an array has an order", "sorted(value)"),
-        "date" | "time" => {
-            ("is not a timestamp", "value.isoformat(), or a datetime with a time zone")
-        }
-        "UUID" => ("cannot be stored", "str(value)"),
         _ => {
             let full = value.get_type().fully_qualified_name();
             let full = full.map_or(name, |full| full.to_string());

@@ -56,6 +56,8 @@ from blockdb.errors import (
     Violation,
 )
 from blockdb.excel import read_excel
+from blockdb.filters import Filter
+from blockdb.indexes import Index
 from blockdb.left_out import QueryWarning
 from blockdb.opening import RecoveryWarning, connect, open, repair, restore
 from blockdb.parquet import read_parquet
@@ -81,8 +83,10 @@ __all__ = [
     "Erased",
     "Error",
     "ExportOptions",
+    "Filter",
     "Find",
     "ImportOptions",
+    "Index",
     "IntegrityViolation",
     "Internal",
     "InvalidArgument",

@@ -8,15 +8,11 @@ from typing import Any
 from pydantic_core import CoreSchema, SchemaSerializer, core_schema
 
 from blockdb._native import Record
-from blockdb.models import fields
 
 
 def _fields(value: Any) -> Any:
     """Returns the fields of a record. Its model may leave some out, such as a password."""
-    if not isinstance(value, Record):
-        return value
-    own = fields(value.document)
-    return dict(value) if own is None else own
+    return dict(value.items()) if isinstance(value, Record) else value
 
 
 def schema() -> CoreSchema:

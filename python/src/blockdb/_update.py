@@ -10,9 +10,11 @@ from contextvars import ContextVar
 from typing import Any, Generic, TypeVar
 
 from blockdb._native import Record
-from blockdb._types import D
+from blockdb._types import D, Key
 from blockdb.errors import InvalidArgument
-from blockdb.models import before_update, stored_names
+from blockdb.models import before_update
+from blockdb.models.conversion import as_text
+from blockdb.models.naming import stored_names
 
 _T = TypeVar("_T")
 
@@ -28,9 +30,9 @@ class RunningUpdates:
         self._turns: dict[tuple[str, str], asyncio.Lock] = {}
 
     @contextlib.asynccontextmanager
-    async def in_turn(self, collection: str, key: str) -> AsyncIterator[None]:
+    async def in_turn(self, collection: str, key: Key) -> AsyncIterator[None]:
         """Surrounds an awaited update, which begins after the earlier ones of its key."""
-        turn = self._turns.setdefault((collection, str(key)), asyncio.Lock())
+        turn = self._turns.setdefault((collection, str(as_text(key))), asyncio.Lock())
         # An update within the function of another one could wait for itself.
         async with contextlib.nullcontext() if _updating.get() is self else turn:
             outer = _updating.set(self)
@@ -41,9 +43,9 @@ class RunningUpdates:
                 _updating.reset(outer)
 
     @contextlib.contextmanager
-    def only(self, collection: str, key: str) -> Iterator[None]:
+    def only(self, collection: str, key: Key) -> Iterator[None]:
         """Surrounds an update. Refuses it if another one has read the key and not yet written."""
-        place, call = (collection, str(key)), object()
+        place, call = (collection, str(as_text(key))), object()
         if self._calls.setdefault(place, call) is not call:
             raise InvalidArgument(
                 f"the transaction is already updating {key!r} in {collection!r}, so one of the "
@@ -58,12 +60,11 @@ class RunningUpdates:
 class Update(Generic[D]):
     """One attempt of an update."""
 
-    def __init__(self, found: Record[D] | None, default: D | None, key: str, name: str) -> None:
+    def __init__(self, found: Record[D] | None, default: D | None, key: Key, name: str) -> None:
         stored = None if found is None else found.document
         self.document: Any = before_update(stored, default, key, name)
         """The argument of the function, which may change it."""
         self._before = _parts(self.document)
-        self._sets_default = False
 
     def call(self, function: Callable[[D], _T]) -> _T:
         """Calls the function. pymongo takes a dict such as `{"$set": …}` in its place."""
@@ -72,9 +73,6 @@ class Update(Generic[D]):
                 f"update needs a function, got {type(function).__name__}; "
                 'write lambda it: {**it, "n": 1}'
             )
-        # `lambda it: it.setdefault("limits", {})` changes nothing if the field exists.
-        code = getattr(function, "__code__", None)
-        self._sets_default = code is not None and "setdefault" in code.co_names
         return function(self.document)
 
     def result(self, returned: Any) -> Any:
@@ -84,12 +82,11 @@ class Update(Generic[D]):
         if inspect.iscoroutine(returned):
             returned.close()
             raise InvalidArgument("update cannot wait for an async function; use blockdb.aio")
-        now = _parts(self.document)
-        before, after = list(map(id, self._before)), list(map(id, now))
-        if (before != after or self._sets_default) and id(returned) in before + after:
+        # `lambda it: it.pop("address")` returns a part by accident.
+        if any(returned is part for part in self._before + _parts(self.document)):
             raise InvalidArgument(
-                "the function of update changed its argument and returned a part of it, which "
-                "would replace the whole document; return the argument, None, or a copy of the part"
+                "the function of update returned a part of its argument, which would replace the "
+                "whole document; return None if it has changed its argument, or a copy of the part"
             )
         return returned
 

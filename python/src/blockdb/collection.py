@@ -12,21 +12,31 @@ from blockdb import _native, results
 from blockdb._answers import discard, read_field
 from blockdb._calls import then
 from blockdb._native import Record, flag, mapping, operands, text, texts, whole
-from blockdb._types import D
+from blockdb._types import D, Key
 from blockdb._update import Update
 from blockdb.errors import DuplicateKey, Erased, NotFound
+from blockdb.filters import Filter
 from blockdb.groups import Groups, described
-from blockdb.models import reader, warn_of_aliases
+from blockdb.indexes import stored_fields
+from blockdb.models import reader
+from blockdb.models.conversion import as_text
+from blockdb.models.naming import stored_path, warn_of_aliases
 from blockdb.receipts import ProofWarning, _verified
 from blockdb.records import Find, Records, Watch, moment, names, order
 from blockdb.results.changes import change_of
-from blockdb.settings import Settings
-from blockdb.transaction import Transaction, transact
+from blockdb.settings import Settings, stored_settings
+from blockdb.transaction import Item, Transaction, transact
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
 
 _T = TypeVar("_T")
+
+
+def _keys(given: Any) -> list[str]:
+    """Returns the argument `keys`, one or several keys, as a list of texts."""
+    keys = names("keys", as_text(given))
+    return [as_text(key) for key in keys] if isinstance(keys, list) else keys
 
 
 class Collection(Generic[D]):
@@ -57,18 +67,18 @@ class Collection(Generic[D]):
     def insert(
         self: Collection[dict[str, Any]],
         document: Mapping[str, Any],
-        key: str | None = ...,
+        key: Key | None = ...,
         *,
         timeout_ms: int | None = ...,
     ) -> Record: ...
 
     @overload
     def insert(
-        self, document: D, key: str | None = ..., *, timeout_ms: int | None = ...
+        self, document: D | Record[Any], key: Key | None = ..., *, timeout_ms: int | None = ...
     ) -> Record[D]: ...
 
     def insert(
-        self, document: Any, key: str | None = None, *, timeout_ms: int | None = None
+        self, document: Any, key: Key | None = None, *, timeout_ms: int | None = None
     ) -> Record[Any]:
         """Inserts a document under a new key.
 
@@ -83,7 +93,7 @@ class Collection(Generic[D]):
     @overload
     def put(
         self: Collection[dict[str, Any]],
-        key: str,
+        key: Key,
         document: Mapping[str, Any],
         expect: int | None = ...,
         *,
@@ -93,8 +103,8 @@ class Collection(Generic[D]):
     @overload
     def put(
         self,
-        key: str,
-        document: D,
+        key: Key,
+        document: D | Record[Any],
         expect: int | None = ...,
         *,
         timeout_ms: int | None = ...,
@@ -102,7 +112,7 @@ class Collection(Generic[D]):
 
     def put(
         self,
-        key: str,
+        key: Key,
         document: Any,
         expect: int | None = None,
         *,
@@ -121,9 +131,27 @@ class Collection(Generic[D]):
         """
         return self._native.put(key, document, expect, timeout_ms)
 
+    @overload
+    def insert_many(
+        self: Collection[dict[str, Any]],
+        items: Iterable[Item[Mapping[str, Any]]],
+        *,
+        batch: int | None = ...,
+        on_error: Literal["stop", "skip"] = ...,
+    ) -> results.BulkResult: ...
+
+    @overload
     def insert_many(
         self,
-        items: Iterable[D | Mapping[str, Any] | tuple[str | None, D | Mapping[str, Any]]],
+        items: Iterable[Item[D]],
+        *,
+        batch: int | None = ...,
+        on_error: Literal["stop", "skip"] = ...,
+    ) -> results.BulkResult: ...
+
+    def insert_many(
+        self,
+        items: Iterable[Any],
         *,
         batch: int | None = None,
         on_error: Literal["stop", "skip"] = "stop",
@@ -147,7 +175,7 @@ class Collection(Generic[D]):
 
     def get(
         self,
-        key: str,
+        key: Key,
         revision: int | None = None,
         *,
         as_of: datetime | str | None = None,
@@ -167,19 +195,19 @@ class Collection(Generic[D]):
             return self._native.get(key, revision)
         return self._native.get(key, revision, moment(as_of, as_of_seq))
 
-    def __getitem__(self, key: str) -> Record[D]:
+    def __getitem__(self, key: Key) -> Record[D]:
         record = self._native.get(key, None)
         if record is None:
             raise NotFound(f"there is no key {key!r} in {self.name!r}")
         return record
 
-    def __contains__(self, key: str) -> bool:
+    def __contains__(self, key: Key) -> bool:
         try:
             return self._native.get(key, None) is not None
         except Erased:
             return False
 
-    def get_many(self, keys: Sequence[str]) -> list[Record[D] | None]:
+    def get_many(self, keys: Sequence[Key]) -> list[Record[D] | None]:
         """Returns the newest revisions of several keys as of one snapshot, in the given order.
 
         >>> [record and record.seq for record in events.get_many(["e-2", "e-9", "e-1"])]
@@ -187,9 +215,9 @@ class Collection(Generic[D]):
         """
         if isinstance(keys, str):
             raise TypeError(f"get_many takes a list of keys, found {keys!r}; use get for one key")
-        return self._native.get_many(names("keys", keys))
+        return self._native.get_many(_keys(keys))
 
-    def history(self, key: str) -> list[Record[D]]:
+    def history(self, key: Key) -> list[Record[D]]:
         """Returns all revisions of a key, oldest first."""
         return self._native.history(key)
 
@@ -198,7 +226,7 @@ class Collection(Generic[D]):
         after: int | datetime | str | None = None,
         until: int | datetime | str | None = None,
         *,
-        key: str | None = None,
+        key: Key | None = None,
         limit: int | None = None,
     ) -> list[results.Change]:
         """Returns the keys that differ between two moments, in key order, and then erasures.
@@ -213,7 +241,7 @@ class Collection(Generic[D]):
         return then(changes, lambda changes: [change_of(each) for each in changes])
 
     def diff_revisions(
-        self, key: str, from_revision: int | None = None, to_revision: int | None = None
+        self, key: Key, from_revision: int | None = None, to_revision: int | None = None
     ) -> results.Change:
         """Compares two revisions of a key: by default the newest one and the one before it.
 
@@ -229,13 +257,15 @@ class Collection(Generic[D]):
         return then(change, change_of)
 
     def update(
-        self, key: str, function: Callable[[D], D | None], default: D | None = None
+        self, key: Key, function: Callable[[D], D | None], default: D | None = None
     ) -> Record[D]:
         """Changes a record: calls `function` with its document, and appends the result.
 
         The function returns the new document, or changes the given one and returns `None`.
+        A part of the given document is refused as its result.
+
         Concurrent updates of a key take turns, so none is lost. If the key does not exist, the
-        function gets `default`; without it, `NotFound` is raised. After a conflict the function
+        function gets `default`; without it, `NotFound` is raised. After an abort the function
         runs again, as in `Database.transaction`. The collection needs the setting `revisions`.
 
         >>> counters = db.create_collection("counters", revisions=True)
@@ -257,7 +287,7 @@ class Collection(Generic[D]):
 
         return transact(begin, change)
 
-    def get_or_insert(self, key: str, document: D) -> Record[D]:
+    def get_or_insert(self, key: Key, document: D | Record[Any]) -> Record[D]:
         """Returns the newest revision of a key. If there is none, inserts the document.
 
         >>> events.get_or_insert("e-1", {"user": "u3"}).document["user"]
@@ -294,9 +324,10 @@ class Collection(Generic[D]):
     @overload
     def find(
         self,
-        filter: Mapping[str, Any] | None = ...,
+        filter: Filter | None = ...,
         *,
         sort: str | Sequence[str] = ...,
+        skip: int = ...,
         limit: int | None = ...,
         as_of: datetime | str | None = ...,
         as_of_seq: int | None = ...,
@@ -306,10 +337,11 @@ class Collection(Generic[D]):
     @overload
     def find(
         self,
-        filter: Mapping[str, Any] | None = ...,
+        filter: Filter | None = ...,
         *,
         sort: str | Sequence[str] = ...,
         fields: str | Sequence[str],
+        skip: int = ...,
         limit: int | None = ...,
         as_of: datetime | str | None = ...,
         as_of_seq: int | None = ...,
@@ -318,10 +350,11 @@ class Collection(Generic[D]):
 
     def find(
         self,
-        filter: Mapping[str, Any] | None = None,
+        filter: Filter | None = None,
         *,
         sort: str | Sequence[str] = (),
         fields: str | Sequence[str] = (),
+        skip: int = 0,
         limit: int | None = None,
         as_of: datetime | str | None = None,
         as_of_seq: int | None = None,
@@ -333,17 +366,17 @@ class Collection(Generic[D]):
         order is unspecified. `$key`, `$seq`, `$time`, `$actor`, `$revision` and `$transaction`
         refer to the record itself. `all_revisions` also searches the earlier revisions of each key.
 
+        `skip` omits the first records. A slice does the same: `find(sort="at")[40:60]`.
+
         >>> [record.key for record in events.find({"user": {"$in": ["u1", "u2"]}}, sort="-$seq")]
         ['e-2', 'e-1']
         """
         past = moment(as_of, as_of_seq)
         sort, fields = order(self._kind, sort), names("fields", fields)
         warn_of_aliases(self._kind, filter)
-        return Find(self._native, self.name, filter, sort, fields, limit, past, all_revisions)
+        return Find(self._native, self.name, filter, sort, fields, limit, past, all_revisions, skip)
 
-    def find_one(
-        self, filter: Mapping[str, Any], *, sort: str | Sequence[str] = ()
-    ) -> Record[D] | None:
+    def find_one(self, filter: Filter, *, sort: str | Sequence[str] = ()) -> Record[D] | None:
         """Returns the first record that matches a filter, or `None`.
 
         >>> events.find_one({"user": "u2"}).key
@@ -353,7 +386,7 @@ class Collection(Generic[D]):
 
     def count(
         self,
-        filter: Mapping[str, Any] | None = None,
+        filter: Filter | None = None,
         *,
         as_of: datetime | str | None = None,
         as_of_seq: int | None = None,
@@ -368,7 +401,7 @@ class Collection(Generic[D]):
         return self._native.count(filter, moment(as_of, as_of_seq), all_revisions)
 
     def aggregate(
-        self, filter: Mapping[str, Any] | None = None, **groups: Unpack[Groups]
+        self, filter: Filter | None = None, **groups: Unpack[Groups]
     ) -> list[dict[str, Any]]:
         """Groups the records that match a filter. Returns one dict per group, with its values.
 
@@ -393,18 +426,16 @@ class Collection(Generic[D]):
         >>> [record.seq for record in events.changes(after=1)]
         [2]
 
-        A sequence number does not identify its log. After a restore, or after the collection was
-        dropped and created again, another record may have the same number. To continue later, store
-        the `cursor` of a watched record, or number and time as
-        `f"{record.seq}@{record.timestamp.isoformat()}"`. Used with another log, these raise
-        `PreconditionFailed`.
+        To continue later, pass the `cursor` of the last record. A sequence number does not identify
+        its log: after a restore, another record may have the same number. A cursor of another log
+        raises `PreconditionFailed`.
         """
         return Records(self._native.changes(after, until, limit), f"changes of {self.name}")
 
     def watch(
         self,
         after: int | datetime | str | None = None,
-        filter: Mapping[str, Any] | None = None,
+        filter: Filter | None = None,
     ) -> Watch[D]:
         """Returns records as they are committed, from now on or after `after`, without end.
 
@@ -427,7 +458,7 @@ class Collection(Generic[D]):
 
     def prove(
         self,
-        key: str,
+        key: Key,
         *,
         revision: int | None = None,
         since: str | None = None,
@@ -485,7 +516,7 @@ class Collection(Generic[D]):
         told = self._native.verify_against(note, timeout_ms)
         return results.read(results.AgainstReport, told)
 
-    def get_verified(self, key: str, *, timeout_ms: int | None = None) -> Record[D]:
+    def get_verified(self, key: Key, *, timeout_ms: int | None = None) -> Record[D]:
         """Returns the newest revision of a key after checking the proof that it is in the log.
 
         Raises `Unverified` if the database was opened without `verifier_key`.
@@ -515,13 +546,14 @@ class Collection(Generic[D]):
         >>> events.make_provable("by_user", sum="amount_cents").provable
         True
         """
-        index, sum = text("index", index), None if sum is None else text("sum", sum)
+        index = text("index", index)
+        sum = None if sum is None else stored_path(self._kind, text("sum", sum))
         answer = self._perform("make_provable", timeout_ms, index=index, sum=sum)
         return results.read(results.IndexInfo, answer)
 
     def prove_find(
         self,
-        filter: Mapping[str, Any],
+        filter: Filter,
         *,
         history: bool = False,
         totals: bool = False,
@@ -545,7 +577,7 @@ class Collection(Generic[D]):
         return self._native.prove_find(*question, since, last, timeout_ms)
 
     def find_verified(
-        self, filter: Mapping[str, Any], *, history: bool = False, as_of_seq: int | None = None
+        self, filter: Filter, *, history: bool = False, as_of_seq: int | None = None
     ) -> Records[D]:
         """Returns the records of a filter, and verifies that none is changed or left out.
 
@@ -557,7 +589,7 @@ class Collection(Generic[D]):
         return Records(answer, f"verified query of {self.name}", self._warned)
 
     def count_verified(
-        self, filter: Mapping[str, Any], *, sum: str | None = None, timeout_ms: int | None = None
+        self, filter: Filter, *, sum: str | None = None, timeout_ms: int | None = None
     ) -> results.VerifiedCount:
         """Returns the number of the records of a filter, and the sum of their field `sum`.
 
@@ -596,7 +628,7 @@ class Collection(Generic[D]):
         >>> events.configure(seal_interval_ms=200).settings.seal_interval_ms
         200
         """
-        answer = self._perform("configure", changes=mapping("settings", settings))
+        answer = self._perform("configure", changes=stored_settings(self._kind, settings))
         return results.read(results.CollectionInfo, answer)
 
     def set_schema(self, schema: Mapping[str, Any]) -> int:
@@ -625,7 +657,8 @@ class Collection(Generic[D]):
     ) -> results.IndexInfo:
         """Creates an index and waits until it is ready.
 
-        `fields` are dotted paths; a leading `-` sorts in descending order.
+        `fields` are dotted paths, in a list or separated by commas; a leading `-` sorts in
+        descending order. An attribute of the model stands for the name under which it is stored.
 
         >>> events.create_index("by_user", ["user", "-amount_cents"]).state
         'ready'
@@ -636,7 +669,7 @@ class Collection(Generic[D]):
             "create_index",
             timeout_ms,
             name=text("name", name),
-            fields=texts("fields", names("fields", fields)),
+            fields=stored_fields(self._kind, fields),
             unique=flag("unique", unique),
             sparse=flag("sparse", sparse),
             background=flag("background", background),
@@ -654,7 +687,7 @@ class Collection(Generic[D]):
 
     def erase(
         self,
-        keys: str | Sequence[str],
+        keys: Key | Sequence[Key],
         *,
         reason: str,
         revision: int | None = None,
@@ -676,12 +709,10 @@ class Collection(Generic[D]):
             ...
         blockdb.Erased: the record at seq 2 was erased; its leaf and proofs remain
         """
-        told = self._native.erase(names("keys", keys), reason, revision, all_revisions, background)
+        told = self._native.erase(_keys(keys), reason, revision, all_revisions, background)
         return results.read(results.EraseResult, told)
 
-    def hold(
-        self, name: str, keys: str | Sequence[str] = (), filter: Mapping[str, Any] | None = None
-    ) -> None:
+    def hold(self, name: str, keys: Key | Sequence[Key] = (), filter: Filter | None = None) -> None:
         """Sets a legal hold: nobody can erase the records until it is released.
 
         Without `keys` and `filter`, it protects all records.
@@ -695,7 +726,7 @@ class Collection(Generic[D]):
         answer = self._perform(
             "hold",
             name=text("name", name),
-            keys=texts("keys", names("keys", keys)),
+            keys=texts("keys", _keys(keys)),
             filter=None if filter is None else operands(filter),
         )
         return discard(answer)

@@ -14,9 +14,12 @@ from blockdb._calls import then
 from blockdb._native import Record, flag, mapping, text, texts
 from blockdb._types import D
 from blockdb.collection import Collection
+from blockdb.errors import InvalidArgument
+from blockdb.indexes import Indexes, declarations
+from blockdb.models.naming import stored_paths
 from blockdb.receipts import _verified
 from blockdb.records import Records, Watch, names
-from blockdb.settings import Settings
+from blockdb.settings import Settings, stored_settings
 from blockdb.transaction import Transaction, transact
 from blockdb.transfer import Transfers
 
@@ -56,6 +59,7 @@ class Database(Transfers):
         model: None = None,
         *,
         schema: Mapping[str, Any] | None = ...,
+        indexes: Indexes | None = ...,
         if_not_exists: bool = ...,
         **settings: Unpack[Settings],
     ) -> Collection: ...
@@ -67,6 +71,7 @@ class Database(Transfers):
         model: type[D],
         *,
         schema: Mapping[str, Any] | None = ...,
+        indexes: Indexes | None = ...,
         if_not_exists: bool = ...,
         **settings: Unpack[Settings],
     ) -> Collection[D]: ...
@@ -77,15 +82,22 @@ class Database(Transfers):
         model: Any = None,
         *,
         schema: Mapping[str, Any] | None = None,
+        indexes: Indexes | None = None,
         if_not_exists: bool = False,
         **settings: Unpack[Settings],
     ) -> Collection[Any]:
-        """Creates a collection.
+        """Creates a collection with its settings, its schema and its indexes.
 
-        With `if_not_exists`, an existing collection is returned if it has the settings that the
-        call names. `model` is the type of its documents, as in `collection`.
+        With `if_not_exists`, call it at each start. An existing collection must have the settings
+        that the call names. It gets a new schema, if `set_schema` accepts it, and the indexes that
+        it lacks. A schema that it had earlier leaves the current one in place.
 
-        >>> orders = db.create_collection("orders", key_field="id", seal_interval_ms=100)
+        `model` is the type of its documents, as in `collection`. The names in the schema, the
+        indexes and the settings are checked against its fields. `indexes` has the fields of each
+        index, or a dict with `fields` and the options of `create_index`.
+
+        >>> indexes = {"by_user": "user,-at", "by_bill": {"fields": "bill", "unique": True}}
+        >>> orders = db.create_collection("orders", key_field="id", indexes=indexes)
         >>> orders.insert({"id": "o-1", "amount_cents": 1200}).key
         'o-1'
         """
@@ -93,8 +105,10 @@ class Database(Transfers):
             "create_collection",
             name=text("name", name),
             if_not_exists=flag("if_not_exists", if_not_exists),
-            settings=mapping("settings", settings),
+            settings=stored_settings(model, settings),
             schema=None if schema is None else mapping("schema", schema),
+            indexes=declarations(model, indexes),
+            model_fields=stored_paths(model),
         )
         return then(created, lambda _: self.collection(name, model))
 
@@ -248,9 +262,10 @@ class Database(Transfers):
     ) -> Transaction | _T:
         """A transaction for the `with` statement, or one that runs a function.
 
-        After a `Conflict` or `Deadlock`, the function runs again, until `timeout_ms` has passed
-        since the first attempt, but at least six times. It must not have side effects outside the
-        transaction.
+        If a conflict, a deadlock or a restart of the server aborts the transaction, the function
+        runs again, whichever exception it has raised. This continues until `timeout_ms` has passed
+        since the first attempt, but at least six times. The function must not have side effects
+        outside the transaction. An iterator or an unfinished awaitable is refused as its result.
 
         >>> db.transaction(lambda tx: tx["events"].count())
         2
@@ -281,20 +296,25 @@ class Database(Transfers):
         """
         return then(self._native.run(operations, read_only, timeout_ms), _ran)
 
-    def changes(self, prefix: str = "", cursor: str | None = None) -> Records:
+    def changes(
+        self, prefix: str = "", cursor: str | None = None, *, after: str | None = None
+    ) -> Records:
         """Returns all changes of the collections with this name prefix, up to the present.
 
-        Each record has a `cursor`. Another call with this cursor continues after the record.
+        Each record has a `cursor`. A call with this cursor as `after` continues after the record.
+        The argument `cursor` is another name for `after`.
 
         >>> first, second = db.changes()
-        >>> [record.key for record in db.changes(cursor=first.cursor)]
+        >>> [record.key for record in db.changes(after=first.cursor)]
         ['e-2']
         """
-        return Records(self._native.changes(prefix, cursor), f"changes of {prefix}*")
+        return Records(self._native.changes(prefix, _after(cursor, after)), f"changes of {prefix}*")
 
-    def watch(self, prefix: str = "", cursor: str | None = None) -> Watch:
-        """Like `changes`, but without end: returns changes from now on, or after `cursor`."""
-        return then(self._native.watch(prefix, cursor), Watch)
+    def watch(
+        self, prefix: str = "", cursor: str | None = None, *, after: str | None = None
+    ) -> Watch:
+        """Like `changes`, but without end: returns changes from now on, or after `after`."""
+        return then(self._native.watch(prefix, _after(cursor, after)), Watch)
 
     def verify(
         self,
@@ -440,6 +460,13 @@ class Database(Transfers):
 
     def __repr__(self) -> str:
         return f"<blockdb database {self._place}>"
+
+
+def _after(cursor: str | None, after: str | None) -> str | None:
+    """Returns the position of a feed, which has two names."""
+    if cursor is not None and after is not None:
+        raise InvalidArgument("cursor and after are both given; use only after")
+    return after if cursor is None else cursor
 
 
 def _backed_up(told: tuple[str, str | None]) -> results.BackupReport:

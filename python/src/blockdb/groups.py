@@ -7,6 +7,7 @@ from datetime import datetime, tzinfo
 from typing import Any, Literal, TypedDict
 
 from blockdb._zones import zone_name
+from blockdb.filters import Filter
 
 
 class Groups(TypedDict, total=False):
@@ -41,7 +42,7 @@ class Groups(TypedDict, total=False):
 SINGLE = {"per", "time", "time_zone", "limit", "as_of", "as_of_seq"}
 
 
-def described(filter: Mapping[str, Any] | None, groups: Mapping[str, Any]) -> dict[str, Any]:
+def described(filter: Filter | None, groups: Mapping[str, Any]) -> dict[str, Any]:
     """The description of the groups for the engine, which rejects names that it does not know."""
     query: dict[str, Any] = {"filter": filter or {}}
     for name, value in groups.items():

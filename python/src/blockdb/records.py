@@ -2,29 +2,37 @@
 
 Reading starts when the first record is requested. Records are fetched in pages, so a loop over a
 million records needs only about a thousand native calls. Each loop starts from the beginning and
-sees the newest state.
+sees the newest state. Only a slice with an end keeps its records.
 """
 
 from __future__ import annotations
 
+import copy
+import operator
 import os
+import weakref
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import dataclass
 from datetime import datetime
 from itertools import islice
-from typing import TYPE_CHECKING, Any, Generic
+from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
 
 from blockdb import _html, _native, results, tables
 from blockdb._calls import then
 from blockdb._native import Record
 from blockdb._types import D
+from blockdb._unfinished import TransactionQuery
 from blockdb.errors import Error, InvalidArgument
-from blockdb.models import sort_key
+from blockdb.filters import Filter
+from blockdb.models.naming import sort_key
 from blockdb.parquet import CHUNK_ROWS, ParquetFile
 from blockdb.tables import ArrowStream
 
 if TYPE_CHECKING:
     import pandas
     import pyarrow
+
+_Query = TypeVar("_Query", bound="Query[Any]")
 
 _FORMS = {"sort": 'write ["-a", "b"] for {"a": -1, "b": 1}', "fields": "name those to use"}
 _OTHER = ("0", "false", "-1", "desc", "descending")
@@ -58,6 +66,16 @@ def order(model: type[Any] | None, sort: str | Iterable[str]) -> list[str]:
     return [sort_key(model, key) for key in keys] if isinstance(keys, list) else keys
 
 
+class _Loop:
+    """A loop over records, between the creation of its iterator and its first step."""
+
+    __slots__ = ("__weakref__", "records")
+
+    def __init__(self) -> None:
+        self.records: list[Record[Any]] | None = None
+        """The records that `len` has read for it."""
+
+
 class Records(Generic[D]):
     """The records of a scan, a query or a log.
 
@@ -72,7 +90,7 @@ class Records(Generic[D]):
     """
 
     # Without `__dict__`, FastAPI reports the error of `keys` instead of writing these attributes.
-    __slots__ = ("__weakref__", "_answer", "_warned", "_words")
+    __slots__ = ("__weakref__", "_answer", "_loop", "_warned", "_words")
 
     def __init__(
         self, answer: _native.Answer, words: str, warned: Callable[[Any], Any] = lambda read: read
@@ -81,6 +99,7 @@ class Records(Generic[D]):
         self._words = words
         # It gets each part that was read, gives the warnings of a verified read, and returns it.
         self._warned = warned
+        self._loop: weakref.ref[_Loop] | None = None
 
     if not TYPE_CHECKING:
 
@@ -88,10 +107,37 @@ class Records(Generic[D]):
             """Fails, because `dict()` would take records with two fields for pairs."""
             raise TypeError("records are not a mapping; call all() to get them as a list")
 
-    def __iter__(self) -> Iterator[Record[D]]:
+    def _read(self) -> Iterator[Record[D]]:
         pages = self._answer.pages(None)
         while page := self._warned(pages.next()):
             yield from page
+
+    def _count(self) -> int:
+        return sum(1 for _ in self._read())
+
+    def __iter__(self) -> Iterator[Record[D]]:
+        loop = _Loop()
+        self._loop = weakref.ref(loop)
+        return self._run(loop)
+
+    def _run(self, loop: _Loop) -> Iterator[Record[D]]:
+        records = loop.records
+        del loop
+        yield from self._read() if records is None else records
+
+    def __len__(self) -> int:
+        """Returns the number of records that a loop would get now."""
+        loop = None if self._loop is None else self._loop()
+        if loop is None:
+            return self._count()
+        # `list` asks for the length after it has created its iterator. One read serves both.
+        records = list(self._read())
+        loop.records = records
+        return len(records)
+
+    def __bool__(self) -> bool:
+        """Whether there is a record."""
+        return self.first() is not None
 
     def first(self) -> Record[D] | None:
         """Returns the first record, or `None` if there is none."""
@@ -100,7 +146,7 @@ class Records(Generic[D]):
 
     def all(self) -> list[Record[D]]:
         """Returns all records as a list."""
-        return list(self)
+        return list(self._read())
 
     def to_arrow(self, schema: Mapping[str, str] | None = None) -> pyarrow.Table:
         """Returns all records as a table.
@@ -167,7 +213,98 @@ class Records(Generic[D]):
         return _html.table(records)
 
 
-class Find(Records[D]):
+@dataclass(frozen=True, slots=True)
+class Window:
+    """The part of its result that a query returns."""
+
+    skip: int
+    limit: int | None
+
+    def sliced(self, start: int, stop: int | None) -> Window:
+        """Returns the part of this one from `start` on, and before `stop`."""
+        ends = [end for end in (stop, self.limit) if end is not None]
+        return Window(self.skip + start, max(min(ends) - start, 0) if ends else None)
+
+
+class Query(Records[D]):
+    """The records that match a filter. A slice of it is a query with `skip` and `limit`.
+
+    A slice with an end reads its records at their first use and keeps them, so a page of Django's
+    `Paginator` needs one query.
+
+    >>> ordered = events.find(sort="amount_cents")
+    >>> [record.key for record in ordered[1:5]], ordered[0].key, len(ordered)
+    (['e-1'], 'e-2', 2)
+    """
+
+    __slots__ = ("_find", "_is_page", "_page", "_window")
+
+    def __init__(
+        self, find: Callable[[Window], _native.Answer], window: Window, words: str
+    ) -> None:
+        super().__init__(find(window), words)
+        self._find = find
+        self._window = window
+        self._is_page = False
+        self._page: list[Record[D]] | None = None
+
+    @overload
+    def __getitem__(self, place: int) -> Record[D]: ...
+
+    @overload
+    def __getitem__(self: _Query, place: slice) -> _Query: ...
+
+    def __getitem__(self, place: int | slice) -> Any:
+        if not isinstance(place, slice):
+            position = _position(place)
+            found = self.all()[position:] if self._is_page else self[position : position + 1].all()
+            if not found:
+                raise IndexError(f"the query has no record at position {position}")
+            return found[0]
+        if place.step not in (None, 1):
+            raise InvalidArgument(f"a slice of a query has the step {place.step}; leave it out")
+        start = _position(place.start or 0)
+        stop = None if place.stop is None else _position(place.stop)
+        part = copy.copy(self)
+        part._window = self._window.sliced(start, stop)
+        part._answer = self._find(part._window)
+        part._loop = None
+        part._is_page = self._is_page or stop is not None
+        part._page = None if self._page is None else self._page[start:stop]
+        return part
+
+    def _read(self) -> Iterator[Record[D]]:
+        if self._is_page and self._page is None:
+            self._page = list(super()._read())
+        return super()._read() if self._page is None else iter(self._page)
+
+    def first(self) -> Record[D] | None:
+        """Returns the first record, or `None` if there is none."""
+        return next(self._read(), None) if self._is_page else super().first()
+
+
+def _position(given: Any) -> int:
+    position = operator.index(given)
+    if position < 0:
+        raise InvalidArgument(
+            f"a query cannot count from its end, got {position}; reverse its sort instead"
+        )
+    return position
+
+
+class TransactionScan(Records[D], TransactionQuery):
+    """The records of a scan within a transaction."""
+
+    __slots__ = ()
+
+
+class TransactionFind(Query[D], TransactionQuery):
+    """The records that match a filter within a transaction."""
+
+    __slots__ = ()
+
+
+class Find(Query[D]):
     """The records that match a filter.
 
     >>> large = events.find({"amount_cents": {"$gt": 1000}})
@@ -177,33 +314,47 @@ class Find(Records[D]):
     (1, ['e-1'])
     """
 
-    __slots__ = ("_all_revisions", "_as_of", "_collection", "_fields", "_filter", "_limit", "_sort")
+    __slots__ = ("_all_revisions", "_as_of", "_collection", "_fields", "_filter", "_sort")
 
     def __init__(
         self,
         collection: _native.Collection,
         name: str,
-        filter: Mapping[str, Any] | None,
+        filter: Filter | None,
         sort: list[str],
         fields: list[str],
         limit: int | None,
         as_of: datetime | str | int | None = None,
         all_revisions: bool = False,
+        skip: int = 0,
     ) -> None:
-        answer = collection.find(filter, sort, fields, limit, as_of, all_revisions)
-        # The engine has already rejected filters that are not objects.
-        self._filter = dict(filter or {})
-        super().__init__(answer, f"find in {name}: {self._filter}")
+        # The engine rejects a filter that is not a mapping.
+        own: Any = dict(filter) if isinstance(filter, Mapping) else filter
+
+        def find(part: Window) -> _native.Answer:
+            return collection.find(own, sort, fields, part.limit, as_of, all_revisions, part.skip)
+
+        super().__init__(find, Window(skip, limit), f"find in {name}: {own or {}}")
         self._collection = collection
-        self._sort, self._fields, self._limit = sort, fields, limit
-        self._as_of, self._all_revisions = as_of, all_revisions
+        self._filter = own
+        self._sort = sort
+        self._fields = fields
+        self._as_of = as_of
+        self._all_revisions = all_revisions
+
+    def _count(self) -> int:
+        if self._window.limit is not None:
+            return super()._count()
+        return max(self.count() - self._window.skip, 0)
 
     def count(self) -> int:
-        """Returns the number of matching records, regardless of the limit."""
+        """Returns the number of matching records, regardless of `skip`, `limit` and slices."""
         return self._collection.count(self._filter, self._as_of, self._all_revisions)
 
     def page(self, limit: int = 100, cursor: str | None = None) -> results.Page[D]:
         """Returns one page, from the beginning or after `cursor`. All pages show the same snapshot.
+
+        `skip` applies to the first page.
 
         >>> page = events.find({}).page(limit=1)
         >>> [record.key for record in page.records]
@@ -212,7 +363,14 @@ class Find(Records[D]):
         ['e-2']
         """
         told = self._collection.page(
-            self._filter, self._sort, self._fields, limit, cursor, self._as_of, self._all_revisions
+            self._filter,
+            self._sort,
+            self._fields,
+            limit,
+            cursor,
+            self._as_of,
+            self._all_revisions,
+            self._window.skip,
         )
         return then(told, lambda it: results.Page(records=it[0], next_cursor=it[1]))
 
@@ -223,7 +381,13 @@ class Find(Records[D]):
         1
         """
         told = self._collection.explain(
-            self._filter, self._sort, self._fields, self._limit, self._as_of, self._all_revisions
+            self._filter,
+            self._sort,
+            self._fields,
+            self._window.limit,
+            self._as_of,
+            self._all_revisions,
+            self._window.skip,
         )
         return results.read(results.Explain, told)
 

@@ -2,7 +2,13 @@
 
 from __future__ import annotations
 
-from typing import Literal, TypedDict
+from collections.abc import Mapping
+from typing import Any, Literal, TypedDict
+
+from blockdb._native import mapping
+from blockdb.models.naming import stored_path
+
+_FIELD_SETTINGS = ("key_field", "ended_field", "time_field")
 
 
 class Settings(TypedDict, total=False):
@@ -43,3 +49,12 @@ class Settings(TypedDict, total=False):
     confirm: bool
     """Not stored. Confirms a change that erases records at once, hides held records, or sets a
     minimum of more than ten years."""
+
+
+def stored_settings(model: type[Any] | None, settings: Mapping[str, Any]) -> Mapping[str, Any]:
+    """Returns settings for the engine, with the names under which the model stores its fields."""
+    stored = dict(settings)
+    for name in _FIELD_SETTINGS:
+        if isinstance(stored.get(name), str):
+            stored[name] = stored_path(model, stored[name])
+    return mapping("settings", stored)

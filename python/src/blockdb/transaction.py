@@ -2,20 +2,22 @@
 
 from __future__ import annotations
 
-import sys
+import functools
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeAlias, TypeVar, overload
 
 from blockdb import _green, _native, results
 from blockdb._calls import then
-from blockdb._lazy import refuse_later_calls
 from blockdb._native import Record
-from blockdb._types import D
+from blockdb._types import D, Key
+from blockdb._unfinished import refuse_unfinished
 from blockdb._update import RunningUpdates, Update
 from blockdb.errors import Erased, Error, InvalidArgument, NotFound
+from blockdb.filters import Filter
 from blockdb.groups import Groups, described
-from blockdb.models import add_note, reader, warn_of_aliases
-from blockdb.records import Records, names, order
+from blockdb.models import add_note, reader
+from blockdb.models.naming import warn_of_aliases
+from blockdb.records import Query, Records, TransactionFind, TransactionScan, Window, names, order
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -23,7 +25,7 @@ if TYPE_CHECKING:
 _T = TypeVar("_T")
 _Kind_co = TypeVar("_Kind_co", covariant=True)
 
-Item: TypeAlias = _T | Mapping[str, Any] | tuple[str | None, _T | Mapping[str, Any]]
+Item: TypeAlias = _T | Record[Any] | tuple[Key | None, _T | Record[Any]]
 """A document, or a pair of key and document."""
 
 WRITTEN = "items that insert_many had added to the transaction before this error: {}"
@@ -50,6 +52,23 @@ def keyed(item: Any) -> tuple[str | None, Any]:
     return item[0], item[1]
 
 
+class StatementEnd:
+    """Wraps `__exit__`, and gives it `is_first`: whether its statement began outside all others.
+
+    Counting the open statements is not enough. An inner one in an unfinished generator is still
+    open when the outermost ends, and the transaction would silently not be committed. Python looks
+    up `__exit__` just before it enters a statement, so the state at this moment tells them apart.
+    """
+
+    def __init__(self, method: Callable[..., Any]) -> None:
+        self._method = method
+
+    def __get__(self, tx: Any, owner: type | None = None) -> Callable[..., Any]:
+        if tx is None:
+            return self._method
+        return functools.partial(self._method, tx, is_first=tx._open_statements == 0)
+
+
 class Transaction:
     """An open transaction. A `with` statement commits it, or rolls it back after an exception.
 
@@ -73,7 +92,7 @@ class Transaction:
         self._native = native
         self._database = database
         self._updates = RunningUpdates()
-        self._statements: list[object] = []
+        self._open_statements = 0
         self._is_ended_by_caller = False
         self.id = native.id
         """The transaction's id, which is also stored in its records."""
@@ -132,7 +151,7 @@ class Transaction:
         self.committed = results.read(results.CommitInfo, told)
         return self.committed
 
-    def _commit_record(self, collection: str, key: str, model: Any) -> Record[Any]:
+    def _commit_record(self, collection: str, key: Key, model: Any) -> Record[Any]:
         """Commits, and returns the record that was written last under `key`."""
         self._is_ended_by_caller = True
         return self._native.commit_record(collection, key, model)
@@ -141,9 +160,12 @@ class Transaction:
         """Restarts the transaction after an abort. It keeps its age, and so gets priority."""
         return then(self._native.again(), self._following)
 
-    def retry(self, error: Error) -> Transaction | None:
-        """Returns the transaction for another attempt after `error`; `None` if it is final."""
-        following = self._native.retry(error.code)
+    def retry(self, error: Exception) -> Transaction | None:
+        """Returns the transaction for another attempt after `error`; `None` if it is final.
+
+        There is one if this transaction was aborted, whichever exception that has caused.
+        """
+        following = self._native.next_attempt(error.code if isinstance(error, Error) else None)
         return then(following, lambda native: None if native is None else self._following(native))
 
     def _following(self, native: _native.Transaction) -> Transaction:
@@ -154,23 +176,19 @@ class Transaction:
         self._is_ended_by_caller = True
         return self._native.rollback()
 
-    def _enter(self, caller: object) -> bool:
-        """Notes a `with` statement in the frame `caller`. Returns whether it is the outermost."""
-        self._statements.append(caller)
-        return len(self._statements) == 1
+    def _enter(self) -> bool:
+        """Notes a `with` statement. Returns whether it is the outermost."""
+        self._open_statements += 1
+        return self._open_statements == 1
 
-    def _leave(self, caller: object) -> bool:
+    def _leave(self, is_first: bool) -> bool:
         """Like `_enter`, at the end. An inner statement in a generator or a task can end last."""
-        inner = self._statements[1:]
-        if inner and (caller in inner or caller is not self._statements[0]):
-            # An `ExitStack` begins and ends a statement in different frames.
-            del self._statements[inner.index(caller) + 1 if caller in inner else -1]
-            return False
-        was_open, self._statements = bool(self._statements), []
-        return was_open
+        was_open = self._open_statements > 0
+        self._open_statements = 0 if is_first else max(self._open_statements - 1, 0)
+        return was_open and self._open_statements == 0
 
     def __enter__(self) -> Transaction:
-        if self._enter(sys._getframe(1)):
+        if self._enter():
             _green.enter(self._native)
         return self
 
@@ -186,25 +204,30 @@ class Transaction:
         end: Callable[[], object] = self.commit if kind is None else self.rollback
         return end()
 
-    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
-        if is_outermost := self._leave(sys._getframe(1)):
+    def __exit__(
+        self, kind: type[BaseException] | None, *_: object, is_first: bool = False
+    ) -> None:
+        if is_outermost := self._leave(is_first):
             _green.leave(self._native)
         self._end(kind, is_outermost)
+
+    if not TYPE_CHECKING:
+        __exit__ = StatementEnd(__exit__)
 
     def __repr__(self) -> str:
         return f"<transaction {self.id}, {self.state}>"
 
 
 def transact(begin: Callable[[], Transaction], function: Callable[[Transaction], _T]) -> _T:
-    """Runs a function in a transaction, and again after a conflict or a deadlock."""
+    """Runs a function in a transaction, and again if the transaction was aborted."""
     tx = begin()
     while True:
         try:
             with tx:
                 result = function(tx)
-                refuse_later_calls(result, tx._native)
+                refuse_unfinished(result)
             return result
-        except Error as error:
+        except Exception as error:
             following = tx.retry(error)
             if following is None:
                 raise
@@ -222,15 +245,44 @@ class TransactionCollection(Generic[D]):
         self._kind, self._model = model, reader(model)
         self.name = name
 
-    def insert(self, document: D | Mapping[str, Any], key: str | None = None) -> str:
+    @overload
+    def insert(
+        self: TransactionCollection[dict[str, Any]],
+        document: Mapping[str, Any],
+        key: Key | None = ...,
+    ) -> str: ...
+
+    @overload
+    def insert(self, document: D | Record[Any], key: Key | None = ...) -> str: ...
+
+    def insert(self, document: Any, key: Key | None = None) -> str:
         """Inserts a document under a new key. Returns the key."""
         return self._native.insert(self.name, document, key, self._model)
 
-    def put(self, key: str, document: D | Mapping[str, Any], expect: int | None = None) -> str:
+    @overload
+    def put(
+        self: TransactionCollection[dict[str, Any]],
+        key: Key,
+        document: Mapping[str, Any],
+        expect: int | None = ...,
+    ) -> str: ...
+
+    @overload
+    def put(self, key: Key, document: D | Record[Any], expect: int | None = ...) -> str: ...
+
+    def put(self, key: Key, document: Any, expect: int | None = None) -> str:
         """Appends the next revision; `expect` also counts uncommitted writes of the transaction."""
         return self._native.put(self.name, key, document, expect, self._model)
 
-    def insert_many(self, items: Iterable[Item[D]]) -> list[str]:
+    @overload
+    def insert_many(
+        self: TransactionCollection[dict[str, Any]], items: Iterable[Item[Mapping[str, Any]]]
+    ) -> list[str]: ...
+
+    @overload
+    def insert_many(self, items: Iterable[Item[D]]) -> list[str]: ...
+
+    def insert_many(self, items: Iterable[Any]) -> list[str]:
         """Inserts documents, or pairs of key and document. Returns the keys.
 
         If an item fails, the earlier ones stay in the transaction, as after single inserts. A note
@@ -245,18 +297,18 @@ class TransactionCollection(Generic[D]):
             raise
         return keys
 
-    def update(self, key: str, function: Callable[[D], D | None], default: D | None = None) -> str:
+    def update(self, key: Key, function: Callable[[D], D | None], default: D | None = None) -> str:
         """Changes a record, like `Collection.update`. Returns the key."""
         with self._updates.only(self.name, key):
             update = Update(self.get(key, for_update=True), default, key, self.name)
             return self.put(key, update.result(update.call(function)))
 
-    def get_or_insert(self, key: str, document: D) -> Record[D]:
+    def get_or_insert(self, key: Key, document: D | Record[Any]) -> Record[D]:
         """Returns the newest revision of a key. If there is none, inserts the document."""
         found = self.get(key, for_update=True)
         return self[self.insert(document, key)] if found is None else found
 
-    def get(self, key: str, *, for_update: bool = False) -> Record[D] | None:
+    def get(self, key: Key, *, for_update: bool = False) -> Record[D] | None:
         """Returns the newest revision or `None`; `tx["events"]["e-1"]` raises `NotFound`.
 
         Use `for_update` if the transaction will change the record. It locks the key for writing, so
@@ -264,13 +316,13 @@ class TransactionCollection(Generic[D]):
         """
         return self._native.get(self.name, key, for_update, self._model)
 
-    def __getitem__(self, key: str) -> Record[D]:
+    def __getitem__(self, key: Key) -> Record[D]:
         record = self.get(key)
         if record is None:
             raise NotFound(f"there is no key {key!r} in {self.name!r}")
         return record
 
-    def __contains__(self, key: str) -> bool:
+    def __contains__(self, key: Key) -> bool:
         try:
             return self.get(key) is not None
         except Erased:
@@ -290,55 +342,61 @@ class TransactionCollection(Generic[D]):
     ) -> Records[D]:
         """Returns records sorted by key, like `Collection.scan`."""
         answer = self._native.scan(self.name, prefix, start, end, limit, reverse, self._model)
-        return Records(answer, f"scan of {self.name}")
+        return TransactionScan(answer, f"scan of {self.name}")
 
     @overload
     def find(
         self,
-        filter: Mapping[str, Any] | None = ...,
+        filter: Filter | None = ...,
         *,
         sort: str | Sequence[str] = ...,
+        skip: int = ...,
         limit: int | None = ...,
-    ) -> Records[D]: ...
+    ) -> Query[D]: ...
 
     @overload
     def find(
         self,
-        filter: Mapping[str, Any] | None = ...,
+        filter: Filter | None = ...,
         *,
         sort: str | Sequence[str] = ...,
         fields: str | Sequence[str],
+        skip: int = ...,
         limit: int | None = ...,
-    ) -> Records[dict[str, Any]]: ...
+    ) -> Query[dict[str, Any]]: ...
 
     def find(
         self,
-        filter: Mapping[str, Any] | None = None,
+        filter: Filter | None = None,
         *,
         sort: str | Sequence[str] = (),
         fields: str | Sequence[str] = (),
+        skip: int = 0,
         limit: int | None = None,
-    ) -> Records[Any]:
+    ) -> Query[Any]:
         """Returns the records that match a filter, like `Collection.find`."""
         warn_of_aliases(self._kind, filter)
-        answer = self._native.find(
-            self.name, filter, order(self._kind, sort), names("fields", fields), limit, self._model
-        )
-        return Records(answer, f"find in {self.name}: {filter or {}}")
+        keys = order(self._kind, sort)
+        chosen = names("fields", fields)
 
-    def find_one(
-        self, filter: Mapping[str, Any], *, sort: str | Sequence[str] = ()
-    ) -> Record[D] | None:
+        def find(part: Window) -> _native.Answer:
+            return self._native.find(
+                self.name, filter, keys, chosen, part.skip, part.limit, self._model
+            )
+
+        return TransactionFind(find, Window(skip, limit), f"find in {self.name}: {filter or {}}")
+
+    def find_one(self, filter: Filter, *, sort: str | Sequence[str] = ()) -> Record[D] | None:
         """Returns the first record that matches a filter, like `Collection.find_one`."""
         return self.find(filter, sort=sort).first()
 
-    def count(self, filter: Mapping[str, Any] | None = None) -> int:
+    def count(self, filter: Filter | None = None) -> int:
         """Returns the number of records that match a filter."""
         warn_of_aliases(self._kind, filter)
         return self._native.count(self.name, filter)
 
     def aggregate(
-        self, filter: Mapping[str, Any] | None = None, **groups: Unpack[Groups]
+        self, filter: Filter | None = None, **groups: Unpack[Groups]
     ) -> list[dict[str, Any]]:
         """Groups the records that match a filter, like `Collection.aggregate`."""
         warn_of_aliases(self._kind, filter)

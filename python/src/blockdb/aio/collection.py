@@ -10,12 +10,13 @@ import blockdb
 from blockdb import results
 from blockdb._calls import awaited, start
 from blockdb._native import Record
-from blockdb._types import D
+from blockdb._types import D, Key
 from blockdb._update import Update
 from blockdb.aio._sources import blocking
 from blockdb.aio.records import Find, Records, Watch
 from blockdb.aio.transaction import Transaction, transact
 from blockdb.errors import DuplicateKey
+from blockdb.filters import Filter
 from blockdb.transaction import Item
 
 
@@ -59,18 +60,18 @@ class Collection(Generic[D]):
     async def insert(
         self: Collection[dict[str, Any]],
         document: Mapping[str, Any],
-        key: str | None = ...,
+        key: Key | None = ...,
         *,
         timeout_ms: int | None = ...,
     ) -> Record: ...
 
     @overload
     async def insert(
-        self, document: D, key: str | None = ..., *, timeout_ms: int | None = ...
+        self, document: D | Record[Any], key: Key | None = ..., *, timeout_ms: int | None = ...
     ) -> Record[D]: ...
 
     async def insert(
-        self, document: Any, key: str | None = None, *, timeout_ms: int | None = None
+        self, document: Any, key: Key | None = None, *, timeout_ms: int | None = None
     ) -> Record[Any]:
         """`blockdb.Collection.insert`"""
         return await start(self._twin._native.insert, document, key, timeout_ms)
@@ -78,7 +79,7 @@ class Collection(Generic[D]):
     @overload
     async def put(
         self: Collection[dict[str, Any]],
-        key: str,
+        key: Key,
         document: Mapping[str, Any],
         expect: int | None = ...,
         *,
@@ -88,8 +89,8 @@ class Collection(Generic[D]):
     @overload
     async def put(
         self,
-        key: str,
-        document: D,
+        key: Key,
+        document: D | Record[Any],
         expect: int | None = ...,
         *,
         timeout_ms: int | None = ...,
@@ -97,7 +98,7 @@ class Collection(Generic[D]):
 
     async def put(
         self,
-        key: str,
+        key: Key,
         document: Any,
         expect: int | None = None,
         *,
@@ -106,20 +107,40 @@ class Collection(Generic[D]):
         """`blockdb.Collection.put`"""
         return await start(self._twin._native.put, key, document, expect, timeout_ms)
 
+    @overload
+    async def insert_many(
+        self: Collection[dict[str, Any]],
+        items: Iterable[Item[Mapping[str, Any]]] | AsyncIterable[Item[Mapping[str, Any]]],
+        *,
+        batch: int | None = ...,
+        on_error: Literal["stop", "skip"] = ...,
+    ) -> results.BulkResult: ...
+
+    @overload
     async def insert_many(
         self,
         items: Iterable[Item[D]] | AsyncIterable[Item[D]],
+        *,
+        batch: int | None = ...,
+        on_error: Literal["stop", "skip"] = ...,
+    ) -> results.BulkResult: ...
+
+    async def insert_many(
+        self,
+        items: Iterable[Any] | AsyncIterable[Any],
         *,
         batch: int | None = None,
         on_error: Literal["stop", "skip"] = "stop",
     ) -> results.BulkResult:
         """`blockdb.Collection.insert_many`. The items may come from an asynchronous generator."""
         with blocking(items) as source:
-            return await start(self._twin.insert_many, source, batch=batch, on_error=on_error)
+            return await start(
+                lambda: self._twin.insert_many(source, batch=batch, on_error=on_error)
+            )
 
     async def get(
         self,
-        key: str,
+        key: Key,
         revision: int | None = None,
         *,
         as_of: datetime | str | None = None,
@@ -128,21 +149,21 @@ class Collection(Generic[D]):
         """`blockdb.Collection.get`"""
         return await start(self._twin.get, key, revision, as_of=as_of, as_of_seq=as_of_seq)
 
-    async def get_many(self, keys: Sequence[str]) -> list[Record[D] | None]:
+    async def get_many(self, keys: Sequence[Key]) -> list[Record[D] | None]:
         """`blockdb.Collection.get_many`"""
         return await start(self._twin.get_many, keys)
 
-    async def history(self, key: str) -> list[Record[D]]:
+    async def history(self, key: Key) -> list[Record[D]]:
         """`blockdb.Collection.history`"""
         return await start(self._twin.history, key)
 
-    async def get_verified(self, key: str, *, timeout_ms: int | None = None) -> Record[D]:
+    async def get_verified(self, key: Key, *, timeout_ms: int | None = None) -> Record[D]:
         """`blockdb.Collection.get_verified`"""
         return await start(self._twin.get_verified, key, timeout_ms=timeout_ms)
 
     async def update(
         self,
-        key: str,
+        key: Key,
         function: Callable[[D], D | None | Awaitable[D | None]],
         default: D | None = None,
     ) -> Record[D]:
@@ -164,7 +185,7 @@ class Collection(Generic[D]):
 
         return await transact(begin, change)
 
-    async def get_or_insert(self, key: str, document: D) -> Record[D]:
+    async def get_or_insert(self, key: Key, document: D | Record[Any]) -> Record[D]:
         """`blockdb.Collection.get_or_insert`"""
         found = await self.get(key)
         if found is not None:
@@ -177,9 +198,7 @@ class Collection(Generic[D]):
                 raise
             return found
 
-    async def find_one(
-        self, filter: Mapping[str, Any], *, sort: str | Sequence[str] = ()
-    ) -> Record[D] | None:
+    async def find_one(self, filter: Filter, *, sort: str | Sequence[str] = ()) -> Record[D] | None:
         """`blockdb.Collection.find_one`"""
         return await self.find(filter, sort=sort).first()
 
@@ -209,9 +228,10 @@ class Collection(Generic[D]):
     @overload
     def find(
         self,
-        filter: Mapping[str, Any] | None = ...,
+        filter: Filter | None = ...,
         *,
         sort: str | Sequence[str] = ...,
+        skip: int = ...,
         limit: int | None = ...,
         as_of: datetime | str | None = ...,
         as_of_seq: int | None = ...,
@@ -221,10 +241,11 @@ class Collection(Generic[D]):
     @overload
     def find(
         self,
-        filter: Mapping[str, Any] | None = ...,
+        filter: Filter | None = ...,
         *,
         sort: str | Sequence[str] = ...,
         fields: str | Sequence[str],
+        skip: int = ...,
         limit: int | None = ...,
         as_of: datetime | str | None = ...,
         as_of_seq: int | None = ...,
@@ -233,10 +254,11 @@ class Collection(Generic[D]):
 
     def find(
         self,
-        filter: Mapping[str, Any] | None = None,
+        filter: Filter | None = None,
         *,
         sort: str | Sequence[str] = (),
         fields: str | Sequence[str] = (),
+        skip: int = 0,
         limit: int | None = None,
         as_of: datetime | str | None = None,
         as_of_seq: int | None = None,
@@ -247,6 +269,7 @@ class Collection(Generic[D]):
             filter,
             sort=sort,
             fields=fields,
+            skip=skip,
             limit=limit,
             as_of=as_of,
             as_of_seq=as_of_seq,
@@ -266,7 +289,7 @@ class Collection(Generic[D]):
     def watch(
         self,
         after: int | datetime | str | None = None,
-        filter: Mapping[str, Any] | None = None,
+        filter: Filter | None = None,
     ) -> Watch[D]:
         """`blockdb.Collection.watch`"""
         return Watch(lambda: start(self._twin.watch, after, filter))
@@ -276,7 +299,7 @@ class Collection(Generic[D]):
         return Records(self._twin.scan_verified(after, until))
 
     def find_verified(
-        self, filter: Mapping[str, Any], *, history: bool = False, as_of_seq: int | None = None
+        self, filter: Filter, *, history: bool = False, as_of_seq: int | None = None
     ) -> Records[D]:
         """`blockdb.Collection.find_verified`"""
         return Records(self._twin.find_verified(filter, history=history, as_of_seq=as_of_seq))

@@ -13,6 +13,7 @@ from blockdb._types import D
 from blockdb.aio.collection import Collection
 from blockdb.aio.records import Records, Watch
 from blockdb.aio.transaction import Beginning, Transaction, transact
+from blockdb.indexes import Indexes
 from blockdb.settings import Settings
 
 if TYPE_CHECKING:
@@ -54,6 +55,7 @@ class Database:
         model: None = None,
         *,
         schema: Mapping[str, Any] | None = ...,
+        indexes: Indexes | None = ...,
         if_not_exists: bool = ...,
         **settings: Unpack[Settings],
     ) -> Collection: ...
@@ -65,6 +67,7 @@ class Database:
         model: type[D],
         *,
         schema: Mapping[str, Any] | None = ...,
+        indexes: Indexes | None = ...,
         if_not_exists: bool = ...,
         **settings: Unpack[Settings],
     ) -> Collection[D]: ...
@@ -75,12 +78,17 @@ class Database:
         model: Any = None,
         *,
         schema: Mapping[str, Any] | None = None,
+        indexes: Indexes | None = None,
         if_not_exists: bool = False,
         **settings: Unpack[Settings],
     ) -> Collection[Any]:
         """`blockdb.Database.create_collection`"""
         create = self._twin.create_collection
-        await start(lambda: create(name, schema=schema, if_not_exists=if_not_exists, **settings))
+        await start(
+            lambda: create(
+                name, model, schema=schema, indexes=indexes, if_not_exists=if_not_exists, **settings
+            )
+        )
         return self.collection(name, model)
 
     @property
@@ -154,13 +162,17 @@ class Database:
 
         return Beginning(begin) if function is None else transact(begin, function)
 
-    def changes(self, prefix: str = "", cursor: str | None = None) -> Records:
+    def changes(
+        self, prefix: str = "", cursor: str | None = None, *, after: str | None = None
+    ) -> Records:
         """`blockdb.Database.changes`"""
-        return Records(self._twin.changes(prefix, cursor))
+        return Records(self._twin.changes(prefix, cursor, after=after))
 
-    def watch(self, prefix: str = "", cursor: str | None = None) -> Watch:
+    def watch(
+        self, prefix: str = "", cursor: str | None = None, *, after: str | None = None
+    ) -> Watch:
         """`blockdb.Database.watch`"""
-        return Watch(lambda: start(self._twin.watch, prefix, cursor))
+        return Watch(lambda: start(self._twin.watch, prefix, cursor, after=after))
 
     async def close(self) -> None:
         """`blockdb.Database.close`. Reads and writes of records that have started end first."""

@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 import asyncio
+import copy
 import os
 from collections.abc import AsyncIterator, Awaitable, Callable, Generator, Iterator, Mapping
-from typing import TYPE_CHECKING, Any, Generic
+from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 import blockdb
 from blockdb import _native, results, tables
 from blockdb._calls import start
 from blockdb._native import Record
 from blockdb._types import D
+from blockdb._unfinished import TransactionQuery
+from blockdb.errors import Unsupported
 from blockdb.parquet import CHUNK_ROWS, ParquetFile
 from blockdb.tables import ArrowStream
 
@@ -19,12 +22,20 @@ if TYPE_CHECKING:
     import pandas
     import pyarrow
 
+_Query = TypeVar("_Query", bound="Query[Any]")
+
 
 class Records(Generic[D]):
     """Like `blockdb.Records`, for `async for`."""
 
     def __init__(self, twin: blockdb.Records[D]) -> None:
         self._twin = twin
+
+    if not TYPE_CHECKING:
+
+        def __len__(self):
+            """Fails, also for `if records`. A template would show 0 after a `TypeError`."""
+            raise Unsupported("these records are not read yet; use await records.all()")
 
     async def __aiter__(self) -> AsyncIterator[Record[D]]:
         pages = self._twin._answer.pages(None)
@@ -81,7 +92,31 @@ class Records(Generic[D]):
         return repr(self._twin)
 
 
-class Find(Records[D]):
+class Query(Records[D]):
+    """The records that match a filter. A slice of it is a query with `skip` and `limit`."""
+
+    _twin: blockdb.records.Query[D]
+
+    __iter__ = None
+    """Not iterable: use `async for`."""
+
+    def __getitem__(self: _Query, place: slice) -> _Query:
+        if not isinstance(place, slice):
+            raise TypeError(f"a query takes a slice, got {place!r}; use await query[n:].first()")
+        part = copy.copy(self)
+        part._twin = self._twin[place]
+        return part
+
+
+class TransactionScan(Records[D], TransactionQuery):
+    """The records of a scan within a transaction."""
+
+
+class TransactionFind(Query[D], TransactionQuery):
+    """The records that match a filter within a transaction."""
+
+
+class Find(Query[D]):
     """Like `blockdb.Find`, for `async for`."""
 
     _twin: blockdb.Find[D]

@@ -5,39 +5,36 @@ from __future__ import annotations
 import asyncio
 import functools
 import inspect
-import sys
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping, Sequence
-from typing import Any, Concatenate, Generic, ParamSpec, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast, overload
 
 import blockdb
 from blockdb import results
 from blockdb._calls import awaited, enter, leave, start
-from blockdb._lazy import refuse_later_calls
 from blockdb._native import Record
-from blockdb._types import D
+from blockdb._types import D, Key
+from blockdb._unfinished import refuse_unfinished
 from blockdb._update import Update
-from blockdb.aio.records import Records
-from blockdb.errors import Error, InvalidArgument
+from blockdb.aio.records import Query, Records, TransactionFind, TransactionScan
+from blockdb.errors import InvalidArgument
+from blockdb.filters import Filter
 from blockdb.models import add_note
-from blockdb.transaction import WRITTEN, Handle, Item, keyed
+from blockdb.transaction import WRITTEN, Handle, Item, StatementEnd, keyed
 
-_P = ParamSpec("_P")
 _T = TypeVar("_T")
-_Self = TypeVar("_Self")
+_Method = TypeVar("_Method", bound=Callable[..., Coroutine[Any, Any, Any]])
 
 
-def _write(
-    method: Callable[Concatenate[_Self, _P], Coroutine[Any, Any, _T]],
-) -> Callable[Concatenate[_Self, _P], Coroutine[Any, Any, _T]]:
+def _write(method: _Method) -> _Method:
     """Notes each call of a method, so that the commit can see whether it has been awaited."""
 
     @functools.wraps(method)
-    def call(self: Any, /, *args: _P.args, **kwargs: _P.kwargs) -> Coroutine[Any, Any, _T]:
+    def call(self: Any, /, *args: Any, **kwargs: Any) -> Coroutine[Any, Any, Any]:
         write = method(self, *args, **kwargs)
         self._writes.append(write)
         return write
 
-    return call
+    return cast(_Method, call)
 
 
 class TransactionCollection(Generic[D]):
@@ -50,13 +47,50 @@ class TransactionCollection(Generic[D]):
         self._writes = writes
         self.name = twin.name
 
-    insert = _write(awaited(blockdb.TransactionCollection.insert))
-    put = _write(awaited(blockdb.TransactionCollection.put))
     count = awaited(blockdb.TransactionCollection.count)
     aggregate = awaited(blockdb.TransactionCollection.aggregate)
 
+    @overload
+    async def insert(
+        self: TransactionCollection[dict[str, Any]],
+        document: Mapping[str, Any],
+        key: Key | None = ...,
+    ) -> str: ...
+
+    @overload
+    async def insert(self, document: D | Record[Any], key: Key | None = ...) -> str: ...
+
     @_write
-    async def insert_many(self, items: Iterable[Item[D]]) -> list[str]:
+    async def insert(self, document: Any, key: Key | None = None) -> str:
+        """`blockdb.TransactionCollection.insert`"""
+        return await start(self._twin.insert, document, key)
+
+    @overload
+    async def put(
+        self: TransactionCollection[dict[str, Any]],
+        key: Key,
+        document: Mapping[str, Any],
+        expect: int | None = ...,
+    ) -> str: ...
+
+    @overload
+    async def put(self, key: Key, document: D | Record[Any], expect: int | None = ...) -> str: ...
+
+    @_write
+    async def put(self, key: Key, document: Any, expect: int | None = None) -> str:
+        """`blockdb.TransactionCollection.put`"""
+        return await start(self._twin.put, key, document, expect)
+
+    @overload
+    async def insert_many(
+        self: TransactionCollection[dict[str, Any]], items: Iterable[Item[Mapping[str, Any]]]
+    ) -> list[str]: ...
+
+    @overload
+    async def insert_many(self, items: Iterable[Item[D]]) -> list[str]: ...
+
+    @_write
+    async def insert_many(self, items: Iterable[Any]) -> list[str]:
         """`blockdb.TransactionCollection.insert_many`"""
         keys: list[str] = []
         try:
@@ -70,7 +104,7 @@ class TransactionCollection(Generic[D]):
     @_write
     async def update(
         self,
-        key: str,
+        key: Key,
         function: Callable[[D], D | None | Awaitable[D | None]],
         default: D | None = None,
     ) -> str:
@@ -82,7 +116,7 @@ class TransactionCollection(Generic[D]):
             return await start(self._twin.put, key, update.result(changed))
 
     @_write
-    async def get_or_insert(self, key: str, document: D) -> Record[D]:
+    async def get_or_insert(self, key: Key, document: D | Record[Any]) -> Record[D]:
         """`blockdb.TransactionCollection.get_or_insert`"""
         found = await self.get(key, for_update=True)
         if found is None:
@@ -90,13 +124,11 @@ class TransactionCollection(Generic[D]):
             assert found is not None
         return found
 
-    async def get(self, key: str, *, for_update: bool = False) -> Record[D] | None:
+    async def get(self, key: Key, *, for_update: bool = False) -> Record[D] | None:
         """`blockdb.TransactionCollection.get`"""
         return await start(self._twin.get, key, for_update=for_update)
 
-    async def find_one(
-        self, filter: Mapping[str, Any], *, sort: str | Sequence[str] = ()
-    ) -> Record[D] | None:
+    async def find_one(self, filter: Filter, *, sort: str | Sequence[str] = ()) -> Record[D] | None:
         """`blockdb.TransactionCollection.find_one`"""
         return await self.find(filter, sort=sort).first()
 
@@ -111,38 +143,41 @@ class TransactionCollection(Generic[D]):
     ) -> Records[D]:
         """`blockdb.TransactionCollection.scan`"""
         twin = self._twin.scan(prefix=prefix, start=start, end=end, limit=limit, reverse=reverse)
-        return Records(twin)
+        return TransactionScan(twin)
 
     @overload
     def find(
         self,
-        filter: Mapping[str, Any] | None = ...,
+        filter: Filter | None = ...,
         *,
         sort: str | Sequence[str] = ...,
+        skip: int = ...,
         limit: int | None = ...,
-    ) -> Records[D]: ...
+    ) -> Query[D]: ...
 
     @overload
     def find(
         self,
-        filter: Mapping[str, Any] | None = ...,
+        filter: Filter | None = ...,
         *,
         sort: str | Sequence[str] = ...,
         fields: str | Sequence[str],
+        skip: int = ...,
         limit: int | None = ...,
-    ) -> Records[dict[str, Any]]: ...
+    ) -> Query[dict[str, Any]]: ...
 
     def find(
         self,
-        filter: Mapping[str, Any] | None = None,
+        filter: Filter | None = None,
         *,
         sort: str | Sequence[str] = (),
         fields: str | Sequence[str] = (),
+        skip: int = 0,
         limit: int | None = None,
-    ) -> Records[Any]:
+    ) -> Query[Any]:
         """`blockdb.TransactionCollection.find`"""
-        twin = self._twin.find(filter, sort=sort, fields=fields, limit=limit)
-        return Records(twin)
+        twin = self._twin.find(filter, sort=sort, fields=fields, skip=skip, limit=limit)
+        return TransactionFind(twin)
 
 
 class Transaction:
@@ -189,17 +224,17 @@ class Transaction:
         """`blockdb.Transaction.again`"""
         return Transaction(await start(self._twin.again))
 
-    async def retry(self, error: Error) -> Transaction | None:
+    async def retry(self, error: Exception) -> Transaction | None:
         """`blockdb.Transaction.retry`"""
         twin = await start(self._twin.retry, error)
         return None if twin is None else Transaction(twin)
 
     async def commit(self) -> results.CommitInfo:
         """`blockdb.Transaction.commit`. If a write has not been awaited, it rolls back instead."""
-        await self._refuse_unfinished()
+        await self._refuse_running_writes()
         return await start(self._twin.commit)
 
-    async def _refuse_unfinished(self) -> None:
+    async def _refuse_running_writes(self) -> None:
         states = map(inspect.getcoroutinestate, self._writes)
         if any(state != inspect.CORO_CLOSED for state in states) and self.state == "active":
             await asyncio.shield(start(self._twin.rollback))
@@ -210,27 +245,30 @@ class Transaction:
 
     rollback = awaited(blockdb.Transaction.rollback)
 
-    async def __aenter__(self) -> Transaction:
-        return self._enter(sys._getframe(1))
+    @property
+    def _open_statements(self) -> int:
+        return self._twin._open_statements
 
-    def _enter(self, caller: object) -> Transaction:
-        if self._twin._enter(caller):
+    async def __aenter__(self) -> Transaction:
+        if self._twin._enter():
             enter(self._twin._native)
         return self
 
-    async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
-        await self._leave(sys._getframe(1), kind)
-
-    async def _leave(self, caller: object, kind: type[BaseException] | None) -> None:
-        if is_outermost := self._twin._leave(caller):
+    async def __aexit__(
+        self, kind: type[BaseException] | None, *_: object, is_first: bool = False
+    ) -> None:
+        if is_outermost := self._twin._leave(is_first):
             leave(self._twin._native)
             if kind is None:
-                await self._refuse_unfinished()
+                await self._refuse_running_writes()
         ending = start(self._twin._end, kind, is_outermost)
         # It is missing if the caller has ended the transaction, or an outer statement will.
         if ending is not None:
             # Cancelling the caller must not leave the transaction open.
             await asyncio.shield(ending)
+
+    if not TYPE_CHECKING:
+        __aexit__ = StatementEnd(__aexit__)
 
     def __repr__(self) -> str:
         return repr(self._twin)
@@ -245,27 +283,27 @@ class Beginning:
 
     async def __aenter__(self) -> Transaction:
         self._transaction = await self._begin()
-        return self._transaction._enter(self)
+        return await self._transaction.__aenter__()
 
     async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
         assert self._transaction is not None
-        await self._transaction._leave(self, kind)
+        await self._transaction.__aexit__(kind, is_first=True)
 
 
 async def transact(
     begin: Callable[[], Awaitable[Transaction]],
     function: Callable[[Transaction], Awaitable[_T]],
 ) -> _T:
-    """Runs an async function in a transaction, and again after a conflict or a deadlock."""
+    """Runs an async function in a transaction, and again if the transaction was aborted."""
     tx = await begin()
     while True:
         try:
             async with tx:
                 result = await function(tx)
-                await tx._refuse_unfinished()
-                refuse_later_calls(result, tx._twin._native)
+                await tx._refuse_running_writes()
+                refuse_unfinished(result)
             return result
-        except Error as error:
+        except Exception as error:
             following = await tx.retry(error)
             if following is None:
                 raise

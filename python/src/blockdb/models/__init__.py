@@ -1,0 +1,35 @@
+"""Documents as objects of the caller's classes: pydantic models, dataclasses and TypedDicts.
+
+`db.collection("events", Event)` returns such objects and accepts them. pydantic is not required.
+
+| module | job |
+|---|---|
+| `conversion` | converts objects and values to what a document stores |
+| `building` | converts a document to an object |
+| `naming` | knows the stored names and the types of a model's fields |
+| `view` | has the fields that a record with a model shows |
+| `writing` | decides what a write stores, and refuses one that would lose a value |
+
+The native part calls the names of this module.
+"""
+
+from blockdb.models.building import add_note, build, is_same_model, reader
+from blockdb.models.building import validate as _validate  # Pickled records have this name.
+from blockdb.models.conversion import fields
+from blockdb.models.view import View
+from blockdb.models.writing import before_update, edited, refuse_lost, validated, whole
+
+__all__ = [
+    "View",
+    "_validate",
+    "add_note",
+    "before_update",
+    "build",
+    "edited",
+    "fields",
+    "is_same_model",
+    "reader",
+    "refuse_lost",
+    "validated",
+    "whole",
+]

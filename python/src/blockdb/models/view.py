@@ -1,0 +1,155 @@
+"""The fields that a record with a model shows when it is iterated.
+
+`dict(record)` and `**record` take the names from the iteration and the values from `record[name]`.
+So `record[name]` must have the model's value too, or a response would contain nested fields that
+the model hides. On each level, a stored field that the model lacks is still found by its name.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import copy
+from typing import Any, get_args, get_origin, get_type_hints
+
+from blockdb import _native
+from blockdb.errors import InvalidArgument
+from blockdb.models.building import OBJECTS, Reader
+from blockdb.models.conversion import fields
+from blockdb.models.naming import hidden_names, is_model, item_kinds, members, stored_kinds
+
+
+class View:
+    """The model's fields of one record. `document` is `None` if the model refuses the record.
+
+    The native record owns its view, so the view must not refer to the record.
+    """
+
+    def __init__(self, read: Reader, document: Any, stored: dict[str, Any]) -> None:
+        self._document = document
+        self._show(_declared([read.args[0]], stored) if document is None else self._dump(), stored)
+
+    def _show(self, dumped: dict[str, Any], stored: dict[str, Any]) -> None:
+        self._dumped = dumped
+        self._saved = dict(dumped)
+        """`fields` as they were when their changes were last applied to the stored fields."""
+        self.fields = {name: _shown(each, stored.get(name)) for name, each in dumped.items()}
+        """The fields that the program gets. It may change their lists and dicts."""
+
+    def _dump(self) -> Any:
+        dumped = fields(self._document)
+        if not hasattr(self._document, "model_dump"):
+            # FastAPI would round a `Decimal` to a float. A value that no document can have stays.
+            with contextlib.suppress(InvalidArgument):
+                return _native.as_stored(dumped)
+        return dumped
+
+    def refresh(self, stored: dict[str, Any]) -> None:
+        """Takes over the program's changes of `record.document`."""
+        if self._document is not None and (dumped := self._dump()) != self._dumped:
+            self.save_changes(stored)
+            self._show(dumped, stored)
+
+    def save_changes(self, stored: dict[str, Any]) -> None:
+        """Applies the program's changes of `fields` to the stored fields."""
+        for name, each in self.fields.items():
+            if each != self._saved[name]:
+                stored[name] = merged(stored.get(name), self._saved[name], each)
+                self._saved[name] = copy.deepcopy(each)
+
+
+class _Part(dict[str, Any]):
+    """A nested object that has further stored fields. Only their names reach them."""
+
+    __slots__ = ("_stored",)
+
+    def __init__(self, shown: dict[str, Any], stored: dict[str, Any]) -> None:
+        super().__init__(shown)
+        self._stored = {name: each for name, each in stored.items() if name not in shown}
+
+    def __missing__(self, name: str) -> Any:
+        return self._stored[name]
+
+    def __contains__(self, name: object) -> bool:
+        return super().__contains__(name) or name in self._stored
+
+    def get(self, name: str, default: Any = None, /) -> Any:
+        return self[name] if name in self else default
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return dict, (dict(self),)
+
+
+def _shown(value: Any, stored: Any) -> Any:
+    """Copies a value of the model. `stored` is the value that the model has read."""
+    if isinstance(value, list):
+        is_parallel = isinstance(stored, list) and len(stored) == len(value)
+        return list(map(_shown, value, stored if is_parallel else [None] * len(value)))
+    if not isinstance(value, dict):
+        return value
+    stored = stored if isinstance(stored, dict) else {}
+    shown = {name: _shown(each, stored.get(name)) for name, each in value.items()}
+    return shown if stored.keys() <= shown.keys() else _Part(shown, stored)
+
+
+def _declared(kinds: list[Any], value: Any) -> Any:
+    """Copies a stored value without the fields that its types lack or hide.
+
+    This is for a record that the model refuses, such as one that is older than a required field.
+    """
+    if isinstance(value, list):
+        items = [item for kind in kinds for item in item_kinds(kind)]
+        return [_declared(items, each) for each in value]
+    if not isinstance(value, dict):
+        return value
+    models = [kind for kind in kinds if is_model(kind) or hasattr(kind, "__required_keys__")]
+    if not models:
+        parts = [get_args(kind)[1:] for kind in kinds if get_origin(kind) in OBJECTS]
+        inner = [each for part in parts for kind in part for each in members(kind)]
+        return {name: _declared(inner, each) for name, each in value.items()}
+    declared: dict[str, list[Any]] = {}
+    for model in models:
+        own = stored_kinds(model) if is_model(model) else get_type_hints(model)
+        for name, kind in own.items():
+            declared.setdefault(name, []).extend(members(kind))
+    hidden = {name for model in models for name in hidden_names(model)}
+    hidden |= {name for name, inner in declared.items() if any(map(_is_secret, inner))}
+    shown = [name for name in value if name in declared and name not in hidden]
+    return {name: _declared(declared[name], value[name]) for name in shown}
+
+
+def _is_secret(kind: Any) -> bool:
+    """Whether a type is a secret of pydantic, or a container of secrets."""
+    return hasattr(kind, "get_secret_value") or any(map(_is_secret, get_args(kind)))
+
+
+def merged(stored: Any, before: Any, after: Any) -> Any:
+    """Applies the change from `before` to `after` to a stored value, which can have more fields."""
+    if before == after and stored is not None:
+        return stored
+    if isinstance(stored, dict) and isinstance(before, dict) and isinstance(after, dict):
+        # `in` would also find the further stored fields of a `_Part`.
+        kept = set(after)
+        result = {name: it for name, it in stored.items() if name in kept or name not in before}
+        for name, each in after.items():
+            if name not in before or before[name] != each:
+                result[name] = merged(stored.get(name), before.get(name), each)
+        return result
+    if isinstance(stored, list) and isinstance(before, list) and isinstance(after, list):
+        if len(stored) == len(before) and stored != before:
+            return _merged_items(stored, before, after)
+    return copy.deepcopy(after)
+
+
+def _merged_items(stored: list[Any], before: list[Any], after: list[Any]) -> list[Any]:
+    """An unchanged item keeps its further fields. A changed one counts as a new item."""
+    stored = list(stored)
+    before = list(before)
+    items = []
+    for each in after:
+        if each in before:
+            position = before.index(each)
+            del before[position]
+            items.append(stored.pop(position))
+        else:
+            items.append(copy.deepcopy(each))
+    return items
