@@ -42,3 +42,12 @@ def test_the_tests_of_the_guide_run_as_printed(folder: Path) -> None:
     tests = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "."]
     printed = subprocess.run(tests, cwd=folder, capture_output=True, text=True, check=False).stdout
     assert "1 passed" in printed, printed
+
+
+def test_the_calls_in_the_table_of_the_guide_are_type_checked() -> None:
+    text = (CHECKOUT / "docs/guides/python.md").read_text(encoding="utf-8")
+    table = text.split("| you want | you write |")[1].split("\n\n")[0]
+    calls = re.findall(r"`((?:db|events|counters|people)[.\[][^`]*)`", table)
+    checked = (CHECKOUT / "python/tests/typed_usage.py").read_text(encoding="utf-8")
+    assert calls
+    assert [call for call in calls if f"    {call}\n" not in checked] == []

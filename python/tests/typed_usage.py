@@ -1,10 +1,14 @@
-"""The types that editors and type checkers see. This file is type-checked, but never run."""
+"""The types that editors and type checkers see. This file is type-checked, but never run.
+
+mypy and pyright both fail if a line with `type: ignore` has no error.
+"""
 
 from collections.abc import AsyncIterator, Iterator
 from dataclasses import dataclass
-from datetime import datetime
+from datetime import date, datetime
 from decimal import Decimal
-from typing import Any
+from typing import Any, TypedDict
+from uuid import UUID
 
 from typing_extensions import assert_type
 
@@ -59,7 +63,7 @@ async def awaiting(db: aio.Database) -> AsyncIterator[str]:
 def refused(db: blockdb.Database, events: blockdb.Collection) -> None:
     db.create_collection("events", colour="red")  # type: ignore[call-overload]
     events.insert([1])  # type: ignore[call-overload]
-    events.insert_many([], on_error="ignore")  # type: ignore[arg-type]
+    events.insert_many([], on_error="ignore")  # type: ignore[call-overload]
     events.get(1)  # type: ignore[arg-type]
 
 
@@ -85,3 +89,96 @@ async def files(db: blockdb.Database, awaited: aio.Database) -> None:
     assert_type((await awaited.export_file("sales", "a.csv", format="csv")).next, str | None)
     db.import_files("sales", "a.csv", on_existing="replace")  # type: ignore[arg-type]
     await awaited.export_file("sales", "a.csv", colour="red")  # type: ignore[call-arg]
+
+
+class Note(TypedDict):
+    text: str
+
+
+def writes(
+    tx: blockdb.Transaction, payments: blockdb.Collection[Payment], notes: blockdb.Collection[Note]
+) -> None:
+    payments.put(UUID(int=1), payments["p-1"])
+    payments.insert_many([Payment("ada", 5), ("p-2", Payment("bo", 7))])
+    payments.insert_many(payments.scan())
+    tx[payments].put("p-1", Payment("ada", 5))
+    tx[notes].insert({"text": "hi"})
+    notes.insert_many([{"text": "hi"}])
+    assert_type(payments.find(skip=1)[2:4], blockdb.Find[Payment])
+    assert_type(tx[payments].find()[0].document, Payment)
+
+    notes.insert({"txet": "hi"})  # type: ignore[arg-type]
+    notes.insert_many([{"text": 5}])  # type: ignore[list-item]
+    tx[notes].insert({"txet": "hi"})  # type: ignore[arg-type]
+    tx[payments].put("p-1", {"user": "ada"})  # type: ignore[arg-type]
+    tx[payments].insert_many([Note(text="hi")])  # type: ignore[list-item]
+    payments.update("p-1", lambda it: Payment(it.usr, 5))  # type: ignore[attr-defined]
+    print(notes["n-1"].document["txet"])  # type: ignore[typeddict-item]
+
+
+async def awaited_writes(tx: aio.Transaction, payments: aio.Collection[Payment]) -> None:
+    assert_type(await tx[payments].insert(Payment("ada", 5)), str)
+    assert_type(await tx[payments].put("p-1", Payment("ada", 5)), str)
+    assert_type(await tx[payments].get_or_insert("p-1", Payment("ada", 5)), blockdb.Record[Payment])
+    await tx[payments].update("p-1", lambda it: Payment(it.user, it.cents + 1))
+    await tx["events"].insert_many([{"n": 1}, ("e-1", {"n": 2})])
+
+    await tx[payments].insert(Note(text="hi"))  # type: ignore[arg-type]
+    await payments.insert_many([{"user": "ada"}])  # type: ignore[list-item]
+    await payments.count({"cents": {"$gtt": 5}})  # type: ignore[dict-item]
+
+
+def filters(
+    db: blockdb.Database, payments: blockdb.Collection[Payment], given: dict[str, Any]
+) -> None:
+    payments.find(given)
+    payments.find({"user": "ada", "cents": {"$gt": Decimal(5), "$not": {"$in": [7, 8]}}})
+    payments.find({"$or": [{"day": date(2026, 1, 1)}, {"$not": {"user": {"$prefix": "a"}}}]})
+    payments.find({"$not": {"user": None}})
+    payments.find({"$words": "pay*", "tags": ["a", "b"], "address": {"$eq": {"city": "Oslo"}}})
+    payments.find({"lines": {"$elemMatch": {"b": 1, "c": {"$gt": 5}}}})
+    payments.find({"scores": {"$elemMatch": {"$gte": 3, "$lt": 5}}})
+    db.create_collection(
+        "a", Payment, indexes={"a": ["user"], "b": {"fields": "user", "unique": True}}
+    )
+
+    payments.find({"cents": {"$gtt": 5}})  # type: ignore[dict-item]
+    payments.count({"$or": [{"cents": {"$exist": True}}]})  # type: ignore[dict-item]
+    payments.count({"user": {"$prefix": 5}})  # type: ignore[dict-item]
+    db.create_collection("a", indexes={"b": {"fields": "user", "uniqe": True}})  # type: ignore[dict-item]
+
+
+@dataclass
+class Event:
+    user: str
+    amount_cents: int
+
+
+def guide(
+    db: blockdb.Database,
+    events: blockdb.Collection[Event],
+    keys: list[str],
+    items: list[Event],
+    saved: str,
+) -> None:
+    """The calls in the table of the guide. `test_readme.py` checks that none is missing."""
+    counters, people, yesterday = db["counters"], db["people"], datetime.now()
+    events.get("e-1")
+    events["e-1"]
+    events.get_many(keys)
+    events.insert_many(items)
+    events.scan(prefix="e-")
+    events.find({"amount_cents": {"$gt": 1000}})
+    events.find_one({"user": "u1"})
+    events.find(sort="-$seq", skip=40, limit=20)
+    events.find(sort="-$seq")[40:60]
+    events.aggregate({"user": "u1"}, by="user", sum="amount_cents")
+    counters.update("visits", lambda it: {"n": it["n"] + 1}, {"n": 0})
+    db.collection("events", Event)
+    people.diff_revisions("ada")
+    people.diff(after=yesterday)
+    events.changes(after=saved)
+    events.watch(after=saved)
+    db.transaction(lambda tx: tx[events].insert(Event("u1", 1200)))
+    events.create_index("by_user", "user,-amount_cents")
+    events.find({"user": "u1"}).explain()

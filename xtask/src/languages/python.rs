@@ -185,9 +185,12 @@ pub fn steps() -> anyhow::Result<Vec<Step>> {
     products::build()?;
     let python = install_unoptimised()?;
     let settings = word(&source().join("pyproject.toml"));
-    let parts = ["src/blockdb", "tests", "examples"].map(|part| word(&source().join(part)));
+    let parts = ["src/blockdb", "tests", "examples", "../examples/fastapi"]
+        .map(|part| word(&source().join(part)));
     let verifier = word(&source().join("../tests/foreign/python/answers"));
-    let scripts = [settings.clone(), word(&source().join("../tests/archive")), verifier.clone()];
+    let [archive, ledger] =
+        ["../tests/archive", "../examples/fastapi"].map(|part| word(&source().join(part)));
+    let scripts = [settings.clone(), archive, ledger, verifier.clone()];
     Ok(vec![
         module("python ruff", &python, "ruff").arg("check").arg(word(&source())),
         module("python format", &python, "ruff")

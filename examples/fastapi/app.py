@@ -1,0 +1,165 @@
+"""A ledger: accounts, transfers between them, a feed of new transfers, and receipts."""
+
+import os
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from dataclasses import dataclass
+from typing import Annotated, Any
+
+import uvicorn
+from fastapi import Depends, FastAPI, Header, Query, Request, Response
+from fastapi.responses import JSONResponse
+from fastapi.sse import EventSourceResponse, ServerSentEvent
+from pydantic import BaseModel, Field
+
+import blockdb
+from blockdb import aio
+
+
+class Account(BaseModel):
+    name: str
+    email: str
+    cents: int = Field(ge=0)
+
+
+class Transfer(BaseModel):
+    payer: str
+    payee: str
+    cents: int = Field(gt=0)
+
+
+class MissingFunds(Exception):
+    """The payer has less than the amount of a transfer."""
+
+
+@dataclass
+class Ledger:
+    db: aio.Database
+    accounts: aio.Collection[Account]
+    transfers: aio.Collection[Transfer]
+
+
+async def declare(db: aio.Database) -> Ledger:
+    accounts = await db.create_collection(
+        "accounts",
+        Account,
+        schema=Account.model_json_schema(),
+        indexes={"by_email": {"fields": "email", "unique": True}},
+        key_field="name",
+        revisions=True,
+        if_not_exists=True,
+    )
+    transfers = await db.create_collection(
+        "transfers",
+        Transfer,
+        schema=Transfer.model_json_schema(),
+        indexes={"by_payer": "payer"},
+        if_not_exists=True,
+    )
+    return Ledger(db, accounts, transfers)
+
+
+@asynccontextmanager
+async def lifespan(app: FastAPI) -> AsyncIterator[None]:
+    place = os.environ.get("LEDGER_DATABASE", "./data")
+    async with aio.connect(place) if "://" in place else aio.open(place, shared=True) as db:
+        app.state.ledger = await declare(db)
+        yield
+
+
+async def current_ledger(request: Request) -> Ledger:
+    ledger: Ledger = request.app.state.ledger
+    return ledger
+
+
+app = FastAPI(lifespan=lifespan)
+CurrentLedger = Annotated[Ledger, Depends(current_ledger)]
+
+
+@app.post("/accounts", status_code=201)
+async def create_account(account: Account, ledger: CurrentLedger) -> Account:
+    record = await ledger.accounts.insert(account)
+    return record.document
+
+
+@app.get("/accounts/{name}")
+async def read_account(name: str, ledger: CurrentLedger) -> Account:
+    record = await ledger.accounts.get(name)
+    if record is None:
+        raise blockdb.NotFound(f"there is no account {name!r}")
+    return record.document
+
+
+@app.post("/transfers", status_code=201)
+async def create_transfer(transfer: Transfer, ledger: CurrentLedger) -> dict[str, Any]:
+    def withdraw(account: Account) -> None:
+        if account.cents < transfer.cents:
+            raise MissingFunds(f"{account.name} has only {account.cents} cents")
+        account.cents -= transfer.cents
+
+    def deposit(account: Account) -> None:
+        account.cents += transfer.cents
+
+    async def move(tx: aio.Transaction) -> str:
+        await tx[ledger.accounts].update(transfer.payer, withdraw)
+        await tx[ledger.accounts].update(transfer.payee, deposit)
+        return await tx[ledger.transfers].insert(transfer)
+
+    key = await ledger.db.transaction(move)
+    return {"key": key, **transfer.model_dump()}
+
+
+@app.get("/transfers")
+async def list_transfers(
+    ledger: CurrentLedger,
+    page: Annotated[int, Query(ge=1, le=1_000_000)] = 1,
+    size: Annotated[int, Query(ge=1, le=100)] = 20,
+) -> dict[str, Any]:
+    query = ledger.transfers.find(sort="-$seq", skip=(page - 1) * size, limit=size)
+    transfers = [{"key": record.key, **record} async for record in query]
+    return {"total": await query.count(), "transfers": transfers}
+
+
+async def new_transfers(
+    ledger: CurrentLedger,
+    after: str | None = None,
+    last_event_id: Annotated[str | None, Header()] = None,
+) -> AsyncIterator[aio.Watch[Transfer]]:
+    async with ledger.transfers.watch(after=last_event_id or after) as watch:
+        yield watch
+
+
+@app.get("/feed", response_class=EventSourceResponse)
+async def feed(
+    watch: Annotated[aio.Watch[Transfer], Depends(new_transfers)],
+) -> AsyncIterator[ServerSentEvent]:
+    async for record in watch:
+        yield ServerSentEvent(id=record.cursor, data={"key": record.key, **record})
+
+
+@app.get("/transfers/{key}/receipt")
+async def read_receipt(key: str, ledger: CurrentLedger) -> Response:
+    return Response(await ledger.transfers.prove(key), media_type="application/octet-stream")
+
+
+@app.exception_handler(blockdb.DuplicateKey)
+async def taken(_: Request, error: blockdb.DuplicateKey) -> Response:
+    field = error.errors[0].path if error.reason == "unique_value" else "name"
+    return JSONResponse({"detail": f"this {field} is taken", "field": field}, 409)
+
+
+@app.exception_handler(blockdb.NotFound)
+async def not_found(_: Request, error: Exception) -> Response:
+    return JSONResponse({"detail": str(error)}, 404)
+
+
+@app.exception_handler(MissingFunds)
+@app.exception_handler(blockdb.InvalidArgument)
+@app.exception_handler(blockdb.PreconditionFailed)
+async def refused(_: Request, error: Exception) -> Response:
+    return JSONResponse({"detail": str(error)}, 422)
+
+
+if __name__ == "__main__":
+    # A feed never ends by itself, so the shutdown does not wait for its clients.
+    uvicorn.run(app, port=int(os.environ.get("PORT", "8000")), timeout_graceful_shutdown=5)
