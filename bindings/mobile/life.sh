@@ -1,5 +1,5 @@
 #!/bin/sh
-# Lets the notes app of Kotlin or Swift live through the advice of its guide, against a real server: life.sh BLOCKDB APP...
+# Tests the advice of the guides with the notes app of Kotlin or Swift and a real server: life.sh BLOCKDB APP...
 #
 # Each line of `phone` is one start of the app. The full disk needs the right to mount, and the wrong date needs libfaketime.
 set -eu

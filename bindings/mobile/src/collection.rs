@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use blockdb::{
-    Collection, Cosigned, Document, EraseOptions, ErasedRevisions, InsertMany, OnError,
+    Collection, Cosigned, Document, EraseOptions, ErasedRevisions, Event, InsertMany, OnError,
     ProveOptions,
 };
 
@@ -179,9 +179,11 @@ impl NativeDatabase {
     ) -> Result<NativePage> {
         let (after, until) = (place(after.as_deref())?, place(until.as_deref())?);
         let records = self.0.collection(collection).changes(after, until)?;
-        NativePage::of_records(match limit {
-            None => records,
-            Some(limit) => Box::new(records.take(natural("limit", limit)? as usize)),
+        let events =
+            records.map(|read| read.map(|record| Event { cursor: record.cursor(), record }));
+        NativePage::of_events(match limit {
+            None => Box::new(events),
+            Some(limit) => Box::new(events.take(natural("limit", limit)? as usize)),
         })
     }
 

@@ -168,6 +168,8 @@ pub struct NativeQuery {
     pub sort: Vec<String>,
     /// Fields to return; all if the list is empty.
     pub fields: Vec<String>,
+    /// Number of records that are omitted at the beginning of the result.
+    pub skip: i64,
     /// Maximum number of records.
     pub limit: Option<i64>,
     /// The moment whose state is read; the present by default.
@@ -181,7 +183,7 @@ impl NativeQuery {
     pub fn read(&self) -> Result<FindQuery> {
         let as_of = place(self.as_of.as_deref())?;
         let query = FindQuery::new(filter(self.filter.as_deref())?)?.as_of(as_of);
-        let mut query = query.all_revisions(self.all_revisions);
+        let mut query = query.all_revisions(self.all_revisions).skip(natural("skip", self.skip)?);
         if !self.sort.is_empty() {
             query = query.sort_by(&self.sort)?;
         }

@@ -25,7 +25,7 @@ pub struct NativeRecord {
     pub actor: Option<String>,
     /// The document as JSON. Binary values and times are `{"$binary": …}` and `{"$timestamp": …}`.
     pub document: String,
-    /// Position after this record in a feed over many collections.
+    /// Position after this record, if it is an item of a feed.
     pub cursor: Option<String>,
 }
 

@@ -85,9 +85,10 @@ impl NativeTransaction {
         self.0.rollback();
     }
 
-    /// Returns a new transaction for the next attempt after an error with `code`, or `None` if the error is final.
-    pub fn retry(&self, code: &str) -> Result<Option<Arc<NativeTransaction>>> {
-        let next = Code::parse(code).map(|code| self.0.retry(code)).transpose()?.flatten();
+    /// Returns a new transaction for the next attempt after an error, or `None` if the error is final. `code` is absent
+    /// if the error is not one of BlockDB.
+    pub fn next_attempt(&self, code: Option<String>) -> Result<Option<Arc<NativeTransaction>>> {
+        let next = self.0.next_attempt(code.as_deref().and_then(Code::parse))?;
         Ok(next.map(|next| Arc::new(NativeTransaction(next))))
     }
 

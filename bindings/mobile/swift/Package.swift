@@ -1,6 +1,6 @@
 // swift-tools-version: 6.0
-// BlockDB for Swift. `BlockDB` is what people use; `BlockDBNative` and its header are written by
-// uniffi when the native library is built, so they are not in the source tree (see README.md).
+// BlockDB for Swift. `BlockDB` is the public API. uniffi generates `BlockDBNative` and its header
+// when the native library is built, so they are not in the source tree (see README.md).
 
 import PackageDescription
 

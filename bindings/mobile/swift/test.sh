@@ -27,8 +27,8 @@ if [ ! -e "$root/ready" ]; then
     touch "$root/ready"
 fi
 
-# The package with what uniffi wrote for it, the library, the command, and the tests that all languages share.
-inner=/blockdb # As the root folder has it.
+# The package with its generated sources, the library, the command, and the tests that all languages share.
+inner=/blockdb # The path inside the root folder.
 work=$root$inner
 rm -rf "$work"
 mkdir -p "$work/package" "$work/tests"

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Makes blockdbFFI.xcframework and the generated sources beside Package.swift: then the folder is a package for Xcode.
+# Makes blockdbFFI.xcframework and the generated sources next to Package.swift, so that the folder is a package for Xcode.
 #
 # Not run yet: it needs a Mac with Xcode, and the Rust targets named below, for example
 #   rustup target add aarch64-apple-ios aarch64-apple-ios-sim x86_64-apple-ios aarch64-apple-darwin x86_64-apple-darwin

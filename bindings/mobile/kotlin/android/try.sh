@@ -1,6 +1,6 @@
 #!/bin/sh
-# Compiles the example against the classes of SDK_FOLDER/blockdb.aar, shrinks it with the rules of the AAR, and lets it live
-# through ../../life.sh on the JVM: try.sh SDK_FOLDER FOLDER_OF_LIBRARY_AND_COMMAND
+# Compiles the example against the classes of SDK_FOLDER/blockdb.aar, shrinks it with the rules of the AAR, and runs
+# ../../life.sh with it on the JVM: try.sh SDK_FOLDER FOLDER_OF_LIBRARY_AND_COMMAND
 set -eu
 sdk=$(cd "$1" && pwd)
 built=$(cd "$2" && pwd)

@@ -7,7 +7,7 @@ plugins {
 val root = file("../../../../..")
 
 val player = tasks.register<Sync>("player") {
-    from("../../src/test/kotlin/blockdb") { include("Play.kt", "Scenario.kt") }
+    from("../../src/test/kotlin/blockdb/conformance") { include("Play.kt", "Scenario.kt") }
     into(layout.buildDirectory.dir("player"))
 }
 tasks.named("preBuild") { dependsOn(player) }

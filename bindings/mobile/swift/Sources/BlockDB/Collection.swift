@@ -50,7 +50,7 @@ public struct Collection: Sendable {
     }
 
     /// Changes a record: calls `change` with it (nil if `key` does not exist), and appends the document that it returns.
-    /// Concurrent updates of a key take turns, so none is lost. After a conflict, `change` runs again, as in
+    /// Concurrent updates of a key take turns, so none is lost. After an abort, `change` runs again, as in
     /// `Database.transaction`.
     @discardableResult
     public func update<D: Encodable & Sendable>(
@@ -74,7 +74,7 @@ public struct Collection: Sendable {
                 return try await open.commitRecord(name, key)
             } catch {
                 await open.rollback()
-                guard let next = try await open.retry(error) else { throw error }
+                guard let next = try await open.nextAttempt(after: error) else { throw error }
                 open = next
             }
         }
@@ -172,7 +172,11 @@ public struct Collection: Sendable {
     public func page(
         _ filter: Document = [:], sort: [String] = [], fields: [String] = [], limit: Int64 = 100, cursor: String? = nil
     ) async throws -> Page {
-        let asked = try query(filter, sort, fields, nil)
+        try await page(of: query(filter, sort, fields, nil), limit, cursor)
+    }
+
+    /// Executes the query of all forms of `page`.
+    func page(of asked: NativeQuery, _ limit: Int64, _ cursor: String?) async throws -> Page {
         let page = try await calls.away { try native.page(collection: name, query: asked, limit: limit, cursor: cursor) }
         return Page(records: page.records.map(Record.init), nextCursor: page.nextCursor)
     }
@@ -224,15 +228,16 @@ public struct Collection: Sendable {
         Records { try native.changesOf(collection: name, after: after?.word, until: until?.word, limit: limit) }
     }
 
-    /// `changes` after a position given as a string: the `cursor` of a watched record, or number and time of a record
-    /// (`17@2026-01-31T12:00:00.000000Z`). It identifies its log: with another log, it is rejected with
-    /// `precondition_failed`.
-    public func changes(after place: String, limit: Int64? = nil) -> Records {
+    /// `changes` after the `cursor` of an item, or from the beginning if it is nil. A cursor identifies its log: with
+    /// another log, it is rejected with `precondition_failed`.
+    @_disfavoredOverload  // Otherwise `changes(after: nil)` would be ambiguous.
+    public func changes(after place: String?, limit: Int64? = nil) -> Records {
         Records { try native.changesOf(collection: name, after: place, until: nil, limit: limit) }
     }
 
-    /// `watch` after such a position.
-    public func watch(after place: String, filter: Document? = nil) async throws -> Watch {
+    /// `watch` after the `cursor` of an item, or from now on if it is nil.
+    @_disfavoredOverload
+    public func watch(after place: String?, filter: Document? = nil) async throws -> Watch {
         let text = try filter.map { try Value.object($0).json() }
         return Watch(try await calls.away { try native.watchOf(collection: name, after: place, matching: text) })
     }
@@ -338,14 +343,8 @@ public struct Collection: Sendable {
         background: Bool = false,
         ifNotExists: Bool = false
     ) async throws -> IndexInfo {
-        let arguments: Document = [
-            "name": .string(index),
-            "fields": .array(fields.map(Value.string)),
-            "unique": .bool(unique),
-            "sparse": .bool(sparse),
-            "background": .bool(background),
-            "if_not_exists": .bool(ifNotExists),
-        ]
+        var arguments = Index(index, fields: fields, unique: unique, sparse: sparse, background: background).arguments
+        arguments["if_not_exists"] = .bool(ifNotExists)
         return try report(await perform("create_index", arguments))
     }
 
@@ -381,7 +380,7 @@ public struct Collection: Sendable {
         return try await calls.waiting { try report(native.erase(collection: name, keys: keys, wanted: wanted)) }
     }
 
-    /// Sets a legal hold: nobody can erase the records until it is released. It protects the records with these `keys`,
+    /// Sets a legal hold: the records cannot be erased until it is released. It protects the records with these `keys`,
     /// and those that match `filter`. Without both, it protects all records.
     public func hold(_ hold: String, keys: [String] = [], filter: Document? = nil) async throws {
         var arguments: Document = ["name": .string(hold), "keys": .array(keys.map(Value.string))]
@@ -426,9 +425,9 @@ private struct NewestBlock: Codable {
 
 func query(
     _ filter: Document, _ sort: [String], _ fields: [String], _ limit: Int64?, _ asOf: LogPlace? = nil,
-    _ allRevisions: Bool = false
+    _ allRevisions: Bool = false, skip: Int64 = 0
 ) throws -> NativeQuery {
     NativeQuery(
-        filter: try Value.object(filter).json(), sort: sort, fields: fields, limit: limit, asOf: asOf?.word,
+        filter: try Value.object(filter).json(), sort: sort, fields: fields, skip: skip, limit: limit, asOf: asOf?.word,
         allRevisions: allRevisions)
 }

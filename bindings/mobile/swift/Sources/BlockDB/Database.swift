@@ -76,8 +76,13 @@ public final class Database: Sendable {
             })
     }
 
-    /// Creates a collection. With `ifNotExists`, an existing collection with the same settings is returned. Omitted
-    /// settings have BlockDB's defaults: a block has 1,024 records and is sealed after at most one second
+    /// Creates a collection with its `schema` and its `indexes`, and returns when the indexes are ready.
+    ///
+    /// With `ifNotExists`, call it at each start. An existing collection with the same settings gets the indexes that it
+    /// lacks, and a new schema if `Collection.setSchema` accepts it. An earlier schema leaves the current one in place.
+    /// An index on a name that contradicts the schema is refused with `invalid_argument`.
+    ///
+    /// Omitted settings have BlockDB's defaults: a block has 1,024 records and is sealed after at most one second
     /// (`sealIntervalMs` 0 disables this timer). With `personalKeys`, erasing a record removes its key too.
     /// `endedField` names the field that marks ended records, which `scan`, `find` and `count` leave out.
     /// `columns` names the fields that always or never have columns, such as `action,-email`.
@@ -93,6 +98,7 @@ public final class Database: Sendable {
         flushIntervalMs: Int64? = nil,
         description: String? = nil,
         schema: Document? = nil,
+        indexes: [Index] = [],
         ifNotExists: Bool = false,
         personalKeys: Bool? = nil,
         endedField: String? = nil,
@@ -115,6 +121,7 @@ public final class Database: Sendable {
         var arguments: Document = [
             "name": .string(name),
             "settings": .object(settings),
+            "indexes": .array(indexes.map { .object($0.arguments) }),
             "if_not_exists": .bool(ifNotExists),
         ]
         arguments["schema"] = schema.map(Value.object)
@@ -178,11 +185,13 @@ public final class Database: Sendable {
         return try report(await perform("export_subject", arguments))
     }
 
-    /// Runs `body` in a transaction and commits it. After a `conflict` or `deadlock`, `body` runs again, until
-    /// `timeoutMs` has passed since the first attempt, but at least six times. Any other error rolls the transaction
-    /// back and is thrown. `body` must not have side effects outside the transaction. Use only the transaction inside
-    /// it: calls through the database are rejected with `invalid_argument` if they would wait for the transaction's
-    /// locks.
+    /// Runs `body` in a transaction and commits it. An error rolls the transaction back and is thrown, unless the
+    /// transaction was aborted: by a conflict, a deadlock or a restart of the server. Then `body` runs again, whichever
+    /// error it has thrown, except for a cancellation. This continues until `timeoutMs` has passed since the first
+    /// attempt, and for at least six attempts.
+    ///
+    /// `body` must not have side effects outside the transaction. Use only the transaction inside it: calls through the
+    /// database are rejected with `invalid_argument` if they would wait for the transaction's locks.
     public func transaction<T: Sendable>(
         readOnly: Bool = false,
         timeoutMs: Int64 = 30_000,
@@ -199,7 +208,7 @@ public final class Database: Sendable {
                 return value
             } catch {
                 await open.rollback()
-                guard let next = try await open.retry(error) else { throw error }
+                guard let next = try await open.nextAttempt(after: error) else { throw error }
                 open = next
             }
         }
@@ -224,16 +233,25 @@ public final class Database: Sendable {
         return try await calls.waiting { try Value.document(native.run(operations: list, timeoutMs: timeoutMs)) }
     }
 
-    /// Returns changes of the collections whose names begin with `prefix`, after `cursor` and up to now.
-    public func changes(prefix: String = "", cursor: String? = nil) -> Records {
+    /// Returns changes of the collections whose names begin with `prefix`, up to now. They begin `after` the `cursor` of an
+    /// item, or with the first record.
+    public func changes(prefix: String = "", after: String? = nil) -> Records {
         let native = native
-        return Records { try native.changes(prefix: prefix, cursor: cursor) }
+        return Records { try native.changes(prefix: prefix, cursor: after) }
     }
 
-    /// Like `changes`, but without end: returns changes from now on, or after `cursor`.
-    public func watch(prefix: String = "", cursor: String? = nil) async throws -> Watch {
+    /// `changes`, with `cursor` as another name of `after`.
+    public func changes(prefix: String = "", cursor: String?) -> Records { changes(prefix: prefix, after: cursor) }
+
+    /// Like `changes`, but without end: returns changes from now on, or `after` a cursor.
+    public func watch(prefix: String = "", after: String? = nil) async throws -> Watch {
         let native = native
-        return Watch(try await calls.away { try native.watch(prefix: prefix, cursor: cursor) })
+        return Watch(try await calls.away { try native.watch(prefix: prefix, cursor: after) })
+    }
+
+    /// `watch`, with `cursor` as another name of `after`.
+    public func watch(prefix: String = "", cursor: String?) async throws -> Watch {
+        try await watch(prefix: prefix, after: cursor)
     }
 
     /// Re-hashes all data, or one `collection`, and compares it with the stored hashes and signatures. Writes
@@ -307,7 +325,7 @@ public final class Database: Sendable {
         try report(await perform("encryption"))
     }
 
-    /// Returns the positions of all erased records, as a text for `restore`. It names nobody.
+    /// Returns the positions of all erased records, as a text for `restore`. It does not name any person.
     public func erasures() async throws -> String {
         try partOf(await perform("erasures"), "text")
     }

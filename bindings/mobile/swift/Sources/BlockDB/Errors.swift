@@ -84,7 +84,7 @@ public enum BlockDBError: Error, Hashable, Sendable {
         public let reason: String?
     }
 
-    private var told: (code: String, failure: Failure) {
+    private var parts: (code: String, failure: Failure) {
         switch self {
         case .invalidArgument(let failure): ("invalid_argument", failure)
         case .unauthenticated(let failure): ("unauthenticated", failure)
@@ -120,19 +120,19 @@ public enum BlockDBError: Error, Hashable, Sendable {
     }
 
     /// The stable error code, the same in all interfaces, for example `duplicate_key`.
-    public var code: String { told.code }
+    public var code: String { parts.code }
 
     /// The stable cause, where a code has several, for example `unique_value`. Most errors have none.
-    public var reason: String? { told.failure.reason }
+    public var reason: String? { parts.failure.reason }
 
     /// A message that describes the error and possible solutions.
-    public var detail: String { told.failure.detail }
+    public var detail: String { parts.failure.detail }
 
     /// Whether the same call, or the whole transaction, can succeed if it is repeated.
-    public var retryable: Bool { told.failure.retryable }
+    public var retryable: Bool { parts.failure.retryable }
 
     /// The violated rules, if the error concerns a schema or a filter.
-    public var errors: [Violation] { told.failure.errors }
+    public var errors: [Violation] { parts.failure.errors }
 
     init(code: String, detail: String, retryable: Bool = false, errors: [Violation] = [], reason: String? = nil) {
         let failure = Failure(detail: detail, retryable: retryable, errors: errors, reason: reason)

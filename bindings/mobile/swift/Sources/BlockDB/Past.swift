@@ -30,9 +30,7 @@ extension Collection {
         _ filter: Document = [:], sort: [String] = [], fields: [String] = [], limit: Int64 = 100, cursor: String? = nil,
         asOf: LogPlace
     ) async throws -> Page {
-        let asked = try query(filter, sort, fields, nil, asOf)
-        let page = try await calls.away { try native.page(collection: name, query: asked, limit: limit, cursor: cursor) }
-        return Page(records: page.records.map(Record.init), nextCursor: page.nextCursor)
+        try await page(of: query(filter, sort, fields, nil, asOf), limit, cursor)
     }
 
     /// `count` in the state at this moment.

@@ -1,7 +1,8 @@
 import BlockDBNative
 import Foundation
 
-/// One revision of a document, with its key and its position in the collection's log.
+/// One revision of a document, with its key and its position in the collection's log. It is not `Encodable`, so that
+/// no write stores these properties as a document. To store a record again, pass its `document`.
 public struct Record: Hashable, Sendable {
     /// The collection's name.
     public let collection: String
@@ -22,7 +23,7 @@ public struct Record: Hashable, Sendable {
     public let actor: String?
     /// The document as JSON text, with `{"$binary": …}` and `{"$timestamp": …}`.
     public let documentJSON: String
-    /// Position after this record in a feed over many collections.
+    /// Position after this record, if it is an item of a feed. Pass it as `after` to continue the feed.
     public let cursor: String?
 
     init(_ native: NativeRecord) {
@@ -36,6 +37,19 @@ public struct Record: Hashable, Sendable {
         actor = native.actor
         documentJSON = native.document
         cursor = native.cursor
+    }
+
+    /// Compares all properties except `cursor`. A record is the same whether a feed or another call has returned it.
+    public static func == (one: Record, other: Record) -> Bool {
+        one.collection == other.collection && one.key == other.key && one.seq == other.seq
+            && one.revision == other.revision && one.timestamp == other.timestamp && one.schema == other.schema
+            && one.transaction == other.transaction && one.actor == other.actor && one.documentJSON == other.documentJSON
+    }
+
+    public func hash(into hasher: inout Hasher) {
+        hasher.combine(collection)
+        hasher.combine(key)
+        hasher.combine(revision)
     }
 
     /// The document as values. It is parsed on each access.

@@ -16,9 +16,7 @@ extension Collection {
         _ filter: Document = [:], sort: [String] = [], fields: [String] = [], limit: Int64 = 100, cursor: String? = nil,
         asOf: LogPlace? = nil, allRevisions: Bool
     ) async throws -> Page {
-        let asked = try query(filter, sort, fields, nil, asOf, allRevisions)
-        let page = try await calls.away { try native.page(collection: name, query: asked, limit: limit, cursor: cursor) }
-        return Page(records: page.records.map(Record.init), nextCursor: page.nextCursor)
+        try await page(of: query(filter, sort, fields, nil, asOf, allRevisions), limit, cursor)
     }
 
     /// `explain` for a query in all revisions.

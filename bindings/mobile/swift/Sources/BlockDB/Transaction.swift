@@ -40,9 +40,12 @@ public struct Transaction: Sendable {
     }
 
     /// Returns the transaction for the next attempt after `error`; nil if the error is final.
-    func retry(_ error: any Error) async throws -> Transaction? {
-        guard let error = error as? BlockDBError else { return nil }
-        return try await calls.away { try native.retry(code: error.code) }.map { Transaction($0, calls) }
+    func nextAttempt(after error: any Error) async throws -> Transaction? {
+        // A cancelled task ends with the function's own error, or else with the cancellation.
+        let code = (error as? BlockDBError)?.code
+        if code != nil { try Task.checkCancellation() }
+        if error is CancellationError || Task.isCancelled { return nil }
+        return try await calls.away { try native.nextAttempt(code: code) }.map { Transaction($0, calls) }
     }
 }
 

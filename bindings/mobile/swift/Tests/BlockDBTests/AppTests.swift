@@ -208,7 +208,7 @@ final class AppTests: XCTestCase {
         try await withDatabase { db, _ in
             do {
                 try await db.collection().insert(["due": Date(timeIntervalSince1970: .infinity)])
-                XCTFail("it was stored")
+                XCTFail("the invalid document was stored")
             } catch {
                 XCTAssertTrue(error.localizedDescription.hasPrefix("invalid_argument: field due"), "\(error)")
             }

@@ -100,7 +100,7 @@ final class DatabaseTests: XCTestCase {
         }
     }
 
-    func testASecondCloseDoesNothingAndAClosedDatabaseSaysSo() async throws {
+    func testASecondCloseDoesNothingAndOtherCallsFailWithClosed() async throws {
         try await withDatabase { db, folder in
             let notes = try await db.createCollection("notes")
             let locked = await code { _ = try await Database.open("\(folder)/data", durability: "none") }
@@ -114,7 +114,7 @@ final class DatabaseTests: XCTestCase {
         }
     }
 
-    func testWhoeverWaitsForALockCanBeCancelledAtOnceAndLeavesNothing() async throws {
+    func testACallThatWaitsForALockCanBeCancelledAtOnceAndLeavesNothing() async throws {
         try await withDatabase { db, _ in
             let notes = try await db.createCollection("notes", revisions: true)
             try await notes.put("n-1", Note(text: "old"))
@@ -151,7 +151,7 @@ final class DatabaseTests: XCTestCase {
         }
     }
 
-    func testAWatchHearsWhatIsCommittedAndEndsWhenItIsCancelled() async throws {
+    func testAWatchReturnsCommittedRecordsAndEndsWhenItIsCancelled() async throws {
         try await withDatabase { db, _ in
             let notes = try await db.createCollection("notes")
             var watch = try await notes.watch().makeAsyncIterator()
@@ -163,7 +163,7 @@ final class DatabaseTests: XCTestCase {
                 defer { begin.finish() }
                 let feed = try await db.watch()
                 begin.finish()
-                for try await record in feed { XCTFail("nobody wrote \(record)") }
+                for try await record in feed { XCTFail("the watch returned an unexpected record: \(record)") }
             }
             for await _ in begun {}
             // Nothing else ends this watch.
@@ -172,7 +172,7 @@ final class DatabaseTests: XCTestCase {
         }
     }
 
-    func testEveryReceiptIsJudgedAsIsWrittenBesideIt() throws {
+    func testEveryReceiptHasTheExpectedResult() throws {
         let keys = try JSONDecoder().decode([String: String].self, from: Data(contentsOf: source("vectors/keys.json")))
         let cases = try String(contentsOf: source("vectors/receipt.jsonl"), encoding: .utf8)
         var verdicts = [true: 0, false: 0]
@@ -199,7 +199,7 @@ final class DatabaseTests: XCTestCase {
     }
 
     /// Tests the example application of docs/guides/swift.md.
-    func testADeviceBringsItsNotesToTheServerOnceEach() async throws {
+    func testADeviceSendsEachNoteToTheServerOnce() async throws {
         try await temporary { folder in
             let server = try await Server(folder: folder)
             let remote = try await Database.connect(server.url)

@@ -70,7 +70,7 @@ final class MachineTests: XCTestCase {
                 try? await waitUntil("the process has ended") { !process.isRunning }
                 if process.isRunning {
                     kill(process.processIdentifier, SIGKILL)
-                    XCTFail("it hangs")
+                    XCTFail("the process has not ended")
                 }
                 let text = try String(contentsOf: printed, encoding: .utf8)
                 for call in ["open", "native"] {
@@ -82,18 +82,18 @@ final class MachineTests: XCTestCase {
 
         /// Opens a database at the limit of threads, prints the errors, and ends this process.
         private func openAtTheLimitOfThreads(_ path: String) async -> Never {
-            func told(_ call: String, _ error: any Error) {
+            func printError(_ call: String, _ error: any Error) {
                 FileHandle.standardOutput.write(Data("\(call): \(error)\n".utf8))
             }
             let processes = __rlimit_resource_t(6)  // RLIMIT_NPROC, a macro that Swift does not import
             var one = rlimit(rlim_cur: 1, rlim_max: 1)
             // The limit does not hold for root.
             guard setrlimit(processes, &one) == 0, getuid() != 0 || setuid(65534) == 0 else { _exit(1) }
-            do { _ = try await Database.open(path) } catch { told("open", error) }
+            do { _ = try await Database.open(path) } catch { printError("open", error) }
             let options = NativeOptions(
                 create: true, readOnly: false, durability: "sync", memoryMb: 32, verifierKey: nil, state: nil,
                 waitMs: 0, masterKey: nil, shared: false)
-            do { _ = try crossing { try openDatabase(path: path, options: options) } } catch { told("native", error) }
+            do { _ = try crossing { try openDatabase(path: path, options: options) } } catch { printError("native", error) }
             // An orderly exit can need threads.
             _exit(0)
         }

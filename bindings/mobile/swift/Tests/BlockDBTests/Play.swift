@@ -14,6 +14,7 @@ private enum Answer {
     case nothing
     case value(Value)
     case values([Value])
+    case changes([Record])
     case held(Held)
 }
 
@@ -32,7 +33,7 @@ final class Play {
     func answer(_ command: Command) async throws -> [Value] {
         let answer: Answer
         do {
-            answer = try await call(command, Arguments(try command.arguments.mapValues(filled)))
+            answer = try await call(command, Arguments(try filled(command.arguments)))
         } catch let error as BlockDBError {
             if command.fields == ["code"] { return [.string("! \(error.code)")] }
             let kind = error.code + (error.reason.map { "/" + $0 } ?? "")
@@ -47,6 +48,10 @@ final class Play {
             guard let variable = command.variable else { return [shown(value, command.fields)] }
             variables[variable] = .value(value)
             return []
+        case .changes(let items):
+            guard let variable = command.variable else { return try items.map { shown(try $0.shown, command.fields) } }
+            variables[variable] = .value(try items.last?.shownWithCursor ?? .null)
+            return []
         case .values(let values):
             return command.variable == nil ? values.map { shown($0, command.fields) } : []
         }
@@ -56,7 +61,24 @@ final class Play {
         fields.isEmpty ? value : .object(Dictionary(uniqueKeysWithValues: fields.map { ($0, field(value, $0)) }))
     }
 
-    private func filled(_ value: Value) throws -> Value {
+    private func filled(_ arguments: Document) throws -> Document {
+        var filled = try withDocument(arguments).mapValues(resolved)
+        for name in ["items", "operations"] {
+            guard case .array(let items)? = filled[name] else { continue }
+            filled[name] = .array(try items.map { .object(try withDocument($0.fields)) })
+        }
+        return filled
+    }
+
+    /// Replaces the name of a record in `document` by its document, because Swift does not take a record in a write.
+    private func withDocument(_ arguments: Document) throws -> Document {
+        guard case .string(let name)? = arguments["document"] else { return arguments }
+        let held = try resolved(.string(name))
+        return arguments.merging(["document": name.contains(".") ? held : field(held, "document")]) { $1 }
+    }
+
+    /// Replaces the name of a variable by its value.
+    private func resolved(_ value: Value) throws -> Value {
         guard case .string(let text) = value, text.hasPrefix("$") else { return value }
         let name = text.dropFirst()
         if name.hasPrefix("DIR/") { return .string("\(folder)/\(name.dropFirst(4))") }
@@ -73,13 +95,11 @@ final class Play {
         case (_, .feed(var feed)?):
             let record = try await feed.next()
             variables[parts[0]] = .feed(feed)
-            guard let record, case .object(var fields) = try record.shown else { return .value(.null) }
-            fields["cursor"] = record.cursor.map(Value.string)
-            return .value(.object(fields))
+            return .value(try record?.shownWithCursor ?? .null)
         case (_, .transaction(let transaction)?) where parts.count == 2:
             return try await within(transaction.collection(parts[1]), command.operation, a)
         case (_, .transaction(let transaction)?):
-            if command.operation == "commit" { return .value(try told(try await transaction.commit())) }
+            if command.operation == "commit" { return .value(try valueOf(try await transaction.commit())) }
             await transaction.rollback()
             return .nothing
         default: return try await ofCollection(db.collection(command.target), command.operation, a)
@@ -128,24 +148,24 @@ final class Play {
                 blockRecords: a.number("block_records"), sealIntervalMs: a.number("seal_interval_ms"),
                 compression: a.text("compression"), flushBytes: a.number("flush_bytes"),
                 flushIntervalMs: a.number("flush_interval_ms"), description: a.text("description"),
-                schema: a.object("schema"), ifNotExists: a.flag("if_not_exists") ?? false,
+                schema: a.object("schema"), indexes: a.indexes, ifNotExists: a.flag("if_not_exists") ?? false,
                 personalKeys: a.flag("personal_keys"), endedField: a.text("ended_field"),
                 columns: a.text("columns"), provable: a.flag("provable"))
             return .nothing
         case "collections":
-            return .values(try await db.collections(prefix: a.text("prefix") ?? "").map(told))
+            return .values(try await db.collections(prefix: a.text("prefix") ?? "").map(valueOf))
         case "drop_collection":
-            return .value(try told(try await db.dropCollection(a.text("name")!, purge: a.flag("purge") ?? false)))
+            return .value(try valueOf(try await db.dropCollection(a.text("name")!, purge: a.flag("purge") ?? false)))
         case "erase_subject":
             let report = try await db.eraseSubject(
                 a.text("subject")!, reason: a.text("reason")!, tenant: a.text("tenant"), on: a.texts("on"),
                 allRevisions: a.flag("all_revisions") ?? false, dryRun: a.flag("dry_run") ?? false)
-            return .value(try told(report))
+            return .value(try valueOf(report))
         case "export_subject":
             let page = try await db.exportSubject(
                 a.text("subject")!, tenant: a.text("tenant"), on: a.texts("on"),
                 allRevisions: a.flag("all_revisions") ?? false, cursor: a.text("cursor"))
-            return .value(try told(page))
+            return .value(try valueOf(page))
         case "run":
             let done = try await db.run(a.list("operations").map { $0.fields })
             guard case .array(let results)? = done["results"] else { throw Unreadable(line: "no results") }
@@ -156,26 +176,31 @@ final class Play {
                 lockTimeoutMs: a.number("lock_timeout_ms") ?? 30_000)
             return .held(.transaction(begun))
         case "changes":
-            return try await records(db.changes(prefix: a.text("prefix") ?? "", cursor: a.text("cursor")))
+            let prefix = a.text("prefix") ?? ""
+            if let cursor = a.text("cursor") { return .changes(try await db.changes(prefix: prefix, cursor: cursor).all()) }
+            return .changes(try await db.changes(prefix: prefix, after: a.text("after")).all())
         case "watch":
-            let watch = try await db.watch(prefix: a.text("prefix") ?? "", cursor: a.text("cursor"))
+            let prefix = a.text("prefix") ?? ""
+            let watch =
+                if let cursor = a.text("cursor") { try await db.watch(prefix: prefix, cursor: cursor) }
+                else { try await db.watch(prefix: prefix, after: a.text("after")) }
             return .held(.feed(watch.makeAsyncIterator()))
         case "verify":
             return .value(
-                try told(
+                try valueOf(
                     try await db.verify(
                         collection: a.text("collection"), against: a.text("against"), expect: a.bytes("expect"))))
         case "stats": return .value(.object(try await db.stats()))
-        case "backup": return .value(try told(try await db.backup(dir: a.text("dir")!)))
-        case "expire": return .value(try told(try await db.expire(confirm: a.flag("confirm") ?? false)))
+        case "backup": return .value(try valueOf(try await db.backup(dir: a.text("dir")!)))
+        case "expire": return .value(try valueOf(try await db.expire(confirm: a.flag("confirm") ?? false)))
         case "archive":
             let report = try await db.archive(
                 takeOver: a.flag("take_over") ?? false, folder: a.text("folder"), clean: a.flag("clean") ?? false,
                 confirm: a.flag("confirm") ?? false)
-            return .value(try told(report))
-        case "encryption": return .value(try told(try await db.encryption()))
-        case "encrypt": return .value(try told(try await db.encrypt()))
-        case "rotate_master_key": return .value(try told(try await db.rotateMasterKey()))
+            return .value(try valueOf(report))
+        case "encryption": return .value(try valueOf(try await db.encryption()))
+        case "encrypt": return .value(try valueOf(try await db.encrypt()))
+        case "rotate_master_key": return .value(try valueOf(try await db.rotateMasterKey()))
         case "erasures": return .value(.string(try await db.erasures()))
         case "verifier_key": return .value(.string(try await db.verifierKey()))
         case "close":
@@ -206,7 +231,7 @@ final class Play {
             }
             let skips = a.text("on_error") == "skip"
             return .value(
-                try told(
+                try valueOf(
                     try await on.insertMany(items, batch: a.number("batch") ?? 1000, onError: skips ? .skip : .stop)))
         case "get":
             if let moment = a.moment {
@@ -218,15 +243,25 @@ final class Play {
         case "scan":
             if let moment = a.moment { return try await records(on.scan(asOf: moment)) }
             return try await records(a.scan(on.scan))
+        case "find" where a.number("skip") != nil:
+            let found = on.find(
+                a.object("filter") ?? [:], sort: a.texts("sort"), fields: a.texts("fields"), skip: a.number("skip")!,
+                limit: a.number("limit"), asOf: a.moment, allRevisions: a.flag("all_revisions") ?? false)
+            return try await records(found)
+        case "page" where a.number("skip") != nil:
+            let page = try await on.page(
+                a.object("filter") ?? [:], sort: a.texts("sort"), fields: a.texts("fields"), skip: a.number("skip")!,
+                limit: a.number("limit") ?? 100, cursor: a.text("cursor"), asOf: a.moment,
+                allRevisions: a.flag("all_revisions") ?? false)
+            return .value(try page.shown)
         case "find" where a.flag("all_revisions") == true:
             let found = on.find(a.object("filter") ?? [:], sort: a.texts("sort"), asOf: a.moment, allRevisions: true)
             return try await records(found)
         case "page" where a.flag("all_revisions") == true:
             let page = try await on.page(limit: a.number("limit") ?? 100, cursor: a.text("cursor"), allRevisions: true)
-            let shown = try page.records.map { try $0.shown }
-            return .value(["records": .array(shown), "next_cursor": page.nextCursor.map(Value.string) ?? .null])
+            return .value(try page.shown)
         case "explain" where a.flag("all_revisions") == true:
-            return .value(try told(try await on.explain(a.object("filter") ?? [:], allRevisions: true)))
+            return .value(try valueOf(try await on.explain(a.object("filter") ?? [:], allRevisions: true)))
         case "count" where a.flag("all_revisions") == true:
             return .value(.int(try await on.count(a.object("filter"), asOf: a.moment, allRevisions: true)))
         case "aggregate" where a.flag("all_revisions") == true:
@@ -240,9 +275,8 @@ final class Play {
             let page = try await on.page(
                 a.object("filter") ?? [:], sort: a.texts("sort"), fields: a.texts("fields"),
                 limit: a.number("limit") ?? 100, cursor: a.text("cursor"))
-            let shown = try page.records.map { try $0.shown }
-            return .value(["records": .array(shown), "next_cursor": page.nextCursor.map(Value.string) ?? .null])
-        case "explain": return .value(try told(try await on.explain(a.object("filter") ?? [:])))
+            return .value(try page.shown)
+        case "explain": return .value(try valueOf(try await on.explain(a.object("filter") ?? [:])))
         case "count":
             if let moment = a.moment {
                 return .value(.int(try await on.count(a.object("filter"), asOf: moment)))
@@ -255,16 +289,17 @@ final class Play {
             }
             return .values(try await a.aggregate(on.aggregate).map(Value.object))
         case "changes":
-            if let cursor = a.text("after") { return try await records(on.changes(after: cursor)) }
-            return try await records(on.changes(after: a.place("after"), until: a.place("until")))
+            let limit = a.number("limit")
+            if let cursor = a.text("after") { return .changes(try await on.changes(after: cursor, limit: limit).all()) }
+            return .changes(try await on.changes(after: a.place("after"), until: a.place("until"), limit: limit).all())
         case "watch":
             let filter = a.object("filter")
             let watch =
                 if let cursor = a.text("after") { try await on.watch(after: cursor, filter: filter) }
                 else { try await on.watch(after: a.place("after"), filter: filter) }
             return .held(.feed(watch.makeAsyncIterator()))
-        case "seal": return .value(try await on.seal().map(told) ?? .null)
-        case "block": return .value(try told(try await on.block(a.number("id")!)))
+        case "seal": return .value(try await on.seal().map(valueOf) ?? .null)
+        case "block": return .value(try valueOf(try await on.block(a.number("id")!)))
         case "checkpoint": return .value(.string(try await on.checkpoint()))
         case "prove":
             let receipt = try await on.prove(
@@ -276,12 +311,12 @@ final class Play {
             return .values(path.map { .string($0.map { String(format: "%02x", $0) }.joined()) })
         case "ask_witnesses":
             let asked = try await on.askWitnesses(a.texts("witnesses"), policy: a.text("policy") ?? "all")
-            return .value(try told(asked))
-        case "verify_against": return .value(try told(try await on.verifyAgainst(a.text("note")!)))
+            return .value(try valueOf(asked))
+        case "verify_against": return .value(try valueOf(try await on.verifyAgainst(a.text("note")!)))
         case "get_verified": return .value(try await on.getVerified(a.text("key")!).shown)
         case "scan_verified":
             return try await records(on.scanVerified(after: a.number("after"), until: a.number("until")))
-        case "make_provable": return .value(try told(try await on.makeProvable(a.text("index")!, sum: a.text("sum"))))
+        case "make_provable": return .value(try valueOf(try await on.makeProvable(a.text("index")!, sum: a.text("sum"))))
         case "prove_find":
             let answer = try await on.proveFind(
                 a.object("filter")!, history: a.flag("history") ?? false, totals: a.flag("totals") ?? false,
@@ -292,24 +327,24 @@ final class Play {
                 a.object("filter")!, history: a.flag("history") ?? false, asOfSeq: a.number("as_of_seq"))
             return try await records(found)
         case "count_verified":
-            return .value(try told(try await on.countVerified(a.object("filter")!, sum: a.text("sum"))))
-        case "describe": return .value(try told(try await on.describe()))
+            return .value(try valueOf(try await on.countVerified(a.object("filter")!, sum: a.text("sum"))))
+        case "describe": return .value(try valueOf(try await on.describe()))
         case "stats": return .value(.object(try await on.stats()))
-        case "configure": return .value(try told(try await on.configure(a.fields)))
+        case "configure": return .value(try valueOf(try await on.configure(a.fields)))
         case "set_schema": return .value(.int(try await on.setSchema(a.object("schema")!)))
         case "create_index":
             return .value(
-                try told(
+                try valueOf(
                     try await on.createIndex(
                         a.text("name")!, fields: a.texts("fields"), unique: a.flag("unique") ?? false,
                         sparse: a.flag("sparse") ?? false, ifNotExists: a.flag("if_not_exists") ?? false)))
         case "drop_index":
             try await on.dropIndex(a.text("name")!)
             return .nothing
-        case "indexes": return .values(try await on.indexes().map(told))
+        case "indexes": return .values(try await on.indexes().map(valueOf))
         case "erase":
             return .value(
-                try told(
+                try valueOf(
                     try await on.erase(
                         a.texts("keys"), reason: a.text("reason")!, revision: a.number("revision"),
                         allRevisions: a.flag("all_revisions") ?? false, background: a.flag("background") ?? false)))
@@ -319,11 +354,11 @@ final class Play {
         case "release":
             try await on.release(a.text("name")!, confirm: a.flag("confirm") ?? false)
             return .nothing
-        case "holds": return .values(try await on.holds().map(told))
-        case "due": return .value(try told(try await on.due(days: a.number("days") ?? 0)))
-        case "export_tlog": return .value(try told(try await on.exportTlog(dir: a.text("dir")!)))
+        case "holds": return .values(try await on.holds().map(valueOf))
+        case "due": return .value(try valueOf(try await on.due(days: a.number("days") ?? 0)))
+        case "export_tlog": return .value(try valueOf(try await on.exportTlog(dir: a.text("dir")!)))
         case "verify":
-            return .value(try told(try await on.verify(against: a.text("against"), expect: a.bytes("expect"))))
+            return .value(try valueOf(try await on.verify(against: a.text("against"), expect: a.bytes("expect"))))
         default: throw Unreadable(line: "collections have no \(operation)")
         }
     }
@@ -337,6 +372,11 @@ final class Play {
             let found = try await on.get(a.text("key")!, forUpdate: a.flag("for_update") ?? false)
             return .value(try found?.shown ?? .null)
         case "scan": return try await records(a.scan(on.scan))
+        case "find" where a.number("skip") != nil:
+            let found = on.find(
+                a.object("filter") ?? [:], sort: a.texts("sort"), fields: a.texts("fields"), skip: a.number("skip")!,
+                limit: a.number("limit"))
+            return try await records(found)
         case "find": return try await records(a.find(on.find))
         case "count": return .value(.int(try await on.count(a.object("filter"))))
         case "aggregate": return .values(try await a.aggregate(on.aggregate).map(Value.object))
@@ -364,6 +404,14 @@ private struct Arguments {
     func object(_ name: String) -> Document? { fields[name]?.fields }
     func list(_ name: String) -> [Value] { if case .array(let items)? = fields[name] { items } else { [] } }
     func texts(_ name: String) -> [String] { list(name).compactMap { if case .string(let text) = $0 { text } else { nil } } }
+
+    var indexes: [Index] {
+        list("indexes").map { Arguments($0.fields) }.map { index in
+            Index(
+                index.text("name")!, fields: index.texts("fields"), unique: index.flag("unique") ?? false,
+                sparse: index.flag("sparse") ?? false)
+        }
+    }
 
     func place(_ name: String) -> LogPlace? {
         switch fields[name] {
@@ -414,6 +462,22 @@ extension Record {
             return .object(fields)
         }
     }
+
+    fileprivate var shownWithCursor: Value {
+        get throws {
+            var fields = try shown.fields
+            fields["cursor"] = cursor.map(Value.string)
+            return .object(fields)
+        }
+    }
+}
+
+extension Page {
+    fileprivate var shown: Value {
+        get throws {
+            ["records": .array(try records.map { try $0.shown }), "next_cursor": nextCursor.map(Value.string) ?? .null]
+        }
+    }
 }
 
 extension CheckedAnswer {
@@ -426,7 +490,7 @@ extension CheckedAnswer {
                 "witnesses": .int(witnesses),
             ]
             fields["records"] = Value.array(try records.map { try $0.shown })
-            fields["erased_revisions"] = Value.array(try erasedRevisions.map(told))
+            fields["erased_revisions"] = Value.array(try erasedRevisions.map(valueOf))
             fields["as_of_seq"] = asOfSeq.map(Value.int)
             fields["sum"] = sum.map(Value.string)
             fields["sum_field"] = sumField.map(Value.string)
@@ -446,7 +510,7 @@ private func withoutTimes(_ value: Value) -> Value {
 }
 
 /// Converts a report to a value with the field names of the engine.
-private func told(_ report: some Encodable) throws -> Value { spelled(try Value(report)) }
+private func valueOf(_ report: some Encodable) throws -> Value { spelled(try Value(report)) }
 
 private func spelled(_ value: Value) -> Value {
     switch value {

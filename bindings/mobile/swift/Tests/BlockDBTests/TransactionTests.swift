@@ -9,6 +9,9 @@ private actor Runs {
     func add() { count += 1 }
 }
 
+/// An error of the application that hides its cause.
+private struct TransferFailed: Error {}
+
 /// Transactions that do not end with the commit of their first attempt.
 final class TransactionTests: XCTestCase {
     func testATransactionThatHasExpiredIsNotReportedAsCommitted() async throws {
@@ -124,6 +127,48 @@ final class TransactionTests: XCTestCase {
             }
             let counted = try await counters.get("c")!.decode([String: Int].self)["n"]
             XCTAssertEqual(counted, 20)
+        }
+    }
+
+    /// Runs a transaction that loses a deadlock against an older one, and throws `replacement` instead of this error.
+    /// Returns the number of attempts.
+    private func deadlock(_ db: Database, throwing replacement: any Error) async throws -> Int {
+        _ = try await db.createCollection("notes", revisions: true)
+        let older = try await db.begin()
+        try await older.collection("notes").put("a", ["n": 1])
+        let runs = Runs()
+        let younger = Task {
+            try await db.transaction { tx in
+                await runs.add()
+                do {
+                    for key in ["b", "a"] { try await tx.collection("notes").put(key, ["n": 2]) }
+                } catch BlockDBError.deadlock {
+                    throw replacement
+                }
+            }
+        }
+        try await waitForLockWaiter(db)
+        try await older.collection("notes").put("b", ["n": 1])
+        try await older.commit()
+        try await younger.value
+        return await runs.count
+    }
+
+    func testATransactionRunsAgainAfterADeadlockThatItHasWrapped() async throws {
+        try await withDatabase { db, _ in
+            let attempts = try await deadlock(db, throwing: TransferFailed())
+            XCTAssertEqual(attempts, 2)
+            let written = try await db.collection("notes").get("a")?.document
+            XCTAssertEqual(written, ["n": 2])
+        }
+    }
+
+    func testATransactionDoesNotRunAgainAfterACancellation() async throws {
+        try await withDatabase { db, _ in
+            let thrown = await code { _ = try await deadlock(db, throwing: CancellationError()) }
+            XCTAssertEqual(thrown, "\(CancellationError())")
+            let written = try await db.collection("notes").get("a")?.document
+            XCTAssertEqual(written, ["n": 1])
         }
     }
 

@@ -29,7 +29,7 @@ import java.util.concurrent.ConcurrentHashMap
 /**
  * How the objects of a class are written.
  *
- * @property kind the field that tells the members of a sealed type apart; `null` for other classes
+ * @property kind the field that distinguishes the members of a sealed type; `null` for other classes
  */
 internal class ClassForm(val serializer: KSerializer<Any?>, val kind: Map<String, JsonElement>?)
 
@@ -37,14 +37,15 @@ private val forms = ConcurrentHashMap<Class<*>, ClassForm>()
 
 /** Returns `null` if the class is not serializable. */
 internal fun formOf(type: Class<*>): ClassForm? = forms[type] ?: serializerOf(type)?.let { serializer ->
-    // A sealed type with a serializer of its own tells its members apart in its own way.
+    // A sealed type with a serializer of its own distinguishes its members in its own way.
     val sealed = ancestors(type).map { serializerOf(it) }.filterIsInstance<SealedClassSerializer<*>>().firstOrNull()
-    val kind = sealed?.descriptor?.let {
-        val field = it.annotations.filterIsInstance<JsonClassDiscriminator>().firstOrNull()?.discriminator ?: "type"
-        mapOf(field to JsonPrimitive(serializer.descriptor.serialName))
-    }
+    val kind = sealed?.descriptor?.let { mapOf(kindFieldOf(it) to JsonPrimitive(serializer.descriptor.serialName)) }
     ClassForm(serializer, kind).also { forms[type] = it }
 }
+
+/** Returns the name of the field that distinguishes the members of a sealed type. */
+internal fun kindFieldOf(sealed: SerialDescriptor): String =
+    sealed.annotations.filterIsInstance<JsonClassDiscriminator>().firstOrNull()?.discriminator ?: "type"
 
 private fun ancestors(type: Class<*>): List<Class<*>> =
     (listOfNotNull<Class<*>>(type.superclass) + type.interfaces).flatMap { listOf(it) + ancestors(it) }

@@ -41,7 +41,7 @@ class Collection internal constructor(val blocking: blockdb.sync.Collection, int
 
     /**
      * Changes a record: calls [change] with it (`null` if [key] does not exist), and appends the document that it returns.
-     * Concurrent updates of a key take turns, so none is lost. After a conflict, [change] runs again, as in
+     * Concurrent updates of a key take turns, so none is lost. After an abort, [change] runs again, as in
      * [Database.transaction].
      *
      * ```
@@ -116,7 +116,8 @@ class Collection internal constructor(val blocking: blockdb.sync.Collection, int
 
     /**
      * Returns the records that match [filter]. Without [sort] (`listOf("-amount", "\$seq")`), the order is
-     * unspecified. [allRevisions] also searches the earlier revisions of each key.
+     * unspecified. [allRevisions] also searches the earlier revisions of each key. The first [skip] records are omitted,
+     * and [limit] counts those after them.
      */
     fun find(
         filter: Map<String, Any?> = emptyMap(),
@@ -125,9 +126,13 @@ class Collection internal constructor(val blocking: blockdb.sync.Collection, int
         limit: Long? = null,
         asOf: Place? = null,
         allRevisions: Boolean = false,
-    ): Flow<Record> = blocking.find(filter, sort, fields, limit, asOf, allRevisions).flow(calls)
+        skip: Long = 0,
+    ): Flow<Record> = blocking.find(filter, sort, fields, limit, asOf, allRevisions, skip).flow(calls)
 
-    /** Returns one page of a result, from the beginning or after [cursor]. All pages show the same snapshot. */
+    /**
+     * Returns one page of a result, from the beginning or after [cursor]. All pages show the same snapshot. The first page
+     * begins after [skip] records.
+     */
     suspend fun page(
         filter: Map<String, Any?> = emptyMap(),
         sort: List<String> = emptyList(),
@@ -136,7 +141,8 @@ class Collection internal constructor(val blocking: blockdb.sync.Collection, int
         cursor: String? = null,
         asOf: Place? = null,
         allRevisions: Boolean = false,
-    ): Page = calls.away { blocking.page(filter, sort, fields, limit, cursor, asOf, allRevisions) }
+        skip: Long = 0,
+    ): Page = calls.away { blocking.page(filter, sort, fields, limit, cursor, asOf, allRevisions, skip) }
 
     /** Runs a query. Returns its plan and the amount of data read. */
     suspend fun explain(
@@ -192,12 +198,21 @@ class Collection internal constructor(val blocking: blockdb.sync.Collection, int
     /** [changes] after a sequence number. */
     fun changes(after: Long, limit: Long? = null): Flow<Record> = changes(Place(after), limit = limit)
 
+    /** [changes] after the `cursor` of an item, or from the beginning if it is `null`. */
+    // With a plain `String?` instead of the type parameter, `changes(after = null)` would be ambiguous.
+    fun <Cursor : String?> changes(after: Cursor, until: Place? = null, limit: Long? = null): Flow<Record> =
+        blocking.changes(after, until, limit).flow(calls)
+
     /** Returns records as they are committed, after [after] or from the moment the flow is collected, until `close`. */
     fun watch(after: Place? = null, filter: Map<String, Any?>? = null): Flow<Record> =
         watched { blocking.watch(after, filter) }
 
     /** [watch] after a sequence number. */
     fun watch(after: Long, filter: Map<String, Any?>? = null): Flow<Record> = watch(Place(after), filter)
+
+    /** [watch] after the `cursor` of an item, or from the moment the flow is collected if it is `null`. */
+    fun <Cursor : String?> watch(after: Cursor, filter: Map<String, Any?>? = null): Flow<Record> =
+        watched { blocking.watch(after, filter) }
 
     /**
      * Returns the result of [find], and then each new result: a list for a screen. It ends when the database is closed.
@@ -355,7 +370,7 @@ class Collection internal constructor(val blocking: blockdb.sync.Collection, int
     }
 
     /**
-     * Sets a legal hold: nobody can erase the records until it is released. It protects the records with these [keys],
+     * Sets a legal hold: the records cannot be erased until it is released. It protects the records with these [keys],
      * and those that match [filter]. Without both, it protects all records.
      */
     suspend fun hold(name: String, keys: List<String> = emptyList(), filter: Map<String, Any?>? = null) {

@@ -3,6 +3,7 @@ package blockdb
 import kotlinx.coroutines.NonCancellable
 import kotlinx.coroutines.flow.Flow
 import kotlinx.coroutines.withContext
+import kotlinx.serialization.SerializationStrategy
 import java.time.Instant
 
 /**
@@ -29,12 +30,19 @@ class Database internal constructor(val blocking: blockdb.sync.Database) {
     val recovery: Recovery? get() = blocking.recovery
 
     /**
-     * Creates a collection. If it exists, the call fails with `collection_exists`; with [ifNotExists], an existing
-     * collection with the same settings is returned. Omitted settings have BlockDB's defaults: a block has 1,024
-     * records and is sealed after at most one second ([sealIntervalMs] 0 disables this timer). With [personalKeys],
-     * erasing a record removes its key too. [endedField] names the field that marks ended records, which `scan`, `find`
-     * and `count` leave out. [columns] names the fields that always or never have columns, such as `action,-email`.
-     * With [provable], [Collection.proveFind] can answer questions about keys.
+     * Creates a collection with its [schema] and its [indexes], and returns when the indexes are ready. If it exists, the
+     * call fails with `collection_exists`.
+     *
+     * With [ifNotExists], call it at each start. An existing collection with the same settings gets the indexes that it
+     * lacks, and a new schema if [Collection.setSchema] accepts it. An earlier schema leaves the current one in place.
+     * [model] is the serializer of the stored class, such as `Note.serializer()`. A name in an index, in [keyField] or in
+     * the schema that contradicts the class is then refused with `invalid_argument`.
+     *
+     * Omitted settings have BlockDB's defaults: a block has 1,024 records and is sealed after at most one second
+     * ([sealIntervalMs] 0 disables this timer). With [personalKeys], erasing a record removes its key too. [endedField]
+     * names the field that marks ended records, which `scan`, `find` and `count` leave out. [columns] names the fields
+     * that always or never have columns, such as `action,-email`. With [provable], [Collection.proveFind] can answer
+     * questions about keys.
      */
     suspend fun createCollection(
         name: String,
@@ -52,12 +60,14 @@ class Database internal constructor(val blocking: blockdb.sync.Database) {
         endedField: String? = null,
         columns: String? = null,
         provable: Boolean? = null,
+        indexes: List<Index> = emptyList(),
+        model: SerializationStrategy<*>? = null,
     ): Collection = Collection(
         calls.waiting {
             blocking.createCollection(
                 name, revisions, keyField, blockRecords, sealIntervalMs, compression,
                 flushBytes, flushIntervalMs, description, schema, ifNotExists, personalKeys,
-                endedField, columns, provable,
+                endedField, columns, provable, indexes, model,
             )
         },
         calls,
@@ -105,11 +115,13 @@ class Database internal constructor(val blocking: blockdb.sync.Database) {
     ): SubjectExport = calls.away { blocking.exportSubject(subject, tenant, on, allRevisions, cursor) }
 
     /**
-     * Runs [body] in a transaction and commits it. After a `conflict` or `deadlock`, [body] runs again, until
-     * [timeoutMs] has passed since the first attempt, but at least six times. Any other error rolls the transaction
-     * back and is thrown. [body] must not have side effects outside the transaction. Use only the transaction inside
-     * it: calls through the database are rejected with `invalid_argument` if they would wait for the transaction's
-     * locks.
+     * Runs [body] in a transaction and commits it. An exception rolls the transaction back and is thrown, unless the
+     * transaction was aborted: by a conflict, a deadlock or a restart of the server. Then [body] runs again, whichever
+     * exception it has thrown, except for a cancellation. This continues until [timeoutMs] has passed since the first
+     * attempt, and for at least six attempts.
+     *
+     * [body] must not have side effects outside the transaction. Use only the transaction inside it: calls through the
+     * database are rejected with `invalid_argument` if they would wait for the transaction's locks.
      */
     suspend fun <T> transaction(
         readOnly: Boolean = false,
@@ -135,11 +147,18 @@ class Database internal constructor(val blocking: blockdb.sync.Database) {
     suspend fun run(operations: List<Map<String, Any?>>, timeoutMs: Long = 30_000): Map<String, Any?> =
         calls.waiting { blocking.run(operations, timeoutMs) }
 
-    /** Returns changes of the collections whose names begin with [prefix], after [cursor] and up to now. */
-    fun changes(prefix: String = "", cursor: String? = null): Flow<Record> = blocking.changes(prefix, cursor).flow(calls)
+    /**
+     * Returns changes of the collections whose names begin with [prefix], up to now. They begin [after] the `cursor` of an
+     * item, or with the first record. [cursor] is another name of [after].
+     */
+    @JvmOverloads
+    fun changes(prefix: String = "", after: String? = null, cursor: String? = null): Flow<Record> =
+        blocking.changes(prefix, after, cursor).flow(calls)
 
-    /** Like [changes], but until [close]: returns changes from the moment the flow is collected, or after [cursor]. */
-    fun watch(prefix: String = "", cursor: String? = null): Flow<Record> = watched { blocking.watch(prefix, cursor) }
+    /** Like [changes], but until [close]: returns changes from the moment the flow is collected, or [after] a cursor. */
+    @JvmOverloads
+    fun watch(prefix: String = "", after: String? = null, cursor: String? = null): Flow<Record> =
+        watched { blocking.watch(prefix, after, cursor) }
 
     /**
      * Re-hashes all data, or one [collection], and compares it with the stored hashes and signatures. Writes nothing.
@@ -195,7 +214,7 @@ class Database internal constructor(val blocking: blockdb.sync.Database) {
     /** Returns whether the files are encrypted, and how many are not yet. */
     suspend fun encryption(): EncryptionStatus = calls.away { blocking.encryption() }
 
-    /** Returns the positions of all erased records, as a text for [restore]. It names nobody. */
+    /** Returns the positions of all erased records, as a text for [restore]. It does not name any person. */
     suspend fun erasures(): String = calls.away { blocking.erasures() }
 
     /**

@@ -24,7 +24,7 @@ import java.util.Base64
 
 /*
  * Documents are passed to the engine as JSON text. In Kotlin they are maps of native values, or classes marked
- * `@Serializable`. Supported values:
+ * `@Serializable`. A record stands for its document. Supported values:
  *
  *   String, Long (and smaller), Double, Boolean, null, List, Map, ByteArray, Instant, BigDecimal
  */
@@ -109,13 +109,14 @@ internal fun textOf(document: Any): String = snapshotOf(document).toString()
 
 /** Converts a document for a call that runs later. The caller may change a mutable one meanwhile. */
 internal fun snapshotOf(document: Any): JsonElement = when (document) {
-    is Map<*, *>, is JsonElement -> element(document, "")
+    is Map<*, *>, is JsonElement, is Record -> element(document, "")
     else -> serialized(document, "")
 }
 
 internal fun element(value: Any?, path: String): JsonElement = when (value) {
     null -> JsonNull
     is JsonElement -> value
+    is Record -> format.parseToJsonElement(value.documentJson)
     is String -> JsonPrimitive(value)
     is Boolean -> JsonPrimitive(value)
     is Long, is Int, is Short, is Byte -> JsonPrimitive(value as Number)

@@ -13,7 +13,8 @@ import kotlinx.serialization.serializer
 import java.time.Instant
 
 /**
- * One revision of a document, with its key and its position in the collection's log.
+ * One revision of a document, with its key and its position in the collection's log. A write that gets a record stores its
+ * document.
  *
  * @property seq sequence number. It orders and identifies the records of a collection, but does not count them. It is 0
  * for uncommitted writes that a transaction reads
@@ -23,7 +24,7 @@ import java.time.Instant
  * @property transaction id of the transaction that wrote the record
  * @property actor authenticated user who wrote the record
  * @property documentJson the document as JSON text, with `{"$binary": …}` and `{"$timestamp": …}`
- * @property cursor position after this record in a feed over many collections
+ * @property cursor position after this record, if it is an item of a feed. Pass it as `after` to continue the feed
  */
 @ConsistentCopyVisibility
 data class Record internal constructor(
@@ -63,6 +64,14 @@ data class Record internal constructor(
     } catch (error: SerializationException) {
         throw BlockDBException.invalid("the document of key \"$key\" does not match the class: ${error.message}")
     }
+
+    /** The properties that are compared. A record is the same whether a feed or another call has returned it. */
+    private val stored: List<Any?>
+        get() = listOf(collection, key, seq, revision, timestamp, schema, transaction, actor, documentJson)
+
+    override fun equals(other: Any?): Boolean = other is Record && stored == other.stored
+
+    override fun hashCode(): Int = stored.hashCode()
 
     /** Returns the document after [change], with the fields that its class lacks. */
     @PublishedApi

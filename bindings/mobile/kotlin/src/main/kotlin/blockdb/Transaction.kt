@@ -1,8 +1,11 @@
 package blockdb
 
 import kotlinx.coroutines.NonCancellable
+import kotlinx.coroutines.currentCoroutineContext
+import kotlinx.coroutines.ensureActive
 import kotlinx.coroutines.flow.Flow
 import kotlinx.coroutines.flow.firstOrNull
+import kotlinx.coroutines.isActive
 import kotlinx.coroutines.withContext
 
 /** An open transaction. Its writes are not visible outside before the commit. */
@@ -27,15 +30,21 @@ class Transaction internal constructor(private val blocking: blockdb.sync.Transa
     /** Runs the transaction's function. Meanwhile, its calls that would wait for its own locks are rejected. */
     internal suspend fun <T> run(body: suspend (Transaction) -> T): T = Inside.function(blocking) { body(this) }
 
-    internal suspend fun retry(error: BlockDBException): Transaction? =
-        calls.away<blockdb.sync.Transaction?>(release = { it?.rollback() }) { blocking.retry(error) }?.let { Transaction(it, calls) }
+    /** Returns the transaction for the next attempt after [error]; `null` if the error is final. */
+    internal suspend fun nextAttempt(error: Throwable): Transaction? {
+        // A cancelled coroutine ends with the function's own error, or else with the cancellation.
+        if (error is BlockDBException) currentCoroutineContext().ensureActive()
+        if (!currentCoroutineContext().isActive) return null
+        val next = calls.away<blockdb.sync.Transaction?>(release = { it?.rollback() }) { blocking.nextAttempt(error) }
+        return next?.let { Transaction(it, calls) }
+    }
 }
 
 /** Begins a transaction. It is rolled back if the coroutine is cancelled meanwhile. */
 internal suspend fun Calls.begin(call: () -> blockdb.sync.Transaction): Transaction =
     Transaction(away(release = blockdb.sync.Transaction::rollback, call = call), this)
 
-/** Runs [attempt], which ends with a commit, and runs it again in a new transaction after a conflict or deadlock. */
+/** Runs [attempt], which ends with a commit, and runs it again in a new transaction if the transaction was aborted. */
 internal suspend fun <T> transact(begin: suspend () -> Transaction, attempt: suspend (Transaction) -> T): T {
     var open = begin()
     while (true) {
@@ -43,7 +52,7 @@ internal suspend fun <T> transact(begin: suspend () -> Transaction, attempt: sus
             return attempt(open)
         } catch (error: Throwable) {
             withContext(NonCancellable) { open.rollback() }
-            open = (error as? BlockDBException)?.let { open.retry(it) } ?: throw error
+            open = open.nextAttempt(error) ?: throw error
         }
     }
 }
@@ -85,7 +94,8 @@ class TransactionCollection internal constructor(
         sort: List<String> = emptyList(),
         fields: List<String> = emptyList(),
         limit: Long? = null,
-    ): Flow<Record> = blocking.find(filter, sort, fields, limit).flow(calls)
+        skip: Long = 0,
+    ): Flow<Record> = blocking.find(filter, sort, fields, limit, skip).flow(calls)
 
     /** See [Collection.findOne]. */
     suspend fun findOne(filter: Map<String, Any?>, sort: List<String> = emptyList()): Record? =

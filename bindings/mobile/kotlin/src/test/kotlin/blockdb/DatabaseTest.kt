@@ -82,7 +82,7 @@ class DatabaseTest {
     }
 
     @Test
-    fun `a second close does nothing, and a closed database says so`() = withDatabase { db, _ ->
+    fun `a second close does nothing, and other calls fail with closed`() = withDatabase { db, _ ->
         val notes = db.createCollection("notes")
         db.close()
         db.close()
@@ -116,7 +116,7 @@ class DatabaseTest {
     }
 
     @Test
-    fun `calls that wait for a lock hold up no other call`() = withDatabase { db, _ ->
+    fun `calls that wait for a lock do not delay other calls`() = withDatabase { db, _ ->
         val notes = db.createCollection("notes", revisions = true)
         val holder = db.begin()
         holder.collection("notes").put("n-1", Note("held"))
@@ -163,7 +163,7 @@ class DatabaseTest {
     }
 
     @Test
-    fun `a watch hears what is committed, and ends when it is cancelled`() = withDatabase { db, _ ->
+    fun `a watch returns committed records, and ends when it is cancelled`() = withDatabase { db, _ ->
         val notes = db.createCollection("notes")
         val first = notes.insert(Note("0"), key = "0")
         val heard = async { notes.watch(after = first.seq).take(5).toList() }

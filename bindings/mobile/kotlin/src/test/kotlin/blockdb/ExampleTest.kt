@@ -12,7 +12,7 @@ import kotlin.test.assertTrue
 /** Tests the example application of docs/guides/kotlin.md. */
 class ExampleTest {
     @Test
-    fun `a device brings its notes to the server, once each, whatever is interrupted`(): Unit = temporary { folder ->
+    fun `a device sends each note to the server once, also after an interruption`(): Unit = temporary { folder ->
         Server(folder).use { server ->
             runBlocking {
                 val ledger = Ledger.open("$folder/device")

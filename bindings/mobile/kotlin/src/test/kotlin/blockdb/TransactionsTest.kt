@@ -2,6 +2,7 @@ package blockdb
 
 import blockdb.ffi.NativeFailure
 import blockdb.sync.Database as BlockingDatabase
+import kotlinx.coroutines.CancellationException
 import kotlinx.coroutines.CoroutineScope
 import kotlinx.coroutines.Deferred
 import kotlinx.coroutines.Dispatchers
@@ -12,6 +13,7 @@ import kotlinx.coroutines.flow.emitAll
 import kotlinx.coroutines.flow.flow
 import kotlinx.coroutines.flow.toList
 import kotlinx.coroutines.runBlocking
+import kotlinx.coroutines.withContext
 import kotlin.test.Test
 import kotlin.test.assertEquals
 import kotlin.test.assertFailsWith
@@ -29,7 +31,7 @@ class TransactionsTest {
     }
 
     @Test
-    fun `a transaction that has expired is not told as committed`() = withNotes { db, notes ->
+    fun `a transaction that has expired is not reported as committed`() = withNotes { db, notes ->
         assertFailsWith<BlockDBException.TransactionExpired> {
             db.transaction(timeoutMs = 50) { tx ->
                 tx.collection("notes").put("n", Note("late"))
@@ -46,7 +48,7 @@ class TransactionsTest {
     }
 
     @Test
-    fun `a lock timeout that is caught is not told as committed`() = withNotes { db, notes ->
+    fun `a lock timeout that is caught is not reported as committed`() = withNotes { db, notes ->
         val holder = db.begin()
         holder.collection("notes").put("held", Note("a"))
         assertFailsWith<BlockDBException.LockTimeout> {
@@ -154,8 +156,53 @@ class TransactionsTest {
         assertEquals(20L, notes.get("n")!!.document["n"])
     }
 
+    /** Runs [write], which must lock the key `b` and then `a`. An older transaction locks them in the other order. */
+    private suspend fun deadlock(db: Database, write: suspend () -> Unit): Result<Unit> = coroutineScope {
+        val older = db.begin()
+        older.collection("notes").put("a", Note("older"))
+        val younger = async { runCatching { write() } }
+        waitForLockWaiters(db)
+        older.collection("notes").put("b", Note("older"))
+        older.commit()
+        younger.await()
+    }
+
+    /** Writes the keys `b` and `a`. Throws the result of [wrap] instead of a deadlock. */
+    private inline fun writeBoth(wrap: (Exception) -> Exception, put: (String) -> Unit) = try {
+        listOf("b", "a").forEach(put)
+    } catch (error: BlockDBException.Deadlock) {
+        throw wrap(error)
+    }
+
     @Test
-    fun `a function that always gives way is given up when its time is over`() = withNotes { db, _ ->
+    fun `a function runs again after a deadlock that it has wrapped`() = withNotes { db, notes ->
+        var wrapped = 0
+        fun wrap(error: Exception): Exception = IllegalStateException("attempt ${++wrapped} has failed", error)
+        deadlock(db) {
+            db.transaction { tx -> writeBoth(::wrap) { tx.collection("notes").put(it, Note("suspending")) } }
+        }.getOrThrow()
+        deadlock(db) {
+            withContext(Dispatchers.IO) {
+                db.blocking.transaction { tx -> writeBoth(::wrap) { tx.collection("notes").put(it, Note("blocking")) } }
+            }
+        }.getOrThrow()
+        assertEquals(2, wrapped)
+        assertEquals(listOf("older", "suspending", "older", "blocking"), notes.history("a").map { it.decode<Note>().text })
+    }
+
+    @Test
+    fun `a function does not run again after a cancellation or an interrupt`() = withNotes { db, notes ->
+        for (stop in listOf(CancellationException("stop"), InterruptedException("stop"))) {
+            val result = deadlock(db) {
+                db.transaction { tx -> writeBoth({ stop }) { tx.collection("notes").put(it, Note("stopped")) } }
+            }
+            assertTrue(stop.javaClass.isInstance(result.exceptionOrNull()), "$result")
+            assertEquals("older", notes.get("a")?.decode<Note>()?.text)
+        }
+    }
+
+    @Test
+    fun `a function that always conflicts is given up when its time is over`() = withNotes { db, _ ->
         var runs = 0
         val took = measureTime {
             assertFailsWith<BlockDBException.Conflict> {

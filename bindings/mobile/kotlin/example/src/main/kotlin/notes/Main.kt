@@ -15,7 +15,7 @@ import kotlinx.serialization.Serializable
 import java.io.File
 import java.nio.file.Files
 
-/** What the user has done. Shrinking must not remove what tells its members apart. */
+/** An action of the user. Shrinking must not remove the names that distinguish its members. */
 @Serializable
 sealed interface Action
 

@@ -115,8 +115,11 @@ class Collection internal constructor(internal val native: NativeDatabase, val n
         limit: Long? = null,
         asOf: Place? = null,
         allRevisions: Boolean = false,
-    ): Records =
-        query(filter, sort, fields, limit, asOf, allRevisions).let { asked -> Records { native.find(name, asked) } }
+        skip: Long = 0,
+    ): Records {
+        val asked = query(filter, sort, fields, limit, asOf, allRevisions, skip)
+        return Records { native.find(name, asked) }
+    }
 
     /** See [blockdb.Collection.page]. */
     @JvmOverloads
@@ -128,8 +131,9 @@ class Collection internal constructor(internal val native: NativeDatabase, val n
         cursor: String? = null,
         asOf: Place? = null,
         allRevisions: Boolean = false,
+        skip: Long = 0,
     ): Page {
-        val asked = query(filter, sort, fields, null, asOf, allRevisions)
+        val asked = query(filter, sort, fields, null, asOf, allRevisions, skip)
         val page = crossing { native.page(name, asked, limit, cursor) }
         return Page(page.records.map(::Record), page.nextCursor)
     }
@@ -182,11 +186,21 @@ class Collection internal constructor(internal val native: NativeDatabase, val n
     fun changes(after: Place? = null, until: Place? = null, limit: Long? = null): Records =
         Records { native.changesOf(name, after?.word, until?.word, limit) }
 
+    /** See [blockdb.Collection.changes]. */
+    @JvmName("changesAfter")
+    fun <Cursor : String?> changes(after: Cursor, until: Place? = null, limit: Long? = null): Records =
+        changes(after?.let { Place(it) }, until, limit)
+
     /** See [blockdb.Collection.watch]. */
     fun watch(after: Place? = null, filter: Map<String, Any?>? = null): Watch {
         val text = filter?.let { textOf(operands(it)) }
         return Watch(crossing { native.watchOf(name, after?.word, text) })
     }
+
+    /** See [blockdb.Collection.watch]. */
+    @JvmName("watchAfter")
+    fun <Cursor : String?> watch(after: Cursor, filter: Map<String, Any?>? = null): Watch =
+        watch(after?.let { Place(it) }, filter)
 
     /** See [blockdb.Collection.seal]. */
     fun seal(): BlockInfo? = report<BlockInfo?>(partOf(perform("seal"), "block"))

@@ -2,11 +2,13 @@ package blockdb.sync
 
 import blockdb.ArchiveReport
 import blockdb.BackupReport
+import blockdb.BlockDBException
 import blockdb.Checked
 import blockdb.CheckedAnswer
 import blockdb.CollectionInfo
 import blockdb.EncryptionStatus
 import blockdb.ExpiryReport
+import blockdb.Index
 import blockdb.PublishedReport
 import blockdb.Recovery
 import blockdb.RepairReport
@@ -31,8 +33,10 @@ import blockdb.ffi.restoreDatabase
 import blockdb.ffi.unpackReceipt
 import blockdb.operands
 import blockdb.report
+import blockdb.storedPaths
 import blockdb.textOf
 import blockdb.wordOf
+import kotlinx.serialization.SerializationStrategy
 import java.time.Instant
 
 /**
@@ -65,6 +69,8 @@ class Database internal constructor(private val native: NativeDatabase) : AutoCl
         endedField: String? = null,
         columns: String? = null,
         provable: Boolean? = null,
+        indexes: List<Index> = emptyList(),
+        model: SerializationStrategy<*>? = null,
     ): Collection {
         val settings = mapOf(
             "revisions" to revisions,
@@ -87,6 +93,8 @@ class Database internal constructor(private val native: NativeDatabase) : AutoCl
             "settings" to given,
             "schema" to schema,
             "if_not_exists" to ifNotExists,
+            "indexes" to indexes.map(Index::arguments),
+            "model_fields" to model?.descriptor?.let(::storedPaths),
         )
         return collection(name)
     }
@@ -161,10 +169,19 @@ class Database internal constructor(private val native: NativeDatabase) : AutoCl
     }
 
     /** See [blockdb.Database.changes]. */
-    fun changes(prefix: String = "", cursor: String? = null): Records = Records { native.changes(prefix, cursor) }
+    @JvmOverloads
+    fun changes(prefix: String = "", after: String? = null, cursor: String? = null): Records =
+        Records { native.changes(prefix, startOf(after, cursor)) }
 
     /** See [blockdb.Database.watch]. */
-    fun watch(prefix: String = "", cursor: String? = null): Watch = Watch(crossing { native.watch(prefix, cursor) })
+    @JvmOverloads
+    fun watch(prefix: String = "", after: String? = null, cursor: String? = null): Watch =
+        Watch(crossing { native.watch(prefix, startOf(after, cursor)) })
+
+    private fun startOf(after: String?, cursor: String?): String? {
+        if (after != null && cursor != null) throw BlockDBException.invalid("after and cursor are both given; use only after")
+        return after ?: cursor
+    }
 
     /** See [blockdb.Database.verify]. */
     fun verify(

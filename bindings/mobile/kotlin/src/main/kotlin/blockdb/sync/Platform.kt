@@ -11,7 +11,7 @@ import javax.net.ssl.TrustManagerFactory
 import javax.net.ssl.X509TrustManager
 
 /*
- * What Android tells only to Java, and not to a native library.
+ * Information that Android provides only to Java, and not to a native library.
  */
 
 internal val isAndroid: Boolean = System.getProperty("java.vm.name") == "Dalvik"

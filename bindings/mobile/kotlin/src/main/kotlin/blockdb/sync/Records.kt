@@ -32,7 +32,8 @@ internal fun query(
     limit: Long?,
     asOf: Place? = null,
     allRevisions: Boolean = false,
-) = NativeQuery(textOf(operands(filter)), sort, fields, limit, asOf?.word, allRevisions)
+    skip: Long = 0,
+): NativeQuery = NativeQuery(textOf(operands(filter)), sort, fields, skip, limit, asOf?.word, allRevisions)
 
 /**
  * Records as they are committed. `hasNext` blocks until there is one. [close] can be called from any thread and also

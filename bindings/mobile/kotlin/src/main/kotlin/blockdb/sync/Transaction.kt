@@ -11,6 +11,7 @@ import blockdb.fieldsOf
 import blockdb.operands
 import blockdb.report
 import blockdb.textOf
+import kotlinx.coroutines.CancellationException
 
 /** [blockdb.Transaction] with blocking calls: the same names and results, without coroutines. */
 class Transaction internal constructor(private val native: NativeTransaction) {
@@ -28,8 +29,16 @@ class Transaction internal constructor(private val native: NativeTransaction) {
         Record(crossing { native.commitRecord(collection, key) })
 
     /** Returns the transaction for the next attempt after [error]; `null` if the error is final. */
-    internal fun retry(error: BlockDBException): Transaction? =
-        crossing { native.retry(error.code) }?.let(::Transaction)
+    internal fun nextAttempt(error: Throwable): Transaction? {
+        if (!isOrdinary(error)) return null
+        val code = (error as? BlockDBException)?.code
+        try {
+            return crossing { native.nextAttempt(code) }?.let(::Transaction)
+        } catch (failure: BlockDBException) {
+            failure.addSuppressed(error)
+            throw failure
+        }
+    }
 
     /**
      * Runs the transaction's function on this thread. Meanwhile, calls that would wait for its own locks are
@@ -45,7 +54,13 @@ class Transaction internal constructor(private val native: NativeTransaction) {
     }
 }
 
-/** Runs [attempt], which ends with a commit, and runs it again in a new transaction after a conflict or deadlock. */
+/** False for a cancellation, an interrupt, and an `Error` such as a lack of memory. A function never runs again after these. */
+private fun isOrdinary(error: Throwable): Boolean = when (error) {
+    is CancellationException, is InterruptedException, is Error -> false
+    else -> !Thread.currentThread().isInterrupted
+}
+
+/** Runs [attempt], which ends with a commit, and runs it again in a new transaction if the transaction was aborted. */
 internal fun <T> transact(begin: () -> Transaction, attempt: (Transaction) -> T): T {
     var open = begin()
     while (true) {
@@ -53,7 +68,7 @@ internal fun <T> transact(begin: () -> Transaction, attempt: (Transaction) -> T)
             return attempt(open)
         } catch (error: Throwable) {
             open.rollback()
-            open = (error as? BlockDBException)?.let { open.retry(it) } ?: throw error
+            open = open.nextAttempt(error) ?: throw error
         }
     }
 }
@@ -86,12 +101,14 @@ class TransactionCollection internal constructor(private val native: NativeTrans
     ): Records = Records { native.scan(name, NativeRange(prefix, start, end, limit, reverse, null)) }
 
     /** See [blockdb.TransactionCollection.find]. */
+    @JvmOverloads
     fun find(
         filter: Map<String, Any?> = emptyMap(),
         sort: List<String> = emptyList(),
         fields: List<String> = emptyList(),
         limit: Long? = null,
-    ): Records = query(filter, sort, fields, limit).let { asked -> Records { native.find(name, asked) } }
+        skip: Long = 0,
+    ): Records = query(filter, sort, fields, limit, skip = skip).let { asked -> Records { native.find(name, asked) } }
 
     /** See [blockdb.TransactionCollection.findOne]. */
     fun findOne(filter: Map<String, Any?>, sort: List<String> = emptyList()): Record? =

@@ -13,7 +13,9 @@ import java.nio.file.Path
 import java.time.Instant
 import java.util.Base64
 import java.util.HexFormat
+import kotlin.reflect.KFunction
 import kotlin.reflect.KParameter
+import kotlin.reflect.KTypeParameter
 import kotlin.reflect.KVisibility
 import kotlin.reflect.full.callSuspendBy
 import kotlin.reflect.full.instanceParameter
@@ -28,7 +30,7 @@ internal class Play(private val db: Any, private val module: Any, private val ve
 
     /** Executes a command and returns its output lines. */
     suspend fun answer(command: Command): List<Any?> = try {
-        val answer = call(command, command.arguments.mapValues { (_, value) -> filled(value) })
+        val answer = call(command, filled(command.arguments))
         // Sequences and flows run only when they are read. Read them here, so that their errors are caught.
         val values = when (answer) {
             is Unit, is Collection, is blockdb.sync.Collection -> emptyList()
@@ -37,9 +39,11 @@ internal class Play(private val db: Any, private val module: Any, private val ve
             is List<*> -> answer
             else -> listOf(answer)
         }
-        when (command.variable) {
-            null -> values.map { shown(it, command.fields) }
-            else -> emptyList<Any?>().also { variables[command.variable] = if (answer is Record) shown(answer) else answer }
+        if (command.variable == null) {
+            values.map { shown(it, command.fields) }
+        } else {
+            variables[command.variable] = if (command.operation == "changes") values.lastOrNull() else answer
+            emptyList()
         }
     } catch (error: BlockDBException) {
         if (command.fields == listOf("code")) {
@@ -50,17 +54,26 @@ internal class Play(private val db: Any, private val module: Any, private val ve
         }
     }
 
-    private fun shown(value: Any?, fields: List<String>): Any? {
-        val shown = shown(value)
-        return comparable(if (fields.isEmpty()) shown else fields.associateWith { field(shown, it) })
+    private fun shown(value: Any?, fields: List<String>): Any? =
+        comparable(if (fields.isEmpty()) shown(value) else fields.associateWith { fieldOf(value, it) })
+
+    private fun fieldOf(value: Any?, name: String): Any? =
+        if (value is Record && name == "cursor") value.cursor else field(shown(value), name)
+
+    private fun filled(arguments: Map<String, Any?>): Map<String, Any?> = arguments.mapValues { (name, value) ->
+        if (name == "items" || name == "operations") (value as List<*>).map { withDocument(it as Map<*, *>) } else resolved(value)
     }
 
-    private fun filled(value: Any?): Any? {
+    private fun withDocument(item: Map<*, *>): Map<*, *> =
+        item.mapValues { (name, value) -> if (name == "document") resolved(value) else value }
+
+    /** Replaces the name of a variable by its value. */
+    private fun resolved(value: Any?): Any? {
         val name = (value as? String)?.takeIf { it.startsWith("$") }?.drop(1) ?: return value
         if (name.startsWith("DIR/")) return folder.resolve(name.removePrefix("DIR/")).toString()
         val (variable, field) = name.split(".", limit = 2).let { it[0] to it.getOrNull(1) }
         val held = variables.getValue(variable)
-        return if (field == null) held else field(held as? Map<*, *> ?: shown(held), field)
+        return if (field == null) held else fieldOf(held, field)
     }
 
     private suspend fun call(command: Command, arguments: Map<String, Any?>): Any? {
@@ -101,9 +114,9 @@ internal class Play(private val db: Any, private val module: Any, private val ve
             val settings = arguments.map { (name, value) -> camelCase(name) to value }.toTypedArray()
             return if (on is Collection) on.configure(*settings) else (on as blockdb.sync.Collection).configure(*settings)
         }
-        val function = on::class.memberFunctions
-            .filter { it.name == camelCase(operation) && it.visibility == KVisibility.PUBLIC }
-            .maxByOrNull { it.parameters.size } ?: error("${on::class} has no $operation")
+        val overloads = on::class.memberFunctions.filter { it.name == camelCase(operation) && it.visibility == KVisibility.PUBLIC }
+        val function = overloads.singleOrNull() ?: overloads.find { takesAfter(it, arguments["after"]) }
+            ?: error("${on::class} has no $operation")
         val given = arguments.entries.associate { (name, value) ->
             // A `Place` is a time or a sequence number.
             val own = setOf(camelCase(name), camelCase(name.replace("as_of_seq", "as_of")))
@@ -115,6 +128,12 @@ internal class Play(private val db: Any, private val module: Any, private val ve
         } catch (thrown: InvocationTargetException) {
             throw thrown.targetException
         }
+    }
+
+    /** Whether this overload of a feed is the one for [after]: a cursor is passed as text, and other positions as a [Place]. */
+    private fun takesAfter(function: KFunction<*>, after: Any?): Boolean {
+        val type = function.parameters.find { it.name == "after" }?.type?.classifier
+        return if (after is String) type is KTypeParameter else type == Place::class
     }
 
     /** Changes a record. The function sets the fields in `set`. */
@@ -137,9 +156,20 @@ internal class Play(private val db: Any, private val module: Any, private val ve
         }
         Instant::class -> Instant.parse(value as String)
         OnError::class -> OnError.valueOf((value as String).uppercase())
-        List::class -> (value as List<*>).map { if (parameter.name == "items") item(it as Map<*, *>) else it }
+        List::class -> when (parameter.name) {
+            "items" -> (value as List<*>).map { item(it as Map<*, *>) }
+            "indexes" -> (value as List<*>).map { index(it as Map<*, *>) }
+            else -> value
+        }
         else -> value
     }
+
+    private fun index(index: Map<*, *>): Index = Index(
+        index["name"] as String,
+        (index["fields"] as List<*>).map { it as String },
+        unique = index["unique"] == true,
+        sparse = index["sparse"] == true,
+    )
 
     private fun item(item: Map<*, *>): Any = item["key"]?.let { it to item["document"] } ?: item["document"]!!
 
