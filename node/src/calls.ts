@@ -8,16 +8,20 @@ import { setImmediate } from 'node:timers'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { inspect, types } from 'node:util'
 import { AbortError, BlockDBError, invalid } from './errors.js'
-import { finished } from './functions.js'
+import { checkFinished } from './functions.js'
 import { checkSource, overdue, Pieces } from './import.js'
 import {
+  type Batch,
   contentOf,
   FIRST_PAGE,
+  firstOf,
   type Line,
   PAGE,
+  pagesOf,
   readPage,
   type Request,
   returned,
+  type Steps,
   type Waiting,
   written,
 } from './line.js'
@@ -66,6 +70,8 @@ const port = new native.Port((id, answer) => {
 /** The running function of a transaction. `inside` contains this transaction and those of the calling functions. */
 interface Running {
   inside: Inside
+  /** The transaction in which this code has a turn; see `inTurn`. */
+  hasTurnIn?: Handle
 }
 
 const outside = native.Inside.none()
@@ -161,10 +167,13 @@ async function ask<T>(asked: Request, read: (answer: Reader) => T): Promise<T> {
 }
 
 /** Begins a query. Returns all its items if they are few, and otherwise its cursor. */
-async function beginQuery<T>(asked: Request, read: (answer: Reader) => T): Promise<T[] | Handle> {
+async function beginQuery<T>(
+  asked: Request,
+  read: (answer: Reader) => T,
+): Promise<Batch<T> | Handle> {
   const sent = carryOut(asked)
   const answer = types.isPromise(sent) ? received(await sent) : sent
-  return answer instanceof Reader ? readPage(answer, read).items : answer
+  return answer instanceof Reader ? readPage(answer, read) : answer
 }
 
 async function hold<T>(asked: Request, held: (handle: Handle) => T): Promise<T> {
@@ -204,8 +213,7 @@ export class Results<T> implements AsyncIterable<T> {
   async *pages(): AsyncGenerator<T[], void, undefined> {
     const asked = this.#request()
     const begun = await beginQuery(asked, this.#read)
-    if (!Array.isArray(begun)) yield* this.#pages(asked, begun)
-    else if (begun.length > 0) yield begun
+    yield* 'items' in begun ? pagesOf(begun) : this.#pages(asked, begun)
   }
 
   async *#pages(asked: Request, cursor: Handle): AsyncGenerator<T[], void, undefined> {
@@ -217,14 +225,14 @@ export class Results<T> implements AsyncIterable<T> {
     try {
       let next = page(FIRST_PAGE)
       for (;;) {
-        const { items, more } = await next
-        if (more) {
+        const batch = await next
+        if (batch.more) {
           // Read the next page while the caller processes this one. An error is thrown when the page is used.
           next = page(PAGE)
           next.catch(() => {})
         }
-        if (items.length > 0) yield items
-        if (!more) return
+        yield* pagesOf(batch)
+        if (!batch.more) return
       }
     } finally {
       cursor.release()
@@ -235,11 +243,11 @@ export class Results<T> implements AsyncIterable<T> {
   async first(): Promise<T | null> {
     const asked = this.#request(1)
     const cursor = await beginQuery(asked, this.#read)
-    if (Array.isArray(cursor)) return cursor[0] ?? null
+    if ('items' in cursor) return firstOf(cursor)
     try {
       const answer = await send(cursor, written('page', null, [1]), asked.options)
       asked.afterPage?.()
-      return readPage(contentOf(answer as Buffer), this.#read).items[0] ?? null
+      return firstOf(readPage(contentOf(answer as Buffer), this.#read))
     } finally {
       cursor.release()
     }
@@ -249,7 +257,10 @@ export class Results<T> implements AsyncIterable<T> {
   async all(): Promise<T[]> {
     const asked = this.#request()
     const begun = await beginQuery(asked, this.#read)
-    if (Array.isArray(begun)) return begun
+    if ('items' in begun) {
+      if (begun.failure !== undefined) throw begun.failure.error
+      return begun.items
+    }
     const all: T[] = []
     for await (const page of this.#pages(asked, begun)) for (const item of page) all.push(item)
     return all
@@ -336,7 +347,9 @@ export class Feed<T> implements AsyncIterableIterator<T> {
       try {
         const wait = written('page', null, [this.#timeoutMs])
         const answer = await send(handle, wait, { signal: this.#ending.signal })
-        this.#ready = readPage(contentOf(answer as Buffer), this.#read).items.reverse()
+        const { items, failure } = readPage(contentOf(answer as Buffer), this.#read)
+        this.#ready = items.reverse()
+        if (failure !== undefined) throw failure.error
       } catch (error) {
         if (this.#ending.signal.aborted) continue
         this.#end((error as BlockDBError).code === 'closed' ? undefined : (error as Error))
@@ -362,6 +375,11 @@ export class Feed<T> implements AsyncIterableIterator<T> {
   }
 }
 
+/** Copies an array, a set or a map, because the caller may empty it as soon as its call has started. */
+function detached(source: Iterable<unknown> | AsyncIterable<unknown>) {
+  return Array.isArray(source) || types.isSet(source) || types.isMap(source) ? [...source] : source
+}
+
 async function insertMany(
   asked: Request,
   source: Iterable<unknown> | AsyncIterable<unknown>,
@@ -369,9 +387,7 @@ async function insertMany(
 ): Promise<BulkResult> {
   checkSource(source, Symbol.iterator, Symbol.asyncIterator)
   const { signal, timeoutMs } = asked.options ?? {}
-  // The caller may empty its batch as soon as the call has started.
-  const items =
-    Array.isArray(source) || types.isSet(source) || types.isMap(source) ? [...source] : source
+  const items = detached(source)
   const pieces = new Pieces(asked.options, model)
   const handle = await hold(asked, itself)
   const give = async (request: Written) => {
@@ -426,23 +442,89 @@ async function within<T>(
   }
 }
 
-/** Runs `attempt`, which ends with a commit, in a transaction, and retries after conflicts. */
-async function attempts<T>(
+async function transact<T, R>(
   begin: () => Promise<Transaction<'async'>>,
-  attempt: (tx: Transaction<'async'>) => Promise<T>,
-): Promise<T> {
+  body: (tx: Transaction<'async'>) => T | Promise<T>,
+  commit: (tx: Transaction<'async'>, value: T) => Promise<R>,
+): Promise<R> {
   let tx = await begin()
   for (let next; ;) {
     try {
-      return await attempt(tx)
+      tx.refuseCommit()
+      const value = await within(tx, body)
+      await checkFinished(value)
+      if (pending.get(tx.handle)) {
+        throw invalid(
+          'the function returned while calls of its transaction were running, so nothing was ' +
+            'committed; await each call, and use for of instead of forEach',
+        )
+      }
+      return await commit(tx, value)
     } catch (error) {
-      next = await tx.retry(error)
+      next = await tx.nextAttempt(error)
       if (next === null) throw error
     } finally {
       tx[Symbol.dispose]()
     }
     tx = next
   }
+}
+
+async function runSteps<T>(steps: Steps<T>): Promise<T> {
+  let step = steps.next()
+  while (!step.done) {
+    let result: unknown
+    try {
+      result = await step.value
+    } catch (error) {
+      step = steps.throw(error)
+      continue
+    }
+    step = steps.next(result)
+  }
+  return step.value
+}
+
+/** For each transaction, the last call of each turn. */
+const turns = new WeakMap<Handle, Map<string, Promise<unknown>>>()
+
+/** Runs the steps after the earlier ones of the same turn. The locks of a transaction do not separate its own calls. */
+async function inTurn<T>(handle: Handle, steps: Steps<T>, turn: string): Promise<T> {
+  const outer = running.getStore()
+  // Code that has a turn could wait for itself.
+  if (outer?.hasTurnIn === handle) return runSteps(steps)
+  const own: Running = Object.create(outer ?? { inside: outside })
+  own.hasTurnIn = handle
+  const run = () => running.run(own, runSteps, steps)
+
+  const lastCalls = turns.get(handle) ?? new Map<string, Promise<unknown>>()
+  turns.set(handle, lastCalls)
+  const call = lastCalls.get(turn)?.then(run, run) ?? run()
+  lastCalls.set(turn, call)
+  try {
+    return await call
+  } finally {
+    if (lastCalls.get(turn) === call) lastCalls.delete(turn)
+  }
+}
+
+async function sequence<T>(handle: Handle, steps: Steps<T>, turn?: string): Promise<T> {
+  pending.set(handle, (pending.get(handle) ?? 0) + 1)
+  try {
+    return await (turn === undefined ? runSteps(steps) : inTurn(handle, steps, turn))
+  } finally {
+    pending.set(handle, (pending.get(handle) as number) - 1)
+  }
+}
+
+async function map<T>(
+  source: Iterable<unknown> | AsyncIterable<unknown>,
+  act: (item: unknown) => Promise<T>,
+): Promise<T[]> {
+  checkSource(source, Symbol.iterator, Symbol.asyncIterator)
+  const results: T[] = []
+  for await (const item of detached(source)) results.push(await act(item))
+  return results
 }
 
 export const line: Line<'async'> = {
@@ -452,38 +534,7 @@ export const line: Line<'async'> = {
   found: (request, read) => new Results(request, read),
   following: (request, read) => new Feed(request, read),
   insertMany,
-  transact: (begin, body) =>
-    attempts(begin, async tx => {
-      const value = finished(await within(tx, body), body, 'async')
-      if (pending.get(tx.handle)) {
-        throw invalid(
-          'the function returned while calls of its transaction were running, so nothing was ' +
-            'committed; await each call, and use for of instead of forEach',
-        )
-      }
-      await tx.commit()
-      return value
-    }),
-  update: (begin, steps) =>
-    attempts(begin, async tx => {
-      const found = await steps.read(tx)
-      const document = await within(tx, async () => {
-        const { result, settle } = steps.change(found)
-        return settle(await result)
-      })
-      await steps.write(tx, document)
-      return steps.end(tx)
-    }),
-  getOrInsert: async (get, insert) => {
-    const found = await get()
-    if (found !== null) return found
-    try {
-      return await insert()
-    } catch (error) {
-      // Another caller was faster. Without a record, the error is about a unique index.
-      const other = (error as BlockDBError).code === 'duplicate_key' ? await get() : null
-      if (other === null) throw error
-      return other
-    }
-  },
+  transact,
+  sequence,
+  map,
 }

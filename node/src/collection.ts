@@ -8,7 +8,6 @@ import {
   type VerifiedCount,
 } from './answers.js'
 import {
-  checkChange,
   checkOptions,
   keyOf,
   keysOf,
@@ -25,6 +24,7 @@ import {
   type Answer,
   type Following,
   type Found,
+  getOrInsertSteps,
   type Given,
   type Line,
   type Mode,
@@ -32,9 +32,9 @@ import {
   type Source,
   type Waiting,
 } from './line.js'
+import { checkIndexFields, schemaOf } from './declaration.js'
 import { line as direct } from './direct.js'
-import { BlockDBError, invalid } from './errors.js'
-import { checkSync, settling } from './functions.js'
+import { invalid } from './errors.js'
 import {
   type AgainstReport,
   type BlockInfo,
@@ -53,7 +53,7 @@ import {
   type VerifyReport,
 } from './info.js'
 import type { Handle } from './native.js'
-import { documentOf, type Model, modelled, modelOf, parsed } from './models.js'
+import { documentOf, type Model, modelled, modelOf, parsed, queried } from './models.js'
 import {
   type EraseOptions,
   type IndexOptions,
@@ -71,6 +71,7 @@ import {
   type FindOptions,
   findArguments,
   type Group,
+  type IndexFields,
   MOMENT,
   type Moment,
   momentOf,
@@ -90,12 +91,16 @@ import {
   type BulkResult,
   type Document,
   type Event,
+  type FeedRecord,
+  type Item,
   readEvent,
-  readRecord,
   type Record,
+  type Writable,
 } from './records.js'
 import type { Transaction } from './transaction.js'
 import { type Argument, Encoded } from './writer.js'
+
+const PAGE_RECORDS_DEFAULT = 100
 
 /** A handle on a collection, returned by `db.collection(name)` or `db.createCollection(name)`. */
 export class Collection<D extends object = Document, M extends Mode = 'async', I = D> {
@@ -183,16 +188,22 @@ export class Collection<D extends object = Document, M extends Mode = 'async', I
     return result
   }
 
-  /** Returns the function that reads the records of a query. A part of a document has no model. */
+  /** Returns the function that reads the records of a query. */
   #reader(options: Options): Reads<Record<D>> {
-    return (options['fields'] === undefined ? this.#read : readRecord<D>) as Reads<Record<D>>
+    return queried(this.#read, options['fields'])
+  }
+
+  #readEvent(answer: Reader): Event<D> {
+    const event = readEvent<D>(answer)
+    if (this.#model) parsed(this.#model, event.record)
+    return event
   }
 
   /**
    * Inserts a document under a new key: the given key, or the one in the collection's `keyField`, or a new UUIDv7.
    * Fails with `duplicate_key` if the key exists.
    */
-  insert(document: D | I, options: { key?: string } & Waiting = {}): Answer<M, Record<D>> {
+  insert(document: Writable<D, I>, options: { key?: string } & Waiting = {}): Answer<M, Record<D>> {
     return this.#ask(
       'insert',
       this.#read as Reads<Record<D>>,
@@ -211,7 +222,7 @@ export class Collection<D extends object = Document, M extends Mode = 'async', I
    */
   put(
     key: string,
-    document: D | I,
+    document: Writable<D, I>,
     options: { expect?: number } & Waiting = {},
   ): Answer<M, Record<D>> {
     return this.#ask(
@@ -232,8 +243,8 @@ export class Collection<D extends object = Document, M extends Mode = 'async', I
   /**
    * Changes a record: calls `change` with its document, and appends the result. The function returns the new document, or
    * changes the given one and returns nothing. Concurrent updates of a key take turns, so none is lost. If the key does
-   * not exist, the function gets `default`; without it, the call fails with `not_found`. After a conflict the function
-   * runs again, as in `db.transaction`. `expect` works as in `put`.
+   * not exist, the function gets `default`; without it, the call fails with `not_found`. The function can run
+   * again, as in `db.transaction`. `expect` works as in `put`.
    *
    * ```js
    * await counters.update('visits', counter => ({ n: counter.n + 1 }), { default: { n: 0 } })
@@ -241,47 +252,28 @@ export class Collection<D extends object = Document, M extends Mode = 'async', I
    */
   update(
     key: string,
-    change: (document: D) => Given<M, D | void>,
+    change: (document: D) => Given<M, D | Record<D> | void>,
     options: { default?: D; expect?: number } & Waiting = {},
   ): Answer<M, Record<D>> {
     const own = (tx: Transaction<M>) => tx.collection<D, unknown>(this.name, this.#model)
-    const { default: initial, expect, ...waiting } = options
-    return this.#line.update(this.#begin, {
-      read: tx => {
-        checkOptions(options, 'default', 'expect')
-        checkChange(change)
-        if ((this.#line as unknown) === direct) checkSync(change)
-        return own(tx).get(key, { ...waiting, forUpdate: true })
-      },
-      change: found => {
-        const document = found?.document ?? structuredClone(initial)
-        if (document === undefined)
-          throw new BlockDBError('not_found', `there is no key "${key}" in "${this.name}"`)
-        const settle = settling(document, change)
-        return { result: change(document), settle }
-      },
-      write: (tx, document) => own(tx).put(key, document, { ...waiting, expect } as Waiting),
-      end: tx => own(tx).commit(key),
-    })
-  }
-
-  /** Returns the newest revision of a key. If there is none, inserts the document. */
-  getOrInsert(key: string, document: D | I, options: Waiting = {}): Answer<M, Record<D>> {
-    return this.#line.getOrInsert(
-      () =>
-        this.#ask(
-          'get',
-          this.#read,
-          only(options, () => [keyOf(key)]),
-          options,
-        ),
-      () => this.insert(document, { ...options, key }),
+    return this.#line.transact(
+      this.#begin,
+      tx => own(tx).update(key, change, options) as Given<M, string>,
+      tx => own(tx).commit(key),
     )
   }
 
+  /** Returns the newest revision of a key. If there is none, inserts the document. */
+  getOrInsert(key: string, document: Writable<D, I>, options: Waiting = {}): Answer<M, Record<D>> {
+    const args = only(options, () => [keyOf(key)])
+    const get = () => this.#ask('get', this.#read, args, options)
+    const insert = () => this.insert(document, { ...options, key })
+    return this.#line.sequence(this.#handle, getOrInsertSteps<Record<D>>(get, insert))
+  }
+
   /** Returns the first record that matches a filter, or `null`. */
-  findOne(
-    filter: Filter<D>,
+  findOne<S extends string>(
+    filter: Filter<D, S>,
     options: { sort?: Order<D> | Order<D>[] } & Waiting = {},
   ): Answer<M, Record<D> | null> {
     return this.find(filter, options).first() as Answer<M, Record<D> | null>
@@ -294,7 +286,7 @@ export class Collection<D extends object = Document, M extends Mode = 'async', I
    * stream are stored within a second. `timeoutMs` limits each wait for the database, and not the whole call.
    */
   insertMany(
-    items: Source<M, D | I | readonly [key: string | undefined, document: D | I]>,
+    items: Source<M, Item<D, I>>,
     options: { batch?: number; onError?: 'stop' | 'skip' } & Waiting = {},
   ): Answer<M, BulkResult> {
     const request = this.#request(
@@ -379,34 +371,38 @@ export class Collection<D extends object = Document, M extends Mode = 'async', I
   }
 
   /** Returns the records that match a filter. */
-  find(
-    filter?: Filter<D>,
+  find<S extends string>(
+    filter?: Filter<D, S>,
     options?: FindOptions<D> & { fields?: undefined } & Waiting,
   ): Found<M, Record<D>>
   /** With `fields`, the documents have only those fields. */
-  find(filter?: Filter<D>, options?: FindOptions<D> & Waiting): Found<M, Record<Part<D>>>
-  find(filter: Filter<D> = {}, options: FindOptions<D> & Waiting = {}): Found<M, Record<any>> {
+  find<S extends string>(
+    filter?: Filter<D, S>,
+    options?: FindOptions<D> & Waiting,
+  ): Found<M, Record<Part<D>>>
+  find<S extends string>(
+    filter: Filter<D, S> = {},
+    options: FindOptions<D> & Waiting = {},
+  ): Found<M, Record<any>> {
     return this.#found('find', limit => findArguments(filter, options, limit), options)
   }
 
   /**
-   * Returns a page of up to 1,000 matching records, for callers that pass pages on. All pages show the same snapshot.
+   * Returns a page of matching records, for callers that pass pages on. `limit` is 100 by default, and at most 1,000. All
+   * pages show the same snapshot. `skip` applies to the first page.
    */
-  page(
-    filter: Filter<D>,
-    options: FindOptions<D> & { fields?: undefined } & {
-      limit: number
-      cursor?: string | null
-    } & Waiting,
+  page<S extends string>(
+    filter?: Filter<D, S>,
+    options?: FindOptions<D> & { fields?: undefined; cursor?: string | null } & Waiting,
   ): Answer<M, Page<D>>
   /** With `fields`, the documents have only those fields. */
-  page(
-    filter: Filter<D>,
-    options: FindOptions<D> & { limit: number; cursor?: string | null } & Waiting,
+  page<S extends string>(
+    filter?: Filter<D, S>,
+    options?: FindOptions<D> & { cursor?: string | null } & Waiting,
   ): Answer<M, Page<Part<D>>>
-  page(
-    filter: Filter<D>,
-    options: FindOptions<D> & { limit: number; cursor?: string | null } & Waiting,
+  page<S extends string>(
+    filter: Filter<D, S> = {},
+    options: FindOptions<D> & { cursor?: string | null } & Waiting = {},
   ): Answer<M, Page<any>> {
     const read = (answer: Reader) => {
       const nextCursor = answer.value() as string | null
@@ -416,8 +412,8 @@ export class Collection<D extends object = Document, M extends Mode = 'async', I
       'page',
       read,
       () => {
-        checkOptions(options, 'limit', 'cursor', 'sort', 'fields', ...SEARCH)
-        const { limit, cursor, ...rest } = options
+        checkOptions(options, 'skip', 'limit', 'cursor', 'sort', 'fields', ...SEARCH)
+        const { limit = PAGE_RECORDS_DEFAULT, cursor, ...rest } = options
         return [...findArguments(filter, rest), limitOf(limit), cursor]
       },
       options,
@@ -425,12 +421,18 @@ export class Collection<D extends object = Document, M extends Mode = 'async', I
   }
 
   /** Runs a query. Returns its plan and the amount of data read. */
-  explain(filter: Filter<D> = {}, options: FindOptions<D> & Waiting = {}): Answer<M, Explain> {
+  explain<S extends string>(
+    filter: Filter<D, S> = {},
+    options: FindOptions<D> & Waiting = {},
+  ): Answer<M, Explain> {
     return this.#ask('explain', readInfo<Explain>, () => findArguments(filter, options), options)
   }
 
   /** Returns the number of keys, or of records that match a filter. */
-  count(filter?: Filter<D>, options: SearchOptions & Waiting = {}): Answer<M, number> {
+  count<S extends string>(
+    filter?: Filter<D, S>,
+    options: SearchOptions & Waiting = {},
+  ): Answer<M, number> {
     return this.#ask(
       'count',
       readValue<number>,
@@ -450,27 +452,32 @@ export class Collection<D extends object = Document, M extends Mode = 'async', I
    * // [{ by: { user: 'u1' }, count: 2, sum: { cents: 1500 } }, …]
    * ```
    */
-  aggregate(options: AggregateOptions<D> & Waiting = {}): Answer<M, Group[]> {
+  aggregate<S extends string>(options: AggregateOptions<D, S> & Waiting = {}): Answer<M, Group[]> {
     const args = () => aggregateArguments(options, arguments[1])
     return this.#ask('aggregate', readGroups, args, options)
   }
 
-  /** Returns all revisions of all records in commit order, up to the present. */
+  /** Returns all revisions of all records in commit order, up to the present. Pass the `cursor` of one as `after` to continue. */
   changes(
-    options: { after?: Place; until?: Place; limit?: number } & Waiting = {},
-  ): Found<M, Record<D>> {
-    return this.#found(
-      'changes',
-      (limit = options.limit) => {
-        checkOptions(options, 'after', 'until', 'limit')
-        return [placeOf(options.after), placeOf(options.until), limitOf(limit)]
-      },
-      options,
-    )
+    options: { after?: Place | null; until?: Place | null; limit?: number } & Waiting = {},
+  ): Found<M, FeedRecord<D>> {
+    const args = (limit = options.limit) => {
+      checkOptions(options, 'after', 'until', 'limit')
+      return [placeOf(options.after), placeOf(options.until), limitOf(limit)]
+    }
+    const read = (answer: Reader) => {
+      const { record, cursor } = this.#readEvent(answer)
+      const changed = record as FeedRecord<D>
+      changed.cursor = cursor
+      return changed
+    }
+    return this.#line.found(limit => this.#request('changes', () => args(limit), options), read)
   }
 
   /** Returns changes as they are committed, from now on or after `after`, without end. */
-  watch(options: { after?: Place; filter?: Filter<D> } & Waiting = {}): Following<M, Event<D>> {
+  watch<S extends string>(
+    options: { after?: Place | null; filter?: Filter<D, S> } & Waiting = {},
+  ): Following<M, Event<D>> {
     const request = this.#request(
       'watch',
       () => {
@@ -479,12 +486,7 @@ export class Collection<D extends object = Document, M extends Mode = 'async', I
       },
       options,
     )
-    const read = (answer: Reader) => {
-      const event = readEvent<D>(answer)
-      if (this.#model) parsed(this.#model, event.record)
-      return event
-    }
-    return this.#line.following(request, read)
+    return this.#line.following(request, answer => this.#readEvent(answer))
   }
 
   /** Seals pending records and waits for the block. Returns the newest block, or `null` if the log is empty. */
@@ -607,7 +609,10 @@ export class Collection<D extends object = Document, M extends Mode = 'async', I
    * fields of a provable index, and at most one range or `$prefix` on the next one. Fails with `precondition_failed` if
    * the collection cannot prove it.
    */
-  proveFind(filter: Filter<D>, options: ProveFindOptions<D> & Waiting = {}): Answer<M, Buffer> {
+  proveFind<S extends string>(
+    filter: Filter<D, S>,
+    options: ProveFindOptions<D> & Waiting = {},
+  ): Answer<M, Buffer> {
     const args = () => proveFindArguments(filter, options)
     return this.#ask('prove_find', readValue<Buffer>, args, options)
   }
@@ -616,8 +621,8 @@ export class Collection<D extends object = Document, M extends Mode = 'async', I
    * Returns the records of a filter as `proveFind` proves them, and verifies that none is changed or left out. The result
    * is complete only if the iteration ends without an error. Erased records are left out. Needs a `verifierKey`.
    */
-  findVerified(
-    filter: Filter<D>,
+  findVerified<S extends string>(
+    filter: Filter<D, S>,
     options: FindVerifiedOptions & Waiting = {},
   ): Found<M, Record<D>> {
     return this.#foundVerified(
@@ -631,8 +636,8 @@ export class Collection<D extends object = Document, M extends Mode = 'async', I
   }
 
   /** Returns the number of the records of a filter, and the sum of their field `sum`, verified like `findVerified`. */
-  countVerified(
-    filter: Filter<D>,
+  countVerified<S extends string>(
+    filter: Filter<D, S>,
     options: { sum?: Field<D> } & Waiting = {},
   ): Answer<M, VerifiedCount> {
     return this.#ask(
@@ -670,22 +675,24 @@ export class Collection<D extends object = Document, M extends Mode = 'async', I
     return this.#perform(
       'set_schema',
       options,
-      only(options, () => ({ schema: new Encoded(schema) })),
+      only(options, () => ({ schema: schemaOf(schema) })),
       'version',
     )
   }
 
   /** Creates an index on dotted paths and waits until it is ready. A leading `-` sorts in descending order. */
-  createIndex(
+  createIndex<S extends string>(
     name: string,
-    fields: string | string[],
+    fields: IndexFields<D, S>,
     options: IndexOptions & Waiting = {},
   ): Answer<M, IndexInfo> {
     return this.#perform('create_index', options, () => {
       checkOptions(options, 'unique', 'sparse', 'background', 'ifNotExists')
+      const names = namesOf('fields', fields) ?? []
+      checkIndexFields(this.#model, names)
       return {
         name: textOf('name', name),
-        fields: namesOf('fields', fields) ?? [],
+        fields: names,
         unique: options.unique,
         sparse: options.sparse,
         background: options.background,
@@ -734,9 +741,9 @@ export class Collection<D extends object = Document, M extends Mode = 'async', I
    * Sets a legal hold: nobody can erase the records until it is released. Without `keys` and `filter`, it protects all
    * records.
    */
-  hold(
+  hold<S extends string>(
     name: string,
-    options: { keys?: string[]; filter?: Filter<D> } & Waiting = {},
+    options: { keys?: string[]; filter?: Filter<D, S> } & Waiting = {},
   ): Answer<M, void> {
     return this.#perform('hold', options, () => {
       checkOptions(options, 'keys', 'filter')

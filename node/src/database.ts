@@ -2,6 +2,7 @@
 
 import { checkOptions, keyOf, namesOf, only, optionalWholeOf, textOf } from './arguments.js'
 import { Collection } from './collection.js'
+import { declarationOf } from './declaration.js'
 import { invalid } from './errors.js'
 import {
   type ArchiveReport,
@@ -30,16 +31,17 @@ import {
   type Mode,
   type Waiting,
 } from './line.js'
-import { isModel, type Model } from './models.js'
+import { documentOf, isModel, type Model } from './models.js'
 import type { Handle } from './native.js'
 import {
+  type IndexOptions,
   type PublishedOptions,
-  settingsOf,
   type SubjectOptions,
   verifyArguments,
   type VerifyOptions,
 } from './options.js'
 import { type Named, performing, readAnswer } from './perform.js'
+import { type IndexFields, placeOf } from './queries.js'
 import type { Reader } from './reader.js'
 import { type Document, type Event, readEvent, readRecord, type Record } from './records.js'
 import { Timestamp } from './timestamp.js'
@@ -68,12 +70,36 @@ export interface ArchiveOptions {
   confirm?: boolean
 }
 
-/** Settings and schema of a new collection. */
+/** Settings and schema of a collection. */
 export interface CollectionOptions extends Settings {
-  /** JSON Schema for new documents, see `docs/guides/schema.md`. */
+  /** JSON Schema for new documents, see `docs/guides/schema.md`. `z.toJSONSchema` makes one from a type of zod. */
   schema?: object
-  /** Accept an existing collection with the same settings. */
+  /** Accept an existing collection with the same settings, and give it the schema and the indexes that it lacks. */
   ifNotExists?: boolean
+}
+
+/** The options of `createCollection`. */
+export interface Declaration<D extends object = Document, S = string> extends CollectionOptions {
+  /** The indexes by their names: the fields as `createIndex` takes them, or options with the fields. */
+  indexes?: { [name: string]: IndexFields<D, S> | DeclaredIndex<D, S> }
+}
+
+/** An index with options, in the declaration of a collection. */
+export interface DeclaredIndex<D extends object = Document, S = string> extends Omit<
+  IndexOptions,
+  'ifNotExists'
+> {
+  fields: IndexFields<D, S>
+}
+
+/** The collections of a feed, and its beginning. */
+export interface FeedOptions {
+  /** The common prefix of the names of the collections. */
+  prefix?: string
+  /** Continue after this `cursor` of an event, or after this time. */
+  after?: string | Date | null
+  /** @deprecated Use `after`. */
+  cursor?: string | null
 }
 
 /** An operation in a list that runs as one transaction. */
@@ -132,35 +158,28 @@ export class Database<M extends Mode = 'async'> {
   }
 
   /**
-   * Creates a collection. Fails with `collection_exists` if it exists, unless `ifNotExists` is set and it has the settings
-   * that the call names. `model` is the type of its documents, as in `collection`.
+   * Creates a collection, and waits for its indexes. `model` is the type of its documents, as in `collection`. Fails with
+   * `collection_exists` if it exists, unless `ifNotExists` is set and it has the settings that the call names.
+   *
+   * With `ifNotExists`, call it at each start. An existing collection gets a new schema if `setSchema` accepts it, and the
+   * indexes that it lacks. An earlier schema of the collection leaves the current one in place. No index is dropped.
    */
-  createCollection<D extends object = Document, I = D>(
+  createCollection<D extends object = Document, I = D, S extends string = string>(
     name: string,
     model: Model<D, I>,
-    options?: CollectionOptions & Waiting,
+    options?: Declaration<NoInfer<D>, S> & Waiting,
   ): Answer<M, Collection<D, M, I>>
   createCollection<D extends object = Document>(
     name: string,
-    options?: CollectionOptions & Waiting,
+    options?: Declaration<NoInfer<D>, never> & Waiting,
   ): Answer<M, Collection<D, M>>
   createCollection(
     name: string,
-    first: Model<object, unknown> | (CollectionOptions & Waiting) = {},
-    second: CollectionOptions & Waiting = {},
+    first: Model<object, unknown> | (Declaration<any> & Waiting) = {},
+    second: Declaration<any> & Waiting = {},
   ): Answer<M, Collection<object, M, unknown>> {
     const [model, options] = isModel(first) ? [first, second] : [undefined, first]
-    const args = () => {
-      const { schema, ifNotExists, signal, timeoutMs, ...settings } = options
-      const checked = typeof options === 'object' ? { ifNotExists, signal, timeoutMs } : options
-      checkOptions(checked, 'ifNotExists')
-      return {
-        name: textOf('name', name),
-        if_not_exists: ifNotExists,
-        schema: schema && new Encoded(schema),
-        settings: settingsOf(settings),
-      }
-    }
+    const args = () => declarationOf(name, model, options)
     const request = performing(this.#handle, 'database.create_collection', args, options)
     return this.#line.ask(request, () => this.collection(name, model))
   }
@@ -285,15 +304,17 @@ export class Database<M extends Mode = 'async'> {
   }
 
   /**
-   * Runs a function in a transaction and commits it. After a `conflict` or `deadlock`, the function runs again, until
-   * `timeoutMs` has passed since the first attempt, but at least six times. Any other error rolls the transaction back
-   * and is thrown. Use only `tx` inside the function: calls through `db` are rejected with `invalid_argument` if they
+   * Runs a function in a transaction and commits it. If a conflict, a deadlock or a restart of the server aborts the
+   * transaction, the function runs again, whatever it has thrown. This continues until `timeoutMs` has passed since the
+   * first attempt, but at least six times. Otherwise an error rolls the transaction back and is thrown.
+   *
+   * Use only `tx` inside the function: calls through `db` are rejected with `invalid_argument` if they
    * would wait for the transaction's locks.
    *
    * ```js
    * await db.transaction(async tx => {
-   *   const account = await tx.collection('accounts').get('ada')
-   *   await tx.collection('accounts').put('ada', { cents: account.document.cents - 200 })
+   *   await tx.collection('accounts').update('ada', it => ({ ...it, cents: it.cents - 200 }))
+   *   await tx.collection('transfers').insert({ payer: 'ada', cents: 200 })
    * })
    * ```
    */
@@ -301,7 +322,11 @@ export class Database<M extends Mode = 'async'> {
     body: (tx: Transaction<M>) => Given<M, T>,
     options: TransactionOptions = {},
   ): Answer<M, T> {
-    return this.#line.transact(() => this.begin(options), body)
+    return this.#line.transact(
+      () => this.begin(options),
+      body,
+      (tx, value: T) => tx.commitWith(value),
+    )
   }
 
   /** Begins a transaction. End it with `commit` or `rollback`. */
@@ -315,20 +340,24 @@ export class Database<M extends Mode = 'async'> {
     return this.#ask('run', readResults, () => [...begun(options), ...operations.flatMap(listed)])
   }
 
-  /** Returns all changes of the collections whose names begin with `prefix`, from the beginning or after `cursor`. */
-  changes(options: { prefix?: string; cursor?: string } & Waiting = {}): Found<M, Event> {
+  /** Returns all changes of the collections whose names begin with `prefix`, from the beginning or after the cursor `after`. */
+  changes(options: FeedOptions & Waiting = {}): Found<M, Event> {
     return this.#line.found(() => this.#feed('changes', options), readEvent<Document>)
   }
 
-  /** Like `changes`, but without end: returns changes from now on, or after `cursor`. */
-  watch(options: { prefix?: string; cursor?: string } & Waiting = {}): Following<M, Event> {
+  /** Like `changes`, but without end: returns changes from now on, or after the cursor `after`. */
+  watch(options: FeedOptions & Waiting = {}): Following<M, Event> {
     return this.#line.following(this.#feed('watch', options), readEvent<Document>)
   }
 
-  #feed(operation: string, options: { prefix?: string; cursor?: string } & Waiting) {
+  #feed(operation: string, options: FeedOptions & Waiting) {
     const args = () => {
-      checkOptions(options, 'prefix', 'cursor')
-      return [options.prefix ?? '', options.cursor]
+      checkOptions(options, 'prefix', 'after', 'cursor')
+      const after = placeOf(options.after)
+      if (after !== undefined && typeof options.cursor === 'string') {
+        throw invalid('after and cursor are both given; use only after')
+      }
+      return [options.prefix ?? '', after ?? options.cursor]
     }
     return { handle: this.#handle, operation, with: args, options }
   }
@@ -460,7 +489,8 @@ function listed(operation: Operation, index: number): Argument[] {
     throw invalid(`${place}${op} has no field ${JSON.stringify(name)}`)
   }
   const collection = () => textOf(`${place}collection`, operation.collection)
-  const document = () => new Encoded((operation as { document: object }).document, false, place)
+  const given = (operation as { document?: object }).document
+  const document = () => new Encoded(documentOf(undefined, given), false, place)
   switch (op) {
     case 'insert':
       return [op, collection(), operation.key && keyOf(operation.key), document()]

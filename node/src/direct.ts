@@ -2,9 +2,20 @@
 
 import { inspect } from 'node:util'
 import { BlockDBError, invalid } from './errors.js'
-import { checkSync, finished } from './functions.js'
+import { checkFinishedSync } from './functions.js'
 import { checkSource, overdue, Pieces } from './import.js'
-import { FIRST_PAGE, type Line, readPage, type Request, returned, written } from './line.js'
+import {
+  type Batch,
+  FIRST_PAGE,
+  firstOf,
+  type Line,
+  pagesOf,
+  readPage,
+  type Request,
+  returned,
+  type Steps,
+  written,
+} from './line.js'
 import type { Model } from './models.js'
 import type { Handle } from './native.js'
 import { Reader } from './reader.js'
@@ -49,11 +60,7 @@ export class DirectResults<T> implements Iterable<T> {
   *pages(): Generator<T[], void, undefined> {
     const request = this.#request()
     const cursor = carryOut(request)
-    if (cursor instanceof Reader) {
-      const { items } = readPage(cursor, this.#read)
-      if (items.length > 0) yield items
-      return
-    }
+    if (cursor instanceof Reader) return yield* pagesOf(readPage(cursor, this.#read))
     try {
       let more = true
       while (more) {
@@ -61,7 +68,7 @@ export class DirectResults<T> implements Iterable<T> {
         const asked = written('page', null, [FIRST_PAGE])
         const page = readPage(send(cursor, asked) as Reader, this.#read)
         request.afterPage?.()
-        if (page.items.length > 0) yield page.items
+        yield* pagesOf(page)
         more = page.more
       }
     } finally {
@@ -73,11 +80,11 @@ export class DirectResults<T> implements Iterable<T> {
   first(): T | null {
     const request = this.#request(1)
     const cursor = carryOut(request)
-    if (cursor instanceof Reader) return readPage(cursor, this.#read).items[0] ?? null
+    if (cursor instanceof Reader) return firstOf(readPage(cursor, this.#read))
     try {
       const page = readPage(send(cursor, written('page', null, [1])) as Reader, this.#read)
       request.afterPage?.()
-      return page.items[0] ?? null
+      return firstOf(page)
     } finally {
       cursor.release()
     }
@@ -113,6 +120,8 @@ export class DirectFeed<T> implements IterableIterator<T> {
   readonly #read: (answer: Reader) => T
   readonly #timeoutMs: number | undefined
   #ready: T[] = []
+  /** The error of a model. The feed ends with it after the events in `#ready`. */
+  #failure: Batch<T>['failure']
   #isOver = false
 
   /** @internal */
@@ -126,19 +135,24 @@ export class DirectFeed<T> implements IterableIterator<T> {
   /** Returns the next event. With `timeoutMs`, it throws `timeout` if there is none in time; the feed stays open. */
   next(): IteratorResult<T, undefined> {
     if (this.#isOver) return { done: true, value: undefined }
-    if (this.#ready.length === 0) this.#ready = this.#nextPage().reverse()
+    if (this.#ready.length === 0 && this.#failure === undefined) {
+      const { items, failure } = this.#nextPage()
+      this.#ready = items.reverse()
+      this.#failure = failure
+    }
     const value = this.#ready.pop()
     if (value !== undefined) return { done: false, value }
+    if (this.#failure !== undefined) throw this.#failure.error
     const detail = `nothing was committed within ${this.#timeoutMs} ms`
     throw new BlockDBError('timeout', detail, { retryable: true })
   }
 
   /** Waits for events. Returns none after the timeout. */
-  #nextPage(): T[] {
+  #nextPage(): Batch<T> {
     for (let leftMs = this.#timeoutMs ?? Infinity; ; leftMs -= FEED_WAIT_MS_MAX) {
       const request = written('page', null, [Math.min(leftMs, FEED_WAIT_MS_MAX)])
-      const { items } = readPage(send(this.#handle, request) as Reader, this.#read)
-      if (items.length > 0 || leftMs <= FEED_WAIT_MS_MAX) return items
+      const batch = readPage(send(this.#handle, request) as Reader, this.#read)
+      if (batch.items.length > 0 || batch.failure || leftMs <= FEED_WAIT_MS_MAX) return batch
     }
   }
 
@@ -204,20 +218,37 @@ function within<T>(tx: Transaction<'sync'>, body: (tx: Transaction<'sync'>) => T
   }
 }
 
-/** Runs `attempt`, which ends with a commit, in a transaction, and retries after conflicts. */
-function attempts<T>(begin: () => Transaction<'sync'>, attempt: (tx: Transaction<'sync'>) => T): T {
+function transact<T, R>(
+  begin: () => Transaction<'sync'>,
+  body: (tx: Transaction<'sync'>) => T,
+  commit: (tx: Transaction<'sync'>, value: T) => R,
+): R {
   let tx = begin()
   for (let next; ;) {
     try {
-      return attempt(tx)
+      tx.refuseCommit()
+      const value = within(tx, body)
+      checkFinishedSync(value)
+      return commit(tx, value)
     } catch (error) {
-      next = tx.retry(error)
+      next = tx.nextAttempt(error)
       if (next === null) throw error
     } finally {
       tx[Symbol.dispose]()
     }
     tx = next
   }
+}
+
+function runSteps<T>(steps: Steps<T>): T {
+  let step = steps.next()
+  while (!step.done) step = steps.next(step.value)
+  return step.value
+}
+
+function map<T>(items: Iterable<unknown>, act: (item: unknown) => T): T[] {
+  checkSource(items, Symbol.iterator)
+  return Array.from(items, item => act(item))
 }
 
 export const line: Line<'sync'> = {
@@ -230,30 +261,7 @@ export const line: Line<'sync'> = {
   found: (asked, read) => new DirectResults(asked, read),
   following: (asked, read) => new DirectFeed(asked, read),
   insertMany,
-  transact: (begin, body) =>
-    attempts(begin, tx => {
-      checkSync(body)
-      const value = finished(within(tx, body), body, 'sync')
-      tx.commit()
-      return value
-    }),
-  update: (begin, steps) =>
-    attempts(begin, tx => {
-      const found = steps.read(tx)
-      const { result, settle } = within(tx, () => steps.change(found))
-      steps.write(tx, settle(result))
-      return steps.end(tx)
-    }),
-  getOrInsert: (get, insert) => {
-    const found = get()
-    if (found !== null) return found
-    try {
-      return insert()
-    } catch (error) {
-      // Another caller was faster. Without a record, the error is about a unique index.
-      const other = (error as BlockDBError).code === 'duplicate_key' ? get() : null
-      if (other === null) throw error
-      return other
-    }
-  },
+  transact,
+  sequence: (_, steps) => runSteps(steps),
+  map,
 }

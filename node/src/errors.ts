@@ -42,6 +42,8 @@ export type Reason =
   | 'identical_document'
   | 'key_erased'
   | 'unique_value'
+  | 'declaration_differs'
+  | 'transaction_lost'
   | 'time_ahead'
   | 'source_problems'
   | 'other_history'
@@ -63,7 +65,7 @@ export interface Violation {
   path: string
   /** The name of the rule, as in the schema. */
   rule: string
-  /** The value that was found. */
+  /** The value that was found. If a write violates the rule `unique`, this is the name of the index. */
   found: string
 }
 
@@ -88,7 +90,7 @@ export class BlockDBError extends Error {
   readonly detail: string
   /** Whether the same call, or the whole transaction, can succeed if it is repeated. */
   readonly retryable: boolean
-  /** The violated rules, if the error concerns a schema, a filter or a document. */
+  /** The violated rules, if the error concerns a schema, a filter, a document or a unique index. */
   readonly errors: Violation[]
   /** @internal The item that has ended a bulk insert, and the remark about it in `detail`. */
   declare readonly stop?: { item: number | null; remark: string }

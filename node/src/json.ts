@@ -10,6 +10,15 @@ export function printable<T extends object>(value: T): T {
   })
 }
 
+/** Whether a value has a `bigint` at a level where `printable` would convert it. */
+export function hasBigint(value: any): boolean {
+  if (typeof value !== 'object' || value === null) return typeof value === 'bigint'
+  if (Array.isArray(value)) return value.some(hasBigint)
+  if (ArrayBuffer.isView(value)) return false
+  for (const name in value) if (hasBigint(value[name])) return true
+  return false
+}
+
 /** The method that `printable` adds. */
 export function toJSON(this: object): unknown {
   return withoutBigints({ ...this })

@@ -7,7 +7,7 @@ import { BlockDBError } from './errors.js'
 import type { Model } from './models.js'
 import type { Handle } from './native.js'
 import { Reader } from './reader.js'
-import type { BulkResult, Record } from './records.js'
+import type { BulkResult } from './records.js'
 import type { Transaction } from './transaction.js'
 import { type Argument, Writer, type Written } from './writer.js'
 
@@ -72,29 +72,33 @@ export interface Line<M extends Mode> {
     items: Source<M, unknown>,
     model?: Model<object, unknown>,
   ): Answer<M, BulkResult>
-  /** Runs `body` in a transaction, and retries after conflicts. */
-  transact<T>(
+  /** Runs `body` and then `commit` in a transaction. Both run again if the transaction was aborted. */
+  transact<T, R>(
     begin: () => Answer<M, Transaction<M>>,
     body: (tx: Transaction<M>) => Given<M, T>,
-  ): Answer<M, T>
-  /** Changes a record in a transaction of its own, and retries after conflicts. */
-  update<D extends object>(
-    begin: () => Answer<M, Transaction<M>>,
-    steps: Update<M, D>,
-  ): Answer<M, Record<D>>
-  /** Inserts a record unless `get` finds one, also if another caller inserts it at the same time. */
-  getOrInsert<T>(get: () => Answer<M, T | null>, insert: () => Answer<M, T>): Answer<M, T>
+    commit: (tx: Transaction<M>, value: T) => Answer<M, R>,
+  ): Answer<M, R>
+  /** Runs steps, which count as one running call of `handle`. Those with the same `turn` run one after the other. */
+  sequence<T>(handle: Handle, steps: Steps<T>, turn?: string): Answer<M, T>
+  /** Calls `act` for one item after the other. Returns the results. */
+  map<T>(items: Source<M, unknown>, act: (item: unknown) => Answer<M, T>): Answer<M, T[]>
 }
 
-/** The steps of an update within its transaction. */
-export interface Update<M extends Mode, D extends object> {
-  /** Reads the record and locks it. */
-  read(tx: Transaction<M>): Answer<M, Record<D> | null>
-  /** Calls the caller's function. `settle` takes its result, and returns the document to write. */
-  change(found: Record<D> | null): { result: Given<M, D | void>; settle(result: D | void): D }
-  write(tx: Transaction<M>, document: D): Answer<M, string>
-  /** Commits. */
-  end(tx: Transaction<M>): Answer<M, Record<D>>
+/** Several calls, written once for both modes. `yield` takes the answer of a call and returns its result, like `await`. */
+export type Steps<T> = Generator<unknown, T, any>
+
+/** Inserts a record unless `get` finds one, also if another caller inserts it at the same time. */
+export function* getOrInsertSteps<T>(get: () => unknown, insert: () => unknown): Steps<T> {
+  const found = yield get()
+  if (found !== null) return found
+  try {
+    return yield insert()
+  } catch (error) {
+    // Another caller was faster. Without a record, the error is about a unique index.
+    const other = (error as BlockDBError).code === 'duplicate_key' ? yield get() : null
+    if (other === null) throw error
+    return other
+  }
 }
 
 /** Number of items per page. The first page is small, because many callers read only the first items. */
@@ -154,12 +158,34 @@ export function returned(answer: number | Buffer | Handle, bytes: Buffer): Reade
   return Buffer.isBuffer(answer) ? contentOf(answer) : answer
 }
 
+/** The items of one response. */
+export interface Batch<T> {
+  items: T[]
+  /** Whether further items may follow. */
+  more: boolean
+  /** The error of a model for the item after `items`. The result ends with it, after the caller has got `items`. */
+  failure?: { error: unknown }
+}
+
 /** Reads items up to the last byte, which says whether there may be more. */
-export function readPage<T>(
-  answer: Reader,
-  read: (answer: Reader) => T,
-): { items: T[]; more: boolean } {
+export function readPage<T>(answer: Reader, read: (answer: Reader) => T): Batch<T> {
   const items: T[] = []
-  while (answer.left > 1) items.push(read(answer))
+  try {
+    while (answer.left > 1) items.push(read(answer))
+  } catch (error) {
+    return { items, more: false, failure: { error } }
+  }
   return { items, more: answer.value() as boolean }
+}
+
+/** Yields the items of a batch as one page, unless there are none. Then throws its error. */
+export function* pagesOf<T>({ items, failure }: Batch<T>): Generator<T[], void, undefined> {
+  if (items.length > 0) yield items
+  if (failure !== undefined) throw failure.error
+}
+
+/** Returns the first item of a batch, or `null`. */
+export function firstOf<T>({ items, failure }: Batch<T>): T | null {
+  if (items.length === 0 && failure !== undefined) throw failure.error
+  return items[0] ?? null
 }

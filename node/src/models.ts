@@ -1,11 +1,12 @@
-// Schemas of the caller that describe documents, such as object types of zod.
+// Models, which are the caller's types of documents, such as object types of zod. Each write and each read passes here.
 
 import { isDeepStrictEqual } from 'node:util'
 import { invalid } from './errors.js'
-import { printable } from './json.js'
+import { hasFields, hiddenOf, restored } from './hidden.js'
+import { hasBigint, printable } from './json.js'
 import { apart } from './line.js'
 import { Reader } from './reader.js'
-import { readRecord, type Record } from './records.js'
+import { readRecord, type Record, RecordMark } from './records.js'
 import { Encoded, Writer } from './writer.js'
 
 /**
@@ -33,15 +34,40 @@ function asStored(document: unknown): unknown {
   return new Reader(bytes, HEAD_BYTES, length).value()
 }
 
-/** Returns the document to write. Throws unless the model reads the same document from what would be stored. */
+/** Returns the document to write for a document or a record of the caller. */
 export function documentOf(model: Model<object, unknown> | undefined, given: unknown): unknown {
+  if (RecordMark.isOn(given)) return wholeDocumentOf(model, given)
   if (model === undefined) return given
   const document = model.parse(given)
+  checkReadBack(model, document, document)
+  return document
+}
+
+/** Returns the document of a record with all its stored fields, also those that its own model or `model` leaves out. */
+function wholeDocumentOf(model: Model<object, unknown> | undefined, record: Record): unknown {
+  const missing = RecordMark.missingIn(record)
+  if (missing === 'unread') {
+    throw invalid(
+      `the record "${record.key}" was read with the option fields, so the write would lose its other ` +
+        'fields; read it without this option, or write record.document',
+    )
+  }
+  const given = restored(record.document, missing?.hidden)
+  if (model === undefined) return given
+  const document = model.parse(given)
+  const whole = restored(document, hiddenOf(given, document))
+  // A model can compute a field from a hidden one. That would undo the caller's change of this field.
+  checkReadBack(model, whole, missing?.model === model ? model.parse(record.document) : document)
+  return whole
+}
+
+/** Throws unless the model reads `expected` after `document` was stored. */
+function checkReadBack(model: Model<object, unknown>, document: unknown, expected: object): void {
   const stored = asStored(document)
+  const expectedStored = asStored(expected)
   let read: object
   try {
-    // `parse` may change its argument.
-    read = model.parse(asStored(document))
+    read = model.parse(stored)
   } catch (error) {
     const reason = error instanceof Error ? error.message : String(error)
     throw invalid(
@@ -49,11 +75,58 @@ export function documentOf(model: Model<object, unknown> | undefined, given: unk
         `so use z.coerce.bigint() for a bigint: ${reason}`,
     )
   }
-  if (isDeepStrictEqual(asStored(read), stored)) return document
+  if (!isDeepStrictEqual(asStored(read), expectedStored)) {
+    throw invalid(
+      'the model changes its own result, so each read would return other values than were stored; convert the values ' +
+        'before you write them, and let the model only check them',
+    )
+  }
+  const lost = lostField(expected, read)
+  if (lost === undefined) return
   throw invalid(
-    'the model changes its own result, so each read would return other values than were stored; convert the values ' +
-      'before you write them, and let the model only check them',
+    `the field ${lost} of the model would not be stored, because it is private or not enumerable; ` +
+      'let parse return it as an ordinary field',
   )
+}
+
+/** Returns the path of a field that has a value in `written`, and none in `read`. */
+function lostField(written: unknown, read: any): string | undefined {
+  if (!Array.isArray(written) && !hasFields(written)) return undefined
+  for (const name of declaredNames(written)) {
+    const value: unknown = Reflect.get(written, name)
+    if (value === undefined || typeof value === 'function') continue
+    if (read?.[name] === undefined) return name
+    // Only stored fields are followed, because a getter can return new objects without end.
+    const isStored = Object.prototype.propertyIsEnumerable.call(written, name)
+    const below = isStored ? lostField(value, read[name]) : undefined
+    if (below !== undefined) return `${name}.${below}`
+  }
+  return undefined
+}
+
+/** The names of an object's own properties, and of those of its classes. */
+function declaredNames(object: object): string[] {
+  const names = Object.getOwnPropertyNames(object)
+  if (Array.isArray(object)) return names
+  let prototype = Object.getPrototypeOf(object)
+  while (prototype !== null && Object.getPrototypeOf(prototype) !== null) {
+    names.push(...Object.getOwnPropertyNames(prototype))
+    prototype = Object.getPrototypeOf(prototype)
+  }
+  return names
+}
+
+/** Returns the function that reads the records of a query with the option `fields`. A part of a document has no model. */
+export function queried<D extends object>(
+  readWhole: (answer: Reader) => Record<D> | null,
+  fields: string | string[] | undefined,
+): (answer: Reader) => Record<D> {
+  if (fields === undefined) return readWhole as (answer: Reader) => Record<D>
+  return answer => {
+    const record = readRecord<D>(answer) as Record<D>
+    if (fields?.length > 0) RecordMark.setMissing(record, 'unread')
+    return record
+  }
 }
 
 /** Returns the function that reads records with documents of this model. */
@@ -70,7 +143,11 @@ export function modelled<D extends object>(
 /** Passes the document of a record through the model. An error of the model gets the name of the record. */
 export function parsed<D extends object>(model: Model<D, unknown>, record: Record<D>): Record<D> {
   try {
-    record.document = printable(apart(() => model.parse(record.document)))
+    const stored = record.document
+    const document = apart(() => model.parse(stored))
+    const hidden = hiddenOf(stored, document)
+    if (hidden !== undefined) RecordMark.setMissing(record, { model, hidden })
+    record.document = hasBigint(document) ? printable(document) : document
     return record
   } catch (error) {
     if (error instanceof Error) {

@@ -11,9 +11,10 @@ export {
   type VerifiedCount,
 } from './answers.js'
 export type { Change, FieldChange } from './changes.js'
-export type * from './collection.js'
+export { Collection } from './collection.js'
 export type * from './options.js'
 export type * from './database.js'
+export { Database } from './database.js'
 export type * from './info.js'
 export type { Waiting } from './line.js'
 export {
@@ -28,7 +29,7 @@ export {
 export type { Model } from './models.js'
 export type * from './queries.js'
 export type * from './records.js'
-export type * from './transaction.js'
+export { Transaction, TransactionCollection, type TransactionOptions } from './transaction.js'
 export type {
   ExportOptions,
   ExportReport,

@@ -1,6 +1,6 @@
 // Filters, key ranges and places of queries, and their encoding as arguments of a request.
 
-import { checkOptions, limitOf, namesOf } from './arguments.js'
+import { checkOptions, limitOf, namesOf, optionalWholeOf } from './arguments.js'
 import { invalid } from './errors.js'
 import type { Reader } from './reader.js'
 import type { Document, Record } from './records.js'
@@ -35,7 +35,7 @@ export type Field<D extends object = Document> = string extends keyof D
   ? string
   : Path<D> | Read<Path<D>> | '$key' | '$seq' | '$time' | '$actor' | '$revision' | '$transaction'
 
-/** The type of the value at a path. `never` for the fields of the record itself. */
+/** The type of the value at a path. */
 type At<D, P> = unknown extends D
   ? unknown
   : D extends readonly (infer Element)[]
@@ -46,32 +46,80 @@ type At<D, P> = unknown extends D
         ? At<D[Name], Rest>
         : never
 
-/** An object with operators, or a typed value such as `{ $decimal: '12.5' }`. */
-type Operators = { [operator: `$${string}`]: unknown }
+/** The type of the value of a field of a document or of the record itself. */
+type ValueOf<D, F> = F extends '$key' | '$actor' | '$transaction'
+  ? string
+  : F extends '$seq' | '$revision' | `$number(${string})`
+    ? number
+    : F extends '$time' | `$time(${string})`
+      ? Date
+      : At<D, F>
 
-/** The values that a field of the type `V` can be compared with. An array also matches each of its elements. */
-type Operand<V> = V extends string | Date
-  ? string | Date
-  : V extends number | bigint
-    ? number | bigint
-    : V extends boolean
-      ? boolean
-      : V extends readonly (infer Element)[]
-        ? readonly unknown[] | (unknown extends Element ? unknown : Operand<Element>)
-        : V extends object
-          ? object
-          : null
+/** Whether `V` has any number of texts, like `string` and `-${string}`, and unlike a literal. */
+type IsOpen<V extends string> = {} extends { [Member in V]: 0 } ? true : false
+
+/**
+ * The members of `S` that are not literals. A call infers `S` from the texts in its argument. So the compiler checks
+ * literals, and accepts a text that is only known at run time.
+ */
+type Unchecked<S> = S extends string ? (IsOpen<S> extends true ? S : never) : never
+
+/** The texts that a field of the type `V` can equal: the members of a union or an enum, and otherwise all. */
+type Text<V extends string, S> = IsOpen<V> extends true ? string | Date : `${V}` | V | Unchecked<S>
+
+/** An amount with any number of digits. */
+type Decimal = { $decimal: string }
+
+/** The values that a field of the type `V` can equal. An array also matches each of its elements. */
+type Operand<V, S> = V extends string
+  ? Text<V, S> | Decimal
+  : V extends Date
+    ? string | Date
+    : V extends number | bigint
+      ? number | bigint | Decimal | Date
+      : V extends boolean
+        ? boolean
+        : V extends readonly (infer Element)[]
+          ? readonly unknown[] | (unknown extends Element ? unknown : Operand<Element, S>)
+          : V extends object
+            ? object
+            : null
+
+/** The limits of a range. A number also matches decimal text, and a date also matches times in texts and numbers. */
+type Limit<V> = V extends string
+  ? string | number | bigint | Decimal | Date
+  : V extends readonly (infer Element)[]
+    ? Limit<Element>
+    : unknown extends V
+      ? unknown
+      : Operand<V, string>
 
 /** The condition for a field of the type `V`. */
-type Condition<V> = [V] extends [never]
+type Condition<V, S> = [V] extends [never]
   ? unknown
   : unknown extends V
     ? unknown
-    : Operand<V> | null | Comparisons<Operand<V> | null | Operators>
+    : Operand<V, S> | null | Operators<V, S>
 
-type Comparisons<O> = Operators & {
-  [Name in '$eq' | '$ne' | '$gt' | '$gte' | '$lt' | '$lte']?: O
-} & { $in?: readonly O[]; $nin?: readonly O[] }
+interface Operators<V, S> {
+  $eq?: Operand<V, S> | null
+  $ne?: Operand<V, S> | null
+  $in?: readonly (Operand<V, S> | null)[]
+  $nin?: readonly (Operand<V, S> | null)[]
+  $gt?: Limit<V> | null
+  $gte?: Limit<V> | null
+  $lt?: Limit<V> | null
+  $lte?: Limit<V> | null
+  $exists?: boolean
+  $prefix?: string
+  $contains?: string
+  $icontains?: string
+  $regex?: string
+  $cidr?: string | readonly string[]
+  $words?: string | object
+  $elemMatch?: object
+  $not?: Operators<V, S>
+}
 
 /** A document of which a query has chosen some fields. */
 export type Part<D> =
@@ -84,14 +132,14 @@ export type Part<D> =
         : { [K in keyof D]?: Part<D[K]> }
 
 /** The conditions of a query, for example `{ user: 'u1', size: { $gte: 1000 } }`; see `docs/guides/queries.md`. */
-export type Filter<D extends object = Document> = string extends keyof D
+export type Filter<D extends object = Document, S = string> = string extends keyof D
   ? { [fieldOrOperator: string]: unknown }
-  : { [F in Field<D>]?: Condition<At<D, F>> } & {
+  : { [F in Field<D>]?: Condition<ValueOf<D, F>, S> } & {
       /** Words that the document contains in any field; see `docs/guides/search.md`. */
       $words?: string | object
-      $and?: Filter<D>[]
-      $or?: Filter<D>[]
-      $not?: Filter<D>
+      $and?: Filter<D, S>[]
+      $or?: Filter<D, S>[]
+      $not?: Filter<D, S>
     }
 
 /**
@@ -131,12 +179,28 @@ export interface ScanOptions extends Moment {
 /** A field to sort by. A leading `-` sorts in descending order. */
 export type Order<D extends object = Document> = Field<D> | `-${Field<D>}`
 
-/** Sort order, fields and limit of a query. */
+/** A field of an index. `keyof` is for code with a generic `D`. A name with a backslash is not checked. */
+type IndexField<D extends object, S> =
+  | (keyof D & string)
+  | `-${keyof D & string}`
+  | Exclude<Order<D>, `${'' | '-'}$${'key' | 'seq' | 'time' | 'revision' | 'transaction'}`>
+  | '$words'
+  | `$words(${Path<D>})`
+  | `${string}\\${string}`
+  | Unchecked<S>
+
+/** The fields of an index. A leading `-` sorts in descending order. */
+export type IndexFields<D extends object = Document, S = string> =
+  IndexField<D, S> | readonly IndexField<D, S>[]
+
+/** Sort order, fields and range of a query. */
 export interface FindOptions<D extends object = Document> extends SearchOptions {
   /** Fields to sort by. A leading `-` sorts in descending order. Without `sort`, the order is unspecified. */
   sort?: Order<D> | Order<D>[]
   /** Return only these fields of each document. */
   fields?: Field<D> | Field<D>[]
+  /** The number of records to omit at the beginning. They are still read, so use the cursors of `page` for many. */
+  skip?: number
   limit?: number
 }
 
@@ -147,12 +211,14 @@ export interface Page<D extends object> {
   nextCursor: string | null
 }
 
+type GroupField<D extends object> = Field<D> | `$each(${Path<D>})`
+
 /** The groups of `aggregate`, and the values of each group. */
-export interface AggregateOptions<D extends object = Document> extends SearchOptions {
+export interface AggregateOptions<D extends object = Document, S = string> extends SearchOptions {
   /** Use only records that match this filter. */
-  filter?: Filter<D>
-  /** Records with equal values in these fields form a group. */
-  by?: Field<D> | Field<D>[]
+  filter?: Filter<D, S>
+  /** Records with equal values in these fields form a group. `$each(tags)` forms one for each element of an array. */
+  by?: GroupField<D> | GroupField<D>[]
   /** Also form a group for each period of time. */
   per?: 'minute' | 'hour' | 'day' | 'week' | 'month' | 'year'
   /** The field with the time for `per`. By default it is `$time`, the commit time. */
@@ -223,12 +289,13 @@ export function findArguments(
   if ((options as { cursor?: unknown }).cursor) {
     throw invalid('only page takes a cursor; write page(filter, { limit, cursor })')
   }
-  checkOptions(options, 'sort', 'fields', 'limit', ...SEARCH)
+  checkOptions(options, 'sort', 'fields', 'skip', 'limit', ...SEARCH)
   const { sort, fields } = options
   return [
     new Encoded(filter, true),
     namesOf('sort', sort),
     namesOf('fields', fields),
+    optionalWholeOf('skip', options.skip),
     limitOf(limit),
     momentOf(options),
     options.allRevisions,
@@ -255,8 +322,8 @@ function endOf(time: Date | string | undefined): Date | string | undefined {
 }
 
 /** @internal */
-export function placeOf(place: Place | undefined): string | undefined {
-  if (place === undefined) return undefined
+export function placeOf(place: Place | null | undefined): string | undefined {
+  if (place === undefined || place === null) return undefined
   if (place instanceof Date) {
     return (place instanceof Timestamp ? place : new Timestamp(place.getTime())).toISOString()
   }

@@ -1,16 +1,30 @@
-// The result types of operations on records.
+// The results of operations on records, and the mark by which a write recognises a record.
 
 import type { Reason } from './errors.js'
+import type { Hidden } from './hidden.js'
 import type { Reader } from './reader.js'
 import type { Document, Record } from './record.js'
 import { Timestamp } from './timestamp.js'
 
 export type { Document, Record, Value } from './record.js'
 
+/** What a write takes: a document, the input `I` of its model, or a record, whose whole document is stored. */
+export type Writable<D extends object, I = D> = D | I | Record<D> | Record<I & object>
+
+/** An item of `insertMany`. */
+export type Item<D extends object, I = D> =
+  Writable<D, I> | readonly [key: string | undefined, document: Writable<D, I>]
+
 /** A change in a feed. */
 export interface Event<D extends object = Document> {
   record: Record<D>
-  /** Opaque position. A feed that starts with it continues after this event. */
+  /** Opaque position. A feed with it as `after` continues with the next event. */
+  cursor: string
+}
+
+/** A record of `changes`. */
+export interface FeedRecord<D extends object = Document> extends Record<D> {
+  /** Opaque position. A feed with it as `after` continues with the next record. */
   cursor: string
 }
 
@@ -24,6 +38,37 @@ export interface BulkResult {
   causes: { cause: string; count: number }[]
   firstSeq: number | null
   lastSeq: number | null
+}
+
+/** @internal What `record.document` lacks: what a model has hidden, or the fields that a query has not read. */
+export type Missing = { model: object; hidden: Hidden } | 'unread'
+
+/** Its constructor returns the given object, so that a subclass adds its private fields to that object. */
+class Existing {
+  constructor(object: object) {
+    return object
+  }
+}
+
+/**
+ * @internal Marks an object as a record. The mark is a private field, which comparisons, copies and JSON do not see. So a
+ * record stays plain data, and no document is mistaken for one. A `WeakMap` would make reads much slower.
+ */
+export class RecordMark extends Existing {
+  #missing: Missing | undefined
+
+  static isOn(value: unknown): value is Record {
+    return typeof value === 'object' && value !== null && #missing in value
+  }
+
+  static missingIn(record: Record<object>): Missing | undefined {
+    return (record as unknown as RecordMark).#missing
+  }
+
+  static setMissing(record: Record<object>, missing: Missing): void {
+    const marked = record as unknown as RecordMark
+    marked.#missing = missing
+  }
 }
 
 /** Reads a record, or `null`. */
@@ -43,6 +88,7 @@ export function readRecord<D extends object>(answer: Reader): Record<D> | null {
   if (transaction !== null) record.transaction = transaction as string
   if (actor !== null) record.actor = actor as string
   record.document = answer.document() as D
+  new RecordMark(record)
   return record
 }
 

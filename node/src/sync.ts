@@ -1,17 +1,20 @@
 // `blockdb/sync`: the same API without promises, for scripts, tests and worker threads. It supports only embedded
 // databases, because waiting for a server would block the event loop.
 
-import type { Database as AnyDatabase } from './database.js'
-import type { Collection as AnyCollection } from './collection.js'
+import { Database as AnyDatabase } from './database.js'
+import { Collection as AnyCollection } from './collection.js'
 import { line } from './direct.js'
 import type { RepairReport, RestoreReport } from './info.js'
 import { type OpenOptions, openOn, repairOn, type RestoreOptions, restoreOn } from './module.js'
 import type { Document } from './records.js'
-import type { Transaction as AnyTransaction } from './transaction.js'
+import { Transaction as AnyTransaction } from './transaction.js'
 
 export type Database = AnyDatabase<'sync'>
 export type Collection<D extends object = Document, I = D> = AnyCollection<D, 'sync', I>
 export type Transaction = AnyTransaction<'sync'>
+export const Database = AnyDatabase
+export const Collection = AnyCollection
+export const Transaction = AnyTransaction
 export * from './public.js'
 export { DirectFeed as Feed, DirectResults as Results } from './direct.js'
 

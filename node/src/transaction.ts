@@ -1,11 +1,24 @@
 // Transactions, which commit all their writes atomically.
 
-import type { Answer, Found, Line, Mode, Options, Waiting } from './line.js'
-import { checkOptions, keyOf, optionalWholeOf, textOf } from './arguments.js'
+import {
+  type Answer,
+  type Found,
+  getOrInsertSteps,
+  type Given,
+  type Line,
+  type Mode,
+  type Options,
+  type Source,
+  type Steps,
+  type Waiting,
+} from './line.js'
+import { checkChange, checkOptions, keyOf, optionalWholeOf, textOf } from './arguments.js'
 import type { Collection } from './collection.js'
+import { line as direct } from './direct.js'
 import { BlockDBError, invalid } from './errors.js'
+import { settling } from './functions.js'
 import { type CommitInfo, readInfo } from './info.js'
-import { documentOf, type Model, modelled, modelOf } from './models.js'
+import { documentOf, type Model, modelled, modelOf, queried } from './models.js'
 import type { Handle, Inside } from './native.js'
 import {
   type AggregateOptions,
@@ -21,7 +34,7 @@ import {
   scanArguments,
 } from './queries.js'
 import type { Reader } from './reader.js'
-import { type Document, readRecord, type Record } from './records.js'
+import { type Document, type Item, type Record, type Writable } from './records.js'
 import { type Argument, Encoded } from './writer.js'
 
 /** Options of a transaction. */
@@ -39,12 +52,21 @@ export class Transaction<M extends Mode = 'async'> {
   readonly #line: Line<M>
   readonly #handle: Handle
   readonly #database: Handle
+  /** The records that `update` has read and not yet written. */
+  readonly #updating = new Set<string>()
+  #mayCommit = true
 
   /** @internal */
   constructor(line: Line<M>, handle: Handle, database: Handle) {
     this.#database = database
     this.#line = line
     this.#handle = handle
+  }
+
+  /** The transaction's id, which is also stored in its records. */
+  get id(): string {
+    // The call does not block.
+    return direct.ask({ handle: this.#handle, operation: 'id' }, answer => answer.value() as string)
   }
 
   /** Returns a collection within the transaction, including the transaction's uncommitted writes. */
@@ -69,6 +91,7 @@ export class Transaction<M extends Mode = 'async'> {
     return new TransactionCollection(
       this.#line,
       this.#handle,
+      this.#updating,
       textOf('name', name),
       modelOf(model) ?? own,
     )
@@ -79,9 +102,26 @@ export class Transaction<M extends Mode = 'async'> {
     return this.#handle
   }
 
-  /** Commits all writes atomically. */
+  /** Commits all writes atomically. `db.transaction` does this after its function, so the function must not. */
   commit(): Answer<M, CommitInfo> {
-    return this.#line.ask({ handle: this.#handle, operation: 'commit' }, readInfo<CommitInfo>)
+    const args = () => {
+      if (this.#mayCommit) return []
+      throw invalid(
+        'db.transaction commits when its function returns; remove commit(), or use db.begin()',
+      )
+    }
+    const request = { handle: this.#handle, operation: 'commit', with: args }
+    return this.#line.ask(request, readInfo<CommitInfo>)
+  }
+
+  /** @internal Lets `commit` fail from now on, because the transaction belongs to a function. */
+  refuseCommit(): void {
+    this.#mayCommit = false
+  }
+
+  /** @internal Commits the transaction of a function. Returns `value`. */
+  commitWith<T>(value: T): Answer<M, T> {
+    return this.#line.ask({ handle: this.#handle, operation: 'commit' }, () => value)
   }
 
   /** Rolls the transaction back. Further calls have no effect. */
@@ -99,9 +139,12 @@ export class Transaction<M extends Mode = 'async'> {
    * @internal Returns the transaction for the next attempt after `error`, or `null` if the error is final. This
    * transaction is rolled back in both cases.
    */
-  retry(error: unknown): Answer<M, Transaction<M> | null> {
+  nextAttempt(error: unknown): Answer<M, Transaction<M> | null> {
+    if ((error as Error | undefined)?.name === 'AbortError') {
+      return this.#line.ask({ handle: this.#handle, operation: 'rollback' }, () => null)
+    }
     const code = error instanceof BlockDBError ? error.code : undefined
-    const request = { handle: this.#handle, operation: 'retry', with: () => [code] }
+    const request = { handle: this.#handle, operation: 'next_attempt', with: () => [code] }
     return this.#line.holdAny(
       request,
       handle => handle && new Transaction(this.#line, handle, this.#database),
@@ -135,10 +178,18 @@ export class TransactionCollection<D extends object = Document, M extends Mode =
   readonly #handle: Handle
   readonly #model: Model<D, unknown> | undefined
   readonly #read: (answer: Reader) => Record<D> | null
+  readonly #updating: Set<string>
   readonly name: string
 
   /** @internal */
-  constructor(line: Line<M>, handle: Handle, name: string, model?: Model<D, I>) {
+  constructor(
+    line: Line<M>,
+    handle: Handle,
+    updating: Set<string>,
+    name: string,
+    model?: Model<D, I>,
+  ) {
+    this.#updating = updating
     this.#model = model
     this.#read = modelled(model)
     this.#line = line
@@ -151,7 +202,7 @@ export class TransactionCollection<D extends object = Document, M extends Mode =
   }
 
   /** Inserts a document under a new key. Returns the key. */
-  insert(document: D | I, options: { key?: string } & Waiting = {}): Answer<M, string> {
+  insert(document: Writable<D, I>, options: { key?: string } & Waiting = {}): Answer<M, string> {
     const request = this.#request(
       'insert',
       () => {
@@ -166,7 +217,7 @@ export class TransactionCollection<D extends object = Document, M extends Mode =
   /** Appends the next revision. Returns the key. `expect` also counts uncommitted writes of the transaction. */
   put(
     key: string,
-    document: D | I,
+    document: Writable<D, I>,
     options: { expect?: number } & Waiting = {},
   ): Answer<M, string> {
     const request = this.#request(
@@ -182,6 +233,76 @@ export class TransactionCollection<D extends object = Document, M extends Mode =
       options,
     )
     return this.#line.ask(request, answer => answer.value() as string)
+  }
+
+  /**
+   * Inserts documents, or pairs of key and document. Returns the keys. If an item fails, the earlier ones stay in the
+   * transaction, as after single inserts.
+   */
+  insertMany(items: Source<M, Item<D, I>>, options: Waiting = {}): Answer<M, string[]> {
+    return this.#line.sequence(this.#handle, this.#insertManySteps(items, options))
+  }
+
+  *#insertManySteps(items: Source<M, unknown>, options: Waiting): Steps<string[]> {
+    checkOptions(options)
+    return yield this.#line.map(items, item => {
+      const [key, document] = Array.isArray(item) ? item : [undefined, item]
+      return this.insert(document, { ...options, key })
+    })
+  }
+
+  /** Changes a record, like `Collection.update`. Returns the key. */
+  update(
+    key: string,
+    change: (document: D) => Given<M, D | Record<D> | void>,
+    options: { default?: D; expect?: number } & Waiting = {},
+  ): Answer<M, string> {
+    const place = `${this.name} ${String(key)}`
+    return this.#line.sequence(this.#handle, this.#updateSteps(place, key, change, options), place)
+  }
+
+  *#updateSteps(
+    place: string,
+    key: string,
+    change: (document: D) => unknown,
+    options: { default?: D; expect?: number } & Waiting,
+  ): Steps<string> {
+    checkOptions(options, 'default', 'expect')
+    checkChange(change)
+    const { default: initial, expect, ...waiting } = options
+    if (this.#updating.has(place)) {
+      throw invalid(
+        `the transaction is already updating "${key}" in "${this.name}", so one of the changes ` +
+          'would be lost; run the updates of a key one after the other',
+      )
+    }
+    this.#updating.add(place)
+    try {
+      const found: Record<D> | null = yield this.get(key, { ...waiting, forUpdate: true })
+      const document = found?.document ?? structuredClone(initial)
+      if (document === undefined) {
+        throw new BlockDBError('not_found', `there is no key "${key}" in "${this.name}"`)
+      }
+      const settle = settling(document)
+      const changed = settle(yield change(document))
+      return yield this.put(key, changed, { ...waiting, expect })
+    } finally {
+      this.#updating.delete(place)
+    }
+  }
+
+  /** Returns the newest revision of a key, and locks the key. If there is none, inserts the document. */
+  getOrInsert(key: string, document: Writable<D, I>, options: Waiting = {}): Answer<M, Record<D>> {
+    const get = () => {
+      checkOptions(options)
+      return this.get(key, { ...options, forUpdate: true })
+    }
+    const insert = () => this.insert(document, { ...options, key })
+    function* steps(): Steps<Record<D>> {
+      const found = yield* getOrInsertSteps<Record<D> | string>(get, insert)
+      return typeof found === 'string' ? yield get() : found
+    }
+    return this.#line.sequence(this.#handle, steps())
   }
 
   /**
@@ -210,30 +331,34 @@ export class TransactionCollection<D extends object = Document, M extends Mode =
   }
 
   /** Returns the records that match a filter. */
-  find(
-    filter?: Filter<D>,
+  find<S extends string>(
+    filter?: Filter<D, S>,
     options?: FindOptions<D> & { fields?: undefined } & Waiting,
   ): Found<M, Record<D>>
   /** With `fields`, the documents have only those fields. */
-  find(filter?: Filter<D>, options?: FindOptions<D> & Waiting): Found<M, Record<Part<D>>>
-  find(filter: Filter<D> = {}, options: FindOptions<D> & Waiting = {}): Found<M, Record<any>> {
+  find<S extends string>(
+    filter?: Filter<D, S>,
+    options?: FindOptions<D> & Waiting,
+  ): Found<M, Record<Part<D>>>
+  find<S extends string>(
+    filter: Filter<D, S> = {},
+    options: FindOptions<D> & Waiting = {},
+  ): Found<M, Record<any>> {
     const request = (limit?: number) =>
       this.#request('find', () => findArguments(filter, options, limit), options)
-    // A part of a document has no model.
-    const read = options.fields === undefined ? this.#read : readRecord<D>
-    return this.#line.found(request, read as (answer: Reader) => Record<D>)
+    return this.#line.found(request, queried(this.#read, options.fields))
   }
 
   /** Returns the first record that matches a filter, or `null`. */
-  findOne(
-    filter: Filter<D>,
+  findOne<S extends string>(
+    filter: Filter<D, S>,
     options: { sort?: Order<D> | Order<D>[] } & Waiting = {},
   ): Answer<M, Record<D> | null> {
     return this.find(filter, options).first() as Answer<M, Record<D> | null>
   }
 
   /** Returns the number of keys, or of records that match a filter. */
-  count(filter?: Filter<D>, options: Waiting = {}): Answer<M, number> {
+  count<S extends string>(filter?: Filter<D, S>, options: Waiting = {}): Answer<M, number> {
     const args = () => {
       checkOptions(options, 'timeoutMs')
       return [filter && new Encoded(filter, true)]
@@ -242,7 +367,7 @@ export class TransactionCollection<D extends object = Document, M extends Mode =
   }
 
   /** Groups records, like `Collection.aggregate`. */
-  aggregate(options: AggregateOptions<D> & Waiting = {}): Answer<M, Group[]> {
+  aggregate<S extends string>(options: AggregateOptions<D, S> & Waiting = {}): Answer<M, Group[]> {
     const request = this.#request(
       'aggregate',
       () => aggregateArguments(options, arguments[1]),

@@ -48,7 +48,7 @@ export class Encoded {
 
 /** The types of arguments. */
 export type Argument =
-  string | number | boolean | null | undefined | string[] | Uint8Array | Encoded
+  string | number | boolean | null | undefined | string[] | Uint8Array | Encoded | Encoded[]
 
 /**
  * The reason why a value cannot be stored. The path is built only while the error is thrown, so successful calls have
@@ -130,7 +130,10 @@ export class Writer {
     if (types.isUint8Array(argument)) return this.#binary(argument)
     if (!Array.isArray(argument)) throw new Refusal(`an argument cannot be a ${named(argument)}`)
     this.#head(ARRAY, argument.length)
-    for (const text of argument) this.#text(text)
+    for (const item of argument) {
+      if (item instanceof Encoded) this.#document(item)
+      else this.#text(item)
+    }
   }
 
   /**

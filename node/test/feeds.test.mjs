@@ -1,12 +1,14 @@
-// Feeds of a read-only database, which lags behind the writer, and many feeds of one client.
+// Cursors, feeds of a read-only database, which lags behind the writer, and many or slow readers of a server.
 
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import test from 'node:test'
 import * as blockdb from 'blockdb'
-import { after, folder } from './support/after.mjs'
+import * as sync from 'blockdb/sync'
+import { z } from 'zod'
+import { after, database, folder } from './support/after.mjs'
 import { serve } from './support/server.mjs'
-import { TIMEOUT_MS } from './support/waiting.mjs'
+import { letTimePass, TIMEOUT_MS } from './support/waiting.mjs'
 
 test('a read-only database takes places that it does not see yet, and follows the writer', async t => {
   const path = await folder(t)
@@ -39,4 +41,72 @@ test('a client can have hundreds of feeds', async t => {
     assert.equal((await feed.next()).value.record.key, 'a')
     await feed.return()
   }
+})
+
+for (const [name, module] of Object.entries({ blockdb, 'blockdb/sync': sync })) {
+  test(`each feed continues after the cursor of each feed (${name})`, async t => {
+    const db = await database(t, module)
+    const events = await db.createCollection('events')
+    await events.insertMany([
+      ['a', {}],
+      ['b', {}],
+    ])
+    const record = await events.changes({ after: null }).first()
+    const event = await db.changes({ after: null }).first()
+    for (const { cursor } of [record, event]) {
+      assert.equal((await events.changes({ after: cursor }).first()).key, 'b')
+      assert.equal((await db.changes({ after: cursor }).first()).record.key, 'b')
+      for (const source of [events, db]) {
+        const feed = source.watch({ after: cursor, timeoutMs: TIMEOUT_MS })
+        assert.equal((await feed.next()).value.record.key, 'b')
+        await feed.return()
+      }
+    }
+    assert.equal((await db.changes({ cursor: event.cursor }).first()).record.key, 'b')
+    assert.equal((await db.changes({ after: new Date(0) }).all()).length, 2)
+  })
+
+  test(`a record that the model refuses ends a feed after the earlier ones (${name})`, async t => {
+    const db = await database(t, module)
+    const stored = await db.createCollection('events')
+    await stored.insertMany([
+      ['a', { n: 1 }],
+      ['b', {}],
+      ['c', { n: 3 }],
+    ])
+    const events = db.collection('events', z.object({ n: z.number() }))
+    const watch = events.watch({ after: new Date(0), timeoutMs: TIMEOUT_MS })
+    for (const items of [watch, events.changes(), events.find({}, { sort: '$key' })]) {
+      const keys = []
+      await assert.rejects(async () => {
+        for await (const item of items) keys.push((item.record ?? item).key)
+      }, /in the record "b"/)
+      assert.deepEqual(keys, ['a'])
+    }
+  })
+}
+
+test('a loop that is slower than the idle limit of a server gets each record once', async t => {
+  const idleMs = 200
+  const data = join(await folder(t), 'data')
+  const local = await blockdb.open(data)
+  // The result must be larger than the buffers of the connection.
+  const text = 'x'.repeat(64 << 10)
+  const numbers = Array.from({ length: 500 }, (_, n) => n)
+  await local.collection().insertMany(numbers.map(n => ({ n, text })))
+  await local.close()
+  const env = { BLOCKDB_LIMITS_IDLE_MS: `${idleMs}` }
+  const { url, stop } = await serve(data, undefined, { env })
+  after(t, stop)
+  const db = await blockdb.connect(url)
+  after(t, () => db.close())
+  const found = []
+  for await (const { document } of db.collection().find({})) {
+    if (found.length === 0) await letTimePass(10 * idleMs)
+    found.push(document.n)
+  }
+  assert.deepEqual(
+    found.sort((a, b) => a - b),
+    numbers,
+  )
 })

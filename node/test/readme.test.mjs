@@ -33,3 +33,13 @@ test('the test in the guide passes', async t => {
   const printed = await run(t, 'docs/guides/node.md', /^```js\n(\/\/ orders\.test\.mjs\n.*?)^```/ms)
   assert.match(printed, /pass 1\n/)
 })
+
+test('the TypeScript in the guide is taken from the application in Express', async () => {
+  const read = path => readFile(new URL(`../../${path}`, import.meta.url), 'utf8')
+  const unindented = text => text.replace(/^ +/gm, '')
+  const sources = ['ledger.ts', 'app.ts'].map(name => read(`examples/express/src/${name}`))
+  const application = unindented((await Promise.all(sources)).join(''))
+  const parts = [...(await read('docs/guides/node.md')).matchAll(/^```ts\n(.*?)^```/gms)]
+  assert.ok(parts.length > 0)
+  for (const [, part] of parts) assert.ok(application.includes(unindented(part)), part)
+})

@@ -6,7 +6,9 @@ import test from 'node:test'
 import { setImmediate } from 'node:timers/promises'
 import * as blockdb from 'blockdb'
 import * as sync from 'blockdb/sync'
+import { transform } from 'esbuild'
 import { after, database, folder } from './support/after.mjs'
+import { reservePort } from './support/ports.mjs'
 import { serve } from './support/server.mjs'
 import { abortWhenWaiting, timeOutWhenWaiting, waitForLockWaiters } from './support/locks.mjs'
 import { NEVER_MS } from './support/waiting.mjs'
@@ -166,35 +168,164 @@ test('a collection of another database is refused', async t => {
   assert.equal(await notes.count(), 0)
 })
 
-test('an update can return a field unless it changes its argument', async t => {
+test('an update cannot return a part of its argument', async t => {
   const notes = await (await database(t, blockdb)).createCollection('notes', { revisions: true })
   await notes.put('a', { draft: { n: 1, tags: {}, cards: [{}] } })
-  assert.equal((await notes.update('a', it => it.draft)).document.n, 1)
-  for (const change of [it => (it.tags ??= {}), it => it.cards.pop()]) {
+  await assert.rejects(
+    notes.update('a', it => it.draft),
+    /returned a part/,
+  )
+  assert.equal((await notes.update('a', it => ({ ...it.draft }))).document.n, 1)
+  const changes = [it => (it.tags ??= {}), it => (it.more = {}), it => it.cards.pop()]
+  for (const change of [...changes, it => Object.assign(it.tags, {})]) {
     await assert.rejects(notes.update('a', change), /returned a part/)
   }
   assert.deepEqual((await notes.update('a', it => ({ m: ++it.n }))).document, { m: 2 })
 })
 
-test('a function can hand a pending promise to its caller', async t => {
-  const [direct, db] = [await database(t, sync), await database(t, blockdb)]
-  const entries = direct.createCollection('entries')
-  const later = direct.transaction(tx => {
-    const own = tx.collection('entries')
-    return setImmediate(own.insert({}, { key: 'a' }))
-  })
-  assert.deepEqual([entries.count(), await later], [1, 'a'])
-  const credit = tx => setImmediate().then(() => tx.collection('entries').insert({}))
-  const pay = tx => (tx.collection('entries').insert({}), credit(tx))
+test('a function can hand a pending promise to its caller only in an object', async t => {
+  for (const module of [blockdb, sync]) {
+    const db = await database(t, module)
+    const pending = new Promise(() => {})
+    assert.equal((await db.transaction(() => ({ pending }))).pending, pending)
+    await assert.rejects(async () => db.transaction(() => [pending]), /may use the transaction/)
+  }
+  const direct = await database(t, sync)
+  const credit = tx => setImmediate().then(() => tx.collection().insert({}))
+  const pay = tx => (tx.collection().insert({}), credit(tx))
   assert.throws(() => direct.transaction(pay), /may use the transaction/)
-  assert.equal(entries.count(), 1)
+  assert.equal(direct.collection().count(), 0)
+})
 
-  const notes = await db.createCollection('notes')
-  const [sent] = await db.transaction(async tx => {
-    const key = await tx.collection(notes).insert({}, { key: 'b' })
-    return [setImmediate(key)]
+test('a transpiler does not change what a function may return', async t => {
+  const source = `({
+    settled: async tx => {
+      const inserts = [1, 2].map(n => tx.collection('notes').insert({ n }))
+      await Promise.all(inserts)
+      return inserts
+    },
+    lazy: async function* (tx) { yield tx.collection('notes').insert({}) },
+    part: it => (it.tags ??= {}),
+  })`
+  const db = await database(t, blockdb)
+  const notes = await db.createCollection('notes', { revisions: true })
+  await notes.put('a', { tags: {} })
+  for (const target of ['es2016', 'es2019', 'esnext']) {
+    const { code } = await transform(`module.exports = ${source}`, { target, minify: true })
+    const built = {}
+    new Function('module', code)(built)
+    const { settled, lazy, part } = built.exports
+    assert.equal((await db.transaction(settled)).length, 2)
+    await assert.rejects(db.transaction(lazy), /generator/)
+    await assert.rejects(notes.update('a', part), /returned a part/)
+  }
+  assert.equal(await notes.count(), 7)
+})
+
+test('a function runs again after a deadlock, whatever it throws, unless it was aborted', async t => {
+  const db = await database(t, blockdb)
+  const notes = await db.createCollection('notes', { revisions: true })
+  /** Runs a function whose first attempt loses a deadlock against an older transaction. */
+  async function losing(thrown) {
+    const older = await db.begin()
+    await older.collection(notes).put('a', {})
+    let runs = 0
+    const result = db.transaction(async tx => {
+      if (++runs > 1) return runs
+      await tx.collection(notes).put('b', {})
+      await tx
+        .collection(notes)
+        .put('a', {})
+        .catch(() => Promise.reject(thrown))
+    })
+    const closeCycle = async () => {
+      await waitForLockWaiters(db)
+      await older.collection(notes).put('b', {})
+      await older.commit()
+    }
+    const closed = closeCycle()
+    return result.finally(() => closed)
+  }
+  assert.equal(await losing(new Error('the transfer failed')), 2)
+  assert.equal(await losing('a text'), 2)
+  await assert.rejects(losing(AbortSignal.abort().reason), { name: 'AbortError' })
+})
+
+test('functions run again after a restart of the server', async t => {
+  const data = join(await folder(t), 'data')
+  const port = await reservePort()
+  let server = await serve(data, undefined, { port })
+  after(t, () => server.stop())
+  const db = await blockdb.connect(server.url)
+  after(t, () => db.close())
+  const notes = await db.createCollection('notes', { revisions: true })
+  let runs = 0
+  async function restartOnce() {
+    if (++runs % 2 === 0) return
+    await server.stop()
+    server = await serve(data, undefined, { port })
+  }
+  await db.transaction(async tx => {
+    await tx.collection(notes).insert({ n: 1 }, { key: 'a' })
+    await restartOnce()
+    await tx
+      .collection(notes)
+      .insert({}, { key: 'b' })
+      .catch(cause => {
+        throw new Error('the second insert failed', { cause })
+      })
   })
-  assert.deepEqual([await notes.count(), await sent], [1, 'b'])
+  const { revision, document } = await notes.update('a', async note => {
+    await restartOnce()
+    note.n++
+  })
+  assert.deepEqual([runs, revision, document, await notes.count()], [4, 2, { n: 2 }, 2])
+})
+
+for (const [name, module] of Object.entries({ blockdb, 'blockdb/sync': sync })) {
+  test(`a transaction has the writes of a collection (${name})`, async t => {
+    const db = await database(t, module)
+    const notes = await db.createCollection('notes', { revisions: true })
+    const tx = await db.begin()
+    const own = tx.collection(notes)
+    const keys = await own.insertMany(
+      new Map([
+        ['a', { n: 1 }],
+        ['b', { n: 2 }],
+      ]),
+    )
+    assert.deepEqual(keys, ['a', 'b'])
+    assert.equal((await own.getOrInsert('a', { n: 9 })).document.n, 1)
+    assert.equal((await own.getOrInsert('c', { n: 3 })).document.n, 3)
+    const add = note => void note.n++
+    assert.deepEqual(await Promise.all([own.update('a', add), own.update('a', add)]), ['a', 'a'])
+    await assert.rejects(
+      async () => own.update('a', () => own.update('a', add)),
+      /already updating/,
+    )
+    await assert.rejects(async () => own.update('none', add), { code: 'not_found' })
+    const rest = await own.find({}, { sort: '$key', skip: 1 }).all()
+    assert.deepEqual(
+      rest.map(record => record.key),
+      ['b', 'c'],
+    )
+    const { id } = tx
+    await tx.commit()
+    const { document, transaction } = await notes.get('a')
+    assert.deepEqual([document, transaction], [{ n: 3 }, id])
+    await assert.rejects(async () => db.transaction(tx => tx.commit()), /remove commit/)
+  })
+}
+
+test('a function that returns during its update commits nothing', async t => {
+  const db = await database(t, blockdb)
+  const notes = await db.createCollection('notes', { revisions: true })
+  const returnsEarly = tx =>
+    new Promise(resolve => {
+      const change = () => new Promise(() => resolve())
+      void tx.collection(notes).update('a', change, { default: {} })
+    })
+  await assert.rejects(db.transaction(returnsEarly), /await each call/)
 })
 
 test('a collection of another handle of the same database is accepted', async t => {

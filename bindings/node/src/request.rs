@@ -101,7 +101,10 @@ impl<'a> Request<'a> {
         Ok(match self.0.datatype().map_err(malformed)? {
             Type::Bool => Value::Bool(self.flag()?),
             Type::String => Value::String(self.text()?.to_owned()),
-            Type::Array => Value::Array(self.texts()?.into_iter().map(Value::String).collect()),
+            Type::Array => {
+                let count = self.0.array().map_err(malformed)?.unwrap_or_default();
+                Value::Array((0..count).map(|_| self.value()).collect::<Result<_>>()?)
+            }
             Type::Bytes => Value::Object(self.object()?),
             Type::F16 | Type::F32 | Type::F64 => Value::Float(self.0.f64().map_err(malformed)?),
             _ => Value::Int(self.0.i64().map_err(malformed)?),
@@ -127,7 +130,7 @@ impl<'a> Request<'a> {
         Ok(KeyRange::between(prefix, start, end, self.flag()?))
     }
 
-    /// Reads the filter, sort order, fields, limit and moment of a query, and whether it searches all revisions.
+    /// Reads the filter, sort order, fields, skip, limit and moment of a query, and whether it searches all revisions.
     pub fn query(&mut self) -> Result<FindQuery> {
         let mut query = FindQuery::new(self.object()?)?;
         let (sort, fields) = (self.texts()?, self.texts()?);
@@ -136,6 +139,9 @@ impl<'a> Request<'a> {
         }
         if !fields.is_empty() {
             query = query.fields(&fields)?;
+        }
+        if let Some(count) = self.optional(Self::number)? {
+            query = query.skip(count);
         }
         if let Some(limit) = self.optional(Self::number)? {
             query = query.limit(limit);

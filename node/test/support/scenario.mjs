@@ -80,14 +80,33 @@ class Many {
   }
 }
 
+/** The records of the package, by the values that show them. */
+const originals = new WeakMap()
+
 const record = found => {
   if (found === null) return null
   const { collection, key, seq, revision, schema, document } = found
-  return { collection, key, seq, revision, ...(schema !== undefined && { schema }), document }
+  const value = {
+    collection,
+    key,
+    seq,
+    revision,
+    ...(schema !== undefined && { schema }),
+    document,
+  }
+  originals.set(value, found)
+  return value
 }
-const event = ({ record: found, cursor }) => ({ ...record(found), cursor })
+const event = ({ record: found, cursor }) => Object.assign(record(found), { cursor })
 const info = told => renamed(told, snake)
 const records = async found => new Many((await found.all()).slice(0, 1000).map(record))
+
+/** The result of `changes`. A variable gets `last`, the last event with its cursor. */
+function changed(events) {
+  const many = new Many(events.slice(0, 1000).map(({ record: found }) => record(found)))
+  many.last = events.length === 0 ? null : event(events.at(-1))
+  return many
+}
 
 /** Runs commands on a database of the module `blockdb` or `blockdb/sync`. */
 export class Play {
@@ -103,7 +122,8 @@ export class Play {
     let lines
     try {
       const answer = await this.#carryOut(command, args)
-      if (command.variable !== undefined) this.#variables.set(command.variable, answer)
+      const held = command.operation === 'changes' ? answer.last : answer
+      if (command.variable !== undefined) this.#variables.set(command.variable, held)
       const isShown = command.variable === undefined && answer !== undefined
       const values = answer instanceof Many ? answer.values : [answer]
       lines = isShown ? values.map(value => shown(value, command.fields)) : []
@@ -172,10 +192,13 @@ export class Play {
 
   async #ofDatabase(operation, args) {
     const { db } = this
-    const { name, schema, dir, operations, ...rest } = args
+    const { name, schema, indexes, dir, operations, ...rest } = args
     const options = { ...renamed(rest, camel), ...(schema && { schema }) }
     switch (operation) {
       case 'create_collection':
+        if (indexes) {
+          options.indexes = Object.fromEntries(indexes.map(({ name, ...index }) => [name, index]))
+        }
         await db.createCollection(name, options)
         return undefined
       case 'drop_collection':
@@ -192,7 +215,7 @@ export class Play {
         return new Many(results.map(result => (result?.document ? record(result) : info(result))))
       }
       case 'changes':
-        return new Many((await db.changes(options).all()).map(({ record: found }) => record(found)))
+        return changed(await db.changes(options).all())
       case 'watch':
         return watching(db.watch({ ...options, timeoutMs: TIMEOUT_MS }))
       case 'begin':
@@ -212,7 +235,8 @@ export class Play {
   }
 
   async #ofCollection(on, operation, args) {
-    const { key, document, filter, ...rest } = args
+    const { key, document: given, filter, ...rest } = args
+    const document = originals.get(given) ?? given
     const options = renamed(rest, camel)
     switch (operation) {
       case 'insert':
@@ -244,14 +268,17 @@ export class Play {
       case 'history':
         return new Many((await on.history(key)).map(record))
       case 'scan':
-      case 'changes':
-        return records(on[operation](options))
+        return records(on.scan(options))
+      case 'changes': {
+        const found = await on.changes(options).all()
+        return changed(found.map(each => ({ record: each, cursor: each.cursor })))
+      }
       case 'scan_verified':
         return records(on.scanVerified(options))
       case 'find':
         return records(on.find(filter, options))
       case 'page': {
-        const { records: found, nextCursor } = await on.page(filter, { limit: 100, ...options })
+        const { records: found, nextCursor } = await on.page(filter, options)
         return { records: found.map(record), next_cursor: nextCursor }
       }
       case 'explain':

@@ -21,15 +21,19 @@ export const run = (data, ...words) =>
 
 /**
  * Serves the database in `data` on a free port. With `certs`, a folder of certificates, it uses TLS and requires
- * tokens.
+ * tokens. A server that will be restarted needs a reserved `port`. `env` has further variables.
  */
-export async function serve(data, certs) {
+export async function serve(data, certs, { port = 0, env } = {}) {
   if (!existsSync(command)) throw new Error(`there is no ${command}: cargo build -p blockdb-cli`)
   const secured = certs ? ['--certs', certs, '--auth'] : []
-  const child = spawn(command, ['--db', data, 'serve', '--listen', '127.0.0.1:0', ...secured], {
-    env: { ...process.env, BLOCKDB_LOG_FORMAT: 'json' },
-    stdio: ['ignore', 'ignore', 'pipe'],
-  })
+  const child = spawn(
+    command,
+    ['--db', data, 'serve', '--listen', `127.0.0.1:${port}`, ...secured],
+    {
+      env: { ...process.env, BLOCKDB_LOG_FORMAT: 'json', ...env },
+      stdio: ['ignore', 'ignore', 'pipe'],
+    },
+  )
   const ended = once(child, 'exit')
   const stop = async () => {
     child.kill('SIGTERM')

@@ -3,8 +3,8 @@
 use blockdb::api::calls::blocking;
 use blockdb::api::results::InsertMany;
 use blockdb::{
-    Collection, Document, EraseOptions, ErasedRevisions, FindVerifiedOptions, OnError,
-    ProveFindOptions, ProveOptions, Result, Tally,
+    Collection, Document, EraseOptions, ErasedRevisions, Event, FindVerifiedOptions, OnError,
+    ProveFindOptions, ProveOptions, Record, Result, Tally,
 };
 
 use crate::answer::{Answer, Items};
@@ -91,10 +91,10 @@ pub fn carry_out(events: &Collection, operation: &str, mut ask: Request<'_>) -> 
         }
         "changes" => {
             let found = events.changes(ask.place()?, ask.place()?)?;
-            records(match ask.optional(Request::number)? {
-                Some(limit) => Box::new(found.take(limit as usize)),
-                None => found,
-            })
+            let limit = ask.optional(Request::number)?.map_or(usize::MAX, |limit| limit as usize);
+            let event = |record: Record| Event { cursor: record.cursor(), record };
+            let changes = found.take(limit).map(move |record| record.map(event));
+            Answer::Resource(Resource::Events(Cursor::new(Box::new(changes))))
         }
         "watch" => {
             let after = ask.place()?;

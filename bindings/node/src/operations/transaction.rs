@@ -11,6 +11,7 @@ use crate::request::Request;
 pub fn carry_out(tx: &Transaction, operation: &str, mut ask: Request<'_>) -> Result<Answer> {
     Ok(match operation {
         "commit" => Items::new().info(&tx.commit_now()?).into(),
+        "id" => Items::new().text(&tx.id()).into(),
         "rollback" => {
             tx.rollback();
             ().into()
@@ -24,16 +25,11 @@ pub fn carry_out(tx: &Transaction, operation: &str, mut ask: Request<'_>) -> Res
             tx.leave();
             ().into()
         }
-        "retry" => {
+        "next_attempt" => {
             let code = ask.optional(Request::text)?.and_then(Code::parse);
-            // Errors that BlockDB did not raise are final.
-            let next = code.map(|code| tx.retry(code)).transpose()?.flatten();
-            match next {
+            match tx.next_attempt(code)? {
                 Some(next) => Answer::Resource(Resource::Transaction(next)),
-                None => {
-                    tx.rollback();
-                    ().into()
-                }
+                None => ().into(),
             }
         }
         "again" => Answer::Resource(Resource::Transaction(tx.again()?)),

@@ -1,0 +1,75 @@
+// Declarations with a model. `tests/conformance/declarations.scenario` has those without one.
+
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import * as sync from 'blockdb/sync'
+import { z } from 'zod'
+import { database } from './support/after.mjs'
+
+const Payment = z.object({
+  requestId: z.string(),
+  payer: z.object({ city: z.string() }).nullish(),
+  lines: z.array(z.object({ price: z.string() })).default([]),
+  extra: z.record(z.string(), z.number()).optional(),
+})
+
+test('an index or a setting must name a field that the model stores', async t => {
+  const db = await database(t, sync)
+  const indexes = {
+    by_request: { fields: 'requestId', unique: true },
+    by_city: ['payer.city', '-$actor'],
+    by_price: '$number(lines.price)',
+    by_extra: 'extra.any',
+  }
+  const payments = db.createCollection('payments', Payment, { indexes })
+  assert.deepEqual(
+    payments
+      .indexes()
+      .map(index => index.name)
+      .sort(),
+    Object.keys(indexes).sort(),
+  )
+  payments.createIndex('more', ['-$time(extra.at)', '$actor'])
+
+  for (const field of ['request_id', 'payer.town', '-$number(lines.cost)', 'requestId,-extra']) {
+    const isUnknown = { code: 'invalid_argument', message: /which the model lacks/ }
+    assert.throws(() => db.createCollection('p', Payment, { indexes: { i: field } }), isUnknown)
+    assert.throws(() => payments.createIndex('i', field), isUnknown)
+  }
+  assert.throws(() => db.createCollection('p', Payment, { keyField: 'request_id' }), /"requestId"/)
+  const misspelt = { indexes: { i: { fields: 'requestId', uniqe: true } } }
+  assert.throws(() => db.createCollection('p', Payment, misspelt), /no option "uniqe"/)
+  assert.equal(db.collections().length, 1)
+})
+
+test('a model with open, alternative or recursive fields accepts their names', async t => {
+  const db = await database(t, sync)
+  const Tree = z.object({ name: z.string(), children: z.lazy(() => z.array(Tree)) })
+  const Either = z.union([z.object({ a: z.object({ b: z.int() }) }), z.object({ a: z.any() })])
+  const cases = [
+    [Payment.loose(), 'other'],
+    [{ parse: value => value }, 'other'],
+    [Tree, 'children.children.name'],
+    [Either, 'a.c'],
+  ]
+  for (const [index, [model, field]] of cases.entries()) {
+    const collection = db.createCollection(`c${index}`, model, { indexes: { i: field } })
+    assert.equal(collection.createIndex('j', `-${field}`).state, 'ready')
+  }
+})
+
+test('a new optional field is applied, and the earlier worker still starts', async t => {
+  const db = await database(t, sync)
+  const start = model =>
+    db.createCollection('payments', model, { schema: z.toJSONSchema(model), ifNotExists: true })
+  const models = [Payment, Payment.extend({ note: z.string().optional() }), Payment]
+  const versions = models.map(model => start(model).insert({ requestId: 'r' }).schema)
+  assert.deepEqual(versions, [1, 2, 2])
+})
+
+test('a model is not a schema', async t => {
+  const db = await database(t, sync)
+  assert.throws(() => db.createCollection('p', { schema: Payment }), /z\.toJSONSchema/)
+  assert.throws(() => db.createCollection('p', { model: Payment }), /name, model, options/)
+  assert.throws(() => db.createCollection('p').setSchema(Payment), /z\.toJSONSchema/)
+})

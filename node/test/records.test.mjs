@@ -1,0 +1,122 @@
+// Records as plain data, and as the documents of writes.
+
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import * as blockdb from 'blockdb'
+import * as sync from 'blockdb/sync'
+import { z } from 'zod'
+import { database } from './support/after.mjs'
+
+const Order = z.object({
+  cents: z.number(),
+  note: z.string().optional(),
+  payer: z.object({ name: z.string() }).optional(),
+  lines: z.array(z.object({ n: z.number() })),
+})
+
+const whole = {
+  cents: 5,
+  note: 'soon',
+  secret: 's',
+  payer: { name: 'ada', card: 'c' },
+  lines: [1, 2, 3].map(n => ({ n, cost: 10 * n })),
+}
+
+for (const [name, module] of Object.entries({ blockdb, 'blockdb/sync': sync })) {
+  test(`each write stores the whole document of a record (${name})`, async t => {
+    const db = await database(t, module)
+    const stored = await db.createCollection('orders', { revisions: true })
+    const orders = db.collection('orders', Order)
+    await stored.put('a', whole)
+    for (const source of [stored, orders]) {
+      const record = await source.get('a')
+      for (const target of [stored, orders]) {
+        await target.insert(record)
+        await target.put('a', record)
+        await target.update('a', () => record)
+        await target.insertMany([record, [undefined, record]])
+        await db.transaction(tx => tx.collection(target).insertMany([record]))
+        await db.transaction(tx => tx.collection(target).put('a', record))
+      }
+      await db.run([{ op: 'insert', collection: 'orders', document: record }])
+    }
+    const documents = (await stored.changes().all()).map(record => record.document)
+    assert.deepEqual(documents, Array(31).fill(whole))
+  })
+}
+
+test('a write of a record has the changes of the program, and the fields that its model hides', async t => {
+  const db = await database(t, sync)
+  const stored = db.createCollection('orders', { revisions: true })
+  const orders = db.collection('orders', Order)
+  stored.put('a', whole)
+  const record = orders.get('a')
+  const [first, , third] = record.document.lines
+  third.n = 4
+  record.document = { cents: 6, payer: { name: 'bob' }, lines: [third, { n: 9 }, { ...first }] }
+  orders.put('a', record)
+  assert.deepEqual(stored.get('a').document, {
+    cents: 6,
+    secret: 's',
+    payer: { name: 'bob', card: 'c' },
+    lines: [{ n: 4, cost: 30 }, { n: 9 }, { n: 1, cost: 10 }],
+  })
+  delete record.document.payer
+  orders.put('a', record)
+  assert.equal(stored.get('a').document.payer, undefined)
+  record.document.cents = 'many'
+  assert.throws(() => orders.put('a', record), z.ZodError)
+})
+
+test('a record is plain data, and a document with its fields stays a document', async t => {
+  const db = await database(t, sync)
+  const stored = db.createCollection('orders')
+  const { key } = stored.insert(whole)
+  const record = db.collection('orders', Order).get(key)
+  assert.deepEqual(record, { ...record })
+  assert.deepEqual(Reflect.ownKeys(record), Object.keys(record))
+  assert.deepEqual(Reflect.ownKeys(record.document), ['cents', 'note', 'payer', 'lines'])
+  assert.deepEqual(stored.insert({ ...record }).document, { ...record })
+
+  const big = db.collection('orders', z.object({ cents: z.coerce.bigint() })).get(key)
+  assert.equal(JSON.stringify(big.document), '{"cents":"5"}')
+})
+
+test('a write that would lose a field or a change is refused', async t => {
+  const db = await database(t, sync)
+  const stored = db.createCollection('users', { revisions: true })
+  stored.put('a', { login: 'ada', hash: 'h' })
+  const part = stored.find({}, { fields: 'login' }).first()
+  assert.throws(() => stored.put('a', part), /would lose its other fields/)
+
+  class User {
+    #hash
+    constructor({ login, hash }) {
+      this.login = login
+      this.#hash = hash
+    }
+    get hash() {
+      return this.#hash
+    }
+  }
+  const users = db.collection('users', { parse: value => new User(value) })
+  assert.throws(() => users.update('a', () => {}), /field hash of the model would not be stored/)
+
+  const renaming = db.collection('users', { parse: it => ({ name: it.login ?? it.name }) })
+  const renamed = renaming.get('a')
+  renamed.document.name = 'bob'
+  assert.throws(() => renaming.put('a', renamed), /changes its own result/)
+  assert.equal(stored.history('a').length, 1)
+})
+
+test('the classes are values', async t => {
+  for (const module of [blockdb, sync]) {
+    const db = await database(t, module)
+    assert.ok(db instanceof module.Database)
+    assert.ok(db.collection() instanceof module.Collection)
+    await db.transaction(tx => {
+      assert.ok(tx instanceof module.Transaction)
+      assert.ok(tx.collection() instanceof module.TransactionCollection)
+    })
+  }
+})
