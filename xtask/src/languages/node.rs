@@ -23,7 +23,7 @@ pub fn run() -> anyhow::Result<()> {
     let ignored = word(&source().join(".prettierignore"));
     let format = Step::cargo("node format", ["--log-level", "warn", "--check", "--ignore-path"]);
     let format = format.program(tool("prettier")).arg(ignored).arg(word(&source()));
-    format.run()?;
+    format.arg(word(&workspace::root().join("examples/express/src"))).run()?;
     let options = ["--test", "--test-reporter=spec", "--test-timeout=600000"];
     let test = Step::cargo("node tests", options).program("node");
     let test = test.env("BLOCKDB_MOTO_PYTHON", word(&crate::checks::storage::python()?));

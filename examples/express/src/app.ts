@@ -1,0 +1,91 @@
+// The routes of the ledger, and the responses for its errors.
+
+import { pipeline } from 'node:stream/promises'
+import { BlockDBError } from 'blockdb'
+import express, { type ErrorRequestHandler, type Express } from 'express'
+import { z } from 'zod'
+import { Account, type Ledger, MissingFunds, pay, Transfer } from './ledger.js'
+
+const PageQuery = z.object({
+  page: z.coerce.number().int().min(1).default(1),
+  size: z.coerce.number().int().min(1).max(100).default(20),
+})
+
+const FeedQuery = z.object({ after: z.string().optional() })
+
+export function createApp(ledger: Ledger): Express {
+  const { accounts, transfers } = ledger
+  const app = express()
+  app.use(express.json())
+
+  app.post('/accounts', async (request, response) => {
+    const { document } = await accounts.insert(Account.parse(request.body))
+    response.status(201).json(document)
+  })
+
+  app.get('/accounts/:name', async (request, response) => {
+    const account = await accounts.get(request.params.name)
+    if (account === null) response.status(404).json({ error: 'there is no such account' })
+    else response.json(account.document)
+  })
+
+  app.post('/transfers', async (request, response) => {
+    const transfer = Transfer.parse(request.body)
+    const key = await pay(ledger, transfer)
+    response.status(201).json({ key, ...transfer })
+  })
+
+  app.get('/transfers', async (request, response) => {
+    const { page, size } = PageQuery.parse(request.query)
+    const found = transfers.find({}, { sort: '-$seq', skip: (page - 1) * size, limit: size })
+    const records = await found.all()
+    response.json({
+      total: await transfers.count(),
+      transfers: records.map(({ key, document }) => ({ key, ...document })),
+    })
+  })
+
+  app.get('/transfers/:key/receipt', async (request, response) => {
+    response.type('application/octet-stream').send(await transfers.prove(request.params.key))
+  })
+
+  app.get('/feed', async (request, response) => {
+    const after = request.get('Last-Event-ID') ?? FeedQuery.parse(request.query).after
+    const closing = new AbortController()
+    response.on('close', () => closing.abort())
+    const feed = transfers.watch({ after, signal: closing.signal })
+    async function* events() {
+      for await (const { record, cursor } of feed) {
+        yield `id: ${cursor}\ndata: ${JSON.stringify({ key: record.key, ...record.document })}\n\n`
+      }
+    }
+    await feed.started
+    response.type('text/event-stream').flushHeaders()
+    await pipeline(events, response)
+  })
+
+  app.use(handleError)
+  return app
+}
+
+const handleError: ErrorRequestHandler = (error, _request, response, next) => {
+  const code = error instanceof BlockDBError ? error.code : undefined
+  // A feed ends with one of these errors when its client leaves.
+  if (error.code === 'ABORT_ERR' || error.code === 'ERR_STREAM_PREMATURE_CLOSE') return
+  if (response.headersSent) return next(error)
+
+  if (error instanceof z.ZodError) {
+    response.status(400).json({ error: z.prettifyError(error) })
+  } else if (error instanceof MissingFunds) {
+    response.status(422).json({ error: error.message })
+  } else if (code === 'duplicate_key') {
+    const field = error.reason === 'unique_value' ? error.errors[0].path : 'name'
+    response.status(409).json({ error: `this ${field} is taken`, field })
+  } else if (code === 'not_found') {
+    response.status(404).json({ error: error.detail })
+  } else if (code === 'invalid_argument') {
+    response.status(400).json({ error: error.detail })
+  } else {
+    next(error)
+  }
+}
