@@ -58,7 +58,11 @@ impl<'de> Deserialize<'de> for Timestamp {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         match Value::deserialize(deserializer)? {
             Value::Timestamp(time) => Ok(time),
-            Value::String(text) => timestamp_of(&text).map_err(de::Error::custom),
+            // Other types of times write nanoseconds. Reading them changes no stored value.
+            Value::String(text) => match Timestamp::parse_loosely(&text) {
+                Some(time) => Ok(time),
+                None => timestamp_of(&text).map_err(de::Error::custom),
+            },
             other => {
                 let found = other.type_name();
                 Err(de::Error::custom(format!("expected a timestamp, found {found}")))

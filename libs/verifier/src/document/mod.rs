@@ -17,7 +17,7 @@
 //! - **Limits.** A document has at most [`DOCUMENT_BYTES_MAX`] bytes and [`DOCUMENT_DEPTH_MAX`]
 //!   levels of arrays and objects, including the document itself. No decoder recurses deeper.
 //!
-//! This module uses no clocks, files or threads. `docs/internals/format/document.md` describes every byte.
+//! This module uses no files or threads, and only `Timestamp::now` reads a clock. `docs/internals/format/document.md` describes every byte.
 
 mod borrowed;
 mod canonical;
@@ -28,6 +28,7 @@ mod encode;
 pub mod fields;
 mod from_json;
 mod key;
+mod literal;
 pub mod mistake;
 mod number;
 mod object;
@@ -56,6 +57,8 @@ use from_json::Decimals;
 pub use borrowed::DocumentRef;
 pub use canonical::check_canonical;
 pub use key::{key_from_value, validate_key};
+#[doc(hidden)]
+pub use literal::Literal;
 pub use object::Object;
 #[doc(hidden)]
 pub use object::compare_names;
@@ -341,20 +344,25 @@ fn not_an_object(found: &str) -> Error {
     Error::invalid(format!("a document must be an object with named fields, found {found}"))
 }
 
-/// Creates a [`Document`] with JSON-like syntax. Values are expressions of any type that converts
-/// into [`Value`]. If a field occurs twice, the later value is used.
+/// Creates a [`Document`] with JSON-like syntax. Values are integers of any type, or expressions
+/// that convert into [`Value`]: texts, floats, times, UUIDs, options and lists. If a field occurs
+/// twice, the later value is used.
 ///
-/// Panics where [`Document::from_value`] returns an error (NaN, reserved names, limits). Use that
-/// function for values from outside.
+/// # Panics
+/// If a document cannot hold a value: NaN, an infinity, an integer beyond `i64`, a time outside
+/// the years 0 to 9999, or a field named `$binary` or `$timestamp`. Also if the document is too
+/// large or too deeply nested. For values from outside, use [`Document::from_serialize`] or
+/// [`Document::from_value`], which return an error instead.
 ///
+/// # Examples
 /// ```
 /// # use blockdb_verifier as blockdb;
 /// use blockdb::doc;
 ///
 /// let name = String::from("Ada");
 /// let document = doc! {
+///     "visits": name.len() + 4,
 ///     "user": name,
-///     "visits": 3 + 4,
 ///     "tags": ["a", "b", null],
 ///     "nested": { "ok": true, "ratio": 0.5 },
 /// };
@@ -386,7 +394,7 @@ macro_rules! doc {
         $($crate::doc!(@field $object $($rest)*);)?
     };
     (@field $object:ident $name:tt : $value:expr $(, $($rest:tt)*)?) => {
-        $object.insert($name, $value);
+        $object.insert($name, $crate::document::Literal::into_value($value));
         $($crate::doc!(@field $object $($rest)*);)?
     };
     (@array $($items:tt)*) => {{
@@ -412,7 +420,7 @@ macro_rules! doc {
         $($crate::doc!(@item $array $($rest)*);)?
     };
     (@item $array:ident $value:expr $(, $($rest:tt)*)?) => {
-        $array.push($crate::document::Value::from($value));
+        $array.push($crate::document::Literal::into_value($value));
         $($crate::doc!(@item $array $($rest)*);)?
     };
     ($($fields:tt)*) => {

@@ -4,6 +4,7 @@
 
 use std::fmt;
 use std::str::FromStr;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use jiff::SignedDuration;
 use jiff::civil::DateTime;
@@ -15,6 +16,9 @@ const US_PER_SECOND: i64 = 1_000_000;
 
 /// Microseconds since 1970-01-01T00:00:00Z. The type can hold any `i64`. Documents accept only
 /// times with an RFC 3339 text, from [`Timestamp::MIN`] to [`Timestamp::MAX`].
+///
+/// It converts from and to [`SystemTime`], as do the times of chrono, jiff and time. With serde, it
+/// also reads the texts of [`Timestamp::parse_loosely`], such as those that chrono writes.
 ///
 /// ```
 /// # use blockdb_verifier as blockdb;
@@ -33,6 +37,13 @@ impl Timestamp {
     pub const MIN: Timestamp = Timestamp(-62_167_219_200 * US_PER_SECOND);
     /// 9999-12-31T23:59:59.999999Z, the latest time in RFC 3339.
     pub const MAX: Timestamp = Timestamp(253_402_300_800 * US_PER_SECOND - 1);
+
+    /// The present time of this machine's clock. WebAssembly in a browser has no such clock.
+    #[cfg(not(all(target_family = "wasm", target_os = "unknown")))]
+    #[allow(clippy::disallowed_methods, reason = "for programs; the engine uses its host's clock")]
+    pub fn now() -> Self {
+        SystemTime::now().into()
+    }
 
     /// The time `micros` microseconds after the Unix epoch.
     pub const fn from_micros(micros: i64) -> Self {
@@ -226,5 +237,26 @@ impl FromStr for Timestamp {
 
     fn from_str(text: &str) -> Result<Self> {
         Timestamp::parse(text)
+    }
+}
+
+/// Rounds down to a microsecond. A time beyond 64 bits of microseconds becomes the first or the
+/// last value of the type, which documents refuse.
+impl From<SystemTime> for Timestamp {
+    fn from(time: SystemTime) -> Self {
+        let nanos = match time.duration_since(UNIX_EPOCH) {
+            Ok(after) => after.as_nanos().cast_signed(),
+            Err(before) => -before.duration().as_nanos().cast_signed(),
+        };
+        let micros = nanos.div_euclid(1000).clamp(i64::MIN.into(), i64::MAX.into());
+        Timestamp(micros as i64)
+    }
+}
+
+/// Panics if the system cannot represent the time. On Windows, it begins with the year 1601.
+impl From<Timestamp> for SystemTime {
+    fn from(time: Timestamp) -> Self {
+        let distance = Duration::from_micros(time.0.unsigned_abs());
+        if time.0 < 0 { UNIX_EPOCH - distance } else { UNIX_EPOCH + distance }
     }
 }

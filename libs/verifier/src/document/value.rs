@@ -2,6 +2,7 @@
 //! if they are numerically equal.
 
 use std::borrow::Cow;
+use std::time::SystemTime;
 
 use bytes::Bytes;
 
@@ -127,8 +128,17 @@ value_from! {
     Cow<'_, str> => |value| Value::String(value.into_owned());
     Bytes => |value| Value::Binary(value.into());
     Timestamp => |value| Value::Timestamp(value);
+    SystemTime => |value| Value::Timestamp(value.into());
     Object => |value| Value::Object(value);
     &Value => |value| value.clone();
+}
+
+/// Creates the text with hyphens in lower case, which serde and keys use too.
+#[cfg(feature = "uuid")]
+impl From<uuid::Uuid> for Value {
+    fn from(id: uuid::Uuid) -> Self {
+        Value::String(id.to_string())
+    }
 }
 
 macro_rules! value_try_from {
