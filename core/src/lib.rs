@@ -22,8 +22,20 @@
 //! # Ok::<(), blockdb::Error>(())
 //! ```
 //!
-//! The exports of this page and of [`api`], [`document`], [`error`] and [`proof`] stay compatible in later releases.
-//! [`hosting`] is for BlockDB's own server, command and bindings, and can change at any time.
+//! | to | begin with |
+//! |---|---|
+//! | open a database, and declare its collections | [`Db`], [`Options`], [`Db::create_collection`] |
+//! | write and read records | [`Collection`], [`doc!`], [`Model`] |
+//! | search | [`Find`], [`Scan`], [`Aggregate`] |
+//! | change several records together | [`Db::transaction`], [`Db::try_transaction`] |
+//! | follow changes | [`Collection::changes`], [`Collection::watch`] |
+//! | prove a record | [`Collection::prove`], [`check`] |
+//! | do all this with `await` | [`aio`] |
+//!
+//! The feature `client` adds `Db::connect`, for a database on a server.
+//!
+//! Everything on these pages stays compatible in later releases. Items that they hide are for BlockDB's own server, command
+//! and bindings.
 
 // Some items are only for the tests of other crates, or for unit tests that the build of thread schedules leaves out. The
 // build with the feature reports those that nothing uses.
@@ -33,6 +45,8 @@
 )]
 
 mod access;
+// Programs use the exports below. This hides the module from the pages, but not from the lint for missing documentation.
+#[cfg_attr(doc, doc(hidden))]
 pub mod api;
 #[cfg(test)]
 mod cases;
@@ -44,8 +58,10 @@ mod disk;
 #[cfg(all(feature = "cluster", feature = "client"))]
 mod groups;
 mod host;
+#[cfg_attr(doc, doc(hidden))]
 pub mod hosting;
 #[cfg(feature = "internals")]
+#[cfg_attr(doc, doc(hidden))]
 pub mod internals;
 mod ledger;
 mod limits;
@@ -63,25 +79,32 @@ use blockdb_verifier::text;
 #[doc(inline)]
 pub use blockdb_verifier::{doc, document, error, proof};
 
+#[doc(inline)]
+pub use api::access as access_control;
+#[cfg(not(explored))]
+#[doc(inline)]
+pub use api::aio;
 pub use api::answers::{
     CheckedAnswer, ErasedRevision, FindVerifiedOptions, ProveFindOptions, VerifiedCount,
     check_answer, check_answer_of,
 };
 pub use api::diff::{Change, ChangeKind, Diff, FieldChange};
-pub use api::info::MapInfo;
+pub use api::info::{MapInfo, SettingsInfo};
 pub use api::operation::erased::ErasureInfo;
 pub use api::operation::erasure::{DueRecords, Erased, HoldInfo};
+#[doc(inline)]
 pub use api::{
     AgainstReport, BlockInfo, BulkCause, BulkError, BulkResult, Checked, Collection,
     CollectionInfo, CommitInfo, Cosigned, Db, Event, Events, Explain, Find, FindQuery, IndexInfo,
-    InsertMany, IntoFilter, IntoItem, KeyBounds, Keyed, LogBound, Observed, OperationList,
+    InsertMany, IntoFilter, IntoItem, KeyBounds, Keyed, LogBound, Model, Observed, OperationList,
     OperationResult, OperationResults, Page, Place, Record, RecordRef, Records, RequestId, Scan,
     SchemaInfo, Stopper, SubjectOptions, Transaction, TransactionCollection, TransactionFind,
     Trust, VerifiedLeaf, VerifiedLeaves, Watch, Witness, WitnessReply, WrittenInfo, check,
     check_with, unpack,
 };
 #[cfg(feature = "client")]
-pub use api::{ConnectOptions, Reads, aio};
+#[doc(inline)]
+pub use api::{ConnectOptions, Reads};
 pub use collection::CollectionOptions;
 pub use collection::descriptor::Tombstone;
 pub use collection::query::{Aggregate, Aggregation, LeftOut, Period, Tally};

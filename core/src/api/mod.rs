@@ -1,12 +1,12 @@
 //! The public API, used by the SDKs, the command line and the server: a [`Db`], its [`Collection`]s, and the
 //! types of their arguments and results. Language bindings only translate these types; they contain no logic
-//! of their own.
+//! of their own. The root of the crate exports what programs need, and the documentation shows only that.
 //!
 //! [`Db`], [`Collection`] and [`Transaction`] call an [`engine::Engine`], which is either the embedded
 //! database or a connection to a server. [`operation`] describes each operation once, and [`catalogue`] lists them all.
 
 pub mod access;
-#[cfg(feature = "client")]
+#[cfg(not(explored))]
 pub mod aio;
 pub mod answers;
 pub mod calls;
@@ -58,7 +58,7 @@ pub use operation_list as operations;
 pub use operation_list::{OperationList, OperationResult, OperationResults};
 pub use place::{Event, LogBound, Place};
 pub use proofs::{Checked, check, check_with, unpack};
-pub use range::{IntoItem, KeyBounds, Keyed};
+pub use range::{IntoItem, KeyBounds, Keyed, Model};
 pub use record::{Record, RecordRef};
 #[cfg(feature = "client")]
 pub use remote::ConnectOptions;

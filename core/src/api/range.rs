@@ -1,8 +1,16 @@
-//! Conversions of arguments: ranges of keys, and items to insert.
+//! Conversions of arguments: ranges of keys, moments, and items to insert.
 
 use std::ops::{Bound, Range, RangeFrom, RangeFull, RangeInclusive, RangeTo};
+use std::time::SystemTime;
 
-use crate::document::Document;
+use serde::Serialize;
+
+use crate::api::incoming::Incoming;
+use crate::api::place::LogBound;
+use crate::api::record::Record;
+use crate::api::results::BulkResult;
+use crate::document::{Document, Timestamp};
+use crate::error::{BulkStop, Error, Result};
 use crate::shard::read::KeyRange;
 
 /// Types that are a range of keys: `..`, `"a".."b"`, `"a"..`, `.."b"`, `"a"..="b"`.
@@ -46,10 +54,92 @@ impl KeyBounds for RangeInclusive<&str> {
     }
 }
 
-/// Types that can be inserted: a document, or a key with a document.
+impl From<SystemTime> for LogBound {
+    fn from(time: SystemTime) -> Self {
+        Timestamp::from(time).into()
+    }
+}
+
+/// Marks a type of the program whose values are stored as documents, with the fields that serde writes.
+///
+/// ```
+/// # let db = blockdb::Db::open(":memory:")?;
+/// use blockdb::{CollectionOptions, Model};
+///
+/// #[derive(serde::Serialize, serde::Deserialize)]
+/// struct Account {
+///     name: String,
+///     cents: u64,
+/// }
+///
+/// impl Model for Account {}
+///
+/// let options = CollectionOptions::new().revisions(true).key_field("name");
+/// let accounts = db.create_collection("accounts", options.model::<Account>())?;
+/// let record = accounts.insert(&Account { name: "ada".into(), cents: 500 })?;
+/// accounts.insert_many(["bob", "eve"].map(|name| Account { name: name.into(), cents: 0 }))?;
+///
+/// let mut ada: Account = record.document.deserialize()?;
+/// ada.cents -= 200;
+/// accounts.put("ada", ada.to_document()?, Some(record.revision))?;
+/// # Ok::<(), blockdb::Error>(())
+/// ```
+pub trait Model: Serialize {
+    /// Converts to a document. Errors: `invalid_argument` names a field that a document cannot hold, such as NaN.
+    fn to_document(&self) -> Result<Document> {
+        Document::from_serialize(self)
+    }
+}
+
+impl<T: Model + ?Sized> Model for &T {
+    fn to_document(&self) -> Result<Document> {
+        T::to_document(self)
+    }
+}
+
+impl Model for serde_json::Value {}
+
+/// Types that can be inserted: a document, a key with a document, a [`Model`], or a [`Record`], which stands for its document.
+/// A key is anything that converts into a `String`, such as a UUID.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` cannot be inserted",
+    note = "insert a `Document`, a pair of a key and a `Document`, or a type with `Serialize` and an empty `impl blockdb::Model`",
+    note = "to give a `Model` a key, write `(key, value.to_document()?)`"
+)]
 pub trait IntoItem {
-    /// Returns the key, if given, and the document.
+    /// Returns the key, if given, and the document. Panics for a [`Model`] that no document can hold.
     fn into_item(self) -> (Option<String>, Document);
+
+    /// Like [`IntoItem::into_item`], but returns an error instead of a panic. Collections call this method.
+    fn try_into_item(self) -> Result<(Option<String>, Document)>
+    where
+        Self: Sized,
+    {
+        Ok(self.into_item())
+    }
+}
+
+#[diagnostic::do_not_recommend]
+impl<T: Model> IntoItem for T {
+    fn into_item(self) -> (Option<String>, Document) {
+        (None, self.to_document().expect("a document can hold the fields of the model"))
+    }
+
+    fn try_into_item(self) -> Result<(Option<String>, Document)> {
+        Ok((None, self.to_document()?))
+    }
+}
+
+impl IntoItem for Record {
+    fn into_item(self) -> (Option<String>, Document) {
+        (None, self.document)
+    }
+}
+
+impl IntoItem for &Record {
+    fn into_item(self) -> (Option<String>, Document) {
+        (None, self.document.clone())
+    }
 }
 
 impl IntoItem for Document {
@@ -74,15 +164,68 @@ pub struct Keyed {
 }
 
 impl Keyed {
-    /// Converts any insertable item.
+    /// Converts any insertable item. Panics where [`IntoItem::into_item`] does.
     pub fn of(item: impl IntoItem) -> Self {
         let (key, document) = item.into_item();
         Keyed { key, document }
+    }
+
+    pub(crate) fn try_of(item: impl IntoItem) -> Result<Self> {
+        let (key, document) = item.try_into_item()?;
+        Ok(Keyed { key, document })
     }
 }
 
 impl IntoItem for Keyed {
     fn into_item(self) -> (Option<String>, Document) {
         (self.key, self.document)
+    }
+}
+
+/// The input of a bulk insert. It ends before the first item that cannot be converted.
+pub(crate) struct Converted<I> {
+    items: I,
+    /// The number of items that were converted.
+    count: u64,
+    failure: Option<Error>,
+}
+
+impl<I> Converted<I> {
+    pub fn new(items: I) -> Self {
+        Converted { items, count: 0, failure: None }
+    }
+
+    /// Returns the result of the insert, or the error that has ended its input.
+    pub fn finish(self, result: BulkResult) -> Result<BulkResult> {
+        let stop = BulkStop { item: Some(self.count), inserted: result.inserted };
+        match self.failure {
+            Some(error) => Err(error.ending_bulk(stop)),
+            None => Ok(result),
+        }
+    }
+}
+
+impl<I: Iterator<Item: IntoItem>> Iterator for Converted<I> {
+    type Item = Incoming;
+
+    fn next(&mut self) -> Option<Incoming> {
+        if self.failure.is_some() {
+            return None;
+        }
+        match Keyed::try_of(self.items.next()?) {
+            Ok(item) => {
+                self.count += 1;
+                Some(Incoming::Item(item))
+            }
+            Err(error) => {
+                self.failure = Some(error);
+                None
+            }
+        }
+    }
+
+    /// The engine reads further ahead if it knows that more items are available.
+    fn size_hint(&self) -> (usize, Option<usize>) {
+        if self.failure.is_some() { (0, Some(0)) } else { self.items.size_hint() }
     }
 }

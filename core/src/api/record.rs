@@ -3,7 +3,10 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
+use serde::ser::{Serialize, SerializeMap, SerializeStruct, Serializer};
 
+use crate::api::find::Page;
+use crate::api::place::{Event, LogBound};
 pub(crate) use crate::collection::query::source::transaction_id;
 use crate::collection::query::{Encoded, Projection, Provenance, TransactionId};
 use crate::document::{Document, DocumentRef, Timestamp};
@@ -12,7 +15,8 @@ use crate::ledger::{BorrowedBody, BorrowedLeaf, Slot, StoredLeaf};
 use crate::proof::{Leaf, LeafKind};
 use crate::transaction::PROVISIONAL_SEQ;
 
-/// A committed document with its key and its position in the collection's log.
+/// A committed document with its key and its position in the collection's log. With serde, it has the form of
+/// [`Record::to_json`].
 #[derive(Clone, Debug, PartialEq)]
 pub struct Record {
     /// The collection's name.
@@ -149,6 +153,22 @@ impl Record {
         Encoded { key: &self.key, seq, time_us, provenance, document: &self.document }
     }
 
+    /// The cursor of this record. A feed of its collection that begins after this cursor continues with the next record.
+    ///
+    /// ```
+    /// # let db = blockdb::Db::open(":memory:")?;
+    /// # let events = db.create_collection("events", Default::default())?;
+    /// use blockdb::{LogBound, doc};
+    /// let saved: String = events.insert(("e-1", doc! {}))?.cursor();
+    /// events.insert(("e-2", doc! {}))?;
+    /// let next = events.changes(LogBound::parse(&saved)?, None)?.next().expect("e-2")?;
+    /// assert_eq!(next.key, "e-2");
+    /// # Ok::<(), blockdb::Error>(())
+    /// ```
+    pub fn cursor(&self) -> String {
+        LogBound::from(self).to_string()
+    }
+
     /// The record as one JSON object on one line.
     pub fn to_json(&self) -> String {
         let mut out = String::with_capacity(160 + self.document.as_bytes().len());
@@ -179,6 +199,61 @@ impl Record {
         field("document", self.document.to_json());
         out.push('}');
         out
+    }
+}
+
+/// Takes the whole document, as in `put(key, record.into(), None)`.
+impl From<Record> for Document {
+    fn from(record: Record) -> Document {
+        record.document
+    }
+}
+
+// `Record::to_json` writes the same without decoding the document, because exports use it.
+impl Serialize for Record {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let is_committed = self.seq > 0;
+        let mut fields = serializer.serialize_map(None)?;
+        fields.serialize_entry("collection", &self.collection)?;
+        fields.serialize_entry("key", &self.key)?;
+        if is_committed {
+            fields.serialize_entry("seq", &self.seq)?;
+        }
+        fields.serialize_entry("revision", &self.revision)?;
+        if is_committed {
+            fields.serialize_entry("timestamp", &self.timestamp.to_string())?;
+        }
+        if let Some(schema) = &self.schema {
+            fields.serialize_entry("schema", schema)?;
+        }
+        if let Some(transaction) = &self.transaction {
+            fields.serialize_entry("transaction", transaction)?;
+        }
+        if let Some(actor) = &self.actor {
+            fields.serialize_entry("actor", actor)?;
+        }
+        fields.serialize_entry("document", &self.document)?;
+        fields.end()
+    }
+}
+
+/// Has the fields `cursor` and `record`, as in the HTTP API.
+impl Serialize for Event {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut fields = serializer.serialize_struct("Event", 2)?;
+        fields.serialize_field("cursor", &self.cursor)?;
+        fields.serialize_field("record", &self.record)?;
+        fields.end()
+    }
+}
+
+/// Has the fields `records` and `next_cursor`, as in the HTTP API.
+impl Serialize for Page {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut fields = serializer.serialize_struct("Page", 2)?;
+        fields.serialize_field("records", &self.records)?;
+        fields.serialize_field("next_cursor", &self.next_cursor)?;
+        fields.end()
     }
 }
 

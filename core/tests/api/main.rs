@@ -1,6 +1,9 @@
 //! Tests the engine through its public API.
 
+mod aio;
 mod app;
+mod conversions;
+mod declarations;
 mod engine;
 mod memory;
 mod subjects;

@@ -2,13 +2,11 @@
 
 use std::path::Path;
 
-use tokio::task::spawn_blocking;
-
-use super::twins::wait;
-use super::{Stream, Transaction, Watch};
+use super::twins::{wait, wait_once};
+use super::{Find, FindArgument, Stream, Transaction, Watch};
 use crate::api;
 use crate::api::answers::{FindVerifiedOptions, ProveFindOptions, VerifiedCount};
-use crate::api::transaction::Running;
+use crate::api::calls::blocking;
 use crate::database::erasure::records::EraseOptions;
 use crate::database::model::IndexOptions;
 use crate::database::proofs::ProveOptions;
@@ -20,38 +18,54 @@ use crate::proof::ConsistencyProof;
 use crate::shard::read::KeyRange;
 use crate::transaction::TransactionOptions;
 use crate::{
-    AgainstReport, Aggregate, BlockInfo, BulkResult, CollectionInfo, DueRecords, Erased, Explain,
-    FindQuery, HoldInfo, IndexInfo, InsertMany, IntoFilter, IntoItem, KeyBounds, Keyed, LogBound,
-    Page, Record, RequestId,
+    AgainstReport, Aggregate, BlockInfo, BulkResult, Change, CollectionInfo, DueRecords, Erased,
+    ErasureInfo, FindQuery, HoldInfo, IndexInfo, InsertMany, IntoFilter, IntoItem, KeyBounds,
+    Keyed, LogBound, Observed, Record, RequestId, Tally, VerifiedLeaf,
 };
 
-/// [`crate::Collection`] for async code.
+/// A handle to a collection for async code. It is cheap to clone. [`crate::Collection`] describes the calls in detail, and
+/// the [module](crate::aio) has an example.
 #[derive(Clone, Debug)]
 pub struct Collection(api::Collection);
 
+impl From<api::Collection> for Collection {
+    fn from(collection: api::Collection) -> Self {
+        Collection(collection)
+    }
+}
+
+impl From<Collection> for api::Collection {
+    fn from(collection: Collection) -> Self {
+        collection.0
+    }
+}
+
 impl Collection {
-    pub(super) fn of(twin: api::Collection) -> Self {
-        Collection(twin)
+    /// Returns the blocking handle of the same collection, for functions that take one, such as an export. Its calls block,
+    /// so make them on a thread for blocking work.
+    pub fn blocking(&self) -> api::Collection {
+        self.0.clone()
     }
 
-    /// [`crate::Collection::name`]
+    /// The collection's name ([`crate::Collection::name`]).
     pub fn name(&self) -> &str {
         self.0.name()
     }
 
-    /// [`crate::Collection::insert`]
+    /// Inserts a document, a key with a document, or a [`Model`](crate::Model). The key must be new
+    /// ([`crate::Collection::insert`]).
     pub async fn insert(&self, item: impl IntoItem) -> Result<Record> {
-        let (twin, item) = (self.0.clone(), Keyed::of(item));
+        let (twin, item) = (self.0.clone(), Keyed::try_of(item)?);
         wait(move || twin.insert(item.clone())).await
     }
 
-    /// [`crate::Collection::insert_once`]
+    /// Inserts with a request id, so that a repetition has no second effect ([`crate::Collection::insert_once`]).
     pub async fn insert_once(&self, item: impl IntoItem, id: &RequestId) -> Result<Record> {
-        let (twin, item, id) = (self.0.clone(), Keyed::of(item), *id);
+        let (twin, item, id) = (self.0.clone(), Keyed::try_of(item)?, *id);
         wait(move || twin.insert_once(item.clone(), &id)).await
     }
 
-    /// [`crate::Collection::insert_many`]
+    /// Inserts many items in batches of 1,000. The first rejected item ends the call ([`crate::Collection::insert_many`]).
     pub async fn insert_many<I>(&self, items: I) -> Result<BulkResult>
     where
         I: IntoIterator + Send + 'static,
@@ -60,86 +74,87 @@ impl Collection {
         self.insert_many_with(items, InsertMany::default()).await
     }
 
-    /// [`crate::Collection::insert_many_with`]
+    /// Inserts many items with another batch size, or skips the rejected ones ([`crate::Collection::insert_many_with`]).
     pub async fn insert_many_with<I>(&self, items: I, options: InsertMany) -> Result<BulkResult>
     where
         I: IntoIterator + Send + 'static,
         I::Item: IntoItem,
     {
-        let (twin, running) = (self.0.clone(), Running::here());
-        let insert = move || twin.insert_many_with(items, options, &mut |_, _| {});
-        // A bulk insert takes its items only once, so it keeps its thread while it waits.
-        match spawn_blocking(move || running.within(insert)).await {
-            Ok(done) => done,
-            Err(ended) => std::panic::resume_unwind(ended.into_panic()),
-        }
+        let twin = self.0.clone();
+        wait_once(move || twin.insert_many_with(items, options, &mut |_, _| {})).await
     }
 
     twins! {
-        /// [`crate::Collection::put`]
+        /// Appends the next revision of `key`. If `expect` is given, it must be the newest revision
+        /// ([`crate::Collection::put`]).
         put(key: by_ref str, document: by_value Document, expect: by_value Option<u64>) -> Record;
-        /// [`crate::Collection::put_once`]
+        /// Appends a revision with a request id, so that a repetition has no second effect ([`crate::Collection::put_once`]).
         put_once(key: by_ref str, document: by_value Document, expect: by_value Option<u64>, id: by_ref RequestId) -> Record;
-        /// [`crate::Collection::get`]
+        /// Returns the newest revision of `key`; `None` if the key does not exist ([`crate::Collection::get`]).
         get(key: by_ref str) -> Option<Record>;
-        /// [`crate::Collection::get_revision`]
+        /// Returns one revision of `key`; `None` if it does not exist ([`crate::Collection::get_revision`]).
         get_revision(key: by_ref str, revision: by_value u64) -> Option<Record>;
-        /// [`crate::Collection::get_as_of`]
+        /// Returns the revision of `key` that was the newest one at an earlier moment ([`crate::Collection::get_as_of`]).
         get_as_of(key: by_ref str, moment: by_value LogBound) -> Option<Record>;
-        /// [`crate::Collection::history`]
+        /// Returns all revisions of `key`, the oldest first ([`crate::Collection::history`]).
         history(key: by_ref str) -> Vec<Record>;
-        /// [`crate::Collection::count`]
+        /// Counts the keys ([`crate::Collection::count`]).
         count() -> u64;
-        /// [`crate::Collection::aggregate`]
+        /// Groups the records that match a filter, and returns one document per group ([`crate::Collection::aggregate`]).
         aggregate(query: by_ref Aggregate) -> Vec<Document>;
-        /// [`crate::Collection::seal`]
+        /// Seals pending records, and returns the newest block ([`crate::Collection::seal`]).
         seal() -> Option<BlockInfo>;
-        /// [`crate::Collection::block`]
+        /// Returns the header of a block ([`crate::Collection::block`]).
         block(id: by_value u64) -> BlockInfo;
-        /// [`crate::Collection::checkpoint`]
+        /// Signs the log, and returns the checkpoint ([`crate::Collection::checkpoint`]).
         checkpoint() -> String;
-        /// [`crate::Collection::last_checkpoint`]
+        /// Returns the last signed checkpoint, without signing a new one ([`crate::Collection::last_checkpoint`]).
         last_checkpoint() -> Option<String>;
-        /// [`crate::Collection::origin`]
+        /// Returns the name of the log in checkpoints ([`crate::Collection::origin`]).
         origin() -> String;
-        /// [`crate::Collection::prove`]
+        /// Returns the receipt of the newest revision of `key`, for [`check`](crate::check) ([`crate::Collection::prove`]).
         prove(key: by_ref str) -> Vec<u8>;
-        /// [`crate::Collection::prove_with`]
+        /// Returns a receipt with options, for example of an earlier revision ([`crate::Collection::prove_with`]).
         prove_with(key: by_ref str, options: by_ref ProveOptions) -> Vec<u8>;
-        /// [`crate::Collection::consistency`]
+        /// Returns the proof that the log of `to_size` leaves extends that of `from_size` leaves
+        /// ([`crate::Collection::consistency`]).
         consistency(from_size: by_value u64, to_size: by_value u64) -> ConsistencyProof;
-        /// [`crate::Collection::get_verified`]
+        /// Returns the newest revision of `key` after verifying that it is in the log ([`crate::Collection::get_verified`]).
         get_verified(key: by_ref str) -> Record;
-        /// [`crate::Collection::verify_against`]
+        /// Signs the log, and verifies the checkpoint with the trusted keys ([`crate::Collection::checkpoint_verified`]).
+        checkpoint_verified() -> Observed;
+        /// Checks that the log contains everything that the checkpoint `note` has signed
+        /// ([`crate::Collection::verify_against`]).
         verify_against(note: by_ref str) -> AgainstReport;
-        /// [`crate::Collection::prove_find`]
+        /// Returns the records that match, with a proof that none is missing ([`crate::Collection::prove_find`]).
         prove_find(filter: by_value Document, options: by_ref ProveFindOptions) -> Vec<u8>;
-        /// [`crate::Collection::describe`]
+        /// Returns the collection's settings, size, schema and indexes ([`crate::Collection::describe`]).
         describe() -> CollectionInfo;
-        /// [`crate::Collection::stats`]
+        /// Returns statistics of the collection ([`crate::Collection::stats`]).
         stats() -> CollectionStats;
-        /// [`crate::Collection::configure`]
+        /// Changes settings while the collection is in use ([`crate::Collection::configure`]).
         configure(changes: by_ref [(String, Value)]) -> CollectionInfo;
-        /// [`crate::Collection::set_schema`]
+        /// Sets the schema that new documents must match, and returns its version ([`crate::Collection::set_schema`]).
         set_schema(schema: by_ref Document) -> u32;
-        /// [`crate::Collection::drop_index`]
+        /// Drops an index ([`crate::Collection::drop_index`]).
         drop_index(index: by_ref str) -> ();
-        /// [`crate::Collection::indexes`]
+        /// Returns the indexes and how far each is built ([`crate::Collection::indexes`]).
         indexes() -> Vec<IndexInfo>;
-        /// [`crate::Collection::release`]
+        /// Releases a legal hold, unless records would then expire at once ([`crate::Collection::release`]).
         release(hold: by_ref str) -> ();
-        /// [`crate::Collection::release_confirmed`]
+        /// Releases a legal hold, even if records then expire at once ([`crate::Collection::release_confirmed`]).
         release_confirmed(hold: by_ref str) -> ();
-        /// [`crate::Collection::holds`]
+        /// Lists the legal holds ([`crate::Collection::holds`]).
         holds() -> Vec<HoldInfo>;
-        /// [`crate::Collection::due`]
+        /// Returns how many records expire within `days` days ([`crate::Collection::due`]).
         due(days: by_value u64) -> DueRecords;
     }
 
-    /// [`crate::Collection::update`] with an asynchronous function.
+    /// Changes a record: calls `change` with the newest document of `key`, and appends the document that it returns.
+    /// Concurrent updates of a key take turns, so none is lost ([`crate::Collection::update`]).
     ///
     /// ```
-    /// # let runtime = tokio::runtime::Builder::new_multi_thread().build().unwrap();
+    /// # let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
     /// # runtime.block_on(async {
     /// use blockdb::{CollectionOptions, Value, aio, doc};
     /// let db = aio::Db::open(":memory:").await?;
@@ -162,7 +177,7 @@ impl Collection {
         self.update_from(key, None, change).await
     }
 
-    /// [`crate::Collection::update_or`] with an asynchronous function.
+    /// Like [`Collection::update`], but if the key does not exist, `change` gets the document `default`.
     pub async fn update_or<F>(
         &self,
         key: &str,
@@ -186,16 +201,19 @@ impl Collection {
     {
         let (engine, options) = (self.0.engine.clone(), TransactionOptions::default());
         let begin = move || Ok(api::Transaction::of(engine.begin(options)?, options));
-        let mut tx = Transaction::begin(begin).await?;
+        let mut tx = Transaction::from(wait(begin).await?);
         loop {
-            match tx.attempt_update(self.name(), key, default.as_ref(), &mut change).await {
+            let attempt = tx.attempt_update(self.name(), key, default.as_ref(), &mut change);
+            let error = match attempt.await {
                 Ok(record) => return Ok(record),
-                Err(error) => tx = tx.after(error).await?,
-            }
+                Err(error) => error,
+            };
+            tx = tx.next_attempt(Some(error.code())).await?.ok_or(error)?;
         }
     }
 
-    /// [`crate::Collection::get_or_insert`]
+    /// Returns the newest revision of `key`. If the key does not exist, inserts `document`
+    /// ([`crate::Collection::get_or_insert`]).
     pub async fn get_or_insert(&self, key: &str, document: Document) -> Result<Record> {
         if let Some(found) = self.get(key).await? {
             return Ok(found);
@@ -207,38 +225,49 @@ impl Collection {
         }
     }
 
-    /// [`crate::Collection::find_one`]
+    /// Returns any one record that matches `filter` ([`crate::Collection::find_one`]).
     pub async fn find_one(&self, filter: impl IntoFilter) -> Result<Option<Record>> {
         let find = self.0.find(filter)?;
         wait(move || find.clone().first()).await
     }
 
-    /// [`crate::Collection::erase`]
+    /// Erases the documents of these keys for ever. All proofs remain valid ([`crate::Collection::erase`]).
     pub async fn erase(&self, keys: &[&str], options: &EraseOptions) -> Result<Erased> {
         let (twin, keys, options) = (self.0.clone(), owned(keys), options.clone());
         wait(move || twin.erase(&borrowed(&keys), &options)).await
     }
 
-    /// [`crate::Collection::hold`]
+    /// Returns the erasures after `after` and up to `until` ([`crate::Collection::erasures`]).
+    pub async fn erasures(
+        &self,
+        after: impl Into<LogBound>,
+        until: impl Into<LogBound>,
+    ) -> Result<Vec<ErasureInfo>> {
+        let twin = self.0.clone();
+        let (after, until): (LogBound, LogBound) = (after.into(), until.into());
+        wait_once(move || twin.erasures(after, until)).await
+    }
+
+    /// Places a legal hold, which protects records from erasure ([`crate::Collection::hold`]).
     pub async fn hold(&self, name: &str, keys: &[&str], filter: Option<&Document>) -> Result<()> {
         let (twin, name, keys) = (self.0.clone(), name.to_owned(), owned(keys));
         let filter = filter.cloned();
         wait(move || twin.hold(&name, &borrowed(&keys), filter.as_ref())).await
     }
 
-    /// [`crate::Collection::export_tlog`]
+    /// Writes the log into the folder `dir`, for third-party tools ([`crate::Collection::export_tlog`]).
     pub async fn export_tlog(&self, dir: impl AsRef<Path>) -> Result<TlogExport> {
         let (twin, dir) = (self.0.clone(), dir.as_ref().to_owned());
         wait(move || twin.export_tlog(&dir, &|_, _| {})).await
     }
 
-    /// [`crate::Collection::get_many`]
+    /// Returns the newest revisions of several keys from one snapshot ([`crate::Collection::get_many`]).
     pub async fn get_many(&self, keys: &[&str]) -> Result<Vec<Option<Record>>> {
         let (twin, keys) = (self.0.clone(), owned(keys));
         wait(move || twin.get_many(&borrowed(&keys))).await
     }
 
-    /// [`crate::Collection::create_index`]
+    /// Creates an index on `fields`, and waits until it is ready ([`crate::Collection::create_index`]).
     pub async fn create_index(
         &self,
         index: &str,
@@ -249,44 +278,49 @@ impl Collection {
         wait(move || twin.create_index(&index, &borrowed(&fields), options.clone())).await
     }
 
-    /// [`crate::Collection::scan`], at most `limit` records.
+    /// Scans a range of keys in key order, and returns at most `limit` records: `scan(.., None)`, `scan("a".."b", Some(20))`.
+    /// [`Stream::reverse`] and [`Stream::as_of`] change the direction and the moment.
     pub fn scan(&self, range: impl KeyBounds, limit: Option<u64>) -> Stream {
-        self.scanned(self.0.scan(range), limit)
+        self.scan_range(range.into_key_range(), limit)
     }
 
-    /// [`crate::Collection::scan_prefix`], at most `limit` records.
+    /// Like [`Collection::scan`], for the keys that begin with `prefix`.
     pub fn scan_prefix(&self, prefix: &str, limit: Option<u64>) -> Stream {
-        self.scanned(self.0.scan_prefix(prefix), limit)
+        self.scan_range(KeyRange::prefix(prefix.as_bytes()), limit)
     }
 
-    /// [`crate::Collection::scan_range`], at most `limit` records.
+    /// Like [`Collection::scan`], with explicit bounds.
     pub fn scan_range(&self, range: KeyRange, limit: Option<u64>) -> Stream {
-        self.scanned(self.0.scan_range(range), limit)
+        Stream::from(api::Scan { limit, ..self.0.scan_range(range) })
     }
 
-    /// [`crate::Collection::scan`] of an earlier moment, at most `limit` records.
-    pub fn scan_as_of(
-        &self,
-        range: impl KeyBounds,
-        limit: Option<u64>,
-        moment: impl Into<LogBound>,
-    ) -> Stream {
-        self.scanned(self.0.scan(range).as_of(moment), limit)
-    }
-
-    /// [`crate::Collection::scan_verified`]
+    /// Returns a range of the log, and verifies each record ([`crate::Collection::scan_verified`]).
     pub fn scan_verified(&self, after: Option<u64>, until: Option<u64>) -> Stream {
         let twin = self.0.clone();
-        Stream::of(move || twin.scan_verified(after, until))
+        Stream::of(move || blocking(|| twin.scan_verified(after, until)))
     }
 
-    /// [`crate::Collection::find_verified`]
+    /// Returns a range of the leaves of a server's log in batches, and verifies each leaf
+    /// ([`crate::Collection::leaves_verified`]).
+    pub fn leaves_verified(&self, first_seq: u64, end_seq: u64) -> Stream<Vec<VerifiedLeaf>> {
+        let twin = self.0.clone();
+        Stream::of(move || blocking(|| twin.leaves_verified(first_seq, end_seq)))
+    }
+
+    /// Returns the records that match, and verifies that none is missing ([`crate::Collection::find_verified`]).
     pub fn find_verified(&self, filter: Document, options: FindVerifiedOptions) -> Stream {
         let twin = self.0.clone();
-        Stream::of(move || twin.find_verified(filter.clone(), options))
+        Stream::of(move || blocking(|| twin.find_verified(filter.clone(), options)))
     }
 
-    /// [`crate::Collection::count_verified`]
+    /// Returns what the verified reads have not proven. Each warning is returned once
+    /// ([`crate::Collection::take_proof_warnings`]).
+    pub fn take_proof_warnings(&self) -> Vec<String> {
+        self.0.take_proof_warnings()
+    }
+
+    /// Counts the records that match, adds up the field `sum`, and verifies both results
+    /// ([`crate::Collection::count_verified`]).
     pub async fn count_verified(
         &self,
         filter: Document,
@@ -296,67 +330,88 @@ impl Collection {
         wait(move || twin.count_verified(filter.clone(), sum.as_deref())).await
     }
 
-    /// [`crate::Collection::make_provable`]
+    /// Lets an index prove the completeness of its results ([`crate::Collection::make_provable`]).
     pub async fn make_provable(&self, index: &str, sum: Option<&str>) -> Result<IndexInfo> {
         let (twin, index, sum) = (self.0.clone(), index.to_owned(), sum.map(str::to_owned));
         wait(move || twin.make_provable(&index, sum.as_deref())).await
     }
 
-    fn scanned(&self, scan: api::Scan, limit: Option<u64>) -> Stream {
-        let scan = limit.map_or(scan.clone(), |limit| scan.limit(limit));
-        Stream::of(move || scan.iter())
+    /// Creates a query for the records that match a filter: `find(doc! {…})?.sort("-at")?.limit(20).all().await`. The result
+    /// is a `Result<`[`Find`]`>`, whose error names the fault in the filter.
+    ///
+    /// A complete [`FindQuery`] is accepted too. The result is then the [`Stream`] of its records.
+    pub fn find<A: FindArgument>(&self, filter: A) -> A::Output {
+        filter.find_in(self)
     }
 
-    /// [`crate::Collection::find`]. The query includes its sort order, fields and limit.
-    pub fn find(&self, query: FindQuery) -> Stream {
-        let find = self.0.find_as(query);
-        Stream::of(move || find.iter())
+    /// Creates a query from a [`FindQuery`], which can be changed further.
+    pub fn find_as(&self, query: FindQuery) -> Find {
+        Find::new(self.0.clone(), query)
     }
 
-    /// [`crate::Find::page`]
-    pub async fn page(&self, query: FindQuery, limit: u64, cursor: Option<&str>) -> Result<Page> {
-        let (find, cursor) = (self.0.find_as(query), cursor.map(str::to_owned));
-        wait(move || find.page(limit, cursor.as_deref())).await
+    /// Groups records, and counts in `tally` those whose values could not be used
+    /// ([`crate::Collection::aggregate_tallying`]).
+    pub async fn aggregate_tallying(
+        &self,
+        query: &Aggregate,
+        tally: &Tally,
+    ) -> Result<Vec<Document>> {
+        let (twin, query, tally) = (self.0.clone(), query.clone(), tally.clone());
+        wait(move || twin.aggregate_tallying(&query, &tally)).await
     }
 
-    /// [`crate::Find::explain`]
-    pub async fn explain(&self, query: FindQuery) -> Result<Explain> {
-        let find = self.0.find_as(query);
-        wait(move || find.explain()).await
+    /// Returns the keys that differ between the moments `after` and `until` ([`crate::Collection::diff`]).
+    pub fn diff(&self, after: impl Into<LogBound>, until: impl Into<LogBound>) -> Stream<Change> {
+        let twin = self.0.clone();
+        let (after, until): (LogBound, LogBound) = (after.into(), until.into());
+        Stream::of(move || blocking(|| twin.diff(after, until)))
     }
 
-    /// Counts the records that match.
-    pub async fn count_matching(&self, filter: impl IntoFilter) -> Result<u64> {
-        let find = self.0.find(filter)?;
-        wait(move || find.count()).await
+    /// Returns how one key differs between two moments ([`crate::Collection::diff_key`]).
+    pub fn diff_key(
+        &self,
+        key: &str,
+        after: impl Into<LogBound>,
+        until: impl Into<LogBound>,
+    ) -> Stream<Change> {
+        let (twin, key) = (self.0.clone(), key.to_owned());
+        let (after, until): (LogBound, LogBound) = (after.into(), until.into());
+        Stream::of(move || blocking(|| twin.diff_key(&key, after, until)))
     }
 
-    /// Counts the records that match a query. Its limit is ignored.
-    pub async fn count_as(&self, query: FindQuery) -> Result<u64> {
-        let find = self.0.find_as(query);
-        wait(move || find.count()).await
+    /// Compares two revisions of a key; by default the newest one with the one before it
+    /// ([`crate::Collection::diff_revisions`]).
+    pub async fn diff_revisions(
+        &self,
+        key: &str,
+        from: Option<u64>,
+        to: Option<u64>,
+    ) -> Result<Change> {
+        let (twin, key) = (self.0.clone(), key.to_owned());
+        wait_once(move || twin.diff_revisions(&key, from, to)).await
     }
 
-    /// [`crate::Collection::changes`]
+    /// Returns all revisions in the order of the log, after `after` and up to `until` ([`crate::Collection::changes`]).
     pub fn changes(&self, after: impl Into<LogBound>, until: impl Into<LogBound>) -> Stream {
         let (twin, after, until) = (self.0.clone(), after.into(), until.into());
         Stream::of(move || twin.changes(after, until))
     }
 
-    /// [`crate::Collection::watch`]
+    /// Returns records as they are committed, after `after`. With `None`, it starts with the next commit
+    /// ([`crate::Collection::watch`]).
     pub async fn watch(&self, after: impl Into<LogBound>) -> Result<Watch> {
         let (twin, after) = (self.0.clone(), after.into());
-        wait(move || twin.watch(after)).await.map(Watch::new)
+        wait(move || twin.watch(after)).await.map(Watch::from)
     }
 
-    /// [`crate::Collection::watch_matching`]
+    /// Returns the records that match `filter` as they are committed ([`crate::Collection::watch_matching`]).
     pub async fn watch_matching(
         &self,
         after: impl Into<LogBound>,
         filter: impl IntoFilter,
     ) -> Result<Watch> {
         let (twin, after, filter) = (self.0.clone(), after.into(), filter.into_filter()?);
-        wait(move || twin.watch_matching(after, filter.clone())).await.map(Watch::new)
+        wait(move || twin.watch_matching(after, filter.clone())).await.map(Watch::from)
     }
 }
 

@@ -1,30 +1,44 @@
-//! The async API: [`Db`], [`Collection`] and [`Transaction`] with the method names and results of the
-//! blocking types. Each method calls the blocking one on another thread ([`Calls`](api::calls::Calls)), so the behaviour is the
-//! same. A call that waits for a lock needs no thread.
+//! The API for async code: [`Db`], [`Collection`] and [`Transaction`] with the calls and results of the blocking types. It
+//! works with every runtime, and its futures and streams are `Send`.
 //!
-//! If a future is dropped while its call waits for a lock, the call has no effect. Otherwise it runs to its
+//! Each call runs the blocking one on a thread of BlockDB. A call that waits for a lock, or a feed that waits for a record,
+//! needs no thread. If a future is dropped while its call waits for a lock, the call has no effect. Otherwise it runs to its
 //! end. So a write is never partial.
 //!
 //! ```
-//! # let dir = tempfile::tempdir().unwrap();
-//! # let runtime = tokio::runtime::Builder::new_multi_thread().build().unwrap();
+//! # let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
 //! # runtime.block_on(async {
 //! use blockdb::{aio, doc};
-//! let db = aio::Db::open(dir.path().join("data")).await?;
+//! let db = aio::Db::open(":memory:").await?;
 //! let events = db.create_collection("events", Default::default()).await?;
+//! let mut news = events.watch(None).await?;
+//!
 //! events.insert(("e-1", doc! { "user": "u1" })).await?;
-//! let mut records = events.scan_prefix("e-", None);
+//! events.insert_many([("e-2", doc! { "user": "u1" }), ("e-3", doc! { "user": "u2" })]).await?;
+//! assert!(events.get("e-1").await?.is_some());
+//!
+//! let of_user = events.find(doc! { "user": "u1" })?.sort("-$seq")?;
+//! assert_eq!(of_user.count().await?, 2);
+//! assert_eq!(of_user.skip(1).limit(20).all().await?[0].key, "e-1");
+//!
+//! let mut records = events.scan_prefix("e-", None).reverse(true);
 //! while let Some(record) = records.next().await {
 //!     println!("{}", record?.to_json());
 //! }
+//! assert_eq!(news.next().await.unwrap()?.record.key, "e-1");
 //! db.close().await
 //! # }).unwrap();
 //! ```
+//!
+//! [`Db::blocking`] and [`Collection::blocking`] return the blocking handles, and `From` converts in both directions.
 
 #[macro_use]
 mod twins;
 
 mod collection;
+mod find;
+mod pages;
+mod shortcuts;
 mod stream;
 mod transaction;
 
@@ -34,7 +48,7 @@ use std::time::Duration;
 use self::twins::wait;
 use crate::access::{AccessRequest, Answer};
 use crate::api;
-use crate::api::calls::stop_flag;
+use crate::api::calls::{blocking, stop_flag};
 use crate::collection::CollectionOptions;
 use crate::collection::descriptor::Tombstone;
 use crate::database::archive::unused::{ArchiveOptions, ArchiveReport};
@@ -45,126 +59,156 @@ use crate::database::erasure::subjects::{SubjectExport, SubjectReport};
 use crate::database::proofs::keyring::{KeyPair, KeySource};
 use crate::database::stats::DatabaseStats;
 use crate::database::verify::{VerifyOptions, VerifyReport};
-use crate::error::Result;
+use crate::error::{Code, Error, Result};
 use crate::transaction::TransactionOptions;
 use crate::{
-    CollectionInfo, CommitInfo, ConnectOptions, Event, OperationList, OperationResults, Options,
-    RecoveryReport, RequestId, SubjectOptions,
+    CollectionInfo, CommitInfo, Event, OperationList, OperationResults, Options, RecoveryReport,
+    RequestId, SubjectOptions,
 };
 
 pub use self::collection::Collection;
+pub use self::find::{Find, FindArgument, TransactionFind};
 pub use self::stream::{Stream, Watch};
-pub use self::transaction::Transaction;
+pub use self::transaction::{Transaction, TransactionCollection};
 
-/// [`crate::Db`] for async code.
+/// An open database for async code. It is cheap to clone. [`crate::Db`] describes the calls in detail.
 #[derive(Clone, Debug)]
 pub struct Db(api::Db);
 
+impl From<api::Db> for Db {
+    fn from(db: api::Db) -> Self {
+        Db(db)
+    }
+}
+
+impl From<Db> for api::Db {
+    fn from(db: Db) -> Self {
+        db.0
+    }
+}
+
 impl Db {
-    /// [`crate::Db::open`]
+    /// Opens the database in the folder `path`, and creates it if it is missing. `:memory:` opens a new one in memory
+    /// ([`crate::Db::open`]).
     pub async fn open(path: impl AsRef<Path>) -> Result<Db> {
         Db::open_with(Options::new(), path).await
     }
 
-    /// [`crate::Options::open`]
+    /// Opens the database in the folder `path` with these options ([`crate::Options::open`]).
     pub async fn open_with(options: Options, path: impl AsRef<Path>) -> Result<Db> {
         let path = path.as_ref().to_owned();
         wait(move || options.open(&path)).await.map(Db)
     }
 
-    /// [`crate::Db::connect`]
+    /// Connects to a server. It needs the feature `client` ([`crate::Db::connect`]).
+    #[cfg(feature = "client")]
     pub async fn connect(urls: &str) -> Result<Db> {
-        Db::connect_with(ConnectOptions::new(), urls).await
+        Db::connect_with(crate::ConnectOptions::new(), urls).await
     }
 
-    /// [`crate::ConnectOptions::connect`]
-    pub async fn connect_with(options: ConnectOptions, urls: &str) -> Result<Db> {
+    /// Connects to a server with these options, such as a token ([`crate::ConnectOptions::connect`]).
+    #[cfg(feature = "client")]
+    pub async fn connect_with(options: crate::ConnectOptions, urls: &str) -> Result<Db> {
         let urls = urls.to_owned();
         wait(move || options.connect(&urls)).await.map(Db)
     }
 
-    /// [`crate::Db::create_collection`]
+    /// Creates a collection with its settings, schema and indexes. With `if_not_exists`, call it at each start
+    /// ([`crate::Db::create_collection`]).
     pub async fn create_collection(
         &self,
         name: &str,
         options: CollectionOptions,
     ) -> Result<Collection> {
         let (twin, name) = (self.0.clone(), name.to_owned());
-        wait(move || twin.create_collection(&name, options.clone())).await.map(Collection::of)
+        wait(move || twin.create_collection(&name, options.clone())).await.map(Collection::from)
     }
 
-    /// [`crate::Db::collection`]
+    /// Returns a handle to a collection, without I/O ([`crate::Db::collection`]).
     pub fn collection(&self, name: &str) -> Collection {
-        Collection::of(self.0.collection(name))
+        self.0.collection(name).into()
+    }
+
+    /// Returns the blocking handle of the same database, for functions that take one. Its calls block, so make them on a
+    /// thread for blocking work.
+    pub fn blocking(&self) -> api::Db {
+        self.0.clone()
+    }
+
+    /// Returns a handle with the current state, for a database that was opened read-only ([`crate::Db::refreshed`]).
+    pub async fn refreshed(&self) -> Result<Db> {
+        let twin = self.0.clone();
+        wait(move || twin.refreshed()).await.map(Db)
     }
 
     twins! {
-        /// [`crate::Db::collections`]
+        /// Returns the collections whose names begin with `prefix` ([`crate::Db::collections`]).
         collections(prefix: by_ref str) -> Vec<CollectionInfo>;
-        /// [`crate::Db::drop_collection`]
+        /// Drops a collection. With `purge`, its documents are deleted immediately ([`crate::Db::drop_collection`]).
         drop_collection(name: by_ref str, purge: by_value bool) -> Tombstone;
-        /// [`crate::Db::run`]
+        /// Runs a list of operations as one transaction ([`crate::Db::run`]).
         run(list: by_ref OperationList, options: by_value TransactionOptions) -> OperationResults;
-        /// [`crate::Db::run_once`]
+        /// Runs a list of operations with a request id, so that a repetition has no second effect ([`crate::Db::run_once`]).
         run_once(list: by_ref OperationList, options: by_value TransactionOptions, id: by_ref RequestId) -> OperationResults;
-        /// [`crate::Db::committed`]
+        /// Returns the stored result of the commit with this request id ([`crate::Db::committed`]).
         committed(id: by_ref RequestId) -> Option<CommitInfo>;
-        /// [`crate::Db::erase_subject`]
+        /// Erases all records about one person ([`crate::Db::erase_subject`]).
         erase_subject(subject: by_ref str, reason: by_ref str) -> SubjectReport;
-        /// [`crate::Db::erase_subject_with`]
+        /// Erases the records about one person that the options select ([`crate::Db::erase_subject_with`]).
         erase_subject_with(subject: by_ref str, reason: by_ref str, options: by_ref SubjectOptions) -> SubjectReport;
-        /// [`crate::Db::export_subject`]
+        /// Returns the records about one person ([`crate::Db::export_subject`]).
         export_subject(subject: by_ref str, options: by_ref SubjectOptions) -> SubjectExport;
-        /// [`crate::Db::expire`]
+        /// Counts the records whose retention time is over. With `confirm`, erases them now ([`crate::Db::expire`]).
         expire(confirm: by_value bool) -> ExpiryReport;
-        /// [`crate::Db::archive`]
+        /// Takes the ownership of the archive, or finds the objects in it that nothing uses ([`crate::Db::archive`]).
         archive(options: by_ref ArchiveOptions) -> ArchiveReport;
-        /// [`crate::Db::erasures`]
+        /// Returns the list of all erasures, which a restore applies to a backup ([`crate::Db::erasures`]).
         erasures() -> String;
-        /// [`crate::Db::stats`]
+        /// Returns statistics of the database ([`crate::Db::stats`]).
         stats() -> DatabaseStats;
-        /// [`crate::Db::encryption`]
+        /// Returns whether the files are encrypted, and how many are not yet ([`crate::Db::encryption`]).
         encryption() -> EncryptionStatus;
-        /// [`crate::Db::encrypt`]
+        /// Encrypts the files while the database is in use ([`crate::Db::encrypt`]).
         encrypt() -> EncryptionStatus;
-        /// [`crate::Db::rotate_master_key`]
+        /// Replaces the master key of the encryption ([`crate::Db::rotate_master_key`]).
         rotate_master_key() -> EncryptionStatus;
-        /// [`crate::Db::verifier_key`]
+        /// Returns the keys that check receipts, one per line ([`crate::Db::verifier_key`]).
         verifier_key() -> String;
-        /// [`crate::Db::auditor_file`]
+        /// Returns the keys that an auditor needs, with those of these witnesses ([`crate::Db::auditor_file`]).
         auditor_file(witnesses: by_ref [crate::proof::VerifierKey]) -> crate::proof::VerifierKeys;
-        /// [`crate::Db::key_pairs`]
+        /// Lists the signing keys ([`crate::Db::key_pairs`]).
         key_pairs() -> Vec<KeyPair>;
-        /// [`crate::Db::rotate_key`]
+        /// Replaces the signing key with a new one ([`crate::Db::rotate_key`]).
         rotate_key() -> ();
-        /// [`crate::Db::rotate_key_with`]
+        /// Replaces the signing key with the one from `source` ([`crate::Db::rotate_key_with`]).
         rotate_key_with(source: by_ref KeySource, overlap: by_value Duration) -> ();
-        /// [`crate::Db::revoke_key`]
+        /// Revokes a signing key ([`crate::Db::revoke_key`]).
         revoke_key(id: by_ref str) -> ();
-        /// [`crate::Db::manage_access`]
+        /// Creates, lists and revokes tokens, roles and tenants ([`crate::Db::manage_access`]).
         manage_access(act: by_ref AccessRequest) -> Answer;
-        /// [`crate::Db::settle`]
+        /// Waits until all writes are sealed and no background work is left ([`crate::Db::settle`]).
         settle() -> ();
-        /// [`crate::Db::close`]
+        /// Makes all writes durable, and closes the database or the connection for all handles ([`crate::Db::close`]).
         close() -> ();
     }
 
-    /// [`crate::Db::recovery`]
+    /// The report of the recovery at the opening; `None` for a server ([`crate::Db::recovery`]).
     pub fn recovery(&self) -> Option<&RecoveryReport> {
         self.0.recovery()
     }
 
-    /// [`crate::Db::is_beside_writer`]
+    /// Whether the database was opened read-only while another process was writing to it ([`crate::Db::is_beside_writer`]).
     pub fn is_beside_writer(&self) -> bool {
         self.0.is_beside_writer()
     }
 
-    /// [`crate::Db::can_sign`]
+    /// Whether the newest signing key is available ([`crate::Db::can_sign`]).
     pub fn can_sign(&self) -> bool {
         self.0.can_sign()
     }
 
-    /// [`crate::Db::verify`]. If the future is dropped, the verification ends at the next block.
+    /// Checks all stored data against its hashes and signatures ([`crate::Db::verify`]). If the future is dropped, the
+    /// verification ends at the next block.
     pub async fn verify(&self, options: &VerifyOptions) -> Result<VerifyReport> {
         let (twin, options) = (self.0.clone(), options.clone());
         wait(move || {
@@ -174,33 +218,35 @@ impl Db {
         .await
     }
 
-    /// [`crate::Db::backup`]
+    /// Writes a backup into the folder `dir` while the database is in use ([`crate::Db::backup`]).
     pub async fn backup(&self, dir: impl AsRef<Path>) -> Result<BackupReport> {
         let (twin, dir) = (self.0.clone(), dir.as_ref().to_owned());
         wait(move || twin.backup(&dir)).await
     }
 
-    /// [`crate::Db::begin`]
+    /// Begins a transaction, which the caller commits or rolls back ([`crate::Db::begin`]).
     pub async fn begin(&self, options: TransactionOptions) -> Result<Transaction> {
         let twin = self.0.clone();
-        Transaction::begin(move || twin.begin(options)).await
+        wait(move || twin.begin(options)).await.map(Transaction::from)
     }
 
-    /// [`crate::Db::transaction`] with an asynchronous function. If the future is dropped before the commit,
-    /// the transaction is rolled back.
+    /// Runs `body` in a transaction and commits it. `body` must make all calls through `tx`, and must have no other effects,
+    /// because it runs again if the transaction is aborted ([`crate::Db::transaction`]). If the future is dropped before the
+    /// commit, the transaction is rolled back.
     ///
     /// ```
-    /// # let dir = tempfile::tempdir().unwrap();
-    /// # let runtime = tokio::runtime::Builder::new_multi_thread().build().unwrap();
+    /// # let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
     /// # runtime.block_on(async {
     /// # use blockdb::{aio, doc};
-    /// # let db = aio::Db::open(dir.path().join("data")).await?;
+    /// # let db = aio::Db::open(":memory:").await?;
     /// # db.create_collection("events", Default::default()).await?;
-    /// let key = db.transaction(|tx| async move {
-    ///     tx.insert("events", ("e-1", doc! { "user": "u1" })).await?;
-    ///     tx.insert("events", ("e-2", doc! { "user": "u1" })).await
+    /// let count = db.transaction(|tx| async move {
+    ///     let events = tx.collection("events");
+    ///     events.insert(("e-1", doc! { "user": "u1" })).await?;
+    ///     events.insert(("e-2", doc! { "user": "u1" })).await?;
+    ///     events.find(doc! { "user": "u1" })?.count().await
     /// });
-    /// assert_eq!(key.await?, "e-2");
+    /// assert_eq!(count.await?, 2);
     /// # db.close().await
     /// # }).unwrap();
     /// ```
@@ -211,35 +257,100 @@ impl Db {
         self.transaction_with(TransactionOptions::default(), body).await
     }
 
-    /// [`crate::Db::transaction_with`] with an asynchronous function.
+    /// [`Db::transaction`] with options.
     pub async fn transaction_with<T, F>(
         &self,
         options: TransactionOptions,
-        mut body: impl FnMut(Transaction) -> F,
+        body: impl FnMut(Transaction) -> F,
     ) -> Result<T>
     where
         F: Future<Output = Result<T>>,
     {
+        self.run_function(options, body, |error: &Error| Some(error.code())).await
+    }
+
+    /// Like [`Db::transaction`], for a function that returns the program's own type of error. The function runs again only
+    /// if the transaction was aborted.
+    ///
+    /// ```
+    /// # let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+    /// # runtime.block_on(async {
+    /// # use blockdb::{aio, doc};
+    /// # let db = aio::Db::open(":memory:").await?;
+    /// # db.create_collection("users", Default::default()).await?;
+    /// type AppError = Box<dyn std::error::Error + Send + Sync>;
+    ///
+    /// async fn sign_up(tx: aio::Transaction, name: &str) -> Result<String, AppError> {
+    ///     let users = tx.collection("users");
+    ///     if users.get_for_update(name).await?.is_some() {
+    ///         return Err("the name is taken".into());
+    ///     }
+    ///     Ok(users.insert((name, doc! {})).await?)
+    /// }
+    ///
+    /// assert!(db.try_transaction(|tx| sign_up(tx, "ada")).await.is_ok());
+    /// assert!(db.try_transaction(|tx| sign_up(tx, "ada")).await.is_err());
+    /// # db.close().await
+    /// # }).unwrap();
+    /// ```
+    pub async fn try_transaction<T, E, F>(&self, body: impl FnMut(Transaction) -> F) -> Result<T, E>
+    where
+        E: From<Error>,
+        F: Future<Output = Result<T, E>>,
+    {
+        self.try_transaction_with(TransactionOptions::default(), body).await
+    }
+
+    /// [`Db::try_transaction`] with options.
+    pub async fn try_transaction_with<T, E, F>(
+        &self,
+        options: TransactionOptions,
+        body: impl FnMut(Transaction) -> F,
+    ) -> Result<T, E>
+    where
+        E: From<Error>,
+        F: Future<Output = Result<T, E>>,
+    {
+        self.run_function(options, body, |_| None).await
+    }
+
+    /// Runs `body` in transactions until one commits or its error is final. `code_of` returns the code of an error of
+    /// BlockDB.
+    async fn run_function<T, E, F>(
+        &self,
+        options: TransactionOptions,
+        mut body: impl FnMut(Transaction) -> F,
+        code_of: fn(&E) -> Option<Code>,
+    ) -> Result<T, E>
+    where
+        E: From<Error>,
+        F: Future<Output = Result<T, E>>,
+    {
         let mut tx = self.begin(options).await?;
         loop {
-            match tx.attempt(&mut body).await {
+            let error = match tx.attempt(&mut body).await {
                 Ok(value) => return Ok(value),
-                Err(error) => tx = tx.after(error).await?,
-            }
+                Err(error) => error,
+            };
+            let code = code_of(&error);
+            let Some(next) = tx.next_attempt(code).await? else { return Err(error) };
+            tx = next;
         }
     }
 
-    /// [`crate::Db::changes`]
-    pub fn changes(&self, prefix: &str, cursor: Option<&str>) -> Stream<Event> {
+    /// Returns the changes up to the present of the collections whose names begin with `prefix`, after the cursor `after`
+    /// ([`crate::Db::changes`]).
+    pub fn changes(&self, prefix: &str, after: Option<&str>) -> Stream<Event> {
         let (twin, prefix) = (self.0.clone(), prefix.to_owned());
-        let cursor = cursor.map(str::to_owned);
-        Stream::of(move || twin.changes(&prefix, cursor.as_deref()))
+        let after = after.map(str::to_owned);
+        Stream::of(move || blocking(|| twin.changes(&prefix, after.as_deref())))
     }
 
-    /// [`crate::Db::watch`]
-    pub async fn watch(&self, prefix: &str, cursor: Option<&str>) -> Result<Watch> {
+    /// Returns the changes of these collections as they are committed. Without `after`, it starts with the next commit
+    /// ([`crate::Db::watch`]).
+    pub async fn watch(&self, prefix: &str, after: Option<&str>) -> Result<Watch> {
         let (twin, prefix) = (self.0.clone(), prefix.to_owned());
-        let cursor = cursor.map(str::to_owned);
-        wait(move || twin.watch(&prefix, cursor.as_deref())).await.map(Watch::new)
+        let after = after.map(str::to_owned);
+        wait(move || twin.watch(&prefix, after.as_deref())).await.map(Watch::from)
     }
 }

@@ -1,47 +1,60 @@
 //! Results that are read while the caller uses them.
 
-use std::sync::Arc;
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
-use parking_lot::Mutex;
-use tokio::sync::mpsc;
-use tokio::task::spawn_blocking;
-
-use super::twins::wait;
+use super::pages::{Item, Page, Pages};
 use crate::api;
-use crate::api::calls::Pending;
-use crate::error::Result;
-use crate::{Event, Record, Stopper};
+use crate::error::{Error, Result};
+use crate::{Event, LogBound, Record, Stopper};
 
-/// Number of items that a stream reads ahead of its consumer.
-const ITEMS_AHEAD: usize = 256;
-
-/// An iterator over records or events that reads up to 256 of them ahead of its consumer. Dropping it stops reading.
+/// The results of a scan, a query or a range of the log, as a [`futures_core::Stream`]. It ends after the first error.
+///
+/// It takes its snapshot when it is first polled, and reads up to 256 items at a time. In between it holds no thread, so
+/// any number of streams can wait for slow consumers.
 #[derive(Debug)]
-pub struct Stream<T = Record>(mpsc::Receiver<Result<T>>);
+#[must_use = "a stream reads nothing until it is polled"]
+pub struct Stream<T = Record> {
+    pages: Pages<T>,
+    /// The scan that the stream reads, as long as it can be changed.
+    scan: Option<api::Scan>,
+}
 
 impl<T: Send + 'static> Stream<T> {
-    pub(super) fn of<I>(begin: impl FnOnce() -> Result<I> + Send + 'static) -> Stream<T>
+    /// The items of the iterator that `begin` returns. `begin` runs again after a wait without a thread. If it makes
+    /// several requests, it must make them within `blocking`.
+    pub(super) fn of<I>(mut begin: impl FnMut() -> Result<I> + Send + 'static) -> Stream<T>
     where
-        I: Iterator<Item = Result<T>>,
+        T: Item,
+        I: Iterator<Item = Result<T>> + Send + 'static,
     {
-        let (give, take) = mpsc::channel(ITEMS_AHEAD);
-        // Needs a Tokio runtime, like the async methods of this module.
-        spawn_blocking(move || match begin() {
-            // The consumer may drop the stream before the last item.
-            Ok(mut items) => _ = items.all(|item| give.blocking_send(item).is_ok()),
-            Err(error) => drop(give.blocking_send(Err(error))),
+        let mut begun: Option<I> = None;
+        let pages = Pages::new(move |items_max| {
+            let source = match begun.take() {
+                Some(source) => source,
+                None => begin()?,
+            };
+            Ok(Page::read(begun.insert(source), items_max))
         });
-        Stream(take)
+        Stream { pages, scan: None }
     }
 
-    /// Returns the next item; `None` after the last one.
+    /// Returns the next item; `None` after the last one. If the future is dropped, no item is lost.
     pub async fn next(&mut self) -> Option<Result<T>> {
-        self.0.recv().await
+        self.scan = None;
+        poll_fn(|context| self.pages.poll_next(context)).await
     }
 
-    /// Reads all remaining items.
+    /// Returns the next item, if any, and ends the stream.
+    pub async fn first(mut self) -> Result<Option<T>> {
+        self.next().await.transpose()
+    }
+
+    /// Reads all remaining items into a vector.
     pub async fn all(mut self) -> Result<Vec<T>> {
+        self.pages.read_full_pages();
         let mut items = Vec::new();
         while let Some(item) = self.next().await {
             items.push(item?);
@@ -50,48 +63,89 @@ impl<T: Send + 'static> Stream<T> {
     }
 }
 
-/// [`crate::Watch`] for async code. It reads up to 256 events ahead of its consumer. Dropping it stops the
-/// watch.
+/// The options of a [scan of a collection](super::Collection::scan). Set them before the first item is read. Any other stream
+/// would return only an `invalid_argument` error.
+impl Stream {
+    /// Returns at most `limit` records.
+    pub fn limit(self, limit: u64) -> Self {
+        self.change_scan("limit", |scan| scan.limit(limit))
+    }
+
+    /// If `reverse` is true, returns the records from the last key to the first.
+    pub fn reverse(self, reverse: bool) -> Self {
+        self.change_scan("reverse", |scan| scan.reverse(reverse))
+    }
+
+    /// Reads the collection as it was at an earlier moment ([`crate::Find::as_of`]).
+    pub fn as_of(self, moment: impl Into<LogBound>) -> Self {
+        self.change_scan("as_of", |scan| scan.as_of(moment))
+    }
+
+    fn change_scan(self, option: &str, change: impl FnOnce(api::Scan) -> api::Scan) -> Self {
+        if let Some(scan) = self.scan {
+            return change(scan).into();
+        }
+        let detail = format!(
+            "this stream cannot take the option `{option}`, because it has begun or is not a scan of a collection; \
+             set the option directly after `scan`, or on the query"
+        );
+        Stream { pages: Pages::new(move |_| Err(Error::invalid(detail.as_str()))), scan: None }
+    }
+}
+
+impl From<api::Scan> for Stream {
+    fn from(scan: api::Scan) -> Self {
+        Stream { scan: Some(scan.clone()), ..Stream::of(move || scan.iter()) }
+    }
+}
+
+impl<T: Send + 'static> futures_core::Stream for Stream<T> {
+    type Item = Result<T>;
+
+    fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<T>>> {
+        let stream = self.get_mut();
+        stream.scan = None;
+        stream.pages.poll_next(context)
+    }
+}
+
+/// Events as they are committed, as a [`futures_core::Stream`]. It needs no thread while it waits. It ends after an error,
+/// such as `closed`. Dropping it stops the watch.
 #[derive(Debug)]
 pub struct Watch {
-    watch: Arc<Mutex<api::Watch>>,
+    pages: Pages<Event>,
     stopper: Option<Stopper>,
-    /// The events that were read, in reverse order.
-    ready: Vec<Event>,
-    /// The call that waits for the next events.
-    pending: Option<Pending<Vec<Event>>>,
-    has_ended: bool,
 }
 
 impl Watch {
-    pub(super) fn new(watch: api::Watch) -> Self {
-        let (stopper, watch) = (watch.stopper(), Arc::new(Mutex::new(watch)));
-        Watch { watch, stopper, ready: Vec::new(), pending: None, has_ended: false }
-    }
-
     /// Waits for the next event. If the future is dropped, no event is lost.
     pub async fn next(&mut self) -> Option<Result<Event>> {
-        while self.ready.is_empty() && !self.has_ended {
-            let watch = &self.watch;
-            let pending = self.pending.get_or_insert_with(|| {
-                let watch = watch.clone();
-                wait(move || watch.lock().page(Duration::MAX))
-            });
-            let page = pending.await;
-            self.pending = None;
-            match page {
-                Ok(events) => {
-                    self.has_ended = events.is_empty();
-                    self.ready = events;
-                    self.ready.reverse();
-                }
-                Err(error) => {
-                    self.has_ended = true;
-                    return Some(Err(error));
-                }
-            }
-        }
-        self.ready.pop().map(Ok)
+        poll_fn(|context| self.pages.poll_next(context)).await
+    }
+
+    /// Returns a handle that ends this watch from another task, for example before a graceful shutdown.
+    pub fn stopper(&self) -> Option<Stopper> {
+        self.stopper.clone()
+    }
+}
+
+impl From<api::Watch> for Watch {
+    fn from(mut watch: api::Watch) -> Self {
+        let stopper = watch.stopper();
+        let pages = Pages::new(move |_| {
+            let events = watch.page(Duration::MAX)?;
+            let is_last = events.is_empty();
+            Ok(Page { items: events.into_iter().map(Ok).collect(), is_last })
+        });
+        Watch { pages, stopper }
+    }
+}
+
+impl futures_core::Stream for Watch {
+    type Item = Result<Event>;
+
+    fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Event>>> {
+        self.get_mut().pages.poll_next(context)
     }
 }
 

@@ -5,125 +5,71 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use super::twins::wait;
+use super::{Stream, TransactionFind};
+use crate::api;
 use crate::api::collection::update;
-use crate::api::{self};
 use crate::document::{Document, Timestamp};
-use crate::error::{Error, Result};
+use crate::error::{Code, Error, Result};
 use crate::shard::read::KeyRange;
 use crate::transaction::TransactionState;
-use crate::{Aggregate, CommitInfo, FindQuery, IntoItem, KeyBounds, Keyed, Record, RequestId};
+use crate::{
+    Aggregate, CommitInfo, FindQuery, IntoFilter, IntoItem, KeyBounds, Keyed, Record, RequestId,
+};
 
-/// [`crate::Transaction`] for async code. Dropping it rolls it back.
+/// An open transaction for async code, for one call at a time. It is rolled back when its last handle is dropped, which
+/// includes those of its collections. [`Db::transaction`](super::Db::transaction) has an example.
 #[derive(Clone, Debug)]
 pub struct Transaction(Arc<api::Transaction>);
 
-impl Transaction {
-    /// The transaction that `begin` returns.
-    pub(super) async fn begin(
-        begin: impl FnMut() -> Result<api::Transaction> + Send + 'static,
-    ) -> Result<Transaction> {
-        wait(begin).await.map(|begun| Transaction(Arc::new(begun)))
+impl From<api::Transaction> for Transaction {
+    fn from(transaction: api::Transaction) -> Self {
+        Transaction(Arc::new(transaction))
     }
+}
 
-    /// [`crate::Transaction::id`]
+impl Transaction {
+    /// The transaction's id. Its records contain it.
     pub fn id(&self) -> String {
         self.0.id()
     }
 
-    /// [`crate::Transaction::state`]
+    /// Whether the transaction is open, or how it has ended.
     pub fn state(&self) -> TransactionState {
         self.0.state()
     }
 
-    /// [`crate::Transaction::started_at`]
+    /// The time at which the transaction began.
     pub fn started_at(&self) -> Timestamp {
         self.0.started_at()
     }
 
-    /// [`crate::TransactionCollection::insert`]
-    pub async fn insert(&self, collection: &str, item: impl IntoItem) -> Result<String> {
-        let (twin, item, name) = (self.0.clone(), Keyed::of(item), collection.to_owned());
-        wait(move || twin.collection(&name).insert(item.clone())).await
+    /// Returns a handle to a collection within the transaction.
+    pub fn collection(&self, name: &str) -> TransactionCollection {
+        TransactionCollection { transaction: self.0.clone(), name: name.to_owned() }
     }
 
-    /// [`crate::TransactionCollection::put`]
-    pub async fn put(
-        &self,
-        collection: &str,
-        key: &str,
-        document: Document,
-        expect: Option<u64>,
-    ) -> Result<String> {
-        let (twin, name, key) = (self.0.clone(), collection.to_owned(), key.to_owned());
-        wait(move || twin.collection(&name).put(&key, document.clone(), expect)).await
+    /// Returns the blocking handle of the same transaction, for functions that take one.
+    pub fn blocking(&self) -> &api::Transaction {
+        &self.0
     }
 
-    /// [`crate::TransactionCollection::get`]
-    pub async fn get(&self, collection: &str, key: &str) -> Result<Option<Record>> {
-        let (twin, name, key) = (self.0.clone(), collection.to_owned(), key.to_owned());
-        wait(move || twin.collection(&name).get(&key)).await
-    }
-
-    /// [`crate::TransactionCollection::get_for_update`]
-    pub async fn get_for_update(&self, collection: &str, key: &str) -> Result<Option<Record>> {
-        let (twin, name, key) = (self.0.clone(), collection.to_owned(), key.to_owned());
-        wait(move || twin.collection(&name).get_for_update(&key)).await
-    }
-
-    /// [`crate::TransactionCollection::scan`], which reads all records before it returns.
-    pub async fn scan(&self, collection: &str, range: impl KeyBounds) -> Result<Vec<Record>> {
-        self.scan_range(collection, range.into_key_range(), None).await
-    }
-
-    /// [`crate::TransactionCollection::scan_prefix`], which reads all records before it returns.
-    pub async fn scan_prefix(&self, collection: &str, prefix: &str) -> Result<Vec<Record>> {
-        self.scan_range(collection, KeyRange::prefix(prefix.as_bytes()), None).await
-    }
-
-    /// [`crate::TransactionCollection::scan_range`], which reads all records before it returns.
-    pub async fn scan_range(
-        &self,
-        collection: &str,
-        range: KeyRange,
-        limit: Option<u64>,
-    ) -> Result<Vec<Record>> {
-        let (twin, name) = (self.0.clone(), collection.to_owned());
-        wait(move || twin.collection(&name).scan_range(range.clone(), limit)?.collect()).await
-    }
-
-    /// [`crate::TransactionCollection::find`], which reads all records before it returns.
-    pub async fn find(&self, collection: &str, query: FindQuery) -> Result<Vec<Record>> {
-        let (twin, name) = (self.0.clone(), collection.to_owned());
-        wait(move || twin.collection(&name).find_as(query.clone()).all()).await
-    }
-
-    /// [`crate::TransactionCollection::count`]
-    pub async fn count(&self, collection: &str) -> Result<u64> {
-        let (twin, name) = (self.0.clone(), collection.to_owned());
-        wait(move || twin.collection(&name).count()).await
-    }
-
-    /// [`crate::TransactionCollection::aggregate`]
-    pub async fn aggregate(&self, collection: &str, query: &Aggregate) -> Result<Vec<Document>> {
-        let (twin, name, query) = (self.0.clone(), collection.to_owned(), query.clone());
-        wait(move || twin.collection(&name).aggregate(&query)).await
-    }
-
-    /// [`crate::Transaction::commit`]
+    /// Commits all writes atomically ([`crate::Transaction::commit`]).
     pub async fn commit(self) -> Result<CommitInfo> {
         self.commit_now().await
     }
 
     twins! {
-        /// [`crate::Transaction::commit_now`]
-        commit_now() -> CommitInfo;
-        /// [`crate::Transaction::commit_once`]
+        /// Commits with a request id. [`Db::committed`](super::Db::committed) returns the result later.
         commit_once(id: by_ref RequestId) -> CommitInfo;
-        /// [`crate::Transaction::commit_record`]
+        /// Commits without consuming the handle.
+        #[doc(hidden)]
+        commit_now() -> CommitInfo;
+        /// Commits, and returns the newest record that the transaction has written under `key`.
+        #[doc(hidden)]
         commit_record(collection: by_ref str, key: by_ref str) -> Record;
     }
 
-    /// [`crate::Transaction::rollback`]
+    /// Rolls the transaction back. A second call does nothing.
     pub async fn rollback(&self) {
         let twin = self.0.clone();
         let rollback = move || {
@@ -137,9 +83,9 @@ impl Transaction {
     /// Runs a function of the transaction. The engine refuses calls of the function that would wait for the
     /// transaction's locks. Other tasks on the same thread may wait for them, so the transaction is in the thread's list
     /// only while the function is polled.
-    async fn run<T, F>(&self, function: impl FnOnce() -> F) -> Result<T>
+    async fn run<T, F>(&self, function: impl FnOnce() -> F) -> T
     where
-        F: Future<Output = Result<T>>,
+        F: Future<Output = T>,
     {
         let inside = self.0.inside();
         let mut function = pin!(inside.clone().within(function));
@@ -147,9 +93,13 @@ impl Transaction {
     }
 
     /// Runs `body` and commits the transaction.
-    pub(super) async fn attempt<T, F>(&self, body: &mut impl FnMut(Transaction) -> F) -> Result<T>
+    pub(super) async fn attempt<T, E, F>(
+        &self,
+        body: &mut impl FnMut(Transaction) -> F,
+    ) -> Result<T, E>
     where
-        F: Future<Output = Result<T>>,
+        E: From<Error>,
+        F: Future<Output = Result<T, E>>,
     {
         let value = self.run(|| body(self.clone())).await?;
         self.commit_now().await?;
@@ -167,18 +117,98 @@ impl Transaction {
     where
         F: Future<Output = Result<Document>>,
     {
-        let found = self.get_for_update(collection, key).await?.map(|record| record.document);
+        let own = self.collection(collection);
+        let found = own.get_for_update(key).await?.map(|record| record.document);
         let document = found.or_else(|| default.cloned());
         let document = document.ok_or_else(|| update::no_key(collection, key))?;
         let changed = self.run(|| change(document)).await?;
-        self.put(collection, key, changed, None).await?;
+        own.put(key, changed, None).await?;
         self.commit_record(collection, key).await
     }
 
-    /// Returns the transaction for the next attempt after `error`, or `error` if it is final.
-    pub(super) async fn after(&self, error: Error) -> Result<Transaction> {
-        let (twin, code) = (self.0.clone(), error.code());
-        let next = wait(move || twin.retry(code)).await?;
-        next.map(|next| Transaction(Arc::new(next))).ok_or(error)
+    /// Rolls back after an error with this `code`. Returns the transaction for the next attempt, unless the error is final.
+    pub(super) async fn next_attempt(&self, code: Option<Code>) -> Result<Option<Transaction>> {
+        let twin = self.0.clone();
+        let next = wait(move || twin.next_attempt(code)).await?;
+        Ok(next.map(Transaction::from))
+    }
+}
+
+/// A collection within a transaction, for async code. Reads include the transaction's own writes.
+/// [`crate::TransactionCollection`] describes the calls in detail.
+#[derive(Clone, Debug)]
+pub struct TransactionCollection {
+    transaction: Arc<api::Transaction>,
+    name: String,
+}
+
+impl TransactionCollection {
+    /// Inserts a document, a key with a document, or a [`Model`](crate::Model). Returns the key, which must be new.
+    pub async fn insert(&self, item: impl IntoItem) -> Result<String> {
+        let TransactionCollection { transaction, name } = self.clone();
+        let item = Keyed::try_of(item)?;
+        wait(move || transaction.collection(&name).insert(item.clone())).await
+    }
+
+    /// Appends the next revision of `key`, and returns the key. If `expect` is given, it must be the newest revision.
+    pub async fn put(&self, key: &str, document: Document, expect: Option<u64>) -> Result<String> {
+        let TransactionCollection { transaction, name } = self.clone();
+        let key = key.to_owned();
+        wait(move || transaction.collection(&name).put(&key, document.clone(), expect)).await
+    }
+
+    /// Returns the newest revision of `key`; `None` if the key does not exist.
+    pub async fn get(&self, key: &str) -> Result<Option<Record>> {
+        let TransactionCollection { transaction, name } = self.clone();
+        let key = key.to_owned();
+        wait(move || transaction.collection(&name).get(&key)).await
+    }
+
+    /// Like [`TransactionCollection::get`], for a record that the transaction will change. It locks the key for writing, so
+    /// that concurrent transactions take turns.
+    pub async fn get_for_update(&self, key: &str) -> Result<Option<Record>> {
+        let TransactionCollection { transaction, name } = self.clone();
+        let key = key.to_owned();
+        wait(move || transaction.collection(&name).get_for_update(&key)).await
+    }
+
+    /// Scans a range of keys in key order. The stream includes the writes that the transaction has made before its first poll.
+    pub fn scan(&self, range: impl KeyBounds) -> Stream {
+        self.scan_range(range.into_key_range(), None)
+    }
+
+    /// Scans the keys that begin with `prefix`, in key order.
+    pub fn scan_prefix(&self, prefix: &str) -> Stream {
+        self.scan_range(KeyRange::prefix(prefix.as_bytes()), None)
+    }
+
+    /// Scans a range of keys with explicit bounds, and returns at most `limit` records.
+    pub fn scan_range(&self, range: KeyRange, limit: Option<u64>) -> Stream {
+        let TransactionCollection { transaction, name } = self.clone();
+        Stream::of(move || transaction.collection(&name).scan_range(range.clone(), limit))
+    }
+
+    /// Creates a query for the records that match `filter`.
+    pub fn find(&self, filter: impl IntoFilter) -> Result<TransactionFind> {
+        Ok(self.find_as(FindQuery::matching(filter)?))
+    }
+
+    /// [`TransactionCollection::find`] with an existing query.
+    pub fn find_as(&self, query: FindQuery) -> TransactionFind {
+        let TransactionCollection { transaction, name } = self.clone();
+        TransactionFind { transaction, name, query }
+    }
+
+    /// Counts the keys.
+    pub async fn count(&self) -> Result<u64> {
+        let TransactionCollection { transaction, name } = self.clone();
+        wait(move || transaction.collection(&name).count()).await
+    }
+
+    /// Groups the records that match a filter, and returns one document per group.
+    pub async fn aggregate(&self, query: &Aggregate) -> Result<Vec<Document>> {
+        let TransactionCollection { transaction, name } = self.clone();
+        let query = query.clone();
+        wait(move || transaction.collection(&name).aggregate(&query)).await
     }
 }

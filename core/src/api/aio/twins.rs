@@ -1,11 +1,26 @@
 //! Runs calls of the blocking API for async code.
 
-use crate::api::calls::{Calls, Pending};
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+
+use crate::api::calls::{Calls, Pending, blocking};
 use crate::error::Result;
 
 /// Makes a call of the blocking API. `act` runs again if the call has to wait.
 pub fn wait<T: Send + 'static>(act: impl FnMut() -> Result<T> + Send + 'static) -> Pending<T> {
     Calls::shared().run(act)
+}
+
+/// Makes a call that cannot run again, because it consists of several requests or consumes its input. It keeps its thread
+/// while it waits. A panic, such as one of the caller's iterator, continues in the caller.
+pub async fn wait_once<T: Send + 'static>(
+    act: impl FnOnce() -> Result<T> + Send + 'static,
+) -> Result<T> {
+    let mut act = Some(act);
+    let ended = wait(move || {
+        let act = act.take().expect("a call that keeps its thread runs once");
+        Ok(blocking(|| catch_unwind(AssertUnwindSafe(act))))
+    });
+    ended.await?.unwrap_or_else(|panic| resume_unwind(panic))
 }
 
 /// `twins!` defines async methods. Each calls the blocking method of the same name with owned arguments.
