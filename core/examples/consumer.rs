@@ -1,9 +1,9 @@
-//! Keeps the total of a log of orders up to date. The consumer stores its place in the log together with the total, so
+//! Keeps the total of a log of orders up to date. The consumer stores its cursor together with the total, so
 //! it can stop at any moment, and still counts each order exactly once.
 //!
 //! Run it with `cargo run -p blockdb --example consumer`.
 
-use blockdb::{CollectionOptions, Db, Document, LogBound, Result, doc};
+use blockdb::{CollectionOptions, Db, LogBound, Model, Result, doc};
 use serde::{Deserialize, Serialize};
 
 #[derive(Deserialize)]
@@ -14,26 +14,28 @@ struct Order {
 #[derive(Default, Serialize, Deserialize)]
 struct Total {
     cents: i64,
-    /// The place of the last order that `cents` includes. `None` before the first one.
-    place: Option<String>,
+    /// The cursor of the last order that `cents` includes. `None` before the first one.
+    cursor: Option<String>,
 }
+
+impl Model for Total {}
 
 /// Adds the orders that were committed since the last call. Returns the new total in cents.
 fn catch_up(db: &Db) -> Result<i64> {
     let totals = db.collection("totals");
-    let stored = totals.get_or_insert("orders", Document::from_serialize(&Total::default())?)?;
+    let stored = totals.get_or_insert("orders", Total::default().to_document()?)?;
     let mut total: Total = stored.document.deserialize()?;
 
     // `changes` ends at the present. `watch` would wait for further records.
-    let after = LogBound::parse_given(total.place.as_deref())?;
+    let after = LogBound::parse_given(total.cursor.as_deref())?;
     for record in db.collection("orders").changes(after, None)? {
         let record = record?;
         total.cents += record.document.deserialize::<Order>()?.cents;
-        total.place = Some(LogBound::from(&record).to_string());
+        total.cursor = Some(record.cursor());
     }
 
     // This fails with `precondition_failed` if another consumer has stored a total meanwhile.
-    totals.put("orders", Document::from_serialize(&total)?, Some(stored.revision))?;
+    totals.put("orders", total.to_document()?, Some(stored.revision))?;
     Ok(total.cents)
 }
 

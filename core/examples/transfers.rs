@@ -3,30 +3,42 @@
 //!
 //! Run it with `cargo run -p blockdb --example transfers`.
 
-use blockdb::{Code, CollectionOptions, Db, Document, Error, Result, doc};
+use blockdb::{CollectionOptions, Db, Error, Model, Result, doc};
 use serde::{Deserialize, Serialize};
 
 #[derive(Serialize, Deserialize)]
 struct Account {
+    name: String,
     cents: i64,
 }
 
-/// Changes both accounts and records the transfer, or does nothing. Returns `precondition_failed` if `from` has too little.
-fn transfer(db: &Db, from: &str, to: &str, cents: i64) -> Result<()> {
+impl Model for Account {}
+
+enum TransferError {
+    UnknownAccount,
+    MissingFunds,
+    Database(Error),
+}
+
+impl From<Error> for TransferError {
+    fn from(error: Error) -> Self {
+        TransferError::Database(error)
+    }
+}
+
+/// Changes both accounts and records the transfer, or does nothing.
+fn transfer(db: &Db, from: &str, to: &str, cents: i64) -> Result<(), TransferError> {
     // After a conflict or a deadlock the function runs again, so it must have no other effects.
-    db.transaction(|tx| {
+    db.try_transaction(|tx| {
         let accounts = tx.collection("accounts");
         for (name, change) in [(from, -cents), (to, cents)] {
-            let Some(record) = accounts.get_for_update(name)? else {
-                return Err(Error::new(Code::NotFound, format!("there is no account {name:?}")));
-            };
+            let record = accounts.get_for_update(name)?.ok_or(TransferError::UnknownAccount)?;
             let mut account: Account = record.document.deserialize()?;
             account.cents += change;
             if account.cents < 0 {
-                let detail = format!("{name} has less than {cents} cents");
-                return Err(Error::new(Code::PreconditionFailed, detail));
+                return Err(TransferError::MissingFunds);
             }
-            accounts.put(name, Document::from_serialize(&account)?, None)?;
+            accounts.put(name, account.to_document()?, None)?;
         }
         tx.collection("transfers").insert(doc! { "from": from, "to": to, "cents": cents })?;
         Ok(())
@@ -36,10 +48,11 @@ fn transfer(db: &Db, from: &str, to: &str, cents: i64) -> Result<()> {
 /// Starts four transfers of 300 cents from an account with 1,000.
 pub fn main() -> Result<()> {
     let db = Db::open(":memory:")?;
-    let accounts = db.create_collection("accounts", CollectionOptions::new().revisions(true))?;
+    let options = CollectionOptions::new().revisions(true).key_field("name").model::<Account>();
+    let accounts = db.create_collection("accounts", options)?;
     let transfers = db.create_collection("transfers", Default::default())?;
-    accounts.insert(("ada", Document::from_serialize(&Account { cents: 1000 })?))?;
-    accounts.insert(("grace", Document::from_serialize(&Account { cents: 0 })?))?;
+    accounts.insert(Account { name: "ada".to_owned(), cents: 1000 })?;
+    accounts.insert(Account { name: "grace".to_owned(), cents: 0 })?;
 
     let results = std::thread::scope(|scope| {
         let threads = [(); 4].map(|()| scope.spawn(|| transfer(&db, "ada", "grace", 300)));
@@ -48,8 +61,9 @@ pub fn main() -> Result<()> {
     for result in results {
         match result {
             Ok(()) => println!("transferred"),
-            Err(error) if error.code() == Code::PreconditionFailed => println!("refused: {error}"),
-            Err(error) => return Err(error),
+            Err(TransferError::UnknownAccount) => println!("refused: there is no such account"),
+            Err(TransferError::MissingFunds) => println!("refused: the payer has too little"),
+            Err(TransferError::Database(error)) => return Err(error),
         }
     }
     assert_eq!(transfers.count()?, 3);
