@@ -87,7 +87,7 @@ internal class Play(private val db: Any, private val module: Any, private val ve
             first == "db" -> called(db, operation, arguments)
             // Feeds use the blocking interface, which subscribes when the feed is created. A flow subscribes when it is
             // collected.
-            held is Watch -> loose.away { held.next() }.let { shown(it) + ("cursor" to it.cursor) }
+            held is Watch -> loose.away { held.next() }
             held != null && second != null -> called(collection(held, second), operation, arguments)
             held != null -> called(held, operation, arguments)
             operation == "watch" -> called(collection(blocking(db), first), operation, arguments)
