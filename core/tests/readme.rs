@@ -14,12 +14,12 @@ use std::path::Path;
 
 /// The first example of docs/guides/rust.md. The others are parts of the programs.
 fn guide() -> blockdb::Result<()> {
-    use blockdb::{Aggregate, CollectionOptions, Db, IndexOptions, doc};
+    use blockdb::{Aggregate, CollectionOptions, Db, doc};
 
     let db = Db::open("./data")?;
-    let events = db.create_collection("events", CollectionOptions::new().if_not_exists(true))?;
-    let index = IndexOptions { if_not_exists: true, ..Default::default() };
-    events.create_index("by_user", &["user"], index)?;
+    let options = CollectionOptions::new().if_not_exists(true);
+    let options = options.index("by_user", &["user"], Default::default());
+    let events = db.create_collection("events", options)?;
 
     // Without a key, the database creates one. The call returns when the record is on disk.
     let record = events.insert(doc! { "user": "u1", "cents": 1200 })?;
@@ -70,6 +70,10 @@ fn the_pages_show_only_code_that_runs_here() {
     let mut sources = vec![flat(include_str!("readme.rs"))];
     for program in ["consumer", "receipts", "transfers"] {
         sources.push(flat(&read(&format!("core/examples/{program}.rs"))));
+    }
+    // The ledger has a test of its own.
+    for module in ["ledger", "routes"] {
+        sources.push(flat(&read(&format!("examples/axum/src/{module}.rs"))));
     }
     let programs = std::fs::read_dir(root().join("core/examples")).unwrap().count();
     assert_eq!(programs, 3, "add each program of core/examples to this file");

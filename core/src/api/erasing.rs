@@ -20,6 +20,16 @@ impl Collection {
     /// Erases the documents of records for ever. Their leaves stay, so that all proofs remain valid, and a new leaf says
     /// what was erased, when and why. Reading such a record returns `erased`. Errors: `not_found`; `retained` if a
     /// retention rule or a legal hold protects a record; then nothing is erased.
+    ///
+    /// ```
+    /// # let db = blockdb::Db::open(":memory:")?;
+    /// # let users = db.create_collection("users", Default::default())?;
+    /// use blockdb::{Code, EraseOptions, doc};
+    /// users.insert(("u1", doc! { "email": "ada@example.org" }))?;
+    /// users.erase(&["u1"], &EraseOptions { reason: "request 17".into(), ..Default::default() })?;
+    /// assert_eq!(users.get("u1").unwrap_err().code(), Code::Erased);
+    /// # Ok::<(), blockdb::Error>(())
+    /// ```
     pub fn erase(&self, keys: &[&str], options: &EraseOptions) -> Result<Erased> {
         let revision = match options.revisions {
             ErasedRevisions::One(revision) => Some(revision),

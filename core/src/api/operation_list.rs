@@ -101,7 +101,8 @@ impl OperationList {
         Ok(OperationList { operations: operations.collect::<Result<_>>()?, held_bytes_max: None })
     }
 
-    /// Adds an insert.
+    /// Adds an insert. Panics for a [`Model`](crate::Model) that no document can hold; pass `value.to_document()?` to get an
+    /// error instead.
     pub fn insert(&mut self, collection: &str, item: impl IntoItem) {
         let (key, document) = item.into_item();
         self.add(collection, Act::Insert(key, document));

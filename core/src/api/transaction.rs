@@ -341,7 +341,11 @@ impl Transaction {
 
     /// Returns a handle to a collection within the transaction.
     pub fn collection<'t>(&'t self, name: &str) -> TransactionCollection<'t> {
-        TransactionCollection { session: &*self.session, written: &self.written, name: name.to_owned() }
+        TransactionCollection {
+            session: &*self.session,
+            written: &self.written,
+            name: name.to_owned(),
+        }
     }
 
     /// Commits all writes atomically. After the errors `conflict`, `deadlock`, `lock_timeout` and

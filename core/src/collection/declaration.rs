@@ -60,7 +60,9 @@ impl IndexDeclaration {
             }
             Some(WordFields::Named(paths)) => Ok(paths.clone()),
             Some(WordFields::All) => Ok(Vec::new()),
-            None => Ok(fields.fields().iter().filter_map(|it| it.target.field().cloned()).collect()),
+            None => {
+                Ok(fields.fields().iter().filter_map(|it| it.target.field().cloned()).collect())
+            }
         }
     }
 }
@@ -218,7 +220,8 @@ fn look_up(model: &[String], path: &[&str]) -> Lookup {
     // A dot in a name also separates two names, as in queries.
     let path: Vec<&str> = path.iter().flat_map(|name| name.split('.')).collect();
     for (depth, name) in path.iter().enumerate() {
-        let siblings: Vec<&str> = candidates.iter().filter_map(|it| it.get(depth).copied()).collect();
+        let siblings: Vec<&str> =
+            candidates.iter().filter_map(|it| it.get(depth).copied()).collect();
         if siblings.is_empty() && depth > 0 {
             break;
         }
@@ -276,7 +279,9 @@ mod tests {
     #[test]
     fn an_index_must_name_a_field_of_the_model() {
         let model = Some(&["requestId", "payer.name", "payer.city", "extra"][..]);
-        for field in ["-requestId", "payer", "payer.city", "extra.a.b", "$number(requestId)", "$actor"] {
+        for field in
+            ["-requestId", "payer", "payer.city", "extra.a.b", "$number(requestId)", "$actor"]
+        {
             assert_eq!(verdict(model, None, field), "accepted", "{field}");
         }
         for (field, advice) in [

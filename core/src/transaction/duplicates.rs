@@ -130,8 +130,11 @@ pub(super) fn not_unique(index: &Index, item: &Item, other: &str) -> Error {
         index.field_words()
     );
     let fields: Vec<&str> = index.fields.fields().iter().map(|it| it.target.as_str()).collect();
-    let violation =
-        Violation { path: fields.join(","), rule: "unique".to_owned(), found: index.name.to_string() };
+    let violation = Violation {
+        path: fields.join(","),
+        rule: "unique".to_owned(),
+        found: index.name.to_string(),
+    };
     Error::because(Reason::UniqueValue, detail).with_errors(vec![violation])
 }
 

@@ -162,7 +162,8 @@ pub async fn scan(received: Received<v1::ScanRequest>) -> Answer<Answers<v1::Rec
             None => {
                 let as_of = wire::read_place(request.as_of)?;
                 let engine = app.reach("scan", name)?;
-                Snapshot::of_scan(engine, name, &range, request.limit, as_of).map(Listed::of_snapshot)
+                Snapshot::of_scan(engine, name, &range, request.limit, as_of)
+                    .map(Listed::of_snapshot)
             }
         }
     })
@@ -183,7 +184,8 @@ fn find_at_once(app: &App, form: Form, request: &v1::FindRequest) -> Option<Answ
     });
     let records = found?.ok()?.into_iter().map(|record| form.record(record)).collect();
     let left_out = wire::left_out(&tally);
-    let all = v1::Records { records, left_out, has_skipped: request.skip > 0, ..Default::default() };
+    let all =
+        v1::Records { records, left_out, has_skipped: request.skip > 0, ..Default::default() };
     let is_empty = all.records.is_empty() && all.left_out.is_empty();
     Some(ready(if is_empty { Vec::new() } else { vec![all] }))
 }
@@ -203,7 +205,9 @@ pub async fn find(received: Received<v1::FindRequest>) -> Answer<Answers<v1::Rec
                 let using = app.transactions.using(id)?;
                 Listed::of_transaction(using.collection(&name).find_as(query).iter()?)
             }
-            None => Listed::of_snapshot(Snapshot::of_query(app.reach("find", &name)?, &name, &query)?),
+            None => {
+                Listed::of_snapshot(Snapshot::of_query(app.reach("find", &name)?, &name, &query)?)
+            }
         };
         listed.tally = tally;
         listed.has_skipped = has_skipped;
@@ -226,7 +230,12 @@ pub async fn find_page(received: Received<v1::FindPageRequest>) -> Answer<v1::Pa
             let (records, has_more) = part(records, true)?;
             if !has_more {
                 let left_out = wire::left_out(&tally);
-                return Ok(v1::Page { records, next_cursor: page.next_cursor, left_out, has_skipped });
+                return Ok(v1::Page {
+                    records,
+                    next_cursor: page.next_cursor,
+                    left_out,
+                    has_skipped,
+                });
             }
             // The limit applies to documents in CBOR. Keys or JSON can need more room than is left. Read a shorter page,
             // so that its cursor follows the last record that fits.

@@ -5,9 +5,9 @@ use std::path::Path;
 
 use blockdb::hosting::text::hex;
 use blockdb::proof::{CheckOptions, VerifierKeys};
-use blockdb::{Event, 
+use blockdb::{
     AnswerOptions, ArchiveOptions, Collection, CollectionOptions, Db, Document, EraseOptions,
-    ErasedRevisions, Find, FindVerifiedOptions, IndexOptions, InsertMany, LogBound, Object,
+    ErasedRevisions, Event, Find, FindVerifiedOptions, IndexOptions, InsertMany, LogBound, Object,
     OnError, OperationList, OperationResult, Options, ProveFindOptions, ProveOptions, Record,
     Result, Timestamp, Transaction, Value, VerifyOptions, Watch,
 };
@@ -160,7 +160,8 @@ impl<'a> Play<'a> {
                 }
                 let indexes = if a.given("indexes") { a.list("indexes") } else { Vec::new() };
                 for index in indexes {
-                    options = options.with_index(blockdb::Document::from_serialize(&index)?.deserialize()?);
+                    options = options
+                        .with_index(blockdb::Document::from_serialize(&index)?.deserialize()?);
                 }
                 for (setting, value) in a.rest() {
                     options = options.set(&setting, value);

@@ -75,7 +75,8 @@ fn over_grpc_an_answer_that_is_not_read_in_time_ends_with_an_error() {
     fill(&server);
     let streams = server.free_streams();
     let mut client = server.client();
-    let request = blockdb_proto::v1::ScanRequest { collection: "events".into(), ..Default::default() };
+    let request =
+        blockdb_proto::v1::ScanRequest { collection: "events".into(), ..Default::default() };
     let mut messages = server.block_on(client.scan(request)).unwrap().into_inner();
     server.server().running().config.store(Arc::new(serving::config()));
     wait_until_given_up(&server, streams);

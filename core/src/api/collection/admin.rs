@@ -28,6 +28,7 @@ impl Collection {
 
     /// Sets `time_field`, for a program that has just created the collection. Returns false if the caller may not configure
     /// it, or if the server or a node of its cluster has an earlier version.
+    #[cfg_attr(doc, doc(hidden))]
     pub fn offer_time_field(&self, field: &str) -> Result<bool> {
         use crate::error::Code::{InvalidArgument, PermissionDenied, PreconditionFailed};
         crate::collection::query::EventTime::new(field, None, None)?;

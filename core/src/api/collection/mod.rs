@@ -16,7 +16,7 @@ use crate::api::incoming::Incoming;
 use crate::api::operation::aggregation::AggregateRecords;
 use crate::api::operation::{self, Control, Operation};
 use crate::api::place::{LogBound, Span};
-use crate::api::range::{IntoItem, KeyBounds, Keyed};
+use crate::api::range::{Converted, IntoItem, KeyBounds, Keyed};
 use crate::api::record::Record;
 use crate::api::request::RequestId;
 use crate::api::results::{BulkResult, InsertMany, Scan};
@@ -28,6 +28,30 @@ use crate::error::{Error, Result};
 use crate::shard::read::KeyRange;
 
 /// A handle to a collection. It is cheap to clone and can be used from any thread.
+///
+/// ```
+/// use blockdb::{CollectionOptions, Db, doc};
+/// let db = Db::open(":memory:")?;
+/// let people = db.create_collection("people", CollectionOptions::new().revisions(true))?;
+///
+/// // A write returns when its record is durable. `put` appends a revision, and the earlier ones stay.
+/// let ada = people.insert(("ada", doc! { "city": "London" }))?;
+/// people.put("ada", doc! { "city": "Paris" }, Some(ada.revision))?;
+/// people.insert_many(["bob", "eve"].map(|name| (name, doc! { "city": "Rome" })))?;
+///
+/// // By key
+/// assert_eq!(people.get("ada")?.unwrap().document.text("city")?, Some("Paris"));
+/// assert_eq!(people.get_as_of("ada", &ada)?.unwrap().revision, 1);
+/// assert_eq!(people.history("ada")?.len(), 2);
+/// assert_eq!(people.scan("b"..).reverse(true).first()?.unwrap().key, "eve");
+///
+/// // By content, and in the order of the log
+/// let romans = people.find(doc! { "city": "Rome" })?.sort("$key")?;
+/// assert_eq!((romans.count()?, people.count()?), (2, 3));
+/// assert_eq!(romans.skip(1).limit(20).all()?[0].key, "eve");
+/// assert_eq!(people.changes(&ada, None)?.count(), 3);
+/// # Ok::<(), blockdb::Error>(())
+/// ```
 #[derive(Clone, Debug, blockdb_derive::ThreadSafe)]
 pub struct Collection {
     pub(crate) engine: Arc<dyn Engine>,
@@ -49,17 +73,17 @@ impl Collection {
         &self.name
     }
 
-    /// Inserts a document under a new key: `insert(doc! {…})` or `insert(("key", doc! {…}))`. If no key is
-    /// given, it is read from the collection's `key_field`, or a new UUIDv7 is generated. Errors:
-    /// `duplicate_key`, `collection_not_found`, `invalid_argument`, `too_large`.
+    /// Inserts a document under a new key: `insert(doc! {…})`, `insert(("key", doc! {…}))`, or `insert(&value)`
+    /// for a [`Model`](crate::Model). If no key is given, it is read from the collection's `key_field`, or a new UUIDv7 is
+    /// generated. Errors: `duplicate_key`, `collection_not_found`, `invalid_argument`, `too_large`.
     pub fn insert(&self, item: impl IntoItem) -> Result<Record> {
-        self.engine.insert(&self.name, Keyed::of(item), None)
+        self.engine.insert(&self.name, Keyed::try_of(item)?, None)
     }
 
     /// [`Collection::insert`] with the request id `id`. If the request is repeated, it has no second effect
     /// and returns the first result. Errors: `invalid_argument` if the id was used for a different request.
     pub fn insert_once(&self, item: impl IntoItem, id: &RequestId) -> Result<Record> {
-        self.engine.insert(&self.name, Keyed::of(item), Some(id))
+        self.engine.insert(&self.name, Keyed::try_of(item)?, Some(id))
     }
 
     /// Appends the next revision of `key`, or revision 1 of a new key. The collection needs the setting
@@ -82,6 +106,9 @@ impl Collection {
 
     /// Inserts many documents in batches of 1,000. Each batch is committed atomically. The first rejected
     /// item ends the call with an error, and nothing of its batch is written. Earlier batches remain.
+    ///
+    /// A [`Model`](crate::Model) that no document can hold ends the call too, after all items before it were written.
+    /// [`Error::bulk_stop`] returns the index of the item and the number of records.
     pub fn insert_many<I>(&self, items: I) -> Result<BulkResult>
     where
         I: IntoIterator,
@@ -103,8 +130,9 @@ impl Collection {
         I: IntoIterator,
         I::Item: IntoItem,
     {
-        let items = items.into_iter().map(|item| Incoming::Item(Keyed::of(item)));
-        self.insert_incoming(items, options, committed)
+        let mut items = Converted::new(items.into_iter());
+        let result = self.insert_incoming(&mut items, options, committed)?;
+        items.finish(result)
     }
 
     /// [`Collection::insert_many_with`] for servers and bindings, whose items can come slowly. When `items` returns

@@ -47,6 +47,19 @@ impl Collection {
     /// Returns the receipt of the newest revision of a key, in CBOR. [`check`](crate::check) needs only the
     /// receipt and a verifier key. If the record is not in a signed block yet, the call waits for one.
     /// Errors: `not_found` if the key does not exist.
+    ///
+    /// ```
+    /// # let db = blockdb::Db::open(":memory:")?;
+    /// # let payments = db.create_collection("payments", Default::default())?;
+    /// use blockdb::doc;
+    /// use blockdb::proof::VerifierKeys;
+    /// payments.insert(("p-1", doc! { "cents": 1200 }))?;
+    /// let receipt = payments.prove("p-1")?;
+    ///
+    /// let keys = VerifierKeys::parse(&db.verifier_key()?)?;
+    /// assert_eq!(blockdb::check(&receipt, &keys)?.collection, "payments");
+    /// # Ok::<(), blockdb::Error>(())
+    /// ```
     pub fn prove(&self, key: &str) -> Result<Vec<u8>> {
         self.prove_with(key, &ProveOptions::default())
     }

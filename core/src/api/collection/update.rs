@@ -65,7 +65,8 @@ impl Collection {
         };
         // The function must not run again because of a wait, so it blocks the thread.
         suspension::blocking(|| {
-            Transaction::of(self.engine.begin(options)?, options).retried(attempt, |error| Some(error.code()))
+            Transaction::of(self.engine.begin(options)?, options)
+                .retried(attempt, |error| Some(error.code()))
         })
     }
 

@@ -43,7 +43,7 @@ impl Collection {
     }
 
     /// Returns what the verified reads of this database's handle have not proven, such as the signature of a witness that the keys
-    /// name without requiring it. Each warning is returned once. The packages of other languages call this after each verified read.
+    /// name without requiring it. Each warning is returned once.
     pub fn take_proof_warnings(&self) -> Vec<String> {
         self.trust.take_warnings()
     }

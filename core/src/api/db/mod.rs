@@ -70,7 +70,8 @@ impl Options {
     pub fn open(&self, path: impl AsRef<Path>) -> Result<Db> {
         let path = path.as_ref();
         if path.as_os_str().is_empty() {
-            let detail = "the path of the database is empty; name a folder, or \".\" for the current one";
+            let detail =
+                "the path of the database is empty; name a folder, or \".\" for the current one";
             return Err(Error::invalid(detail));
         }
         if path.starts_with("http:") || path.starts_with("https:") {

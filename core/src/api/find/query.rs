@@ -111,8 +111,7 @@ impl FindQuery {
         FindQuery { page_bytes_max: Some(bytes_max), ..self }
     }
 
-    /// The field `limit`.
-    #[doc(hidden)]
+    /// The maximum number of records, if there is one.
     pub fn limit_of(&self) -> Option<u64> {
         self.limit
     }

@@ -243,7 +243,8 @@ pub(super) fn check_skipped(skip: u64, has_skipped: bool) -> Result<()> {
     if skip == 0 || has_skipped {
         return Ok(());
     }
-    let detail = "the server is older than this client and cannot skip records; upgrade the server first";
+    let detail =
+        "the server is older than this client and cannot skip records; upgrade the server first";
     Err(Error::new(Code::Unsupported, detail))
 }
 

@@ -42,7 +42,8 @@ impl<'s> DeclaredFields<'s> {
         let mut current = vec![0];
         for (depth, name) in path.iter().enumerate() {
             let parts = self.applying(current);
-            let declared = || parts.iter().flat_map(|part| &part.properties).map(|(name, _)| &**name);
+            let declared =
+                || parts.iter().flat_map(|part| &part.properties).map(|(name, _)| &**name);
             // A declared name with a dot can match several names of the path.
             if declared().any(|it| it.split_once('.').is_some_and(|(first, _)| first == *name)) {
                 break;

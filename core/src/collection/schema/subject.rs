@@ -87,14 +87,17 @@ impl<'s> SubjectMarks<'s> {
             }
             let unions = part.any_of.iter().chain(&part.one_of).copied();
             let items = part.items.filter(|_| part.prefix.is_empty());
-            open.extend(part.together().chain(unions).chain(items).map(|it| (it, field, path.clone())));
+            open.extend(
+                part.together().chain(unions).chain(items).map(|it| (it, field, path.clone())),
+            );
             for (name, child) in &part.properties {
                 let dot = if path.is_empty() { "" } else { "." };
                 let first = if field == 0 { *child } else { field };
                 open.push_back((*child, first, format!("{path}{dot}{name}")));
             }
         }
-        let others = (0..self.parts.len()).filter(|at| self.parts[*at].is_subject && !reached.contains(at));
+        let others =
+            (0..self.parts.len()).filter(|at| self.parts[*at].is_subject && !reached.contains(at));
         (fields, others.map(|at| format!("#{}", Pointer(&self.parts, at))).collect())
     }
 

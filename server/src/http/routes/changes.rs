@@ -63,7 +63,11 @@ pub fn routes() -> Vec<Route> {
             )
             .query("prefix", text(), "Only collections whose names start with this.")
             .query("limit", schema::page_limit(), "Maximum number of events.")
-            .query("after", text(), "Only changes after the event with this cursor, or after this time.")
+            .query(
+                "after",
+                text(),
+                "Only changes after the event with this cursor, or after this time.",
+            )
             .query("cursor", text(), "The `next_cursor` of the previous page. It replaces `after`.")
             .gives(
                 200,

@@ -11,7 +11,9 @@ use blockdb::hosting::access::Guard;
 use blockdb::hosting::node::LocalReplica;
 use blockdb::hosting::node::raft::Permit;
 use blockdb::hosting::system::Mutex;
-use blockdb::{Code, CommitInfo, Db, Error, Reason, RequestId, Result, Transaction, TransactionState};
+use blockdb::{
+    Code, CommitInfo, Db, Error, Reason, RequestId, Result, Transaction, TransactionState,
+};
 use tokio::time::Instant;
 
 use self::endings::{Ending, Endings};

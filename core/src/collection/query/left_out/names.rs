@@ -31,7 +31,7 @@ pub(crate) fn meant(path: &str, value: &Value) -> Option<String> {
     })
 }
 
-/// The name in queries of the record's property `name`, which is no field of its document.
+/// The name that queries use for the record's property `name`, such as `$time` for `timestamp`.
 pub(crate) fn of_record(name: &str) -> Option<String> {
     let target = match name {
         "key" | "_id" => Target::Key,
