@@ -8,7 +8,7 @@ import { setImmediate } from 'node:timers'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { inspect, types } from 'node:util'
 import { AbortError, BlockDBError, invalid } from './errors.js'
-import { checkFinished } from './functions.js'
+import { checkFinished, checkQueriesRead } from './functions.js'
 import { checkSource, overdue, Pieces } from './import.js'
 import {
   type Batch,
@@ -453,6 +453,7 @@ async function transact<T, R>(
       tx.refuseCommit()
       const value = await within(tx, body)
       await checkFinished(value)
+      checkQueriesRead(value, tx.handle)
       if (pending.get(tx.handle)) {
         throw invalid(
           'the function returned while calls of its transaction were running, so nothing was ' +

@@ -90,10 +90,11 @@ import type { Reader } from './reader.js'
 import {
   type BulkResult,
   type Document,
-  type Event,
+  type FeedEvent,
   type FeedRecord,
   type Item,
   readEvent,
+  readFeedRecord,
   type Record,
   type Writable,
 } from './records.js'
@@ -193,7 +194,7 @@ export class Collection<D extends object = Document, M extends Mode = 'async', I
     return queried(this.#read, options['fields'])
   }
 
-  #readEvent(answer: Reader): Event<D> {
+  #readEvent(answer: Reader): FeedEvent<D> {
     const event = readEvent<D>(answer)
     if (this.#model) parsed(this.#model, event.record)
     return event
@@ -466,10 +467,9 @@ export class Collection<D extends object = Document, M extends Mode = 'async', I
       return [placeOf(options.after), placeOf(options.until), limitOf(limit)]
     }
     const read = (answer: Reader) => {
-      const { record, cursor } = this.#readEvent(answer)
-      const changed = record as FeedRecord<D>
-      changed.cursor = cursor
-      return changed
+      const record = readFeedRecord<D>(answer)
+      if (this.#model) parsed(this.#model, record)
+      return record
     }
     return this.#line.found(limit => this.#request('changes', () => args(limit), options), read)
   }
@@ -477,7 +477,7 @@ export class Collection<D extends object = Document, M extends Mode = 'async', I
   /** Returns changes as they are committed, from now on or after `after`, without end. */
   watch<S extends string>(
     options: { after?: Place | null; filter?: Filter<D, S> } & Waiting = {},
-  ): Following<M, Event<D>> {
+  ): Following<M, FeedEvent<D>> {
     const request = this.#request(
       'watch',
       () => {

@@ -41,9 +41,9 @@ import {
   type VerifyOptions,
 } from './options.js'
 import { type Named, performing, readAnswer } from './perform.js'
-import { type IndexFields, placeOf } from './queries.js'
+import { type IndexFields, type KeyField, placeOf } from './queries.js'
 import type { Reader } from './reader.js'
-import { type Document, type Event, readEvent, readRecord, type Record } from './records.js'
+import { type Document, type FeedEvent, readEvent, readRecord, type Record } from './records.js'
 import { Timestamp } from './timestamp.js'
 import { Transaction, type TransactionOptions } from './transaction.js'
 import {
@@ -167,7 +167,7 @@ export class Database<M extends Mode = 'async'> {
   createCollection<D extends object = Document, I = D, S extends string = string>(
     name: string,
     model: Model<D, I>,
-    options?: Declaration<NoInfer<D>, S> & Waiting,
+    options?: Declaration<NoInfer<D>, S> & { keyField?: KeyField<NoInfer<D>, S> | null } & Waiting,
   ): Answer<M, Collection<D, M, I>>
   createCollection<D extends object = Document>(
     name: string,
@@ -341,12 +341,12 @@ export class Database<M extends Mode = 'async'> {
   }
 
   /** Returns all changes of the collections whose names begin with `prefix`, from the beginning or after the cursor `after`. */
-  changes(options: FeedOptions & Waiting = {}): Found<M, Event> {
+  changes(options: FeedOptions & Waiting = {}): Found<M, FeedEvent> {
     return this.#line.found(() => this.#feed('changes', options), readEvent<Document>)
   }
 
   /** Like `changes`, but without end: returns changes from now on, or after the cursor `after`. */
-  watch(options: FeedOptions & Waiting = {}): Following<M, Event> {
+  watch(options: FeedOptions & Waiting = {}): Following<M, FeedEvent> {
     return this.#line.following(this.#feed('watch', options), readEvent<Document>)
   }
 

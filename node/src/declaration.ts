@@ -3,6 +3,7 @@
 
 import { checkOptions, namesOf, textOf } from './arguments.js'
 import type { Declaration } from './database.js'
+import { withoutComputedDefaults } from './defaults.js'
 import { invalid } from './errors.js'
 import type { Waiting } from './line.js'
 import { isModel, type Model } from './models.js'
@@ -25,7 +26,7 @@ export function declarationOf(
   return {
     name: textOf('name', name),
     if_not_exists: ifNotExists,
-    schema: schema && schemaOf(schema),
+    schema: schema && schemaOf(schema, model),
     settings: settingsOf(settings),
     indexes: indexes && indexesOf(indexes),
     model_fields: storedFields(model),
@@ -33,8 +34,8 @@ export function declarationOf(
 }
 
 /** Encodes a JSON Schema. The engine would take the fields of a model as annotations, and check nothing. */
-export function schemaOf(schema: object): Encoded {
-  if (!isModel(schema)) return new Encoded(schema)
+export function schemaOf(schema: object, model?: Model<object, unknown>): Encoded {
+  if (!isModel(schema)) return new Encoded(withoutComputedDefaults(schema, model))
   throw invalid(
     'schema must be a JSON Schema, got a model; write z.toJSONSchema(model), or pass it as the ' +
       'model: createCollection(name, model, options)',

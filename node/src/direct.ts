@@ -2,7 +2,7 @@
 
 import { inspect } from 'node:util'
 import { BlockDBError, invalid } from './errors.js'
-import { checkFinishedSync } from './functions.js'
+import { checkFinishedSync, checkQueriesRead } from './functions.js'
 import { checkSource, overdue, Pieces } from './import.js'
 import {
   type Batch,
@@ -229,6 +229,7 @@ function transact<T, R>(
       tx.refuseCommit()
       const value = within(tx, body)
       checkFinishedSync(value)
+      checkQueriesRead(value, tx.handle)
       return commit(tx, value)
     } catch (error) {
       next = tx.nextAttempt(error)

@@ -6,6 +6,24 @@
 
 import { types } from 'node:util'
 import { invalid } from './errors.js'
+import type { Handle } from './native.js'
+
+/** The queries of transactions that nobody has begun to read, each with its transaction. */
+export const unreadQueries = new WeakMap<object, Handle>()
+
+/** Refuses a result that is an unread query of the transaction, or an array or an object with one. */
+export function checkQueriesRead(result: unknown, transaction: Handle): void {
+  if (typeof result !== 'object' || result === null || ArrayBuffer.isView(result)) return
+  // A getter is code of the caller, so it is not run.
+  const values = Array.isArray(result)
+    ? result
+    : Object.values(Object.getOwnPropertyDescriptors(result)).map(field => field.value)
+  if (![result, ...values].some(value => unreadQueries.get(value) === transaction)) return
+  throw invalid(
+    'the function returned an unread query of its transaction, which cannot be read after the commit, ' +
+      'so nothing was committed; return the result of its all() or first()',
+  )
+}
 
 /** Refuses a result that is a generator, or an array with a generator or a pending promise. */
 export async function checkFinished(result: unknown): Promise<void> {

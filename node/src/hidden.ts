@@ -61,10 +61,13 @@ function hiddenInItems(stored: unknown[], parsed: unknown[]): Hidden | undefined
   return found
 }
 
-/** Returns a copy of `value` with the hidden fields. Those of an object that the caller has removed are left out. */
-export function restored(value: unknown, hidden: Hidden | undefined): unknown {
+/**
+ * Returns a copy of `value` with the hidden fields. Those of an object that the caller has removed are left out. If a model
+ * has made `value`, `given` is its input, whose items are the caller's objects.
+ */
+export function restored(value: unknown, hidden: Hidden | undefined, given: any = value): unknown {
   if (hidden === undefined) return value
-  if (Array.isArray(value)) return restoredItems(value, hidden)
+  if (Array.isArray(value)) return restoredItems(value, hidden, given)
   if (!hasFields(value)) return value
   const whole = { ...value }
   for (const entry of hidden) {
@@ -72,22 +75,24 @@ export function restored(value: unknown, hidden: Hidden | undefined): unknown {
     const isPresent = Object.hasOwn(whole, entry.name)
     if ('value' in entry && !isPresent) put(whole, entry.name, entry.value)
     if ('hidden' in entry && isPresent) {
-      put(whole, entry.name, restored(whole[entry.name], entry.hidden))
+      put(whole, entry.name, restored(whole[entry.name], entry.hidden, given?.[entry.name]))
     }
   }
   return whole
 }
 
 /** An item gets the hidden fields of the same object, or else of an equal one that has left the array. */
-function restoredItems(items: unknown[], hidden: Hidden): unknown[] {
+function restoredItems(items: unknown[], hidden: Hidden, given: unknown): unknown[] {
+  const originals = Array.isArray(given) && given.length === items.length ? given : items
   const entries = hidden.filter(entry => 'item' in entry)
   const hiddenByItem = new Map(entries.map(entry => [entry.item, entry.hidden]))
-  const present = new Set(items)
+  const present = new Set(originals)
   const removed = entries.filter(entry => !present.has(entry.item))
-  return items.map(item => {
-    if (hiddenByItem.has(item)) return restored(item, hiddenByItem.get(item))
+  return items.map((item, position) => {
+    const original = originals[position]
+    if (hiddenByItem.has(original)) return restored(item, hiddenByItem.get(original), original)
     const index = removed.findIndex(entry => isDeepStrictEqual(entry.item, item))
-    return index < 0 ? item : restored(item, removed.splice(index, 1)[0].hidden)
+    return index < 0 ? item : restored(item, removed.splice(index, 1)[0].hidden, original)
   })
 }
 

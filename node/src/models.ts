@@ -43,6 +43,25 @@ export function documentOf(model: Model<object, unknown> | undefined, given: unk
   return document
 }
 
+/**
+ * Returns the document to write for an update of `found`. If a schema has checked the record, the fields that the model does
+ * not know belong to another version of the program, so they are kept.
+ */
+export function updatedDocumentOf(
+  model: Model<object, unknown> | undefined,
+  found: Record<object> | null,
+  changed: unknown,
+): unknown {
+  const missing = found?.schema === undefined ? undefined : RecordMark.missingIn(found)
+  if (model === undefined || typeof missing !== 'object' || RecordMark.isOn(changed)) {
+    return documentOf(model, changed)
+  }
+  const document = model.parse(changed)
+  const whole = restored(document, missing.hidden, changed)
+  checkReadBack(model, whole, document)
+  return whole
+}
+
 /** Returns the document of a record with all its stored fields, also those that its own model or `model` leaves out. */
 function wholeDocumentOf(model: Model<object, unknown> | undefined, record: Record): unknown {
   const missing = RecordMark.missingIn(record)

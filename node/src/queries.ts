@@ -193,6 +193,10 @@ type IndexField<D extends object, S> =
 export type IndexFields<D extends object = Document, S = string> =
   IndexField<D, S> | readonly IndexField<D, S>[]
 
+/** The field of a document that contains its key. */
+export type KeyField<D extends object = Document, S = string> =
+  (keyof D & string) | Path<D> | `${string}\\${string}` | Unchecked<S>
+
 /** Sort order, fields and range of a query. */
 export interface FindOptions<D extends object = Document> extends SearchOptions {
   /** Fields to sort by. A leading `-` sorts in descending order. Without `sort`, the order is unspecified. */

@@ -22,7 +22,12 @@ export interface Event<D extends object = Document> {
   cursor: string
 }
 
-/** A record of `changes`. */
+/** An event as a feed returns it. Its record has the same cursor. */
+export interface FeedEvent<D extends object = Document> extends Event<D> {
+  record: FeedRecord<D>
+}
+
+/** A record of a feed. */
 export interface FeedRecord<D extends object = Document> extends Record<D> {
   /** Opaque position. A feed with it as `after` continues with the next record. */
   cursor: string
@@ -92,8 +97,18 @@ export function readRecord<D extends object>(answer: Reader): Record<D> | null {
   return record
 }
 
-/** Reads an event of a feed. */
-export function readEvent<D extends object>(answer: Reader): Event<D> {
+/** Reads a record of `Collection.changes`. */
+export function readFeedRecord<D extends object>(answer: Reader): FeedRecord<D> {
   const cursor = answer.value() as string
-  return { record: readRecord<D>(answer) as Record<D>, cursor }
+  const record = readRecord<D>(answer) as FeedRecord<D>
+  record.cursor = cursor
+  return record
+}
+
+/** Reads an event of a feed. The cursor of its record is not enumerable, so the record equals the one that `get` returns. */
+export function readEvent<D extends object>(answer: Reader): FeedEvent<D> {
+  const cursor = answer.value() as string
+  const record = readRecord<D>(answer) as FeedRecord<D>
+  Object.defineProperty(record, 'cursor', { value: cursor, writable: true, configurable: true })
+  return { record, cursor }
 }

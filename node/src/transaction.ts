@@ -8,6 +8,7 @@ import {
   type Line,
   type Mode,
   type Options,
+  type Request,
   type Source,
   type Steps,
   type Waiting,
@@ -16,9 +17,9 @@ import { checkChange, checkOptions, keyOf, optionalWholeOf, textOf } from './arg
 import type { Collection } from './collection.js'
 import { line as direct } from './direct.js'
 import { BlockDBError, invalid } from './errors.js'
-import { settling } from './functions.js'
+import { settling, unreadQueries } from './functions.js'
 import { type CommitInfo, readInfo } from './info.js'
-import { documentOf, type Model, modelled, modelOf, queried } from './models.js'
+import { documentOf, type Model, modelled, modelOf, queried, updatedDocumentOf } from './models.js'
 import type { Handle, Inside } from './native.js'
 import {
   type AggregateOptions,
@@ -201,6 +202,16 @@ export class TransactionCollection<D extends object = Document, M extends Mode =
     return { handle: this.#handle, operation, collection: this.name, with: args, options }
   }
 
+  #found<T>(request: (limit?: number) => Request, read: (answer: Reader) => T): Found<M, T> {
+    const begin = (limit?: number) => {
+      unreadQueries.delete(query)
+      return request(limit)
+    }
+    const query: Found<M, T> = this.#line.found(begin, read)
+    unreadQueries.set(query, this.#handle)
+    return query
+  }
+
   /** Inserts a document under a new key. Returns the key. */
   insert(document: Writable<D, I>, options: { key?: string } & Waiting = {}): Answer<M, string> {
     const request = this.#request(
@@ -220,15 +231,19 @@ export class TransactionCollection<D extends object = Document, M extends Mode =
     document: Writable<D, I>,
     options: { expect?: number } & Waiting = {},
   ): Answer<M, string> {
+    return this.#put(key, () => documentOf(this.#model, document), options)
+  }
+
+  #put(
+    key: string,
+    document: () => unknown,
+    options: { expect?: number } & Waiting,
+  ): Answer<M, string> {
     const request = this.#request(
       'put',
       () => {
         checkOptions(options, 'expect')
-        return [
-          keyOf(key),
-          new Encoded(documentOf(this.#model, document)),
-          optionalWholeOf('expect', options.expect),
-        ]
+        return [keyOf(key), new Encoded(document()), optionalWholeOf('expect', options.expect)]
       },
       options,
     )
@@ -285,7 +300,8 @@ export class TransactionCollection<D extends object = Document, M extends Mode =
       }
       const settle = settling(document)
       const changed = settle(yield change(document))
-      return yield this.put(key, changed, { ...waiting, expect })
+      const updated = () => updatedDocumentOf(this.#model, found, changed)
+      return yield this.#put(key, updated, { ...waiting, expect })
     } finally {
       this.#updating.delete(place)
     }
@@ -327,7 +343,7 @@ export class TransactionCollection<D extends object = Document, M extends Mode =
   scan(options: ScanOptions & Waiting = {}): Found<M, Record<D>> {
     const request = (limit?: number) =>
       this.#request('scan', () => scanArguments(options, limit), options)
-    return this.#line.found(request, this.#read as (answer: Reader) => Record<D>)
+    return this.#found(request, this.#read as (answer: Reader) => Record<D>)
   }
 
   /** Returns the records that match a filter. */
@@ -346,7 +362,7 @@ export class TransactionCollection<D extends object = Document, M extends Mode =
   ): Found<M, Record<any>> {
     const request = (limit?: number) =>
       this.#request('find', () => findArguments(filter, options, limit), options)
-    return this.#line.found(request, queried(this.#read, options.fields))
+    return this.#found(request, queried(this.#read, options.fields))
   }
 
   /** Returns the first record that matches a filter, or `null`. */

@@ -1,7 +1,9 @@
 // Declarations with a model. `tests/conformance/declarations.scenario` has those without one.
 
 import assert from 'node:assert/strict'
+import { randomUUID } from 'node:crypto'
 import test from 'node:test'
+import * as blockdb from 'blockdb'
 import * as sync from 'blockdb/sync'
 import { z } from 'zod'
 import { database } from './support/after.mjs'
@@ -65,6 +67,53 @@ test('a new optional field is applied, and the earlier worker still starts', asy
   const models = [Payment, Payment.extend({ note: z.string().optional() }), Payment]
   const versions = models.map(model => start(model).insert({ requestId: 'r' }).schema)
   assert.deepEqual(versions, [1, 2, 2])
+})
+
+for (const [name, module] of Object.entries({ blockdb, 'blockdb/sync': sync })) {
+  test(`a default that the model computes stays out of the schema (${name})`, async t => {
+    const db = await database(t, module)
+    const id = z.string().default(randomUUID)
+    const Line = z.object({ id, lines: z.lazy(() => z.array(Line)).default(() => []) })
+    const Order = z.object({
+      id,
+      at: z.date().default(() => new Date()),
+      day: z.string().default(() => new Date().toISOString().slice(0, 10)),
+      seconds: z.int().default(() => Math.floor(Date.now() / 1000)),
+      caught: z.string().catch(() => randomUUID()),
+      line: Line.nullish(),
+      byName: z.record(z.string(), z.tuple([z.object({ id })])).optional(),
+      role: z.string().default('guest'),
+    })
+    const clock = Date
+    const start = (model, reused) => {
+      const schema = z.toJSONSchema(model, { unrepresentable: 'any', reused })
+      return db.createCollection(reused, model, { schema, ifNotExists: true })
+    }
+    for (const reused of ['inline', 'ref']) {
+      await start(Order, reused)
+      const { schema, document } = await (await start(Order, reused)).insert({})
+      assert.equal(schema, 1)
+      assert.equal(document.id.length, 36)
+      const plain = await db.collection(reused).insert({ line: { lines: [] } })
+      assert.deepEqual(plain.document, { line: { lines: [] }, role: 'guest' })
+
+      await start(Order.extend({ size: z.int().default(1) }), reused)
+      assert.deepEqual((await db.collection(reused).insert({})).document, {
+        role: 'guest',
+        size: 1,
+      })
+    }
+    assert.equal(Date, clock)
+  })
+}
+
+test('a schema with constant defaults is stored as it is given', async t => {
+  const db = await database(t, sync)
+  const model = Payment.extend({ since: z.date().default(() => new Date(0)) })
+  const schema = z.toJSONSchema(model, { unrepresentable: 'any' })
+  db.createCollection('payments', { schema })
+  const payments = db.createCollection('payments', model, { schema, ifNotExists: true })
+  assert.equal(payments.insert({ requestId: 'r' }).schema, 1)
 })
 
 test('a model is not a schema', async t => {

@@ -53,7 +53,17 @@ for (const [name, module] of Object.entries({ blockdb, 'blockdb/sync': sync })) 
     ])
     const record = await events.changes({ after: null }).first()
     const event = await db.changes({ after: null }).first()
-    for (const { cursor } of [record, event]) {
+    const watched = []
+    for (const source of [events, db]) {
+      const feed = source.watch({ after: new Date(0), timeoutMs: TIMEOUT_MS })
+      watched.push((await feed.next()).value)
+      await feed.return()
+    }
+    for (const item of [event, ...watched]) {
+      assert.equal(item.record.cursor, item.cursor)
+      assert.deepEqual(item.record, await events.get('a'))
+    }
+    for (const { cursor } of [record, event, ...watched]) {
       assert.equal((await events.changes({ after: cursor }).first()).key, 'b')
       assert.equal((await db.changes({ after: cursor }).first()).record.key, 'b')
       for (const source of [events, db]) {

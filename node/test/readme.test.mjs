@@ -16,6 +16,8 @@ async function run(t, page, pattern) {
   const cwd = await folder(t)
   await mkdir(join(cwd, 'node_modules'))
   await symlink(fileURLToPath(new URL('..', import.meta.url)), join(cwd, 'node_modules/blockdb'))
+  const zod = fileURLToPath(new URL('../node_modules/zod', import.meta.url))
+  await symlink(zod, join(cwd, 'node_modules/zod'))
   await writeFile(join(cwd, 'start.mjs'), program)
   // Otherwise a test in the program would report to this one.
   const { NODE_TEST_CONTEXT: _, ...env } = process.env
@@ -32,6 +34,11 @@ for (const page of ['node/README.md', 'docs/guides/node.md']) {
 test('the test in the guide passes', async t => {
   const printed = await run(t, 'docs/guides/node.md', /^```js\n(\/\/ orders\.test\.mjs\n.*?)^```/ms)
   assert.match(printed, /pass 1\n/)
+})
+
+test('the model with a date in the guide runs as printed', async t => {
+  const printed = await run(t, 'docs/guides/node.md', /^```js\n(\/\/ visits\.mjs\n.*?)^```/ms)
+  assert.match(printed, /^\d{4}-.*Z\n$/)
 })
 
 test('the TypeScript in the guide is taken from the application in Express', async () => {

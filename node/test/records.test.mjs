@@ -43,6 +43,38 @@ for (const [name, module] of Object.entries({ blockdb, 'blockdb/sync': sync })) 
     const documents = (await stored.changes().all()).map(record => record.document)
     assert.deepEqual(documents, Array(31).fill(whole))
   })
+
+  test(`an update keeps unknown fields if a schema has checked the record (${name})`, async t => {
+    const db = await database(t, module)
+    const stored = await db.createCollection('orders', { revisions: true })
+    const orders = db.collection('orders', Order)
+    const change = order => {
+      const [first, , third] = order.lines
+      third.n = 4
+      third.added = 1
+      delete order.note
+      return { ...order, added: 1, secret: 'new', lines: [third, { n: 9, added: 1 }, { ...first }] }
+    }
+    await stored.put('a', whole)
+    await orders.update('a', change)
+    const known = { cents: 5, payer: { name: 'ada' }, lines: [{ n: 4 }, { n: 9 }, { n: 1 }] }
+    assert.deepEqual((await stored.get('a')).document, known)
+
+    await stored.setSchema({ type: 'object' })
+    const lines = [{ n: 4, cost: 30 }, { n: 9 }, { n: 1, cost: 10 }]
+    const kept = { cents: 5, secret: 's', payer: whole.payer, lines }
+    await stored.put('a', whole)
+    await orders.update('a', change)
+    assert.deepEqual((await stored.get('a')).document, kept)
+
+    // The updates read uncommitted writes.
+    const tx = await db.begin()
+    await tx.collection(stored).put('b', whole)
+    await tx.collection(orders).update('b', change)
+    await tx.collection(orders).update('b', order => void delete order.payer)
+    await tx.commit()
+    assert.deepEqual((await stored.get('b')).document, { cents: 5, secret: 's', lines })
+  })
 }
 
 test('a write of a record has the changes of the program, and the fields that its model hides', async t => {

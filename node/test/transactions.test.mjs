@@ -378,3 +378,29 @@ test('a write that was given up while it waited for a lock is not committed', as
     }
   }
 })
+
+for (const [name, module] of Object.entries({ blockdb, 'blockdb/sync': sync })) {
+  test(`a function that returns an unread query of its transaction commits nothing (${name})`, async t => {
+    const db = await database(t, module)
+    const notes = await db.createCollection('notes')
+    const returning = async result =>
+      db.transaction(tx => {
+        const own = tx.collection(notes)
+        const inserted = own.insert({})
+        return module === sync ? result(own) : inserted.then(() => result(own))
+      })
+    for (const result of [it => it.find({}), it => [it.scan()], it => ({ rows: it.find({}) })]) {
+      await assert.rejects(returning(result), { code: 'invalid_argument', message: /unread query/ })
+    }
+    assert.equal(await notes.count(), 0)
+
+    assert.equal((await returning(it => it.find({}).all())).length, 1)
+    assert.equal((await (await returning(() => notes.find({}))).all()).length, 2)
+    await returning(it => {
+      const query = it.scan()
+      const records = query.all()
+      return module === sync ? query : records.then(() => query)
+    })
+    assert.equal(await notes.count(), 3)
+  })
+}

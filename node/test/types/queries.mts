@@ -83,6 +83,11 @@ export function typingErrors(): void {
   // @ts-expect-error the documents have no such field
   payments.createIndex('i', ['status', '-$number(amont)'])
   const User = z.object({ email: z.string() })
+  db.createCollection('users', User, { keyField: 'email' })
+  db.createCollection('users', User, { keyField: text, indexes: { i: 'email' } })
+  db.createCollection('users', User, { revisions: true } as CollectionOptions)
+  // @ts-expect-error the model has no such field
+  db.createCollection('users', User, { keyField: 'mail' })
   db.createCollection('users', User, { indexes: { i: { fields: 'email', unique: true } } })
   // @ts-expect-error the model has no such field
   db.createCollection('users', User, { indexes: { i: { fields: 'mail', unique: true } } })
@@ -105,6 +110,12 @@ export function computed(fields: string[], range: { [operator: string]: number }
   db.createCollection('any', { indexes: { i: 'whatever', j: fields } })
   db.collection('any').find({ whatever: { $gtt: 5 } })
   db.collection('any').createIndex('i', 'whatever')
+}
+
+export async function cursors(): Promise<string[]> {
+  const { value } = await payments.watch().next()
+  const events = await db.changes().all()
+  return [value!.record.cursor, events[0].record.cursor]
 }
 
 export function generic<D extends object>(
