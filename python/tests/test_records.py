@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+import asyncio
+import copy
+import pickle
 from collections.abc import Callable, Mapping
+from dataclasses import dataclass, replace
 from typing import Any
 
 import pydantic
@@ -11,6 +15,7 @@ from fastapi import FastAPI
 from fastapi.testclient import TestClient
 
 import blockdb
+from blockdb import aio
 
 
 class Card(pydantic.BaseModel):
@@ -104,3 +109,117 @@ def test_a_write_that_would_lose_an_excluded_field_is_refused(users: Any) -> Non
         with pytest.raises(blockdb.InvalidArgument, match="field token: .* would be lost"):
             write()
     assert "token" not in users.insert(User(name="bo")).stored
+
+
+def test_chosen_fields_show_only_those_of_the_model(
+    db: blockdb.Database, users: blockdb.Collection[User]
+) -> None:
+    query = users.find(fields=[*STORED])
+    shown = {"name": "ada", "cards": [{"number": "1"}]}
+    app = FastAPI()
+    app.get("/")(lambda: query.all())
+    assert TestClient(app).get("/").json() == [shown]
+    within = db.transaction(lambda tx: tx[users].find(fields=[*STORED])[0])
+    for record in (query[0], query.page().records[0], within, pickle.loads(pickle.dumps(within))):
+        assert dict(record) == shown
+        assert record.document == record.stored == STORED
+        assert (record["token"], record["hash"], record["cards"][0]["pin"]) == ("t", "h", 7)
+        record.document["name"] = "Ada"
+        record["cards"].append({"number": "2"})
+        assert (record["name"], len(record.document["cards"])) == ("Ada", 2)
+
+    async def awaited() -> list[blockdb.Record]:
+        async with aio.open(":memory:") as db:
+            await db["default"].insert(STORED)
+            return await db.collection("default", User).find(fields=[*STORED]).all()
+
+    assert [dict(record) for record in asyncio.run(awaited())] == [shown]
+
+
+@pytest.mark.parametrize(
+    "clone", [copy.copy, copy.deepcopy, lambda it: pickle.loads(pickle.dumps(it))]
+)
+def test_a_copy_has_the_changes_of_its_record(
+    db: blockdb.Database, users: blockdb.Collection[User], clone: Callable[[Any], Any]
+) -> None:
+    plain = db["users"]["ada"]
+    plain.document["name"] = "Ada"
+    assert db["users"].put("bo", clone(plain)).stored == {**STORED, "name": "Ada"}
+    record = users["ada"]
+    record.document.name = "Ada"
+    assert users.put("bo", clone(record)).stored == {**STORED, "name": "Ada", "role": "guest"}
+    clone(plain).document["name"] = "Bo"
+    clone(record).document.name = "Bo"
+    assert plain["name"] == record["name"] == "Ada"
+    record = users["ada"]
+    record["cards"].clear()
+    assert users.put("bo", clone(record)).stored["cards"] == []
+
+
+@dataclass
+class Wallet:
+    cents: int
+    main: Card
+    cards: list[Card]
+    notes: dict[str, str]
+
+
+def card(number: str, pin: int) -> dict[str, Any]:
+    return {"number": number, "pin": pin}
+
+
+NEWER: dict[str, Any] = {
+    "cents": 1,
+    "frozen": True,
+    "main": card("0", 0),
+    "cards": [card("1", 1), card("2", 2), card("3", 3)],
+    "notes": {"a": "b"},
+}
+ANY_OBJECT = {"type": "object"}
+
+
+def deposit(wallet: Wallet) -> None:
+    wallet.cents += 1
+
+
+def test_an_update_keeps_the_unknown_fields_that_a_schema_has_checked(db: blockdb.Database) -> None:
+    def change(wallet: Wallet) -> None:
+        del wallet.notes["a"], wallet.cards[0]
+        wallet.cards[0].number = "22"
+        wallet.cards.insert(0, Card(number="4"))
+
+    db.create_collection("wallets", schema=ANY_OBJECT, revisions=True).put("w", NEWER)
+    wallets = db.collection("wallets", Wallet)
+    copied = wallets.update("w", lambda it: replace(copy.deepcopy(it), cents=2))
+    assert copied.stored == {**NEWER, "cents": 2}
+    db.transaction(lambda tx: [tx[wallets].update("w", each) for each in (deposit, change)])
+    cards = [{"number": "4"}, card("22", 2), card("3", 3)]
+    assert wallets["w"].stored == {**NEWER, "cents": 3, "cards": cards, "notes": {}}
+
+    db.create_collection("unchecked", revisions=True).put("w", NEWER)
+    assert "frozen" not in db.collection("unchecked", Wallet).update("w", deposit).stored
+
+
+def test_an_awaited_update_keeps_unknown_fields() -> None:
+    async def run() -> None:
+        async with aio.open(":memory:") as db:
+            newer = await db.create_collection("wallets", schema=ANY_OBJECT, revisions=True)
+            await newer.put("w", NEWER)
+            wallets = db.collection("wallets", Wallet)
+            await db.transaction(lambda tx: tx[wallets].update("w", deposit))
+            assert (await wallets.update("w", deposit)).stored == {**NEWER, "cents": 3}
+
+    asyncio.run(run())
+
+
+def test_an_update_does_not_keep_fields_that_its_model_reads(db: blockdb.Database) -> None:
+    class Renamed(User):
+        name: str = pydantic.Field(validation_alias=pydantic.AliasChoices("login", "name"))
+
+    stored = {"login": "ada", "token": "t", "hash": "h"}
+    db.create_collection("users", schema=ANY_OBJECT, revisions=True).put("ada", stored)
+    users = db.collection("users", Renamed)
+    with pytest.raises(blockdb.InvalidArgument, match="field token: .* would be lost"):
+        users.update("ada", lambda it: it)
+    record = users.update("ada", lambda it: it.model_copy(update={"name": "Ada", "token": None}))
+    assert record.stored == {"name": "Ada", "role": "guest", "cards": [], "hash": "h"}

@@ -68,6 +68,12 @@ def test_a_slice_has_the_records_of_the_slice_of_a_list(
             numbers.find()[part]
 
 
+def test_a_slice_counts_its_own_records(numbers: blockdb.Collection) -> None:
+    query = numbers.find(sort="n", skip=3, limit=10)
+    assert [it.count() for it in (query, query[:4], query[8:], query[30:])] == [25, 4, 2, 0]
+    assert (numbers.find()[20:].count(), numbers.find()[20:99].count()) == (5, 5)
+
+
 def test_the_length_is_never_out_of_date(numbers: blockdb.Collection) -> None:
     query, scan = numbers.find(), numbers.scan()
     assert (len(query), len(scan)) == (25, 25)
@@ -108,6 +114,7 @@ def test_an_awaited_query_has_slices_but_no_length() -> None:
             numbers = await db.create_collection("numbers")
             await numbers.insert_many({"n": n} for n in range(9))
             assert values(await numbers.find(sort="n", skip=2)[1:3].all()) == [3, 4]
+            assert await numbers.find()[7:20].count() == 2
             async with db.transaction() as tx:
                 assert values(await tx[numbers].find(sort="n")[7:].all()) == [7, 8]
             with pytest.raises(blockdb.Unsupported, match="await records.all"):

@@ -70,11 +70,6 @@ impl Handle {
         let collection = home.db.collection(self.collection.name());
         Ok(Arc::new(Handle { home, collection, model: self.model.clone() }))
     }
-
-    /// The type of documents with these fields, or with all if there are none. A part of a document has no model.
-    fn model_of(&self, fields: &[String]) -> Model {
-        if fields.is_empty() { self.model.clone() } else { Model::default() }
-    }
 }
 
 /// Builds a query from its Python arguments.
@@ -235,7 +230,7 @@ impl Collection {
         let find = handle
             .collection
             .find_as(query.as_of(place("as_of", as_of)?).all_revisions(all_revisions.0));
-        let (style, model) = (handle.home.style, handle.model_of(&fields.0));
+        let (style, model) = (handle.home.style, handle.model.of_fields(&fields.0));
         let answer = Answer::of_records(style, &model, move |first| match least(limit.0, first) {
             Some(limit) => find.clone().limit(limit).iter(),
             None => find.iter(),
@@ -266,7 +261,7 @@ impl Collection {
                 .find_as(query.clone())
                 .tallying(&tally)
                 .page(limit.0, cursor.0.as_deref())?;
-            let model = collection.model_of(&fields.0);
+            let model = collection.model.of_fields(&fields.0);
             let records = page.records.into_iter().map(|record| model.record(record));
             Ok(Warned((records.collect::<Vec<_>>(), page.next_cursor), tally))
         })

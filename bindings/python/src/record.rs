@@ -31,11 +31,8 @@ pub fn written<'py>(mapping: &Bound<'py, PyAny>) -> PyResult<Bound<'py, PyAny>> 
         return py.get_type::<PyDict>().call1((mapping,));
     };
     let record = record.get();
-    let stored = record.fields(py)?.into_bound(py);
-    if let Some(view) = record.view.get(py) {
-        view.call_method1(py, "save_changes", (&stored,))?;
-    }
-    match &record.model.0 {
+    let stored = record.changed_fields(py)?.into_bound(py);
+    match record.model.of_document() {
         Some(convert) if record.is_document_shared.load(Ordering::Relaxed) => {
             models(py)?.call_method1("edited", (convert.bind(py), mapping))
         }
@@ -46,18 +43,32 @@ pub fn written<'py>(mapping: &Bound<'py, PyAny>) -> PyResult<Bound<'py, PyAny>> 
 /// The function that converts a `dict` to the type of a collection's documents, if the caller has chosen one. Native
 /// threads clone it without the interpreter.
 #[derive(Clone, Default)]
-pub struct Model(Option<Arc<Py<PyAny>>>);
+pub struct Model {
+    convert: Option<Arc<Py<PyAny>>>,
+    /// Whether a query has chosen the fields. The document is then a `dict`, and the model only limits the iteration.
+    is_part: bool,
+}
 
 impl Model {
     pub fn new(convert: Option<Py<PyAny>>) -> Self {
-        Model(convert.map(Arc::new))
+        Model { convert: convert.map(Arc::new), is_part: false }
+    }
+
+    /// Returns the model for documents with these fields, or with all if there are none.
+    pub fn of_fields(&self, fields: &[String]) -> Self {
+        Model { convert: self.convert.clone(), is_part: !fields.is_empty() }
+    }
+
+    /// Returns the function that creates `record.document`, unless that is a `dict`.
+    fn of_document(&self) -> Option<&Arc<Py<PyAny>>> {
+        self.convert.as_ref().filter(|_| !self.is_part)
     }
 
     /// Converts a value for a write: the model validates it, and its result is stored. Raises an error unless a read would
     /// return the same.
     pub fn document(&self, given: &Bound<'_, PyAny>) -> PyResult<Document> {
         let py = given.py();
-        match &self.0 {
+        match &self.convert {
             Some(convert) => ending::call_back(py, || Model::validated(convert, given)),
             None => value::document(given).or_raise(py),
         }
@@ -68,7 +79,7 @@ impl Model {
         let encode = |value: &Bound<'_, PyAny>| value::document(value).or_raise(py);
         let models = models(py)?;
         if let Ok(record) = given.cast::<Record>()
-            && let Some(own) = &record.get().model.0
+            && let Some(own) = record.get().model.of_document()
             && models
                 .call_method1("is_same_model", (convert.bind(py), own.bind(py)))?
                 .is_truthy()?
@@ -92,7 +103,7 @@ impl Model {
 
     /// [`Model::document`] for an item of a bulk insert.
     pub fn item(&self, given: &Bound<'_, PyAny>) -> blockdb::Result<Document> {
-        if self.0.is_none() {
+        if self.convert.is_none() {
             return value::document(given);
         }
         self.document(given).map_err(|error| {
@@ -150,6 +161,15 @@ impl Record {
         self.fields(py)
     }
 
+    /// Returns the document as a `dict`, with the program's changes of the lists and dicts in the view.
+    fn changed_fields(&self, py: Python<'_>) -> PyResult<Py<PyDict>> {
+        let stored = self.fields(py)?.into_bound(py);
+        if let Some(view) = self.view.get(py) {
+            view.call_method1(py, "save_changes", (&stored,))?;
+        }
+        Ok(stored.unbind())
+    }
+
     /// Returns the document as an object of the model.
     fn object(&self, py: Python<'_>, convert: &Py<PyAny>) -> PyResult<Py<PyAny>> {
         // The object may take over parts of the `dict`, so it gets its own.
@@ -168,11 +188,11 @@ impl Record {
     /// Returns the fields that iteration yields: those of the model, or all stored ones if there is none.
     fn shown<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyDict>> {
         let stored = self.fields(py)?.into_bound(py);
-        let Some(convert) = &self.model.0 else { return Ok(stored) };
+        let Some(convert) = &self.model.convert else { return Ok(stored) };
         let convert: &Py<PyAny> = convert;
         let create = || -> PyResult<Py<PyAny>> {
-            let object = match self.object(py, convert) {
-                Ok(object) => Some(object),
+            let object = match (!self.model.is_part).then(|| self.object(py, convert)).transpose() {
+                Ok(object) => object,
                 // `document` raises this error. The fields of such a record stay readable.
                 Err(error) if error.is_instance_of::<PyException>(py) => None,
                 Err(error) => return Err(error),
@@ -182,7 +202,7 @@ impl Record {
             ending::call_back(py, view).map(Bound::unbind)
         };
         let view = self.view.get_or_try_init(py, create)?.bind(py);
-        if self.is_document_shared.load(Ordering::Relaxed) {
+        if self.model.is_part || self.is_document_shared.load(Ordering::Relaxed) {
             ending::call_back(py, || view.call_method1("refresh", (&stored,)))?;
         }
         Ok(view.getattr("fields")?.cast_into::<PyDict>()?)
@@ -261,7 +281,9 @@ impl Record {
 
     #[getter]
     fn document(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
-        let Some(convert) = &self.model.0 else { return self.fields(py).map(Py::into_any) };
+        let Some(convert) = self.model.of_document() else {
+            return self.stored(py).map(Py::into_any);
+        };
         let object = self.object(py, convert)?;
         self.is_document_shared.store(true, Ordering::Relaxed);
         Ok(object)
@@ -269,7 +291,7 @@ impl Record {
 
     #[getter]
     fn stored(&self, py: Python<'_>) -> PyResult<Py<PyDict>> {
-        self.fields(py)
+        if self.model.is_part { self.changed_fields(py) } else { self.fields(py) }
     }
 
     /// `Record[Event]` in type annotations.
@@ -323,8 +345,13 @@ impl Record {
         self.shown(py)?.call_method0("items")
     }
 
+    /// A copy has its own document.
+    fn __copy__<'py>(slf: &Bound<'py, Self>) -> PyResult<Bound<'py, PyAny>> {
+        slf.py().import("copy")?.call_method1("deepcopy", (slf,))
+    }
+
     /// For `pickle` and `copy`.
-    fn __reduce__<'py>(&self, py: Python<'py>) -> PyResult<(Bound<'py, PyAny>, (State<'py>,))> {
+    fn __reduce__<'py>(&self, py: Python<'py>) -> PyResult<(Bound<'py, PyAny>, Pickled<'py>)> {
         let record = &self.record;
         let state = State {
             collection: record.collection.clone(),
@@ -337,9 +364,14 @@ impl Record {
             actor: record.actor.clone(),
             document: PyBytes::new(py, record.document.as_bytes()),
             cursor: self.cursor.clone(),
-            model: self.model.0.as_ref().map(|model| model.bind(py).clone()),
+            model: self.model.convert.as_ref().map(|model| model.bind(py).clone()),
         };
-        Ok((py.import("blockdb._native")?.getattr("unpickled")?, (state,)))
+        // The program may have changed what it has received.
+        let fields = self.fields.get(py).map(|_| self.changed_fields(py)).transpose()?;
+        let is_shared = self.is_document_shared.load(Ordering::Relaxed);
+        let object = self.document.get(py).filter(|_| is_shared).map(|it| it.clone_ref(py));
+        let create = py.import("blockdb._native")?.getattr("unpickled")?;
+        Ok((create, (state, self.model.is_part, fields, object)))
     }
 
     fn to_json(&self) -> String {
@@ -430,9 +462,19 @@ pub struct State<'py> {
     model: Option<Bound<'py, PyAny>>,
 }
 
+/// The arguments of [`unpickled`].
+type Pickled<'py> = (State<'py>, bool, Option<Py<PyDict>>, Option<Py<PyAny>>);
+
 /// Creates a record from the result of `Record.__reduce__`.
 #[pyfunction]
-pub fn unpickled(py: Python<'_>, state: State<'_>) -> PyResult<Record> {
+#[pyo3(signature = (state, is_part = false, fields = None, object = None))]
+pub fn unpickled(
+    py: Python<'_>,
+    state: State<'_>,
+    is_part: bool,
+    fields: Option<Py<PyDict>>,
+    object: Option<Py<PyAny>>,
+) -> PyResult<Record> {
     let document = Document::from_canonical(state.document.as_bytes().to_vec().into());
     let record = blockdb::Record {
         collection: state.collection,
@@ -445,6 +487,14 @@ pub fn unpickled(py: Python<'_>, state: State<'_>) -> PyResult<Record> {
         actor: state.actor,
         document: document.or_raise(py)?,
     };
-    let model = Model::new(state.model.map(Bound::unbind));
-    Ok(Record { cursor: state.cursor, ..model.record(record) })
+    let model = Model { is_part, ..Model::new(state.model.map(Bound::unbind)) };
+    let record = Record { cursor: state.cursor, ..model.record(record) };
+    if let Some(fields) = fields {
+        record.fields.get_or_init(py, || fields);
+    }
+    if let Some(object) = object {
+        record.document.get_or_init(py, || object);
+        record.is_document_shared.store(true, Ordering::Relaxed);
+    }
+    Ok(record)
 }

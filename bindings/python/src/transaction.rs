@@ -202,8 +202,7 @@ impl Transaction {
         limit: Arg<Option<u64>>,
         model: Option<Py<PyAny>>,
     ) -> PyResult<Answer> {
-        // A part of a document has no model.
-        let model = Model::new(model.filter(|_| fields.0.is_empty()));
+        let model = Model::new(model).of_fields(&fields.0);
         let session = self.0.get().or_raise(py)?.clone();
         let query = query(filter, &sort.0, &fields.0, None).or_raise(py)?.skip(skip.0);
         Ok(Answer::of_records(session.home.style, &model, move |first| {

@@ -9,12 +9,14 @@ from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 from contextvars import ContextVar
 from typing import Any, Generic, TypeVar
 
-from blockdb._native import Record
+from blockdb._native import Record, as_stored
 from blockdb._types import D, Key
 from blockdb.errors import InvalidArgument
 from blockdb.models import before_update
+from blockdb.models.building import Reader
 from blockdb.models.conversion import as_text
 from blockdb.models.naming import stored_names
+from blockdb.models.unknown import UnknownFields
 
 _T = TypeVar("_T")
 
@@ -60,11 +62,18 @@ class RunningUpdates:
 class Update(Generic[D]):
     """One attempt of an update."""
 
-    def __init__(self, found: Record[D] | None, default: D | None, key: Key, name: str) -> None:
+    def __init__(
+        self, found: Record[D] | None, default: D | None, key: Key, name: str, read: Reader | None
+    ) -> None:
         stored = None if found is None else found.document
         self.document: Any = before_update(stored, default, key, name)
         """The argument of the function, which may change it."""
         self._before = _parts(self.document)
+        self._read = read
+        self._unknown: UnknownFields | None = None
+        # A schema has accepted the further fields, so they belong to a newer version of the model.
+        if read is not None and found is not None and found.schema is not None:
+            self._unknown = UnknownFields(read, self.document, found.stored)
 
     def call(self, function: Callable[[D], _T]) -> _T:
         """Calls the function. pymongo takes a dict such as `{"$set": …}` in its place."""
@@ -76,7 +85,19 @@ class Update(Generic[D]):
         return function(self.document)
 
     def result(self, returned: Any) -> Any:
-        """Returns the document to write, given what the function has returned."""
+        """Returns the fields to store, given what the function has returned.
+
+        The model has checked them, so the write needs none.
+        """
+        document = self._changed(returned)
+        if self._read is None:
+            return document
+        written = as_stored(document, self._read)
+        if self._unknown is not None:
+            self._unknown.add_to(written, document)
+        return written
+
+    def _changed(self, returned: Any) -> Any:
         if returned is None or returned is self.document:
             return self.document
         if inspect.iscoroutine(returned):

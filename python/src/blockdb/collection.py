@@ -277,9 +277,9 @@ class Collection(Generic[D]):
 
         def change(tx: Transaction) -> Record[D]:
             found = tx._native.get(self.name, key, True, self._model)
-            update = Update(found, default, key, self.name)
+            update = Update(found, default, key, self.name, self._model)
             changed = update.result(update.call(function))
-            tx._native.put(self.name, key, changed, None, self._model)
+            tx._native.put(self.name, key, changed, None, None)
             return tx._commit_record(self.name, key, self._model)
 
         def begin() -> Transaction:

@@ -225,6 +225,11 @@ class Window:
         ends = [end for end in (stop, self.limit) if end is not None]
         return Window(self.skip + start, max(min(ends) - start, 0) if ends else None)
 
+    def count(self, total: int) -> int:
+        """Returns the number of its records, if the whole result has `total`."""
+        rest = max(total - self.skip, 0)
+        return rest if self.limit is None else min(rest, self.limit)
+
 
 class Query(Records[D]):
     """The records that match a filter. A slice of it is a query with `skip` and `limit`.
@@ -237,7 +242,7 @@ class Query(Records[D]):
     (['e-1'], 'e-2', 2)
     """
 
-    __slots__ = ("_find", "_is_page", "_page", "_window")
+    __slots__ = ("_find", "_is_page", "_is_slice", "_page", "_window")
 
     def __init__(
         self, find: Callable[[Window], _native.Answer], window: Window, words: str
@@ -245,6 +250,7 @@ class Query(Records[D]):
         super().__init__(find(window), words)
         self._find = find
         self._window = window
+        self._is_slice = False
         self._is_page = False
         self._page: list[Record[D]] | None = None
 
@@ -269,6 +275,7 @@ class Query(Records[D]):
         part._window = self._window.sliced(start, stop)
         part._answer = self._find(part._window)
         part._loop = None
+        part._is_slice = True
         part._is_page = self._is_page or stop is not None
         part._page = None if self._page is None else self._page[start:stop]
         return part
@@ -345,11 +352,17 @@ class Find(Query[D]):
     def _count(self) -> int:
         if self._window.limit is not None:
             return super()._count()
-        return max(self.count() - self._window.skip, 0)
+        return self._window.count(self._total())
+
+    def _total(self) -> int:
+        return self._collection.count(self._filter, self._as_of, self._all_revisions)
 
     def count(self) -> int:
-        """Returns the number of matching records, regardless of `skip`, `limit` and slices."""
-        return self._collection.count(self._filter, self._as_of, self._all_revisions)
+        """Returns the number of matching records, regardless of `skip` and `limit`.
+
+        A slice counts only its own records.
+        """
+        return then(self._total(), self._window.count) if self._is_slice else self._total()
 
     def page(self, limit: int = 100, cursor: str | None = None) -> results.Page[D]:
         """Returns one page, from the beginning or after `cursor`. All pages show the same snapshot.

@@ -300,8 +300,9 @@ class TransactionCollection(Generic[D]):
     def update(self, key: Key, function: Callable[[D], D | None], default: D | None = None) -> str:
         """Changes a record, like `Collection.update`. Returns the key."""
         with self._updates.only(self.name, key):
-            update = Update(self.get(key, for_update=True), default, key, self.name)
-            return self.put(key, update.result(update.call(function)))
+            update = Update(self.get(key, for_update=True), default, key, self.name, self._model)
+            changed = update.result(update.call(function))
+            return self._native.put(self.name, key, changed, None, None)
 
     def get_or_insert(self, key: Key, document: D | Record[Any]) -> Record[D]:
         """Returns the newest revision of a key. If there is none, inserts the document."""

@@ -173,10 +173,10 @@ class Collection(Generic[D]):
         async def change(tx: Transaction) -> Record[D]:
             native = tx._twin._native
             found = await start(native.get, twin.name, key, True, twin._model)
-            update = Update(found, default, key, twin.name)
+            update = Update(found, default, key, twin.name, twin._model)
             changed = update.call(function)
             changed = await changed if isinstance(changed, Awaitable) else changed
-            await start(native.put, twin.name, key, update.result(changed), None, twin._model)
+            await start(native.put, twin.name, key, update.result(changed), None, None)
             return await start(tx._twin._commit_record, twin.name, key, twin._model)
 
         async def begin() -> Transaction:

@@ -110,10 +110,12 @@ class TransactionCollection(Generic[D]):
     ) -> str:
         """`blockdb.TransactionCollection.update`. The function may be asynchronous."""
         async with self._twin._updates.in_turn(self.name, key):
-            update = Update(await self.get(key, for_update=True), default, key, self.name)
+            found = await self.get(key, for_update=True)
+            update = Update(found, default, key, self.name, self._twin._model)
             changed = update.call(function)
             changed = await changed if isinstance(changed, Awaitable) else changed
-            return await start(self._twin.put, key, update.result(changed))
+            put = self._twin._native.put
+            return await start(put, self.name, key, update.result(changed), None, None)
 
     @_write
     async def get_or_insert(self, key: Key, document: D | Record[Any]) -> Record[D]:

@@ -19,14 +19,16 @@ from blockdb.models.naming import hidden_names, is_model, item_kinds, members, s
 
 
 class View:
-    """The model's fields of one record. `document` is `None` if the model refuses the record.
+    """The model's fields of one record.
 
+    `document` is `None` if the model refuses the record, or if a query has chosen its fields.
     The native record owns its view, so the view must not refer to the record.
     """
 
     def __init__(self, read: Reader, document: Any, stored: dict[str, Any]) -> None:
         self._document = document
-        self._show(_declared([read.args[0]], stored) if document is None else self._dump(), stored)
+        self._model = read.args[0]
+        self._show(_declared([self._model], stored) if document is None else self._dump(), stored)
 
     def _show(self, dumped: dict[str, Any], stored: dict[str, Any]) -> None:
         self._dumped = dumped
@@ -45,7 +47,11 @@ class View:
 
     def refresh(self, stored: dict[str, Any]) -> None:
         """Takes over the program's changes of `record.document`."""
-        if self._document is not None and (dumped := self._dump()) != self._dumped:
+        if self._document is None:
+            self.save_changes(stored)
+            if (declared := _declared([self._model], stored)) != self.fields:
+                self._show(declared, stored)
+        elif (dumped := self._dump()) != self._dumped:
             self.save_changes(stored)
             self._show(dumped, stored)
 
@@ -94,7 +100,7 @@ def _shown(value: Any, stored: Any) -> Any:
 def _declared(kinds: list[Any], value: Any) -> Any:
     """Copies a stored value without the fields that its types lack or hide.
 
-    This is for a record that the model refuses, such as one that is older than a required field.
+    This is for a part of a document, and for a record that is older than a required field.
     """
     if isinstance(value, list):
         items = [item for kind in kinds for item in item_kinds(kind)]

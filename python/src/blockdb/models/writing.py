@@ -49,7 +49,7 @@ def whole(read: Reader, record: _native.Record[Any]) -> dict[str, Any]:
 
 def edited(read: Reader, record: _native.Record[Any]) -> dict[str, Any]:
     """Returns the stored fields of a record, with the caller's changes of `record.document`."""
-    unchanged = copy.copy(record)
+    unchanged = _as_read(record)
     if record.document == unchanged.document:
         return record.stored
     if fields(record.document) == fields(unchanged.document):
@@ -77,6 +77,13 @@ def edited(read: Reader, record: _native.Record[Any]) -> dict[str, Any]:
     return corrected
 
 
+def _as_read(record: Any) -> _native.Record[Any]:
+    """Returns a copy of a record without the caller's changes."""
+    create, (state, *_) = record.__reduce__()
+    unchanged: _native.Record[Any] = create(state)
+    return unchanged
+
+
 def refuse_lost(given: Any, read: Any, stored: Any, path: str = "") -> None:
     """Raises an error if `read`, which the model has made of `stored`, lacks a part of `given`."""
     if isinstance(given, (list, tuple, deque)) and isinstance(read, (list, tuple, deque)):
@@ -98,7 +105,7 @@ def refuse_lost(given: Any, read: Any, stored: Any, path: str = "") -> None:
         excluded = hidden_names(type(given))
         lost = sorted(name for name in own.keys() - kept.keys() if own[name] not in excluded)
         # At the top, the caller has chosen the class that reads return.
-        if lost or (path and not isinstance(given, _class_of(read))):
+        if lost or (path and not isinstance(given, class_of(read))):
             raise InvalidArgument(
                 f"{f'field {path[:-1]}' if path else 'the document'}: a {type(given).__name__} "
                 f"would be read as a {type(read).__name__}"
@@ -133,7 +140,7 @@ def _refuse_unwritten(given: Any, read: Any, name: str, path: str) -> None:
         )
 
 
-def _class_of(value: Any) -> Any:
+def class_of(value: Any) -> Any:
     """The class of a value. For pydantic, `Box[int]` is another class than `Box`, but not here."""
     return getattr(value, "__pydantic_generic_metadata__", {}).get("origin") or type(value)
 
