@@ -99,37 +99,22 @@ function targetOf(reference: string, root: object): unknown {
   return names.reduce(child, root)
 }
 
-/** Whether a type has a default that changes from call to call, or with the clock. */
+/** Whether a type has a default that changes from one millisecond to the next. */
 function computesDefault(definition: any): boolean {
   if (!['default', 'prefault', 'catch'].includes(definition.type)) return false
   const evaluate = () =>
     definition.type === 'catch' ? definition.catchValue({ issues: [] }) : definition.defaultValue
   try {
     const value = evaluate()
-    // A generator of ids can remember the clock. The first comparison finds it, so it never sees the wrong time.
-    return !isDeepStrictEqual(value, evaluate()) || !isDeepStrictEqual(value, inThePast(evaluate))
+    waitForNextMillisecond()
+    return !isDeepStrictEqual(value, evaluate())
   } catch {
     // Only a function can throw.
     return true
   }
 }
 
-/** 400 days, 1 hour, 1 minute, 1 second and 1 millisecond, so that each part of a time differs. */
-const CLOCK_SHIFT_MS = 400 * 86_400_000 + 3_661_001
-
-/** Runs a function while `Date` shows an earlier time. Two calls in a row would get the same day, and often the same millisecond. */
-function inThePast(run: () => unknown): unknown {
-  const original = Date
-  const now = () => original.now() - CLOCK_SHIFT_MS
-  globalThis.Date = new Proxy(original, {
-    apply: () => new original(now()).toString(),
-    construct: (target, args, subclass) =>
-      Reflect.construct(target, args.length === 0 ? [now()] : args, subclass),
-    get: (target, name) => (name === 'now' ? now : Reflect.get(target, name)),
-  })
-  try {
-    return run()
-  } finally {
-    globalThis.Date = original
-  }
+/** Blocks for two milliseconds, after which the time differs. `blockdb/sync` cannot await a timer. */
+function waitForNextMillisecond(): void {
+  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 2)
 }

@@ -77,14 +77,13 @@ for (const [name, module] of Object.entries({ blockdb, 'blockdb/sync': sync })) 
     const Order = z.object({
       id,
       at: z.date().default(() => new Date()),
-      day: z.string().default(() => new Date().toISOString().slice(0, 10)),
-      seconds: z.int().default(() => Math.floor(Date.now() / 1000)),
+      text: z.string().default(() => new Date().toISOString()),
+      ms: z.int().default(() => Date.now()),
       caught: z.string().catch(() => randomUUID()),
       line: Line.nullish(),
       byName: z.record(z.string(), z.tuple([z.object({ id })])).optional(),
       role: z.string().default('guest'),
     })
-    const clock = Date
     const start = (model, reused) => {
       const schema = z.toJSONSchema(model, { unrepresentable: 'any', reused })
       return db.createCollection(reused, model, { schema, ifNotExists: true })
@@ -103,7 +102,6 @@ for (const [name, module] of Object.entries({ blockdb, 'blockdb/sync': sync })) 
         size: 1,
       })
     }
-    assert.equal(Date, clock)
   })
 }
 

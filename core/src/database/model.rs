@@ -306,9 +306,13 @@ fn check_documents(view: &View, schema: &Schema, from_seq: u64) -> Result<Vec<Vi
 
 /// Returns `schema_violation` for a schema that records violate. `changes` are its incompatible changes.
 fn violated(name: &str, changes: &[Violation], broken: &[Violation]) -> Error {
-    let advice = match broken.iter().any(|violation| violation.rule == "required") {
-        true => "; give a new required field a `default`, or write it into the records first",
-        false => "",
+    let breaks = |rule: &str| broken.iter().any(|violation| violation.rule == rule);
+    let advice = if breaks("required") {
+        "; give a new required field a `default`, or write it into the records first"
+    } else if breaks("additionalProperties") {
+        "; keep the field in the schema without a `default` until no record has it"
+    } else {
+        ""
     };
     let detail = format!("records of collection {name:?} violate the new schema{advice}");
     Error::new(Code::SchemaViolation, detail).with_errors([changes, broken].concat())

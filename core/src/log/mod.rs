@@ -1,5 +1,5 @@
-//! The write-ahead log of a node. It contains every accepted entry until the entry is durable in
-//! the ledger. All shards share one log, so one fdatasync commits a group of entries for many
+//! The write-ahead log of a shard. It contains every accepted entry until the entry is durable in
+//! the ledger. All its collections share the log, so one fdatasync commits a group of entries for many
 //! collections.
 //!
 //! ```text

@@ -2,13 +2,14 @@
 //! client asks for.
 
 use std::pin::Pin;
+use std::sync::Arc;
 
 use blockdb::Tally;
 use blockdb::api::parts::Snapshot;
 use blockdb::api::remote::lanes::{KEEP_SECONDS, client_of};
 use blockdb::api::remote::status::status_of;
 use blockdb::api::remote::wire;
-use blockdb::{Record, Records, RequestId, Result};
+use blockdb::{Record, Records, RequestId, Result, Transaction, TransactionState};
 use blockdb_proto::v1;
 use tokio_stream::{Stream, StreamExt};
 use tonic::{Request, Response, Status};
@@ -16,6 +17,7 @@ use tonic::{Request, Response, Status};
 use crate::app::App;
 use crate::grpc::messages::Groups;
 use crate::requests::stream::Pieces;
+use crate::requests::transactions::Using;
 
 /// The response to a call, or the status of its failure.
 pub type Answer<T> = Result<Response<T>, Status>;
@@ -159,27 +161,44 @@ pub async fn administer<T: Send + 'static>(
 /// The records of a response, and what its messages say about them.
 pub struct Listed {
     records: Records,
-    /// The state that they come from. `None` in a transaction.
-    snapshot: Option<Snapshot>,
+    source: Source,
     /// Receives what a query has left out. If it has entries after the last record, a further message has them.
     pub tally: Tally,
     /// Whether the query has omitted its first records.
     pub has_skipped: bool,
 }
 
+/// What a response reads. It decides what happens to a slow reader.
+enum Source {
+    /// The server gives a slow reader up, who can ask for the rest of the snapshot.
+    Snapshot(Snapshot),
+    /// The server waits for a slow reader until the transaction ends. Its lease and its timeout limit this.
+    Transaction(Arc<Transaction>),
+}
+
 impl Listed {
     /// Records that a client can read again from `snapshot`.
     pub fn of_snapshot((records, snapshot): (Records, Snapshot)) -> Self {
-        Listed { snapshot: Some(snapshot), ..Listed::of_transaction(records) }
+        Listed::new(records, Source::Snapshot(snapshot))
     }
 
     /// Records that a transaction reads.
-    pub fn of_transaction(records: Records) -> Self {
-        Listed { records, snapshot: None, tally: Tally::default(), has_skipped: false }
+    pub fn of_transaction(records: Records, using: &Using) -> Self {
+        Listed::new(records, Source::Transaction(using.transaction()))
+    }
+
+    fn new(records: Records, source: Source) -> Self {
+        Listed { records, source, tally: Tally::default(), has_skipped: false }
     }
 
     fn send(self, form: Form, pieces: &Pieces<v1::Records>) -> Result<()> {
-        let Listed { records, mut snapshot, tally, has_skipped } = self;
+        let Listed { records, source, tally, has_skipped } = self;
+        let (mut snapshot, transaction) = match source {
+            Source::Snapshot(snapshot) => (Some(snapshot), None),
+            Source::Transaction(transaction) => (None, Some(transaction)),
+        };
+        let is_open =
+            || transaction.as_ref().is_some_and(|it| it.state() == TransactionState::Active);
         let mut groups = Groups::new(records.map(|record| record.map(|it| form.record(it))));
 
         let mut records = groups.next_group(FIRST_PIECE_RECORDS, PIECE_BYTES)?;
@@ -191,6 +210,7 @@ impl Listed {
             // Naming the snapshot reads a leaf, which a short result does not need.
             let moment = snapshot.take().map(|snapshot| snapshot.moment()).transpose()?;
             let snapshot = moment.and_then(wire::place);
+            pieces.wait_for_room(is_open);
             pieces.put(v1::Records { records, snapshot, ..Default::default() })?;
             records = groups.next_group(PIECE_RECORDS, PIECE_BYTES)?;
         }

@@ -157,7 +157,8 @@ pub async fn scan(received: Received<v1::ScanRequest>) -> Answer<Answers<v1::Rec
             Some(id) => {
                 refuse_moment(request.as_of.as_ref())?;
                 let using = app.transactions.using(id)?;
-                using.collection(name).scan_range(range, request.limit).map(Listed::of_transaction)
+                let records = using.collection(name).scan_range(range, request.limit)?;
+                Ok(Listed::of_transaction(records, &using))
             }
             None => {
                 let as_of = wire::read_place(request.as_of)?;
@@ -203,7 +204,7 @@ pub async fn find(received: Received<v1::FindRequest>) -> Answer<Answers<v1::Rec
         let mut listed = match &transaction {
             Some(id) => {
                 let using = app.transactions.using(id)?;
-                Listed::of_transaction(using.collection(&name).find_as(query).iter()?)
+                Listed::of_transaction(using.collection(&name).find_as(query).iter()?, &using)
             }
             None => {
                 Listed::of_snapshot(Snapshot::of_query(app.reach("find", &name)?, &name, &query)?)

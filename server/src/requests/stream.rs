@@ -73,6 +73,16 @@ impl<T: Send + 'static> Pieces<T> {
         Handle::current().block_on(self.send(piece))
     }
 
+    /// Waits until the buffer has room, however slowly the client reads, as long as `is_wanted` returns true.
+    pub fn wait_for_room(&self, is_wanted: impl Fn() -> bool) {
+        while self.sender.capacity() == 0 && !self.is_closed() && is_wanted() {
+            supervision::rest();
+            let room = tokio::time::timeout(self.idle_max, self.sender.reserve());
+            // After a timeout, the loop decides again. `put` reports a client that has disconnected.
+            drop(Handle::current().block_on(room));
+        }
+    }
+
     /// Whether the client has disconnected.
     pub fn is_closed(&self) -> bool {
         self.sender.is_closed()

@@ -116,6 +116,21 @@ fn a_client_continues_a_slow_loop_in_the_same_snapshot() {
 }
 
 #[test]
+fn the_server_waits_for_a_slow_loop_in_an_open_transaction() {
+    let server = Served::fresh(|config| config.limits.idle_ms = IDLE_MS);
+    fill(&server);
+    let streams = server.free_streams();
+    let remote = Db::connect(&server.url).unwrap();
+    let tx = remote.begin(serving::without_timeouts()).unwrap();
+    let records = tx.collection("events").scan(..).unwrap();
+
+    // The server gives up a stream that has begun later, so the time of the first one is over too.
+    let _later = Db::connect(&server.url).unwrap().collection("events").scan(..).iter().unwrap();
+    wait_until_given_up(&server, streams - 1);
+    assert_eq!(records.map(Result::unwrap).count(), 384);
+}
+
+#[test]
 fn the_limit_for_a_body_applies_to_its_decompressed_size() {
     let server = Served::fresh(|config| config.limits.body_bytes_max = 1000);
     server.db.create_collection("events", Default::default()).unwrap();

@@ -1,6 +1,7 @@
 //! Bulk inserts. The items are sent in messages of limited size, and the server reports each committed batch.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use blockdb_proto::v1;
 use parking_lot::Mutex;
@@ -22,6 +23,18 @@ const MESSAGE_ITEMS_MAX: usize = 1000;
 const MESSAGE_ITEM_BYTES: usize = 1 << 20;
 /// Number of messages in the queue, so that the next one is encoded while one is sent.
 const MESSAGES_AHEAD: usize = 4;
+/// How often the client shows that it is alive. By default, a server gives it up after a minute without a message.
+const ALIVE_EVERY: Duration = Duration::from_secs(10);
+
+/// Sends empty messages until the import ends, because the caller can take any time for its next item.
+async fn keep_alive(messages: mpsc::WeakSender<v1::InsertManyRequest>) {
+    loop {
+        tokio::time::sleep(ALIVE_EVERY).await;
+        let Some(messages) = messages.upgrade() else { return };
+        // If the queue is full, other messages are waiting. If it is closed, the caller gets the server's error.
+        let _ = messages.try_send(v1::InsertManyRequest::default());
+    }
+}
 
 /// Inserts `items` into the collection `name`. Calls `committed` after each batch.
 pub fn insert_many(
@@ -55,6 +68,7 @@ pub fn insert_many(
     let to = remote.transport.leader_of(name);
     let mut answers = remote.transport.ask(remote.transport.deadline(), Repeat::Safe, to, begin)?;
     let give = opened.lock().take().expect("the call has begun");
+    remote.transport.leave(keep_alive(give.downgrade()));
     let (told, tell) = std::sync::mpsc::channel();
     remote.transport.leave(async move {
         while let Some(answer) = answers.message().await.transpose() {
@@ -118,5 +132,26 @@ impl Messages<'_> {
             items,
             pause,
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_waiting_import_sends_empty_messages_and_can_still_end() {
+        let runtime =
+            tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
+        runtime.unwrap().block_on(async {
+            let (give, mut take) = mpsc::channel(MESSAGES_AHEAD);
+            let task = tokio::spawn(keep_alive(give.downgrade()));
+            for _ in 0..2 {
+                assert_eq!(take.recv().await, Some(v1::InsertManyRequest::default()));
+            }
+            drop(give);
+            assert_eq!(take.recv().await, None);
+            task.await.unwrap();
+        });
     }
 }

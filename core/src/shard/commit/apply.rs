@@ -1,5 +1,5 @@
 //! Applying log entries. Only this code changes the state of the shard. It runs after each commit and during recovery.
-//! It reads no clock and never rejects a valid entry.
+//! No clock affects what it stores, and it never rejects a valid entry.
 //!
 //! A batch names the first sequence number for each collection. If this number is lower than expected, the ledger
 //! already contains the records, and they are skipped. If it is higher, entries are missing, and the shard stops with

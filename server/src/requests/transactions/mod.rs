@@ -323,6 +323,13 @@ fn word(state: TransactionState) -> &'static str {
     }
 }
 
+impl Using {
+    /// The transaction, for a response that outlasts the call. This reference does not keep the lease.
+    pub fn transaction(&self) -> Arc<Transaction> {
+        self.transaction.clone()
+    }
+}
+
 impl std::ops::Deref for Using {
     type Target = Transaction;
 
