@@ -67,17 +67,17 @@ impl From<std::io::Error> for Failure {
 
 /// Reports the outcome of a command and returns its exit status.
 pub fn finish(outcome: Outcome, cli: &Cli) -> ExitCode {
-    let (format, advice) = (cli.output, |code| advice(code, cli));
+    let (format, advice) = (cli.output, |error: &Error| advice(error, cli));
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
         // The reader has closed the pipe, because it needs no more output.
         Err(Failure::Output(error)) if error.kind() == ErrorKind::BrokenPipe => ExitCode::SUCCESS,
         Err(Failure::Output(error)) => {
             let error = Error::storage("write", Path::new("standard output"), error);
-            tell(&error, advice(error.code()).as_deref(), format)
+            tell(&error, advice(&error).as_deref(), format)
         }
         Err(Failure::Rejected) => ExitCode::from(1),
-        Err(Failure::Error(error)) => tell(&error, advice(error.code()).as_deref(), format),
+        Err(Failure::Error(error)) => tell(&error, advice(&error).as_deref(), format),
         Err(Failure::Alarm(error)) => tell(&error, None, format),
         Err(Failure::Refused(error)) => tell(&error, Some(REFUSED), format),
     }
@@ -208,8 +208,8 @@ fn write_text(stderr: &mut impl Write, error: &Error, advice: Option<&str>) -> s
     )?;
     for Violation { path, rule, found } in error.errors() {
         let what = format!("{rule}, found {found}");
-        // The message of a wrong filter already contains its first faults.
-        if error.shows(&what) {
+        // The message of a wrong filter already contains its first faults, and that of a unique value its index.
+        if error.shows(&what) || (rule == "unique" && error.shows(&format!("index {found:?}"))) {
             continue;
         }
         let place = match path.is_empty() {
@@ -239,13 +239,16 @@ fn to_json(error: &Error) -> Value {
 }
 
 /// Advice that names commands, which the engine's own messages cannot do. They begin like the user's own command.
-fn advice(code: Code, cli: &Cli) -> Option<String> {
+fn advice(error: &Error, cli: &Cli) -> Option<String> {
     let program = &cli.program;
-    let text = match code {
+    let text = match error.code() {
         Code::CollectionNotFound => {
             format!(
                 "{program} collections lists all collections; {program} create NAME creates one"
             )
+        }
+        Code::DuplicateKey if error.reason() == Some(Reason::UniqueValue) => {
+            format!("{program} index list NAME shows the indexes of a collection")
         }
         Code::DuplicateKey => format!(
             "records are never overwritten; {program} put appends a revision if the collection has revisions"

@@ -17,7 +17,7 @@ class Violation(NamedTuple):
     rule: str
     """The name of the rule, as in the schema."""
     found: str
-    """The value that was found."""
+    """The value that was found. If a write violates the rule `unique`, the name of the index."""
 
 
 class Error(Exception):

@@ -32,7 +32,6 @@ mod parts;
 mod perform;
 pub mod pool;
 pub mod reads;
-mod resuming;
 mod routes;
 mod security;
 mod session;

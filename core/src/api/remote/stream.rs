@@ -1,6 +1,8 @@
 //! Iterators over streamed answers. The next message is read when the previous one is used up. The
 //! flow-control window limits how much the server sends ahead.
 
+pub(super) mod resuming;
+
 use std::sync::Arc;
 
 use blockdb_proto::{Message, v1};
