@@ -270,7 +270,7 @@ fn records() -> Value {
             "transaction?": text(),
             "actor?": text(),
             "document": named("Document"),
-            // Only in a feed.
+            // Only in the pages and lines of a feed. A server-sent event has it as its id.
             "cursor?": text(),
         })),
         "Event": object(json!({ "cursor": text(), "record": named("Record") })),

@@ -177,7 +177,8 @@ class ViolationInfo:
     rule: str
     """The rule: a keyword of the schema, or the expected value in a filter."""
     found: str
-    """The value that was found."""
+    """The value that was found. If a write violates the rule `unique`, this is the name of the
+    index."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

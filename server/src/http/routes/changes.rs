@@ -232,9 +232,11 @@ async fn all_changes(call: Call) -> Answer {
     Ok(json_text(page("events", array(events), next_cursor.as_deref())))
 }
 
-/// A record of a collection's feed as JSON.
+/// A record as JSON, with the cursor after which the feed of its collection continues.
 fn with_cursor(record: &Record) -> String {
-    feed::record_with_cursor(record, &record.cursor())
+    let mut object = record.to_json();
+    object.pop();
+    format!("{object},\"cursor\":{}}}", json!(record.cursor()))
 }
 
 fn shown(event: &Event) -> String {

@@ -209,7 +209,7 @@ impl Source {
     /// Encodes an event. The text is empty if its record was erased since, and has no receipt.
     fn text(&self, app: &App, event: &Event) -> Result<String> {
         let (id, record) = (&event.cursor, &event.record);
-        let mut data = record_with_cursor(record, id);
+        let mut data = record.to_json();
         if self.with_receipts {
             let Some(receipt) = app.receipt(record)? else { return Ok(String::new()) };
             data.pop();
@@ -218,13 +218,6 @@ impl Source {
         }
         Ok(format!("id: {id}\ndata: {data}\n\n"))
     }
-}
-
-/// A record as JSON, with the cursor after which a feed continues.
-pub fn record_with_cursor(record: &blockdb::Record, cursor: &str) -> String {
-    let mut json = record.to_json();
-    json.pop();
-    format!("{json},\"cursor\":{}}}", serde_json::Value::from(cursor))
 }
 
 #[cfg(test)]

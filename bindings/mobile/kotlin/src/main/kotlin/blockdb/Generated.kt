@@ -167,7 +167,7 @@ data class Violation(
     val path: String,
     /** The rule: a keyword of the schema, or the expected value in a filter. */
     val rule: String,
-    /** The value that was found. */
+    /** The value that was found. If a write violates the rule `unique`, this is the name of the index. */
     val found: String,
 )
 
