@@ -402,7 +402,7 @@ impl Record {
 
     fn __repr__(&self, py: Python<'_>) -> PyResult<String> {
         let blockdb::Record { collection, key, seq, revision, .. } = &self.record;
-        let document = self.fields(py)?.bind(py).repr()?;
+        let document = self.shown(py)?.repr()?;
         Ok(format!(
             "Record({collection}/{key}, seq={seq}, revision={revision}, document={document})"
         ))
