@@ -53,7 +53,7 @@ import {
   type VerifyReport,
 } from './info.js'
 import type { Handle } from './native.js'
-import { documentOf, type Model, modelled, modelOf, parsed, queried } from './models.js'
+import { documentOf, type Model, modelled, modelOf, parsed, queried, revisionOf } from './models.js'
 import {
   type EraseOptions,
   type IndexOptions,
@@ -191,7 +191,7 @@ export class Collection<D extends object = Document, M extends Mode = 'async', I
 
   /** Returns the function that reads the records of a query. */
   #reader(options: Options): Reads<Record<D>> {
-    return queried(this.#read, options['fields'])
+    return queried(this.#read, this.#model, options['fields'])
   }
 
   #readEvent(answer: Reader): FeedEvent<D> {
@@ -233,7 +233,7 @@ export class Collection<D extends object = Document, M extends Mode = 'async', I
         checkOptions(options, 'expect')
         return [
           keyOf(key),
-          new Encoded(documentOf(this.#model, document)),
+          new Encoded(revisionOf(this.#model, document)),
           optionalWholeOf('expect', options.expect),
         ]
       },

@@ -31,7 +31,7 @@ import {
   type Mode,
   type Waiting,
 } from './line.js'
-import { documentOf, isModel, type Model } from './models.js'
+import { documentOf, isModel, type Model, revisionOf } from './models.js'
 import type { Handle } from './native.js'
 import {
   type IndexOptions,
@@ -490,7 +490,8 @@ function listed(operation: Operation, index: number): Argument[] {
   }
   const collection = () => textOf(`${place}collection`, operation.collection)
   const given = (operation as { document?: object }).document
-  const document = () => new Encoded(documentOf(undefined, given), false, place)
+  const written = op === 'put' ? revisionOf : documentOf
+  const document = () => new Encoded(written(undefined, given), false, place)
   switch (op) {
     case 'insert':
       return [op, collection(), operation.key && keyOf(operation.key), document()]

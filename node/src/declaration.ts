@@ -10,6 +10,7 @@ import { isModel, type Model } from './models.js'
 import { settingsOf } from './options.js'
 import type { Named } from './perform.js'
 import { Encoded } from './writer.js'
+import { SCALARS } from './zod.js'
 
 /** Returns the arguments of `create_collection`. */
 export function declarationOf(
@@ -93,9 +94,6 @@ function storedFields(model: Model<object, unknown> | undefined): string[] | und
   const outermost = paths.filter(path => !paths.some(other => path.startsWith(`${other}.`)))
   return outermost.length > 0 ? outermost : undefined
 }
-
-/** The types of zod whose values have no fields. */
-const SCALARS = ['string', 'number', 'bigint', 'boolean', 'date', 'null', 'enum', 'literal']
 
 /** Returns the paths within values of `type`, or `undefined` if they can have any. `outer` are the types around it. */
 function pathsOf(type: any, outer: unknown[], depth: number): string[] | undefined {

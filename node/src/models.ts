@@ -2,7 +2,7 @@
 
 import { isDeepStrictEqual } from 'node:util'
 import { invalid } from './errors.js'
-import { hasFields, hiddenOf, restored } from './hidden.js'
+import { hasFields, type Hidden, hiddenOf, hideUnknown, restored } from './hidden.js'
 import { hasBigint, printable } from './json.js'
 import { apart } from './line.js'
 import { Reader } from './reader.js'
@@ -34,7 +34,7 @@ function asStored(document: unknown): unknown {
   return new Reader(bytes, HEAD_BYTES, length).value()
 }
 
-/** Returns the document to write for a document or a record of the caller. */
+/** Returns the document to insert for a document or a record of the caller. */
 export function documentOf(model: Model<object, unknown> | undefined, given: unknown): unknown {
   if (RecordMark.isOn(given)) return wholeDocumentOf(model, given)
   if (model === undefined) return given
@@ -43,21 +43,34 @@ export function documentOf(model: Model<object, unknown> | undefined, given: unk
   return document
 }
 
-/**
- * Returns the document to write for an update of `found`. If a schema has checked the record, the fields that the model does
- * not know belong to another version of the program, so they are kept.
- */
+/** Like `documentOf`, for the next revision of a key. A part of a record must not replace a whole document. */
+export function revisionOf(model: Model<object, unknown> | undefined, given: unknown): unknown {
+  if (RecordMark.isOn(given) && RecordMark.missingIn(given) === 'unread') {
+    throw invalid(
+      `the record "${given.key}" was read with the option fields, so the write would lose its other ` +
+        'fields; read it without this option, or write record.document',
+    )
+  }
+  return documentOf(model, given)
+}
+
+/** Returns the stored fields that the model of a record has left out, if there are any. */
+export function hiddenIn(record: Record<object> | null): Hidden | undefined {
+  const missing = record === null ? undefined : RecordMark.missingIn(record)
+  return typeof missing === 'object' ? missing.hidden : undefined
+}
+
+/** Returns the document to write for the result of an update, with the fields `hidden`. */
 export function updatedDocumentOf(
   model: Model<object, unknown> | undefined,
-  found: Record<object> | null,
+  hidden: Hidden | undefined,
   changed: unknown,
 ): unknown {
-  const missing = found?.schema === undefined ? undefined : RecordMark.missingIn(found)
-  if (model === undefined || typeof missing !== 'object' || RecordMark.isOn(changed)) {
-    return documentOf(model, changed)
+  if (model === undefined || hidden === undefined || RecordMark.isOn(changed)) {
+    return revisionOf(model, changed)
   }
   const document = model.parse(changed)
-  const whole = restored(document, missing.hidden, changed)
+  const whole = restored(document, hidden, model, changed)
   checkReadBack(model, whole, document)
   return whole
 }
@@ -65,18 +78,13 @@ export function updatedDocumentOf(
 /** Returns the document of a record with all its stored fields, also those that its own model or `model` leaves out. */
 function wholeDocumentOf(model: Model<object, unknown> | undefined, record: Record): unknown {
   const missing = RecordMark.missingIn(record)
-  if (missing === 'unread') {
-    throw invalid(
-      `the record "${record.key}" was read with the option fields, so the write would lose its other ` +
-        'fields; read it without this option, or write record.document',
-    )
-  }
-  const given = restored(record.document, missing?.hidden)
+  const read = typeof missing === 'object' ? missing : undefined
+  const given = restored(record.document, read?.hidden, read?.model)
   if (model === undefined) return given
   const document = model.parse(given)
   const whole = restored(document, hiddenOf(given, document))
   // A model can compute a field from a hidden one. That would undo the caller's change of this field.
-  checkReadBack(model, whole, missing?.model === model ? model.parse(record.document) : document)
+  checkReadBack(model, whole, read?.model === model ? model.parse(record.document) : document)
   return whole
 }
 
@@ -94,7 +102,10 @@ function checkReadBack(model: Model<object, unknown>, document: unknown, expecte
         `so use z.coerce.bigint() for a bigint: ${reason}`,
     )
   }
-  if (!isDeepStrictEqual(asStored(read), expectedStored)) {
+  const readStored = asStored(read)
+  // The caller can move an object to a place where the model knows its hidden fields.
+  const revealed = document === expected ? undefined : hiddenOf(readStored, expectedStored)
+  if (!isDeepStrictEqual(readStored, restored(expectedStored, revealed))) {
     throw invalid(
       'the model changes its own result, so each read would return other values than were stored; convert the values ' +
         'before you write them, and let the model only check them',
@@ -135,15 +146,18 @@ function declaredNames(object: object): string[] {
   return names
 }
 
-/** Returns the function that reads the records of a query with the option `fields`. A part of a document has no model. */
+/** Returns the function that reads the records of a query with the option `fields`. The model cannot parse a part of a document. */
 export function queried<D extends object>(
   readWhole: (answer: Reader) => Record<D> | null,
+  model: Model<D, unknown> | undefined,
   fields: string | string[] | undefined,
 ): (answer: Reader) => Record<D> {
-  if (fields === undefined) return readWhole as (answer: Reader) => Record<D>
+  const paths = [fields ?? []].flat()
+  if (paths.length === 0) return readWhole as (answer: Reader) => Record<D>
   return answer => {
     const record = readRecord<D>(answer) as Record<D>
-    if (fields?.length > 0) RecordMark.setMissing(record, 'unread')
+    if (model !== undefined) hideUnknown(record.document, [model], paths)
+    RecordMark.setMissing(record, 'unread')
     return record
   }
 }

@@ -19,8 +19,18 @@ import { line as direct } from './direct.js'
 import { BlockDBError, invalid } from './errors.js'
 import { settling, unreadQueries } from './functions.js'
 import { type CommitInfo, readInfo } from './info.js'
-import { documentOf, type Model, modelled, modelOf, queried, updatedDocumentOf } from './models.js'
+import {
+  documentOf,
+  hiddenIn,
+  type Model,
+  modelled,
+  modelOf,
+  queried,
+  revisionOf,
+  updatedDocumentOf,
+} from './models.js'
 import type { Handle, Inside } from './native.js'
+import { performing, readAnswer } from './perform.js'
 import {
   type AggregateOptions,
   aggregateArguments,
@@ -92,6 +102,7 @@ export class Transaction<M extends Mode = 'async'> {
     return new TransactionCollection(
       this.#line,
       this.#handle,
+      this.#database,
       this.#updating,
       textOf('name', name),
       modelOf(model) ?? own,
@@ -177,6 +188,7 @@ export class Transaction<M extends Mode = 'async'> {
 export class TransactionCollection<D extends object = Document, M extends Mode = 'async', I = D> {
   readonly #line: Line<M>
   readonly #handle: Handle
+  readonly #database: Handle
   readonly #model: Model<D, unknown> | undefined
   readonly #read: (answer: Reader) => Record<D> | null
   readonly #updating: Set<string>
@@ -186,10 +198,12 @@ export class TransactionCollection<D extends object = Document, M extends Mode =
   constructor(
     line: Line<M>,
     handle: Handle,
+    database: Handle,
     updating: Set<string>,
     name: string,
     model?: Model<D, I>,
   ) {
+    this.#database = database
     this.#updating = updating
     this.#model = model
     this.#read = modelled(model)
@@ -231,7 +245,7 @@ export class TransactionCollection<D extends object = Document, M extends Mode =
     document: Writable<D, I>,
     options: { expect?: number } & Waiting = {},
   ): Answer<M, string> {
-    return this.#put(key, () => documentOf(this.#model, document), options)
+    return this.#put(key, () => revisionOf(this.#model, document), options)
   }
 
   #put(
@@ -298,13 +312,23 @@ export class TransactionCollection<D extends object = Document, M extends Mode =
       if (document === undefined) {
         throw new BlockDBError('not_found', `there is no key "${key}" in "${this.name}"`)
       }
+      // In a collection with a schema, the fields that the model does not know belong to another version of the program.
+      const hidden = hiddenIn(found)
+      const isKept: boolean =
+        hidden !== undefined && (found?.schema !== undefined || (yield this.#hasSchema(waiting)))
       const settle = settling(document)
       const changed = settle(yield change(document))
-      const updated = () => updatedDocumentOf(this.#model, found, changed)
+      const updated = () => updatedDocumentOf(this.#model, isKept ? hidden : undefined, changed)
       return yield this.#put(key, updated, { ...waiting, expect })
     } finally {
       this.#updating.delete(place)
     }
+  }
+
+  #hasSchema(options: Waiting): Answer<M, boolean> {
+    const args = () => ({ collection: this.name })
+    const request = performing(this.#database, 'collection.describe', args, options)
+    return this.#line.ask(request, answer => Boolean(readAnswer(answer, 'schema')))
   }
 
   /** Returns the newest revision of a key, and locks the key. If there is none, inserts the document. */
@@ -362,7 +386,7 @@ export class TransactionCollection<D extends object = Document, M extends Mode =
   ): Found<M, Record<any>> {
     const request = (limit?: number) =>
       this.#request('find', () => findArguments(filter, options, limit), options)
-    return this.#found(request, queried(this.#read, options.fields))
+    return this.#found(request, queried(this.#read, this.#model, options.fields))
   }
 
   /** Returns the first record that matches a filter, or `null`. */

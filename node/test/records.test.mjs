@@ -44,7 +44,7 @@ for (const [name, module] of Object.entries({ blockdb, 'blockdb/sync': sync })) 
     assert.deepEqual(documents, Array(31).fill(whole))
   })
 
-  test(`an update keeps unknown fields if a schema has checked the record (${name})`, async t => {
+  test(`an update keeps unknown fields if the collection has a schema (${name})`, async t => {
     const db = await database(t, module)
     const stored = await db.createCollection('orders', { revisions: true })
     const orders = db.collection('orders', Order)

@@ -1,0 +1,120 @@
+// The stored fields that a model does not know.
+
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import * as blockdb from 'blockdb'
+import * as sync from 'blockdb/sync'
+import { z } from 'zod'
+import { database } from './support/after.mjs'
+
+const Address = z.object({ city: z.string() })
+const Payment = z.discriminatedUnion('kind', [
+  z.object({ kind: z.literal('card'), n: z.int().optional() }),
+  z.object({ kind: z.literal('cash') }),
+])
+const Order = z.object({
+  ship: Address,
+  bill: Address,
+  home: Address,
+  past: z.array(Address),
+  pay: Payment.optional(),
+  extra: z.any().optional(),
+})
+
+const ship = { city: 'Oslo', zip: '0150' }
+const bill = { city: 'Bonn', zip: '53111' }
+const home = { city: 'Rome' }
+const past = [{ city: 'Bern', zip: '3000' }]
+const whole = { ship, bill, home, past, pay: { kind: 'card', cvc: '1' }, secret: 's' }
+
+/** Functions that change an order, and the stored fields that they change. */
+const CHANGES = [
+  [it => (it.ship = it.bill), { ship: bill }],
+  [it => (it.ship = it.home), { ship: home }],
+  [it => ([it.ship, it.bill] = [it.bill, it.ship]), { ship: bill, bill: ship }],
+  [it => (it.ship = it.past.pop()), { ship: past[0], past: [] }],
+  [it => it.past.unshift(it.ship), { past: [ship, ...past] }],
+  [it => (it.extra = { old: it.ship }), { extra: { old: ship } }],
+  [it => (it.ship = { city: 'Moss' }), { ship: { ...ship, city: 'Moss' } }],
+  [it => (it.past = [{ city: 'Moss' }]), { past: [{ city: 'Moss' }] }],
+  [it => (it.past = structuredClone(it.past)), {}],
+  [it => (it.pay = { kind: 'cash' }), { pay: { kind: 'cash' } }],
+  [it => (it.pay = { kind: 'card', n: 2 }), { pay: { ...whole.pay, n: 2 } }],
+]
+
+for (const [name, module] of Object.entries({ blockdb, 'blockdb/sync': sync })) {
+  async function open(t) {
+    const db = await database(t, module)
+    const stored = await db.createCollection('orders', { revisions: true })
+    await stored.put('a', whole)
+    return { db, stored, orders: db.collection('orders', Order) }
+  }
+
+  test(`unknown fields stay with their object (${name})`, async t => {
+    const { db, stored, orders } = await open(t)
+    await stored.setSchema({ type: 'object' })
+    const writes = [
+      change => orders.update('a', change),
+      change => db.transaction(tx => tx.collection(orders).update('a', change)),
+      async change => {
+        const record = await orders.get('a')
+        change(record.document)
+        await orders.put('a', record)
+      },
+    ]
+    for (const write of writes) {
+      for (const [change, changed] of CHANGES) {
+        await stored.put('a', whole)
+        await write(it => void change(it))
+        assert.deepEqual((await stored.get('a')).document, { ...whole, ...changed }, `${change}`)
+      }
+    }
+  })
+
+  test(`an update keeps unknown fields that are older than the schema (${name})`, async t => {
+    const { db, stored, orders } = await open(t)
+    await stored.put('b', whole)
+    await stored.setSchema({ type: 'object' })
+    await orders.update('a', () => {})
+    await db.transaction(tx => tx.collection(orders).update('b', () => {}))
+    for (const key of 'ab') assert.deepEqual((await stored.get(key)).document, whole)
+  })
+
+  test(`a query with fields returns an unknown field only by its name (${name})`, async t => {
+    const { db, orders } = await open(t)
+    const cases = [
+      ['ship', { ship: { city: 'Oslo' } }],
+      [['past', 'pay'], { past: [{ city: 'Bern' }], pay: { kind: 'card' } }],
+      [['ship', 'ship.zip', 'secret'], { ship, secret: 's' }],
+      ['past.zip', { past: [{ zip: '3000' }] }],
+    ]
+    for (const [fields, expected] of cases) {
+      const first = collection => collection.find({}, { fields }).first()
+      assert.deepEqual((await first(orders)).document, expected)
+      assert.deepEqual((await orders.page({}, { fields, limit: 1 })).records[0].document, expected)
+      assert.deepEqual(
+        (await db.transaction(tx => first(tx.collection(orders)))).document,
+        expected,
+      )
+    }
+  })
+
+  test(`a part of a record can be inserted, but is no revision (${name})`, async t => {
+    const { db, stored } = await open(t)
+    const part = await stored.find({}, { fields: 'ship' }).first()
+    const run = (op, key) => db.run([{ op, collection: 'orders', key, document: part }])
+    const revisions = [
+      () => stored.put('a', part),
+      () => stored.update('a', () => part),
+      () => db.transaction(tx => tx.collection(stored).put('a', part)),
+      () => run('put', 'a'),
+    ]
+    for (const write of revisions) await assert.rejects(async () => write(), /would lose/)
+    await stored.insert(part, { key: 'b' })
+    await stored.insertMany([['c', part]])
+    await db.transaction(tx => tx.collection(stored).insert(part, { key: 'd' }))
+    await run('insert', 'e')
+    const documents = (await stored.scan().all()).map(record => record.document)
+    assert.deepEqual(documents, [whole, ...Array(4).fill({ ship })])
+  })
+}
