@@ -7,7 +7,7 @@ import copy
 import pickle
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
-from typing import Any
+from typing import Any, Literal
 
 import pydantic
 import pytest
@@ -66,6 +66,37 @@ def test_fastapi_sends_the_same_under_each_annotation(
     client = TestClient(app)
     assert (client.get("/one").json(), client.get("/all").json()) == (SHOWN, [SHOWN])
     assert client.get("/profile").json() == {"role": "guest"}
+
+
+def test_the_text_of_a_record_has_the_fields_of_the_model(users: blockdb.Collection[User]) -> None:
+    assert repr(users["ada"]).endswith(f"document={SHOWN})")
+    assert str(users.find(fields=["name", "hash"])[0]).endswith("document={'name': 'ada'})")
+
+
+@pytest.mark.parametrize("model", [None, User])
+def test_put_refuses_a_record_with_chosen_fields(
+    db: blockdb.Database, users: blockdb.Collection[User], model: Any
+) -> None:
+    handle: Any = db.collection("users", model)
+    part = handle.find(fields="name")[0]
+
+    async def awaited() -> None:
+        async with aio.open(":memory:") as other:
+            await (await other.create_collection("users", revisions=True)).put("ada", part)
+
+    writes: list[Callable[[], object]] = [
+        lambda: handle.put("ada", part),
+        lambda: handle.put("ada", copy.copy(part)),
+        lambda: handle.update("ada", lambda _: part),
+        lambda: db.transaction(lambda tx: tx[handle].put("ada", part)),
+        lambda: asyncio.run(awaited()),
+    ]
+    for write in writes:
+        with pytest.raises(blockdb.InvalidArgument, match="would lose its other fields"):
+            write()
+    assert users["ada"].stored == STORED
+    assert db["default"].insert(part).stored == {"name": "ada"}
+    assert db["users"].put("ada", part.document).stored == {"name": "ada"}
 
 
 def test_a_record_that_its_model_refuses_shows_no_more(
@@ -203,13 +234,84 @@ def test_an_update_keeps_the_unknown_fields_that_a_schema_has_checked(db: blockd
 def test_an_awaited_update_keeps_unknown_fields() -> None:
     async def run() -> None:
         async with aio.open(":memory:") as db:
-            newer = await db.create_collection("wallets", schema=ANY_OBJECT, revisions=True)
-            await newer.put("w", NEWER)
+            newer = await db.create_collection("wallets", revisions=True)
+            await newer.insert_many([("v", NEWER), ("w", NEWER)])
+            await db.create_collection("wallets", schema=ANY_OBJECT, if_not_exists=True)
             wallets = db.collection("wallets", Wallet)
+            assert (await wallets.update("v", deposit)).stored == {**NEWER, "cents": 2}
             await db.transaction(lambda tx: tx[wallets].update("w", deposit))
             assert (await wallets.update("w", deposit)).stored == {**NEWER, "cents": 3}
 
     asyncio.run(run())
+
+
+def test_an_update_keeps_unknown_fields_that_are_older_than_the_schema(
+    db: blockdb.Database,
+) -> None:
+    db.create_collection("wallets", revisions=True).insert_many([("v", NEWER), ("w", NEWER)])
+    wallets = db.create_collection("wallets", Wallet, schema=ANY_OBJECT, if_not_exists=True)
+    wallets.update("v", deposit)
+    db.transaction(lambda tx: tx[wallets].update("w", deposit))
+    assert wallets["v"].stored == wallets["w"].stored == {**NEWER, "cents": 2}
+
+
+@pytest.mark.parametrize(
+    "clone", [lambda it: it, copy.copy, lambda it: pickle.loads(pickle.dumps(it))]
+)
+def test_a_write_of_a_record_follows_its_objects(
+    db: blockdb.Database, clone: Callable[[Any], Any]
+) -> None:
+    stored = {**NEWER, "cards": [card("1", 1), card("1", 2), card("1", 3)]}
+    db.create_collection("wallets", revisions=True).put("w", stored)
+    wallets = db.collection("wallets", Wallet)
+    record = wallets["w"]
+    record.document.cards.reverse()
+    assert wallets.put("v", clone(record)).stored["cards"] == stored["cards"][::-1]
+    del record.document.cards[0]
+    record = clone(record)
+    record.document.cards[0].number = "2"
+    db.transaction(lambda tx: tx[wallets].put("v", record))
+    assert wallets["v"].stored == {**NEWER, "cards": [card("2", 2), card("1", 1)]}
+    record = wallets["w"]
+    del record["cards"][0]
+    record["cards"][0]["number"] = "2"
+    assert wallets.put("v", clone(record)).stored["cards"] == [card("2", 2), card("1", 3)]
+
+
+class Giro(Card):
+    kind: Literal["giro"]
+
+
+class Purse(pydantic.BaseModel):
+    main: Giro | Card
+    cards: list[Card]
+
+
+@pytest.mark.parametrize(
+    ("change", "main", "cards"),
+    [
+        (lambda it: setattr(it, "main", it.cards.pop()), card("1", 1), []),
+        (lambda it: it.cards.append(it.main), card("0", 0), [card("1", 1), card("0", 0)]),
+        (lambda it: setattr(it, "main", Card(number="2")), card("2", 0), [card("1", 1)]),
+        (
+            lambda it: setattr(it, "main", Giro(number="2", kind="giro")),
+            {"number": "2", "kind": "giro"},
+            [card("1", 1)],
+        ),
+        (lambda it: it.cards.__setitem__(0, Card(number="1")), card("0", 0), [{"number": "1"}]),
+    ],
+)
+def test_the_rules_for_the_unknown_fields_of_nested_objects(
+    db: blockdb.Database, change: Callable[[Purse], None], main: Any, cards: Any
+) -> None:
+    plain = db.create_collection("purses", schema=ANY_OBJECT, revisions=True)
+    plain.put("p", {"main": card("0", 0), "cards": [card("1", 1)]})
+    purses = db.collection("purses", Purse)
+    record = purses["p"]
+    change(record.document)
+    assert purses.update("p", change).stored == {"main": main, "cards": cards}
+    assert purses.put("p", record).stored == {"main": main, "cards": cards}
+    assert "pin" not in str(purses.put("p", record.document).stored)
 
 
 def test_an_update_does_not_keep_fields_that_its_model_reads(db: blockdb.Database) -> None:

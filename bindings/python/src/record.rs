@@ -3,7 +3,6 @@
 //! model, it is a mapping of the model's fields (`blockdb/models/view.py`).
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use blockdb::{Document, Error, Timestamp};
 use pyo3::basic::CompareOp;
@@ -32,9 +31,9 @@ pub fn written<'py>(mapping: &Bound<'py, PyAny>) -> PyResult<Bound<'py, PyAny>> 
     };
     let record = record.get();
     let stored = record.changed_fields(py)?.into_bound(py);
-    match record.model.of_document() {
-        Some(convert) if record.is_document_shared.load(Ordering::Relaxed) => {
-            models(py)?.call_method1("edited", (convert.bind(py), mapping))
+    match (record.model.of_document(), record.places.get(py)) {
+        (Some(convert), Some(places)) => {
+            models(py)?.call_method1("edited", (convert.bind(py), mapping, places.bind(py)))
         }
         _ => Ok(stored.into_any()),
     }
@@ -118,7 +117,7 @@ impl Model {
             model: self.clone(),
             fields: PyOnceLock::new(),
             document: PyOnceLock::new(),
-            is_document_shared: AtomicBool::new(false),
+            places: PyOnceLock::new(),
             view: PyOnceLock::new(),
         }
     }
@@ -139,8 +138,8 @@ pub struct Record {
     fields: PyOnceLock<Py<PyDict>>,
     /// The document as an object of the model.
     document: PyOnceLock<Py<PyAny>>,
-    /// Whether the program has received this object, and so may have changed it.
-    is_document_shared: AtomicBool,
+    /// The parts of this object by their paths, as they were when the program received it. From then on, it can change.
+    places: PyOnceLock<Py<PyAny>>,
     /// The `View` with the fields of the model.
     view: PyOnceLock<Py<PyAny>>,
 }
@@ -202,7 +201,7 @@ impl Record {
             ending::call_back(py, view).map(Bound::unbind)
         };
         let view = self.view.get_or_try_init(py, create)?.bind(py);
-        if self.model.is_part || self.is_document_shared.load(Ordering::Relaxed) {
+        if self.model.is_part || self.places.get(py).is_some() {
             ending::call_back(py, || view.call_method1("refresh", (&stored,)))?;
         }
         Ok(view.getattr("fields")?.cast_into::<PyDict>()?)
@@ -285,7 +284,13 @@ impl Record {
             return self.stored(py).map(Py::into_any);
         };
         let object = self.object(py, convert)?;
-        self.is_document_shared.store(true, Ordering::Relaxed);
+        if self.places.get(py).is_none() {
+            let models = models(py)?;
+            let places =
+                ending::call_back(py, || models.call_method1("places", (object.bind(py),)))?;
+            // If another thread is faster, its result stays.
+            let _ = self.places.set(py, places.unbind());
+        }
         Ok(object)
     }
 
@@ -368,10 +373,10 @@ impl Record {
         };
         // The program may have changed what it has received.
         let fields = self.fields.get(py).map(|_| self.changed_fields(py)).transpose()?;
-        let is_shared = self.is_document_shared.load(Ordering::Relaxed);
-        let object = self.document.get(py).filter(|_| is_shared).map(|it| it.clone_ref(py));
+        let shared = self.document.get(py).zip(self.places.get(py));
+        let shared = shared.map(|(object, places)| (object.clone_ref(py), places.clone_ref(py)));
         let create = py.import("blockdb._native")?.getattr("unpickled")?;
-        Ok((create, (state, self.model.is_part, fields, object)))
+        Ok((create, (state, self.model.is_part, fields, shared)))
     }
 
     fn to_json(&self) -> String {
@@ -462,18 +467,21 @@ pub struct State<'py> {
     model: Option<Bound<'py, PyAny>>,
 }
 
+/// The `document` and the `places` of a record, if the program has received its document.
+type Shared = Option<(Py<PyAny>, Py<PyAny>)>;
+
 /// The arguments of [`unpickled`].
-type Pickled<'py> = (State<'py>, bool, Option<Py<PyDict>>, Option<Py<PyAny>>);
+type Pickled<'py> = (State<'py>, bool, Option<Py<PyDict>>, Shared);
 
 /// Creates a record from the result of `Record.__reduce__`.
 #[pyfunction]
-#[pyo3(signature = (state, is_part = false, fields = None, object = None))]
+#[pyo3(signature = (state, is_part = false, fields = None, shared = None))]
 pub fn unpickled(
     py: Python<'_>,
     state: State<'_>,
     is_part: bool,
     fields: Option<Py<PyDict>>,
-    object: Option<Py<PyAny>>,
+    shared: Shared,
 ) -> PyResult<Record> {
     let document = Document::from_canonical(state.document.as_bytes().to_vec().into());
     let record = blockdb::Record {
@@ -492,9 +500,9 @@ pub fn unpickled(
     if let Some(fields) = fields {
         record.fields.get_or_init(py, || fields);
     }
-    if let Some(object) = object {
+    if let Some((object, places)) = shared {
         record.document.get_or_init(py, || object);
-        record.is_document_shared.store(true, Ordering::Relaxed);
+        record.places.get_or_init(py, || places);
     }
     Ok(record)
 }

@@ -9,7 +9,9 @@ from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 from contextvars import ContextVar
 from typing import Any, Generic, TypeVar
 
-from blockdb._native import Record, as_stored
+from blockdb import results
+from blockdb._calls import then
+from blockdb._native import Database, Record, as_stored
 from blockdb._types import D, Key
 from blockdb.errors import InvalidArgument
 from blockdb.models import before_update
@@ -17,6 +19,7 @@ from blockdb.models.building import Reader
 from blockdb.models.conversion import as_text
 from blockdb.models.naming import stored_names
 from blockdb.models.unknown import UnknownFields
+from blockdb.models.writing import refuse_part
 
 _T = TypeVar("_T")
 
@@ -70,10 +73,25 @@ class Update(Generic[D]):
         """The argument of the function, which may change it."""
         self._before = _parts(self.document)
         self._read = read
+        self._name = name
         self._unknown: UnknownFields | None = None
-        # A schema has accepted the further fields, so they belong to a newer version of the model.
-        if read is not None and found is not None and found.schema is not None:
+        if read is not None and found is not None:
             self._unknown = UnknownFields(read, self.document, found.stored)
+        self.needs_schema = bool(self._unknown) and found is not None and found.schema is None
+        """Whether the caller must call `look_up_schema`, because the record does not name one."""
+
+    def look_up_schema(self, database: Database) -> None:
+        """Drops the unknown fields unless the collection has a schema.
+
+        With a schema, they belong to another version of the model.
+        """
+
+        def decide(answer: str) -> None:
+            if results.read(results.CollectionInfo, answer).schema is None:
+                self._unknown = None
+
+        answer = database.perform("collection.describe", {"collection": self._name}, None)
+        return then(answer, decide)
 
     def call(self, function: Callable[[D], _T]) -> _T:
         """Calls the function. pymongo takes a dict such as `{"$set": …}` in its place."""
@@ -89,6 +107,7 @@ class Update(Generic[D]):
 
         The model has checked them, so the write needs none.
         """
+        refuse_part(returned)
         document = self._changed(returned)
         if self._read is None:
             return document

@@ -21,6 +21,7 @@ from blockdb.indexes import stored_fields
 from blockdb.models import reader
 from blockdb.models.conversion import as_text
 from blockdb.models.naming import stored_path, warn_of_aliases
+from blockdb.models.writing import refuse_part
 from blockdb.receipts import ProofWarning, _verified
 from blockdb.records import Find, Records, Watch, moment, names, order
 from blockdb.results.changes import change_of
@@ -129,6 +130,7 @@ class Collection(Generic[D]):
         >>> notes.put("n-1", {"text": "ho"}, expect=1).revision
         2
         """
+        refuse_part(document)
         return self._native.put(key, document, expect, timeout_ms)
 
     @overload
@@ -278,6 +280,8 @@ class Collection(Generic[D]):
         def change(tx: Transaction) -> Record[D]:
             found = tx._native.get(self.name, key, True, self._model)
             update = Update(found, default, key, self.name, self._model)
+            if update.needs_schema:
+                update.look_up_schema(self._database)
             changed = update.result(update.call(function))
             tx._native.put(self.name, key, changed, None, None)
             return tx._commit_record(self.name, key, self._model)

@@ -17,6 +17,7 @@ from blockdb.filters import Filter
 from blockdb.groups import Groups, described
 from blockdb.models import add_note, reader
 from blockdb.models.naming import warn_of_aliases
+from blockdb.models.writing import refuse_part
 from blockdb.records import Query, Records, TransactionFind, TransactionScan, Window, names, order
 
 if TYPE_CHECKING:
@@ -242,6 +243,7 @@ class TransactionCollection(Generic[D]):
 
     def __init__(self, tx: Transaction, name: str, model: type[D] | None) -> None:
         self._native, self._updates = tx._native, tx._updates
+        self._database = tx._database
         self._kind, self._model = model, reader(model)
         self.name = name
 
@@ -272,6 +274,7 @@ class TransactionCollection(Generic[D]):
 
     def put(self, key: Key, document: Any, expect: int | None = None) -> str:
         """Appends the next revision; `expect` also counts uncommitted writes of the transaction."""
+        refuse_part(document)
         return self._native.put(self.name, key, document, expect, self._model)
 
     @overload
@@ -301,6 +304,8 @@ class TransactionCollection(Generic[D]):
         """Changes a record, like `Collection.update`. Returns the key."""
         with self._updates.only(self.name, key):
             update = Update(self.get(key, for_update=True), default, key, self.name, self._model)
+            if update.needs_schema:
+                update.look_up_schema(self._database)
             changed = update.result(update.call(function))
             return self._native.put(self.name, key, changed, None, None)
 

@@ -105,7 +105,7 @@ class Collection(Generic[D]):
         timeout_ms: int | None = None,
     ) -> Record[Any]:
         """`blockdb.Collection.put`"""
-        return await start(self._twin._native.put, key, document, expect, timeout_ms)
+        return await start(self._twin.put, key, document, expect, timeout_ms=timeout_ms)
 
     @overload
     async def insert_many(
@@ -174,6 +174,8 @@ class Collection(Generic[D]):
             native = tx._twin._native
             found = await start(native.get, twin.name, key, True, twin._model)
             update = Update(found, default, key, twin.name, twin._model)
+            if update.needs_schema:
+                await start(update.look_up_schema, twin._database)
             changed = update.call(function)
             changed = await changed if isinstance(changed, Awaitable) else changed
             await start(native.put, twin.name, key, update.result(changed), None, None)

@@ -112,6 +112,8 @@ class TransactionCollection(Generic[D]):
         async with self._twin._updates.in_turn(self.name, key):
             found = await self.get(key, for_update=True)
             update = Update(found, default, key, self.name, self._twin._model)
+            if update.needs_schema:
+                await start(update.look_up_schema, self._twin._database)
             changed = update.call(function)
             changed = await changed if isinstance(changed, Awaitable) else changed
             put = self._twin._native.put

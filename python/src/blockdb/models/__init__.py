@@ -7,7 +7,7 @@
 | `conversion` | converts objects and values to what a document stores |
 | `building` | converts a document to an object |
 | `naming` | knows the stored names and the types of a model's fields |
-| `unknown` | keeps the stored fields that the model of an update does not know |
+| `unknown` | keeps the stored fields that a model does not know when its object changes |
 | `view` | has the fields that a record with a model shows |
 | `writing` | decides what a write stores, and refuses one that would lose a value |
 
@@ -17,6 +17,7 @@ The native part calls the names of this module.
 from blockdb.models.building import add_note, build, is_same_model, reader
 from blockdb.models.building import validate as _validate  # Pickled records have this name.
 from blockdb.models.conversion import fields
+from blockdb.models.unknown import places
 from blockdb.models.view import View
 from blockdb.models.writing import before_update, edited, refuse_lost, validated, whole
 
@@ -29,6 +30,7 @@ __all__ = [
     "edited",
     "fields",
     "is_same_model",
+    "places",
     "reader",
     "refuse_lost",
     "validated",

@@ -59,6 +59,11 @@ def hidden_names(kind: Any) -> set[str]:
     return {it.serialization_alias or name for name, it in declared if it.exclude}
 
 
+def class_of(value: Any) -> Any:
+    """The class of a value. For pydantic, `Box[int]` is another class than `Box`, but not here."""
+    return getattr(value, "__pydantic_generic_metadata__", {}).get("origin") or type(value)
+
+
 def stored_names(value: Any) -> dict[str, str] | None:
     """The attributes of a pydantic model or a dataclass, each with its name in a document."""
     if hasattr(type(value), "model_dump"):

@@ -1,4 +1,4 @@
-"""Keeps the stored fields that a model does not know when an update writes its object."""
+"""Keeps the stored fields that a model does not know when its changed object is written."""
 
 from __future__ import annotations
 
@@ -11,16 +11,22 @@ from typing import Any, TypeAlias
 from blockdb import _native
 from blockdb.models.building import Reader
 from blockdb.models.conversion import field_name
-from blockdb.models.naming import stored_names
-from blockdb.models.writing import class_of
+from blockdb.models.naming import class_of, stored_names
+
+_Path: TypeAlias = tuple[Any, ...]
+
+Places: TypeAlias = dict[_Path, Any]
+"""The objects and arrays of a document, by their paths."""
 
 _Field: TypeAlias = tuple[dict[str, Any], str, Any]
 """An object of the new document, and the name and the value of a field that belongs into it."""
 
+_SCALARS = (str, int, float, bytes, type(None))
+
 
 @dataclass
 class _Origin:
-    """An object or an array of the document, as it was before the update."""
+    """An object or an array of the document, as it was before the change."""
 
     value: Any
     written: Any
@@ -29,20 +35,55 @@ class _Origin:
     parts: dict[Any, _Origin]
 
 
+def places(document: Any) -> Places:
+    """Notes where the parts of a document are, so that a write finds them after they have moved."""
+    found: list[tuple[_Path, Any]] = [((), document)]
+    seen = {id(document)}
+    for path, value in found:
+        for place, each in _parts(value).items():
+            if not isinstance(each, _SCALARS) and id(each) not in seen:
+                seen.add(id(each))
+                found.append(((*path, place), each))
+    return dict(found)
+
+
+def is_rearranged(document: Any, before: Places) -> bool:
+    """Whether an object of the model is in a place where it was not before."""
+    objects = [item for item in places(document).items() if stored_names(item[1]) is not None]
+    return any(before.get(path) is not each for path, each in objects)
+
+
 class UnknownFields:
-    """The fields of `stored` that the model has ignored when it made `document` of them."""
+    """The fields of `stored` that the model has ignored when it made `document` of them.
 
-    def __init__(self, read: Reader, document: Any, stored: dict[str, Any]) -> None:
+    If the program changes an equal document in place of this one, `given` has its `places`. With
+    `keep_excluded`, the fields that the model reads but does not write count as unknown too.
+    """
+
+    def __init__(
+        self,
+        read: Reader,
+        document: Any,
+        stored: dict[str, Any],
+        given: Places | None = None,
+        *,
+        keep_excluded: bool = False,
+    ) -> None:
         self._read = read
+        self._given = given or {}
+        self._keep_excluded = keep_excluded
         self._by_identity: dict[int, _Origin] = {}
-        self._root = self._origin(document, _native.as_stored(document), stored)
+        self._root = self._origin((), document, _native.as_stored(document), stored)
 
-    def _origin(self, value: Any, written: Any, stored: Any) -> _Origin:
-        origin = _Origin(value, written, {}, {})
+    def __bool__(self) -> bool:
+        return any(origin.unknown for origin in self._by_identity.values())
+
+    def _origin(self, path: _Path, value: Any, written: Any, stored: Any) -> _Origin:
+        origin = _Origin(self._given.get(path, value), written, {}, {})
         if isinstance(written, dict) and isinstance(stored, dict):
-            known = written.keys() | _declared_names(value)
+            known = written.keys() | (() if self._keep_excluded else _declared_names(value))
             origin.unknown = {name: each for name, each in stored.items() if name not in known}
-            self._by_identity[id(value)] = origin
+            self._by_identity[id(origin.value)] = origin
         elif not (isinstance(written, list) and isinstance(stored, list)):
             return origin
         elif len(written) != len(stored):
@@ -51,12 +92,16 @@ class UnknownFields:
         stored_parts = _parts(stored)
         for place, each in _parts(written).items():
             if isinstance(each, (dict, list)) and place in values:
-                origin.parts[place] = self._origin(values[place], each, stored_parts.get(place))
+                part = self._origin((*path, place), values[place], each, stored_parts.get(place))
+                origin.parts[place] = part
         return origin
 
     def add_to(self, written: dict[str, Any], document: Any) -> None:
         """Adds the fields to `written`, which the model has made of the changed `document`."""
-        fields = list(self._fields(self._root, document, written))
+        if not self:
+            return
+        read_back = self._read(copy.deepcopy(written))
+        fields = list(self._fields(self._root, document, written, read_back))
         if fields and not self._add(fields, written):
             # The model knows some of them, for example as the earlier name of a field.
             for field in fields:
@@ -79,37 +124,36 @@ class UnknownFields:
     def _reread(self, written: dict[str, Any]) -> dict[str, Any]:
         return _native.as_stored(self._read(copy.deepcopy(written)))
 
-    def _fields(self, origin: _Origin | None, value: Any, written: Any) -> Iterator[_Field]:
+    def _fields(
+        self, origin: _Origin | None, value: Any, written: Any, read_back: Any
+    ) -> Iterator[_Field]:
         """Returns the fields for a value. `origin` is what was in its place."""
-        origin = self._by_identity.get(id(value), origin)
-        if origin is not None and not _continues(origin, value, written):
+        if id(value) in self._by_identity:
+            origin = self._by_identity[id(value)]
+        elif origin is not None and class_of(read_back) is not class_of(origin.value):
+            # The value is another member of a union.
             origin = None
         parts = {} if origin is None else origin.parts
         values = _parts(value)
-        if isinstance(written, list):
-            parts = _same_items(parts, values, written)
+        if origin is not None and isinstance(written, list):
+            parts = _same_items(origin, value, written)
         elif origin is not None:
             for name, each in origin.unknown.items():
                 if name not in written:
                     yield written, name, each
+        read_parts = _parts(read_back)
         for place, each in _parts(written).items():
             if isinstance(each, (dict, list)):
-                yield from self._fields(parts.get(place), values.get(place), each)
+                part = parts.get(place)
+                yield from self._fields(part, values.get(place), each, read_parts.get(place))
 
 
-def _continues(origin: _Origin, value: Any, written: Any) -> bool:
-    """Whether a value is of the same kind as its origin, and not another member of a union."""
-    if stored_names(value) is not None and stored_names(origin.value) is not None:
-        return isinstance(value, class_of(origin.value))
-    return type(written) is type(origin.written)
-
-
-def _same_items(
-    origins: dict[int, _Origin], values: dict[int, Any], written: list[Any]
-) -> dict[int, _Origin]:
-    """Finds the origins of the items of an array: the same object, or else an equal one."""
-    left = {id(origin.value): origin for origin in origins.values()}
-    found = {place: left.pop(id(each)) for place, each in values.items() if id(each) in left}
+def _same_items(array: _Origin, value: Any, written: list[Any]) -> dict[int, _Origin]:
+    """Finds the origins of an array's items. In a copy of it, equal items count as the same."""
+    left = {id(origin.value): origin for origin in array.parts.values()}
+    found = {place: left.pop(id(each)) for place, each in _parts(value).items() if id(each) in left}
+    if value is array.value:
+        return found
     for place, each in enumerate(written):
         if place not in found:
             equal = next((key for key, origin in left.items() if origin.written == each), None)
@@ -126,7 +170,8 @@ def _parts(value: Any) -> dict[Any, Any]:
         return dict(enumerate(value))
     if isinstance(value, Mapping):
         return {field_name(name): each for name, each in value.items()}
-    return {stored: getattr(value, name) for name, stored in (stored_names(value) or {}).items()}
+    names = stored_names(value) or {}
+    return {stored: getattr(value, name, None) for name, stored in names.items()}
 
 
 def _declared_names(value: Any) -> set[str]:

@@ -59,7 +59,7 @@ class View:
         """Applies the program's changes of `fields` to the stored fields."""
         for name, each in self.fields.items():
             if each != self._saved[name]:
-                stored[name] = merged(stored.get(name), self._saved[name], each)
+                stored[name] = _merged(stored.get(name), self._saved[name], each)
                 self._saved[name] = copy.deepcopy(each)
 
 
@@ -128,7 +128,7 @@ def _is_secret(kind: Any) -> bool:
     return hasattr(kind, "get_secret_value") or any(map(_is_secret, get_args(kind)))
 
 
-def merged(stored: Any, before: Any, after: Any) -> Any:
+def _merged(stored: Any, before: Any, after: Any) -> Any:
     """Applies the change from `before` to `after` to a stored value, which can have more fields."""
     if before == after and stored is not None:
         return stored
@@ -138,24 +138,16 @@ def merged(stored: Any, before: Any, after: Any) -> Any:
         result = {name: it for name, it in stored.items() if name in kept or name not in before}
         for name, each in after.items():
             if name not in before or before[name] != each:
-                result[name] = merged(stored.get(name), before.get(name), each)
+                result[name] = _merged(stored.get(name), before.get(name), each)
         return result
-    if isinstance(stored, list) and isinstance(before, list) and isinstance(after, list):
-        if len(stored) == len(before) and stored != before:
-            return _merged_items(stored, before, after)
-    return copy.deepcopy(after)
+    return _with_hidden(after)
 
 
-def _merged_items(stored: list[Any], before: list[Any], after: list[Any]) -> list[Any]:
-    """An unchanged item keeps its further fields. A changed one counts as a new item."""
-    stored = list(stored)
-    before = list(before)
-    items = []
-    for each in after:
-        if each in before:
-            position = before.index(each)
-            del before[position]
-            items.append(stored.pop(position))
-        else:
-            items.append(copy.deepcopy(each))
-    return items
+def _with_hidden(value: Any) -> Any:
+    """Copies a shown value. Each of its objects gets its further stored fields back."""
+    if isinstance(value, list):
+        return [_with_hidden(each) for each in value]
+    if not isinstance(value, dict):
+        return copy.deepcopy(value)
+    hidden = copy.deepcopy(value._stored) if isinstance(value, _Part) else {}
+    return hidden | {name: _with_hidden(each) for name, each in value.items()}

@@ -12,8 +12,8 @@ from blockdb import _native
 from blockdb.errors import InvalidArgument, NotFound
 from blockdb.models.building import Reader, reader
 from blockdb.models.conversion import field_name, fields
-from blockdb.models.naming import hidden_names, stored_kinds, stored_names
-from blockdb.models.view import merged
+from blockdb.models.naming import class_of, hidden_names, stored_kinds, stored_names
+from blockdb.models.unknown import Places, UnknownFields, is_rearranged
 
 
 def validated(read: Reader, given: Any) -> tuple[Any, Any]:
@@ -47,12 +47,30 @@ def whole(read: Reader, record: _native.Record[Any]) -> dict[str, Any]:
     return _native.as_stored(read(copy.deepcopy(stored))) | stored
 
 
-def edited(read: Reader, record: _native.Record[Any]) -> dict[str, Any]:
-    """Returns the stored fields of a record, with the caller's changes of `record.document`."""
+def refuse_part(given: object) -> None:
+    """Raises an error for a record with chosen fields, which is to replace a whole document."""
+    if isinstance(given, _native.Record) and _is_part(given):
+        raise InvalidArgument(
+            f"the record {given.key!r} was read with fields=..., so the write would lose its other "
+            "fields; use update, read it without fields, or write record.document"
+        )
+
+
+def _is_part(record: Any) -> bool:
+    _, (_, is_part, *_) = record.__reduce__()
+    return bool(is_part)
+
+
+def edited(read: Reader, record: _native.Record[Any], places: Places) -> dict[str, Any]:
+    """Returns the stored fields of a record, with the caller's changes of `record.document`.
+
+    `places` has the parts of the document as the caller has received it.
+    """
     unchanged = _as_read(record)
-    if record.document == unchanged.document:
+    is_in_place = not is_rearranged(record.document, places)
+    if is_in_place and record.document == unchanged.document:
         return record.stored
-    if fields(record.document) == fields(unchanged.document):
+    if is_in_place and fields(record.document) == fields(unchanged.document):
         # The change can be in a field that the model does not write.
         refuse_lost(record.document, unchanged.document, record.stored)
         return record.stored
@@ -62,13 +80,16 @@ def edited(read: Reader, record: _native.Record[Any]) -> dict[str, Any]:
             "record.document or record.stored"
         )
 
+    unknown = UnknownFields(read, unchanged.document, record.stored, places, keep_excluded=True)
+    changed = _native.as_stored(record.document)
+    unknown.add_to(changed, record.document)
+
     # The model validates the changes, and may correct them once.
-    before = _native.as_stored(unchanged.document)
-    changed = merged(record.stored, before, _native.as_stored(record.document))
     checked = read(copy.deepcopy(changed))
     refuse_lost(record.document, checked, changed)
     after = _native.as_stored(checked)
-    corrected: dict[str, Any] = merged(record.stored, before, after)
+    corrected = copy.deepcopy(after)
+    unknown.add_to(corrected, record.document)
     if _native.as_stored(read(copy.deepcopy(corrected))) != after:
         raise InvalidArgument(
             "the model changes its own result, so each read would return other values than were "
@@ -138,11 +159,6 @@ def _refuse_unwritten(given: Any, read: Any, name: str, path: str) -> None:
             "its value would be lost; write with a model that does not exclude it, and use this "
             "one only to read"
         )
-
-
-def class_of(value: Any) -> Any:
-    """The class of a value. For pydantic, `Box[int]` is another class than `Box`, but not here."""
-    return getattr(value, "__pydantic_generic_metadata__", {}).get("origin") or type(value)
 
 
 def before_update(document: Any, default: Any, key: object, name: str) -> Any:
