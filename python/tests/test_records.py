@@ -217,13 +217,15 @@ def test_an_update_keeps_the_unknown_fields_that_a_schema_has_checked(db: blockd
     def change(wallet: Wallet) -> None:
         del wallet.notes["a"], wallet.cards[0]
         wallet.cards[0].number = "22"
+
+    def add(wallet: Wallet) -> None:
         wallet.cards.insert(0, Card(number="4"))
 
     db.create_collection("wallets", schema=ANY_OBJECT, revisions=True).put("w", NEWER)
     wallets = db.collection("wallets", Wallet)
     copied = wallets.update("w", lambda it: replace(copy.deepcopy(it), cents=2))
     assert copied.stored == {**NEWER, "cents": 2}
-    db.transaction(lambda tx: [tx[wallets].update("w", each) for each in (deposit, change)])
+    db.transaction(lambda tx: [tx[wallets].update("w", each) for each in (deposit, change, add)])
     cards = [{"number": "4"}, card("22", 2), card("3", 3)]
     assert wallets["w"].stored == {**NEWER, "cents": 3, "cards": cards, "notes": {}}
 
@@ -298,7 +300,11 @@ class Purse(pydantic.BaseModel):
             {"number": "2", "kind": "giro"},
             [card("1", 1)],
         ),
-        (lambda it: it.cards.__setitem__(0, Card(number="1")), card("0", 0), [{"number": "1"}]),
+        (
+            lambda it: it.cards.append(Card(number="1")),
+            card("0", 0),
+            [card("1", 1), {"number": "1"}],
+        ),
     ],
 )
 def test_the_rules_for_the_unknown_fields_of_nested_objects(
@@ -325,3 +331,101 @@ def test_an_update_does_not_keep_fields_that_its_model_reads(db: blockdb.Databas
         users.update("ada", lambda it: it)
     record = users.update("ada", lambda it: it.model_copy(update={"name": "Ada", "token": None}))
     assert record.stored == {"name": "Ada", "role": "guest", "cards": [], "hash": "h"}
+
+
+class Line(pydantic.BaseModel):
+    sku: int
+    count: int = 1
+    card: Card | None = None
+
+
+class Order(pydantic.BaseModel):
+    lines: list[Line]
+
+
+class Sorted(Order):
+    @pydantic.field_validator("lines")
+    @classmethod
+    def tidy(cls, lines: list[Line]) -> list[Line]:
+        return sorted((line for line in lines if line.count), key=lambda line: line.sku)
+
+
+class WrittenSorted(Order):
+    @pydantic.field_serializer("lines")
+    def tidy(self, lines: list[Line]) -> list[Line]:
+        return sorted((line for line in lines if line.count), key=lambda line: line.sku)
+
+
+def orders_with(db: blockdb.Database, model: type[Order], lines: list[Any]) -> Any:
+    db.create_collection("orders", schema=ANY_OBJECT, revisions=True).put("o", {"lines": lines})
+    return db.collection("orders", model)
+
+
+def assert_refused(orders: Any, change: Callable[[Order], None], name: str) -> None:
+    record = orders["o"]
+    change(record.document)
+    for write, argument in ((orders.update, change), (orders.put, record)):
+        with pytest.raises(blockdb.InvalidArgument, match=f"field lines: .*'{name}'") as raised:
+            write("o", argument)
+        assert "secret" not in str(raised.value)
+
+
+def copy_first(order: Order) -> None:
+    order.lines[0] = order.lines[0].model_copy(update={"count": 2}, deep=True)
+
+
+@pytest.mark.parametrize(
+    ("more", "name"), [({"tax": "secret"}, "tax"), ({"card": card("1", 1)}, "pin")]
+)
+def test_a_changed_copy_of_an_item_with_unknown_fields_is_refused(
+    db: blockdb.Database, more: dict[str, Any], name: str
+) -> None:
+    lines = [{"sku": 1, **more}, {"sku": 2}]
+    orders = orders_with(db, Order, lines)
+    assert_refused(orders, copy_first, name)
+    assert orders["o"].stored == {"lines": lines}
+    orders.update("o", lambda it: it.lines.reverse())
+    first, second = orders.update("o", copy_first).stored["lines"]
+    assert first["count"] == 2 and more.items() <= second.items()
+
+
+@pytest.mark.parametrize("model", [Sorted, WrittenSorted])
+def test_unknown_fields_follow_the_items_that_a_model_sorts_and_filters(
+    db: blockdb.Database, model: type[Order]
+) -> None:
+    def change(order: Order) -> None:
+        next(line for line in order.lines if line.sku == 4).count = 0
+        order.lines.append(Line(sku=1))
+
+    lines = [{"sku": sku, "tax": int(sku)} for sku in ("3", 4, "2")]
+    orders = orders_with(db, model, [{"sku": 5, "count": 0, "tax": 5}, *lines])
+    record = orders["o"]
+    assert record["lines"][2]["tax"] == 4
+    change(record.document)
+    for result in (orders.update("o", change), orders.put("o", record)):
+        taxes = [(line["sku"], line.get("tax")) for line in result.stored["lines"]]
+        assert taxes == [(1, None), (2, 2), (3, 3)]
+
+
+@pytest.mark.parametrize("model", [Sorted, WrittenSorted])
+@pytest.mark.parametrize("skus", [(2, 2), (3, 2, 2)])
+def test_equal_items_that_a_model_moves_are_read_but_not_written(
+    db: blockdb.Database, model: type[Order], skus: tuple[int, ...]
+) -> None:
+    orders = orders_with(db, model, [{"sku": sku, "tax": tax} for tax, sku in enumerate(skus)])
+    assert [line["sku"] for line in orders["o"]["lines"]] == sorted(skus)
+    assert_refused(orders, lambda it: it.lines.append(Line(sku=1)), "tax")
+
+
+def test_a_change_of_a_shown_list_with_items_in_doubt_is_refused(db: blockdb.Database) -> None:
+    orders = orders_with(db, Sorted, [{"sku": sku, "tax": n} for n, sku in enumerate((3, 2, 2))])
+    record = orders["o"]
+    record["lines"].append({"sku": 4})
+    with pytest.raises(blockdb.InvalidArgument, match="field lines: .*'tax'"):
+        orders.put("o", record)
+
+
+def test_the_items_of_a_returned_record_have_their_own_fields(db: blockdb.Database) -> None:
+    orders = orders_with(db, Order, [{"sku": 1, "tax": 1}])
+    db["orders"].put("p", {"lines": [{"sku": 2, "tax": 2}]})
+    assert orders.update("o", lambda _: orders["p"]).stored["lines"][0]["tax"] == 2

@@ -7,6 +7,7 @@
 | `conversion` | converts objects and values to what a document stores |
 | `building` | converts a document to an object |
 | `naming` | knows the stored names and the types of a model's fields |
+| `pairing` | finds the items of a list in its stored form |
 | `unknown` | keeps the stored fields that a model does not know when its object changes |
 | `view` | has the fields that a record with a model shows |
 | `writing` | decides what a write stores, and refuses one that would lose a value |

@@ -5,13 +5,14 @@ from __future__ import annotations
 import copy
 from collections import deque
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, TypeAlias
 
 from blockdb import _native
 from blockdb.models.building import Reader
 from blockdb.models.conversion import field_name
 from blockdb.models.naming import class_of, stored_names
+from blockdb.models.pairing import names_in_doubt, pair, refusal
 
 _Path: TypeAlias = tuple[Any, ...]
 
@@ -33,6 +34,16 @@ class _Origin:
     """What the model would have written for it."""
     unknown: dict[str, Any]
     parts: dict[Any, _Origin]
+
+    def names(self, kept: set[int]) -> set[str]:
+        """Returns the unknown fields on all levels, except in the objects with the ids `kept`."""
+        if id(self.value) in kept:
+            return set()
+        return set(self.unknown).union(*(part.names(kept) for part in self.parts.values()))
+
+    def without_lists(self) -> _Origin:
+        objects = {name: it for name, it in self.parts.items() if isinstance(it.written, dict)}
+        return replace(self, parts={name: it.without_lists() for name, it in objects.items()})
 
 
 def places(document: Any) -> Places:
@@ -73,26 +84,36 @@ class UnknownFields:
         self._given = given or {}
         self._keep_excluded = keep_excluded
         self._by_identity: dict[int, _Origin] = {}
+        self._in_doubt: dict[_Path, set[str]] = {}
+        """The lists in which the model's items are not found, each with its unknown fields."""
         self._root = self._origin((), document, _native.as_stored(document), stored)
 
     def __bool__(self) -> bool:
-        return any(origin.unknown for origin in self._by_identity.values())
+        return bool(self._in_doubt) or any(each.unknown for each in self._by_identity.values())
 
     def _origin(self, path: _Path, value: Any, written: Any, stored: Any) -> _Origin:
         origin = _Origin(self._given.get(path, value), written, {}, {})
+        values = _parts(value)
         if isinstance(written, dict) and isinstance(stored, dict):
             known = written.keys() | (() if self._keep_excluded else _declared_names(value))
             origin.unknown = {name: each for name, each in stored.items() if name not in known}
             self._by_identity[id(origin.value)] = origin
-        elif not (isinstance(written, list) and isinstance(stored, list)):
+        elif isinstance(written, list) and isinstance(stored, list):
+            paired = pair(values, stored)
+            names = names_in_doubt(list(values.values()), stored, paired)
+            stored = {place: stored[position] for place, position in paired.items()}
+            written = {place: written[each] for place, each in pair(values, written).items()}
+            # An item can be written in a form in which it is not found.
+            missed = [each for place, each in stored.items() if place not in written]
+            if len(written) < len(origin.written):
+                names |= names_in_doubt(origin.written, missed, {})
+            if names:
+                self._in_doubt[path] = names
+        else:
             return origin
-        elif len(written) != len(stored):
-            return origin
-        values = _parts(value)
-        stored_parts = _parts(stored)
-        for place, each in _parts(written).items():
+        for place, each in written.items():
             if isinstance(each, (dict, list)) and place in values:
-                part = self._origin((*path, place), values[place], each, stored_parts.get(place))
+                part = self._origin((*path, place), values[place], each, stored.get(place))
                 origin.parts[place] = part
         return origin
 
@@ -100,8 +121,12 @@ class UnknownFields:
         """Adds the fields to `written`, which the model has made of the changed `document`."""
         if not self:
             return
+        # The items of a record have their own unknown fields.
+        root = self._root.without_lists() if isinstance(document, _native.Record) else self._root
+        if self._in_doubt:
+            raise refusal(*next(iter(self._in_doubt.items())))
         read_back = self._read(copy.deepcopy(written))
-        fields = list(self._fields(self._root, document, written, read_back))
+        fields = list(self._fields((), root, document, written, read_back))
         if fields and not self._add(fields, written):
             # The model knows some of them, for example as the earlier name of a field.
             for field in fields:
@@ -125,7 +150,7 @@ class UnknownFields:
         return _native.as_stored(self._read(copy.deepcopy(written)))
 
     def _fields(
-        self, origin: _Origin | None, value: Any, written: Any, read_back: Any
+        self, path: _Path, origin: _Origin | None, value: Any, written: Any, read_back: Any
     ) -> Iterator[_Field]:
         """Returns the fields for a value. `origin` is what was in its place."""
         if id(value) in self._by_identity:
@@ -135,31 +160,61 @@ class UnknownFields:
             origin = None
         parts = {} if origin is None else origin.parts
         values = _parts(value)
-        if origin is not None and isinstance(written, list):
-            parts = _same_items(origin, value, written)
+        read_parts = _parts(read_back)
+        if isinstance(written, list):
+            values = {each: values[place] for place, each in pair(values, written).items()}
+            read_parts |= {each: read_parts[it] for it, each in pair(read_parts, written).items()}
+            parts = {} if origin is None else self._same_items(path, origin, value, values, written)
+            if len(values) < len(written):
+                self._refuse_unpaired(path, value, values)
         elif origin is not None:
             for name, each in origin.unknown.items():
                 if name not in written:
                     yield written, name, each
-        read_parts = _parts(read_back)
         for place, each in _parts(written).items():
             if isinstance(each, (dict, list)):
-                part = parts.get(place)
-                yield from self._fields(part, values.get(place), each, read_parts.get(place))
+                inner = (parts.get(place), values.get(place), each, read_parts.get(place))
+                yield from self._fields((*path, place), *inner)
 
-
-def _same_items(array: _Origin, value: Any, written: list[Any]) -> dict[int, _Origin]:
-    """Finds the origins of an array's items. In a copy of it, equal items count as the same."""
-    left = {id(origin.value): origin for origin in array.parts.values()}
-    found = {place: left.pop(id(each)) for place, each in _parts(value).items() if id(each) in left}
-    if value is array.value:
-        return found
-    for place, each in enumerate(written):
-        if place not in found:
-            equal = next((key for key, origin in left.items() if origin.written == each), None)
+    def _same_items(
+        self, path: _Path, array: _Origin, value: Any, items: dict[int, Any], written: list[Any]
+    ) -> dict[int, _Origin]:
+        """Finds the origins of an array's items. In a copy of it, equal items count as the same."""
+        left = {id(origin.value): origin for origin in array.parts.values()}
+        found = {place: left.pop(id(each)) for place, each in items.items() if id(each) in left}
+        new = [place for place in range(len(written)) if place not in found]
+        new = [place for place in new if self._is_new(items.get(place), written[place])]
+        for place in [] if value is array.value else new:
+            equal = next((key for key, it in left.items() if it.written == written[place]), None)
             if equal is not None:
                 found[place] = left.pop(equal)
-    return found
+        # A new item can be a changed copy of one that has left, or a copy of its equal twin.
+        gone = list(left.values())
+        forms = [origin.written for origin in gone]
+        twins = [found[place] for place in new if place in found and written[place] in forms]
+        if twins or any(place not in found for place in new):
+            kept = _ids(value)
+            if names := {name for origin in gone + twins for name in origin.names(kept)}:
+                raise refusal(path, names)
+        return found
+
+    def _is_new(self, item: Any, written: Any) -> bool:
+        """Whether an item is an object that the document did not have, or an array with one."""
+        if isinstance(written, list):
+            parts = _parts(item)
+            return any(self._is_new(parts.get(place), each) for place, each in enumerate(written))
+        return isinstance(written, dict) and id(item) not in self._by_identity
+
+    def _refuse_unpaired(self, path: _Path, array: Any, paired: dict[int, Any]) -> None:
+        """Raises an error if an item has unknown fields, and was not found in the written array."""
+        missed = (_ids(array) - _ids(paired)) & self._by_identity.keys()
+        if names := {name for key in missed for name in self._by_identity[key].unknown}:
+            raise refusal(path, names)
+
+
+def _ids(value: Any) -> set[int]:
+    """Returns the ids of all objects and arrays in a value."""
+    return {id(each) for each in places(value).values()}
 
 
 def _parts(value: Any) -> dict[Any, Any]:

@@ -16,6 +16,7 @@ from blockdb.errors import InvalidArgument
 from blockdb.models.building import OBJECTS, Reader
 from blockdb.models.conversion import fields
 from blockdb.models.naming import hidden_names, is_model, item_kinds, members, stored_kinds
+from blockdb.models.pairing import pair
 
 
 class View:
@@ -88,8 +89,9 @@ class _Part(dict[str, Any]):
 def _shown(value: Any, stored: Any) -> Any:
     """Copies a value of the model. `stored` is the value that the model has read."""
     if isinstance(value, list):
-        is_parallel = isinstance(stored, list) and len(stored) == len(value)
-        return list(map(_shown, value, stored if is_parallel else [None] * len(value)))
+        paired = pair(dict(enumerate(value)), stored) if isinstance(stored, list) else {}
+        origins = {place: stored[position] for place, position in paired.items()}
+        return [_shown(each, origins.get(place)) for place, each in enumerate(value)]
     if not isinstance(value, dict):
         return value
     stored = stored if isinstance(stored, dict) else {}

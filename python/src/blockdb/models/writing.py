@@ -13,6 +13,7 @@ from blockdb.errors import InvalidArgument, NotFound
 from blockdb.models.building import Reader, reader
 from blockdb.models.conversion import field_name, fields
 from blockdb.models.naming import class_of, hidden_names, stored_kinds, stored_names
+from blockdb.models.pairing import refuse_doubt
 from blockdb.models.unknown import Places, UnknownFields, is_rearranged
 
 
@@ -43,6 +44,11 @@ def _plain(value: Any) -> Any:
 
 def whole(read: Reader, record: _native.Record[Any]) -> dict[str, Any]:
     """Returns all stored fields of a record, and the model's defaults. The model checks them."""
+    unchanged = _as_read(record)
+    changed = record.stored
+    for name, each in unchanged.stored.items():
+        if changed.get(name, each) != each:
+            refuse_doubt((name,), unchanged[name], each)
     stored = _native.as_stored(record)
     return _native.as_stored(read(copy.deepcopy(stored))) | stored
 
