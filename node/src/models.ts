@@ -2,9 +2,10 @@
 
 import { isDeepStrictEqual } from 'node:util'
 import { invalid } from './errors.js'
-import { hasFields, type Hidden, hiddenOf, hideUnknown, restored } from './hidden.js'
+import { type Hidden, hiddenOf, hideUnknown, restored } from './hidden.js'
 import { hasBigint, printable } from './json.js'
 import { apart } from './line.js'
+import { hasFields } from './pairing.js'
 import { Reader } from './reader.js'
 import { readRecord, type Record, RecordMark } from './records.js'
 import { Encoded, Writer } from './writer.js'

@@ -36,7 +36,7 @@ const CHANGES = [
   [it => it.past.unshift(it.ship), { past: [ship, ...past] }],
   [it => (it.extra = { old: it.ship }), { extra: { old: ship } }],
   [it => (it.ship = { city: 'Moss' }), { ship: { ...ship, city: 'Moss' } }],
-  [it => (it.past = [{ city: 'Moss' }]), { past: [{ city: 'Moss' }] }],
+  [it => it.past.push({ city: 'Moss' }), { past: [...past, { city: 'Moss' }] }],
   [it => (it.past = structuredClone(it.past)), {}],
   [it => (it.pay = { kind: 'cash' }), { pay: { kind: 'cash' } }],
   [it => (it.pay = { kind: 'card', n: 2 }), { pay: { ...whole.pay, n: 2 } }],
@@ -116,5 +116,95 @@ for (const [name, module] of Object.entries({ blockdb, 'blockdb/sync': sync })) 
     await run('insert', 'e')
     const documents = (await stored.scan().all()).map(record => record.document)
     assert.deepEqual(documents, [whole, ...Array(4).fill({ ship })])
+  })
+}
+
+const Line = z.object({ s: z.string(), q: z.number().default(1) })
+const Lines = z.array(Line)
+const Sorted = Lines.overwrite(all => all.toSorted((one, other) => one.s.localeCompare(other.s)))
+const Filtered = Lines.transform(all => all.filter(line => line.q > 0))
+const Converted = z.array(z.object({ s: z.string().trim(), q: z.coerce.number() }))
+const Optional = z.array(z.object({ a: z.int().optional(), b: z.int().optional() }))
+const SortedByA = Optional.overwrite(all => all.toSorted((x, y) => (x.a ?? 0) - (y.a ?? 0)))
+const Nested = z.array(z.object({ to: Address }))
+const Dated = z.array(Line.extend({ at: z.date(), data: z.instanceof(Uint8Array) }))
+
+const line = (s, more) => ({ s, q: 1, note: `private ${s}`, ...more })
+const [a, b, c] = ['a', 'b', 'c'].map(s => line(s))
+const twin = line('a', { note: 'private twin' })
+const plain = { s: 'a', q: 1 }
+const dated = line('a', { at: new blockdb.Timestamp(5), data: Buffer.from('a') })
+const same = lines => lines
+const changeCopies = lines => lines.map(each => ({ ...each, q: 2 }))
+const append = lines => [...lines, { s: 'a' }]
+
+/** The type of an array, its stored items, a change, and the result or the message of the refusal. */
+const ARRAYS = {
+  'changed copies': [Lines, [a, b], changeCopies, /"lines".*\(note\); change the item in place/],
+  'copies with deeper fields': [Nested, [{ to: ship }], () => [{ to: home }], /\(to\.zip\)/],
+  'copies without unknown fields': [Lines, [plain], changeCopies, [{ s: 'a', q: 2 }]],
+  'a copy of one of two equal items': [Lines, [a, twin], all => [{ ...all[1] }], /\(note\)/],
+  'removed items': [Lines, [a, b], lines => lines.slice(1), [b]],
+  'equal items': [Lines, [a, twin], append, [a, twin, plain]],
+  'a model that sorts a read': [Sorted, [c, b], same, [b, c]],
+  'a model that sorts a write': [Sorted, [b, c], append, [plain, b, c]],
+  'a model that sorts equal items': [Sorted, [b, a, twin], same, /"lines".*\(note\); use a model/],
+  'equal items without unknown fields': [Sorted, [b, plain, plain], same, [plain, plain, b]],
+  'a model that sorts by an optional field': [
+    SortedByA,
+    [
+      { a: 1, x: 1 },
+      { b: 1, x: 2 },
+    ],
+    same,
+    [
+      { b: 1, x: 2 },
+      { a: 1, x: 1 },
+    ],
+  ],
+  'a model that filters': [Filtered, [line('a', { q: 0 }), b], same, [b]],
+  'a model that converts': [
+    Converted,
+    [
+      { ...a, s: ' a', q: '1' },
+      { ...b, s: ' b', q: '1' },
+    ],
+    same,
+    [a, b],
+  ],
+  'a clone with a date and bytes': [Dated, [dated], structuredClone, [dated]],
+}
+
+for (const [name, [type, lines, change, expected]] of Object.entries(ARRAYS)) {
+  test(`unknown fields in an array: ${name}`, async t => {
+    const db = await database(t, blockdb)
+    const stored = await db.createCollection('carts', {
+      revisions: true,
+      schema: { type: 'object' },
+    })
+    const carts = db.collection('carts', z.object({ lines: type }))
+    const update = () => carts.update('a', cart => ({ lines: change(cart.lines) }))
+    const put = record => {
+      record.document.lines = change(record.document.lines)
+      return carts.put('a', record)
+    }
+    const isRefused = expected instanceof RegExp
+    for (const write of [update, put]) {
+      await stored.put('a', { lines })
+      const record = await carts.get('a')
+      if (isRefused) {
+        await assert.rejects(
+          async () => write(record),
+          error => {
+            assert.equal(error.code, 'invalid_argument')
+            assert.match(error.message, expected)
+            return !error.message.includes('private')
+          },
+        )
+      } else {
+        await write(record)
+      }
+      assert.deepEqual((await stored.get('a')).document.lines, isRefused ? lines : expected)
+    }
   })
 }

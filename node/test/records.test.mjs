@@ -49,19 +49,28 @@ for (const [name, module] of Object.entries({ blockdb, 'blockdb/sync': sync })) 
     const stored = await db.createCollection('orders', { revisions: true })
     const orders = db.collection('orders', Order)
     const change = order => {
-      const [first, , third] = order.lines
+      const [first, second, third] = order.lines
       third.n = 4
       third.added = 1
       delete order.note
-      return { ...order, added: 1, secret: 'new', lines: [third, { n: 9, added: 1 }, { ...first }] }
+      return {
+        ...order,
+        added: 1,
+        secret: 'new',
+        lines: [third, { n: 9, added: 1 }, { ...first }, second],
+      }
     }
     await stored.put('a', whole)
     await orders.update('a', change)
-    const known = { cents: 5, payer: { name: 'ada' }, lines: [{ n: 4 }, { n: 9 }, { n: 1 }] }
+    const known = {
+      cents: 5,
+      payer: { name: 'ada' },
+      lines: [{ n: 4 }, { n: 9 }, { n: 1 }, { n: 2 }],
+    }
     assert.deepEqual((await stored.get('a')).document, known)
 
     await stored.setSchema({ type: 'object' })
-    const lines = [{ n: 4, cost: 30 }, { n: 9 }, { n: 1, cost: 10 }]
+    const lines = [{ n: 4, cost: 30 }, { n: 9 }, { n: 1, cost: 10 }, { n: 2, cost: 20 }]
     const kept = { cents: 5, secret: 's', payer: whole.payer, lines }
     await stored.put('a', whole)
     await orders.update('a', change)
@@ -83,15 +92,19 @@ test('a write of a record has the changes of the program, and the fields that it
   const orders = db.collection('orders', Order)
   stored.put('a', whole)
   const record = orders.get('a')
-  const [first, , third] = record.document.lines
+  const [first, second, third] = record.document.lines
   third.n = 4
-  record.document = { cents: 6, payer: { name: 'bob' }, lines: [third, { n: 9 }, { ...first }] }
+  record.document = {
+    cents: 6,
+    payer: { name: 'bob' },
+    lines: [third, { n: 9 }, { ...first }, second],
+  }
   orders.put('a', record)
   assert.deepEqual(stored.get('a').document, {
     cents: 6,
     secret: 's',
     payer: { name: 'bob', card: 'c' },
-    lines: [{ n: 4, cost: 30 }, { n: 9 }, { n: 1, cost: 10 }],
+    lines: [{ n: 4, cost: 30 }, { n: 9 }, { n: 1, cost: 10 }, { n: 2, cost: 20 }],
   })
   delete record.document.payer
   orders.put('a', record)
