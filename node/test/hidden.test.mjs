@@ -99,7 +99,7 @@ for (const [name, module] of Object.entries({ blockdb, 'blockdb/sync': sync })) 
     }
   })
 
-  test(`a part of a record can be inserted, but is no revision (${name})`, async t => {
+  test(`a part of a record can be inserted, but not stored as a revision (${name})`, async t => {
     const { db, stored } = await open(t)
     const part = await stored.find({}, { fields: 'ship' }).first()
     const run = (op, key) => db.run([{ op, collection: 'orders', key, document: part }])
