@@ -156,9 +156,15 @@ impl Served {
         stopped.expect("the server stops").unwrap();
     }
 
+    /// Ends the server as a crash does, and waits until its port and its connections are closed. Dropping it does not wait.
+    pub fn kill(mut self) {
+        let runtime = self.runtime.take().expect("the server runs");
+        runtime.shutdown_timeout(wait::TIMEOUT);
+    }
+
     /// Runs the future of a client.
     pub fn block_on<F: Future>(&self, future: F) -> F::Output {
-        self.runtime.as_ref().expect("only `drop` takes the runtime").block_on(future)
+        self.runtime.as_ref().expect("the server runs").block_on(future)
     }
 
     /// Number of requests that ended in a panic.

@@ -6,7 +6,6 @@ mod connections;
 mod lone;
 mod restarts;
 
-use std::net::TcpListener;
 use std::time::Duration;
 
 use axum::body::Body;
@@ -180,8 +179,7 @@ fn a_feed_that_loses_its_server_before_the_first_event_misses_nothing() {
     let served = Served::grpc_at(db.clone(), &address, |routes| routes);
     let remote = Db::connect(&served.url).unwrap();
     let feeds = [remote.collection("events").watch(None), remote.watch("ev", None)];
-    drop(served);
-    wait::until("the server has closed its port", || TcpListener::bind(&address).is_ok());
+    served.kill();
     events.insert(("meanwhile", doc! {})).unwrap();
     let _served = Served::grpc_at(db.clone(), &address, |routes| routes);
     events.insert(("after", doc! {})).unwrap();

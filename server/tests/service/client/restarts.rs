@@ -30,7 +30,7 @@ fn a_function_runs_again_after_a_restart_and_commits_once() {
         let events = tx.collection("events");
         events.insert(doc! {})?;
         if attempts < 4 {
-            served = None;
+            served.take().unwrap().kill();
         }
         // The first attempt finds no server, the second a new one, and the third meets it only with its commit.
         let lost = (attempts == 1).then(|| events.insert(doc! {}));
