@@ -77,32 +77,29 @@ pub fn write_page() -> anyhow::Result<()> {
     Ok(std::fs::write(root.join("README.md"), readme)?)
 }
 
-/// Builds the command as users install it, and all programs with the same settings.
+/// Builds the command as users install it, and all programs.
 fn build() -> anyhow::Result<()> {
-    Step::cargo("command", ["build", "--profile=packages", "--locked", "-p", "blockdb-cli"])
-        .run()?;
-    Step::cargo(
-        "benchmarks",
-        ["build", "--profile=packages", "--locked", "--manifest-path", MANIFEST],
-    )
-    .args(["--features", "server,rocksdb", "--target-dir"].map(str::to_owned))
-    .arg(word(&workspace::root().join("tests/benchmarks/target")))
-    .run()
+    Step::cargo("command", ["build", "--release", "--locked", "-p", "blockdb-cli"]).run()?;
+    Step::cargo("benchmarks", ["build", "--release", "--locked", "--manifest-path", MANIFEST])
+        .args(["--features", "server,rocksdb", "--target-dir"].map(str::to_owned))
+        .arg(word(&workspace::root().join("tests/benchmarks/target")))
+        .run()
 }
 
 /// The step for one of the [`PROGRAMS`].
 fn program(line: &str, python: &Path) -> Step {
     let (name, arguments) = line.split_once(' ').unwrap_or((line, ""));
     let (step, folder) = (Step::cargo(name, []), workspace::root().join("tests/benchmarks"));
+    let command = workspace::target().join("release").join("blockdb");
     let step = if name.ends_with(".py") {
-        let command = workspace::target().join("packages").join("blockdb");
         step.program(python).arg(word(&folder.join(name))).args([
             format!("--blockdb={}", word(&command)),
             // The usual temporary folder may be in memory.
             "--folder=.".to_owned(),
         ])
     } else {
-        step.program(folder.join("target/packages").join(name))
+        step.program(folder.join("target/release").join(name))
+            .env("BLOCKDB_COMMAND", word(&command))
     };
     step.args(arguments.split_whitespace().map(str::to_owned))
 }
