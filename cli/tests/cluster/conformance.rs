@@ -13,8 +13,9 @@ use crate::shell::cluster::Cluster;
 
 /// The scenarios with the most kinds of calls. `BLOCKDB_FULL` also plays the others.
 pub const USUAL: [&str; 5] = ["bulk", "changes", "erasure", "proofs", "transactions"];
-/// The client repeats these calls with their request id, so the loss of the leader must not change their results.
-const WRITES: [&str; 3] = ["insert", "put", "insert_many"];
+/// The client repeats these calls with their request id, so the loss of the leader must not change their results. A bulk
+/// insert has no such id, and ends with `unavailable` (docs/concepts/ways-to-run.md).
+const WRITES: [&str; 2] = ["insert", "put"];
 
 pub fn scenarios() -> Vec<Scenario> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/conformance");
