@@ -51,6 +51,13 @@ impl<'a> DocumentRef<'a> {
         decode::any_text(&mut { self.0 }, 1, numbers, &mut is_found)
     }
 
+    /// Sets each of `values` to the top-level field with the name at the same place, or to null. `names` must be in
+    /// canonical order, and as many as `values`.
+    #[doc(hidden)]
+    pub fn read_named(&self, names: &[String], values: &mut [Value]) -> Result<()> {
+        decode::read_named(self.0, names, values)
+    }
+
     /// The binary value at a dotted path. Returns `None` if there is no value or one of another type.
     pub fn binary(&self, path: &str) -> Result<Option<&'a [u8]>> {
         decode::binary(self.0, path)

@@ -44,6 +44,49 @@ pub(super) fn decode_fields(mut rest: &[u8], is_wanted: impl Fn(&[u8]) -> bool) 
     Ok(object)
 }
 
+/// Sets each of `values` to the top-level field with the name at the same place, or to null. `names` are in canonical order,
+/// so one walk finds all. A text reuses the memory of the text that it replaces.
+pub(super) fn read_named(mut rest: &[u8], names: &[String], values: &mut [Value]) -> Result<()> {
+    let (MAP, count) = take_head(&mut rest).map_err(cut_off)? else { return Err(cut_off(CutOff)) };
+    let mut next = 0;
+    for _ in 0..count {
+        if next == names.len() {
+            break;
+        }
+        let (TEXT, length) = take_head(&mut rest).map_err(cut_off)? else {
+            return Err(cut_off(CutOff));
+        };
+        let name = take(&mut rest, length).map_err(cut_off)?;
+        let value = rest;
+        skip(&mut rest).map_err(cut_off)?;
+        while let Some(wanted) = names.get(next).map(String::as_bytes) {
+            match wanted.len().cmp(&name.len()).then_with(|| wanted.iter().cmp(name)) {
+                Ordering::Less => values[next] = Value::Null,
+                Ordering::Equal => read_into(value, &mut values[next])?,
+                Ordering::Greater => break,
+            }
+            next += 1;
+        }
+    }
+    values[next..].fill(Value::Null);
+    Ok(())
+}
+
+/// Replaces `value` by the top-level value at the start of `bytes`.
+#[inline]
+fn read_into(bytes: &[u8], value: &mut Value) -> Result<()> {
+    let mut rest = bytes;
+    match (take_head(&mut rest).map_err(cut_off)?, value) {
+        ((TEXT, length), Value::String(text)) => {
+            let found = take(&mut rest, length).map_err(cut_off)?;
+            text.clear();
+            text.push_str(std::str::from_utf8(found).map_err(not_utf8)?);
+        }
+        (_, value) => *value = read_value(&mut Decoder::new(bytes), 1).map_err(corrupt)?,
+    }
+    Ok(())
+}
+
 /// The value at the dotted `path`. Nothing else is decoded.
 pub(super) fn get(bytes: &[u8], path: &str) -> Result<Option<Value>> {
     let Some((value, depth)) = find(bytes, path).map_err(cut_off)? else { return Ok(None) };

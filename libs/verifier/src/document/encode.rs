@@ -86,7 +86,7 @@ pub(super) fn encode_object(
 }
 
 /// Appends `value`, which is in a container at level `depth`.
-fn encode_value(value: &Value, out: &mut Vec<u8>, depth: usize) -> Result<(), Refusal> {
+pub(super) fn encode_value(value: &Value, out: &mut Vec<u8>, depth: usize) -> Result<(), Refusal> {
     match value {
         Value::Null => put_null(out),
         Value::Bool(value) => put_bool(out, *value),
@@ -127,7 +127,16 @@ pub(super) fn put_int(out: &mut Vec<u8>, value: i64) {
 
 #[inline]
 pub(super) fn put_text(out: &mut Vec<u8>, text: &str) {
-    Encoder::new(out).str(text).expect(VEC_WRITES);
+    // Most texts are short, and the library needs three calls for each. The heads are those of RFC 8949, section 3.1.
+    match u8::try_from(text.len()) {
+        Ok(length @ 0..=0x17) => out.push(0x60 | length),
+        Ok(length) => out.extend_from_slice(&[0x78, length]),
+        Err(_) => {
+            Encoder::new(out).str(text).expect(VEC_WRITES);
+            return;
+        }
+    }
+    out.extend_from_slice(text.as_bytes());
 }
 
 pub(super) fn put_binary(out: &mut Vec<u8>, bytes: &[u8]) {

@@ -26,6 +26,7 @@ mod deserialize;
 mod encode;
 #[doc(hidden)]
 pub mod fields;
+mod flat;
 mod from_json;
 mod key;
 mod literal;
@@ -56,6 +57,8 @@ use from_json::Decimals;
 
 pub use borrowed::DocumentRef;
 pub use canonical::check_canonical;
+#[doc(hidden)]
+pub use flat::{FlatValue, FlatWriter};
 pub use key::{key_from_value, validate_key};
 #[doc(hidden)]
 pub use literal::Literal;

@@ -1,0 +1,115 @@
+//! Encodes many documents that have the same field names, such as the rows of a table. The names are sorted and encoded once.
+
+use super::encode::{encode_value, head_bytes, put_map_head, put_text};
+use super::{Document, Value, check_field_name, compare_names};
+
+/// The value of a field for a [`FlatWriter`].
+#[derive(Debug)]
+pub enum FlatValue<'a> {
+    /// The document lacks the field.
+    Missing,
+    /// A text in borrowed memory.
+    Text(&'a str),
+    /// Any other value.
+    Owned(Value),
+}
+
+/// Encodes documents with some of the same field names.
+#[derive(Clone, Debug)]
+pub struct FlatWriter {
+    /// In canonical order.
+    names: Vec<EncodedName>,
+    /// The encoded fields of the current document.
+    fields: Vec<u8>,
+}
+
+#[derive(Clone, Debug)]
+struct EncodedName {
+    /// The caller's number for the field.
+    place: usize,
+    bytes: Vec<u8>,
+}
+
+impl FlatWriter {
+    /// A field's place is its position in `names`. Places without a name are left out. Returns `None` if a name is reserved
+    /// or repeated.
+    pub fn new(names: &[Option<&str>]) -> Option<Self> {
+        let mut places: Vec<usize> = (0..names.len()).filter(|at| names[*at].is_some()).collect();
+        let name = |place: usize| names[place].unwrap_or_default();
+        places.sort_unstable_by(|a, b| compare_names(name(*a), name(*b)));
+        let is_repeated = places.windows(2).any(|pair| name(pair[0]) == name(pair[1]));
+        if is_repeated || places.iter().any(|place| check_field_name(name(*place)).is_err()) {
+            return None;
+        }
+        let encode = |place: usize| {
+            let mut bytes = Vec::new();
+            put_text(&mut bytes, name(place));
+            EncodedName { place, bytes }
+        };
+        Some(FlatWriter { names: places.into_iter().map(encode).collect(), fields: Vec::new() })
+    }
+
+    /// Encodes the values that `value_at` returns for the places. Returns `None` if `value_at` does, or if
+    /// [`Document::from_value`] would refuse the values.
+    pub fn write<'a>(
+        &mut self,
+        mut value_at: impl FnMut(usize) -> Option<FlatValue<'a>>,
+    ) -> Option<Document> {
+        self.fields.clear();
+        let mut count = 0;
+        for name in &self.names {
+            match value_at(name.place)? {
+                FlatValue::Missing => continue,
+                FlatValue::Text(text) => {
+                    self.fields.extend_from_slice(&name.bytes);
+                    put_text(&mut self.fields, text);
+                }
+                FlatValue::Owned(value) => {
+                    self.fields.extend_from_slice(&name.bytes);
+                    encode_value(&value, &mut self.fields, 1).ok()?;
+                }
+            }
+            count += 1;
+        }
+        self.finish(count)
+    }
+
+    fn finish(&self, count: usize) -> Option<Document> {
+        // With the exact capacity, the vector becomes the document as it is.
+        let mut out = Vec::with_capacity(head_bytes(count as u64) + self.fields.len());
+        put_map_head(&mut out, count);
+        out.extend_from_slice(&self.fields);
+        Document::within_limit(out).ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::doc;
+
+    #[test]
+    fn fields_are_written_in_canonical_order() {
+        let mut writer = FlatWriter::new(&[Some("long"), None, Some("b"), Some("a")]).unwrap();
+        for length in [0, 23, 24, 255, 256] {
+            let text = "x".repeat(length);
+            let written = writer.write(|place| match place {
+                0 => Some(FlatValue::Text(&text)),
+                2 => Some(FlatValue::Missing),
+                3 => Some(FlatValue::Owned(Value::Float(0.5))),
+                _ => None,
+            });
+            let written = written.unwrap();
+            assert_eq!(written, doc! { "long": text, "a": 0.5 });
+            crate::document::check_canonical(written.as_bytes()).unwrap();
+        }
+    }
+
+    #[test]
+    fn names_and_values_that_a_document_cannot_have_are_refused() {
+        assert!(FlatWriter::new(&[Some("a"), Some("a")]).is_none());
+        assert!(FlatWriter::new(&[Some("$binary")]).is_none());
+        let mut writer = FlatWriter::new(&[Some("a")]).unwrap();
+        assert_eq!(writer.write(|_| Some(FlatValue::Owned(Value::Float(f64::NAN)))), None);
+    }
+}
