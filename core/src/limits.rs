@@ -138,8 +138,10 @@ pub const SORT_FIELDS_MAX: usize = 16;
 pub const GROUP_FIELDS_MAX: usize = 16;
 /// Sums and other values of each group of an aggregation.
 pub const AGGREGATE_VALUES_MAX: usize = 100;
-/// Memory for the groups of an aggregation in one pass over the records. The same limit as for a sort.
-pub const AGGREGATE_BYTES_MAX: u64 = 64 << 20;
+/// Memory for the groups of an aggregation in one pass over the records, with a small memory budget. The same limit as for a sort.
+pub const AGGREGATE_BYTES_MIN: u64 = 64 << 20;
+/// With a larger budget, the groups may have one of so many parts of it.
+pub const AGGREGATE_MEMORY_SHARE: u64 = 4;
 /// Passes of an aggregation over the records. Their time grows with the square of the number of groups.
 pub const AGGREGATE_PASSES_MAX: u64 = 64;
 /// Memory for the groups that an aggregation returns. They are sorted together, and returned as one list.

@@ -9,6 +9,7 @@ pub mod cancel;
 pub mod command;
 pub mod keys;
 pub mod offline;
+pub mod parallel;
 pub mod patience;
 pub mod quick;
 pub mod real;

@@ -25,10 +25,15 @@ pub fn attempt<T>(step: impl FnOnce() -> T) -> Option<T> {
     (HAS_FAILED.with(Cell::get) == Some(false)).then_some(result)
 }
 
+/// Whether the current thread must not wait for the archive.
+pub fn is_attempted() -> bool {
+    HAS_FAILED.with(Cell::get).is_some()
+}
+
 /// Must be called before each request to the archive. Ends the attempt as failed if there is one. The error only leads back to
 /// [`attempt`]. Its code is not `unavailable`, which would mean an outage.
 pub fn check() -> Result<()> {
-    if HAS_FAILED.with(Cell::get).is_none() {
+    if !is_attempted() {
         return Ok(());
     }
     HAS_FAILED.with(|has_failed| has_failed.set(Some(true)));

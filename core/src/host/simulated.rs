@@ -5,6 +5,7 @@
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::thread::{Scope, ScopedJoinHandle};
 
 use super::threads::{RealThreads, Threads};
 use super::{Background, Clock, Host, Random};
@@ -165,16 +166,28 @@ impl LimitedThreads {
     pub fn new(count: u64) -> Self {
         LimitedThreads(count.into())
     }
+
+    fn take_one(&self) -> io::Result<()> {
+        let taken =
+            self.0.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1));
+        taken.map(drop).map_err(|_| io::ErrorKind::WouldBlock.into())
+    }
 }
 
 impl Threads for LimitedThreads {
     fn start(&self, name: &str, body: Box<dyn FnOnce() + Send>) -> io::Result<JoinHandle<()>> {
-        let taken =
-            self.0.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1));
-        match taken {
-            Ok(_) => RealThreads.start(name, body),
-            Err(_) => Err(io::ErrorKind::WouldBlock.into()),
-        }
+        self.take_one()?;
+        RealThreads.start(name, body)
+    }
+
+    fn start_scoped<'scope>(
+        &self,
+        scope: &'scope Scope<'scope, '_>,
+        name: &str,
+        body: Box<dyn FnOnce() + Send + 'scope>,
+    ) -> io::Result<ScopedJoinHandle<'scope, ()>> {
+        self.take_one()?;
+        RealThreads.start_scoped(scope, name, body)
     }
 }
 

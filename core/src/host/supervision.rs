@@ -38,6 +38,18 @@ pub trait Supervisor {
     fn tenant(&self) -> Option<Arc<str>> {
         None
     }
+    /// A turn for a further thread of the operation, if a processor is idle and the tenant's share allows it. Does not block.
+    fn spare_turn(&self) -> Option<Box<dyn SpareTurn>> {
+        None
+    }
+}
+
+/// Lets a further thread work for an operation, until it is dropped.
+pub trait SpareTurn: Send {
+    /// Whether another operation needs the turn or the processor.
+    fn is_wanted(&self) -> bool;
+    /// See [`Supervisor::check_caller`].
+    fn check_caller(&self) -> Result<()>;
 }
 
 /// A permit to use much memory.

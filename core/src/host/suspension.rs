@@ -29,9 +29,21 @@ thread_local! {
     static IS_REPEATABLE: Cell<bool> = const { Cell::new(false) };
 }
 
+/// How long a call may block its thread until a server answers. After that, it waits without a thread.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Patience {
+    /// The thread runs an event loop.
+    None,
+    /// The thread runs other work in turns, such as greenlets.
+    Short,
+    /// The thread only has to notice signals and cancellations.
+    Long,
+}
+
 /// A call that can wait without a thread.
 pub struct Resumable {
     wake: Box<dyn Fn() + Send + Sync>,
+    patience: Patience,
     is_cancelled: Arc<AtomicBool>,
     state: Mutex<State>,
 }
@@ -59,8 +71,18 @@ impl Resumable {
     /// [`Resumable::run`] has returned, and while mutexes of the engine are held. So it must neither block nor run the
     /// call itself.
     pub fn new(wake: impl Fn() + Send + Sync + 'static) -> Arc<Self> {
+        Resumable::with_patience(Patience::Short, wake)
+    }
+
+    /// Like [`Resumable::new`], which has [`Patience::Short`].
+    pub fn with_patience(patience: Patience, wake: impl Fn() + Send + Sync + 'static) -> Arc<Self> {
         let (wake, is_cancelled) = (Box::new(wake), Arc::default());
-        Arc::new(Resumable { wake, is_cancelled, state: Mutex::default() })
+        Arc::new(Resumable { wake, patience, is_cancelled, state: Mutex::default() })
+    }
+
+    /// How long the call may block its thread until a server answers.
+    pub fn patience(&self) -> Patience {
+        self.patience
     }
 
     /// Runs the call from its beginning. Returns `None` if it waits.

@@ -2,6 +2,8 @@
 
 use std::fmt::Debug;
 use std::io;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::thread::{Scope, ScopedJoinHandle};
 
 use super::sync::thread::{self, JoinHandle};
 use crate::error::{Code, Error};
@@ -10,6 +12,27 @@ use crate::error::{Code, Error};
 pub trait Threads: Send + Sync + Debug {
     /// Runs `body` on a new thread of that name. The error is the system's.
     fn start(&self, name: &str, body: Box<dyn FnOnce() + Send>) -> io::Result<JoinHandle<()>>;
+
+    /// Like [`Threads::start`], for a thread that ends with `scope`.
+    fn start_scoped<'scope>(
+        &self,
+        scope: &'scope Scope<'scope, '_>,
+        name: &str,
+        body: Box<dyn FnOnce() + Send + 'scope>,
+    ) -> io::Result<ScopedJoinHandle<'scope, ()>> {
+        std::thread::Builder::new().name(name.to_owned()).spawn_scoped(scope, body)
+    }
+
+    /// The number of threads of this process that can run at the same time.
+    fn processors(&self) -> usize {
+        // The system's answer takes several reads of files. A lock around it could stay held in the child of a `fork`.
+        static KNOWN: AtomicUsize = AtomicUsize::new(0);
+        if KNOWN.load(Ordering::Relaxed) == 0 {
+            let count = std::thread::available_parallelism().map_or(1, usize::from);
+            KNOWN.store(count, Ordering::Relaxed);
+        }
+        KNOWN.load(Ordering::Relaxed)
+    }
 }
 
 /// Threads of the operating system.

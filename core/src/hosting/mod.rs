@@ -91,10 +91,10 @@ pub mod supervision {
     pub use crate::host::patience::within;
     pub use crate::host::quick::{QUICK_BYTES_MAX, QUICK_RECORDS_MAX, attempt};
     pub use crate::host::supervision::{
-        LargeMemory, MemoryPermit, Supervisor, begin_conversion, begin_long_work, check,
+        LargeMemory, MemoryPermit, SpareTurn, Supervisor, begin_conversion, begin_long_work, check,
         check_caller, check_now, rest, under,
     };
-    pub use crate::host::suspension::Resumable;
+    pub use crate::host::suspension::{Patience, Resumable};
 }
 
 /// Files, clocks, random numbers and threads, which tests can simulate.
@@ -110,6 +110,7 @@ pub mod system {
     pub use crate::host::backoff::Backoff;
     pub use crate::host::command::SigningCommand;
     pub use crate::host::keys::KeySource;
+    pub use crate::host::parallel::{Pipeline, Workers};
     pub use crate::host::real::{RealClock, set_temporary_folder};
     pub use crate::host::sync::Mutex;
     pub use crate::host::threads::not_started;

@@ -100,7 +100,8 @@ pub(super) fn inspect(
     };
     let leaves = read_leaves(window, offset, head, &mut found);
     found.hashes = vec![None; leaves.len()];
-    found.leaves.reserve(leaves.len());
+    // A verification adds the header leaf.
+    found.leaves.reserve(leaves.len() + 1);
     let mut bodies = Bodies { window, offset, head, next: 0, held: None };
     let mut entries = Vec::with_capacity(leaves.len());
     for (place, leaf) in leaves.into_iter().enumerate() {

@@ -73,7 +73,7 @@ pub use read::row::CachedRecord;
 pub(crate) use tree::hashing::{encode_leaves, hash_leaves};
 pub use tree::tiles::LedgerTiles;
 pub use verify::{Fault, FaultKind, VerifyScope, VerifySummary, verify};
-pub use write::seal::SealedBlock;
+pub use write::seal::{PreparedBlock, SealedBlock};
 
 use format::footer::Wanted;
 use read::row;
@@ -168,22 +168,39 @@ impl Ledger {
         leaves: &mut dyn Iterator<Item = PendingLeaf<'_>>,
         count: u64,
     ) -> Result<SealedBlock> {
-        let mut sealer = self.sealer.lock();
-        let sealer = match &mut *sealer {
-            Some(sealer) => sealer,
-            empty => empty.insert(self.load_sealer()?),
-        };
-        sealer.seal(&self.store, timestamp, leaves, count)
+        self.with_sealer(|sealer| {
+            let block = self.prepare(sealer.end_seq(), leaves, count)?;
+            sealer.seal(&self.store, timestamp, block)
+        })
+    }
+
+    /// Does most of the work of [`Ledger::seal`] for the block that begins at `first_seq`. Earlier
+    /// blocks need not be sealed yet.
+    pub fn prepare(
+        &self,
+        first_seq: u64,
+        leaves: &mut dyn Iterator<Item = PendingLeaf<'_>>,
+        count: u64,
+    ) -> Result<PreparedBlock> {
+        PreparedBlock::new(&self.store, first_seq, leaves, count)
+    }
+
+    /// Like [`Ledger::seal`], for the next block if it is prepared.
+    pub fn seal_prepared(&self, timestamp: i64, block: PreparedBlock) -> Result<SealedBlock> {
+        self.with_sealer(|sealer| sealer.seal(&self.store, timestamp, block))
+    }
+
+    fn with_sealer<T>(&self, act: impl FnOnce(&mut Sealer) -> Result<T>) -> Result<T> {
+        match &mut *self.sealer.lock() {
+            Some(sealer) => act(sealer),
+            empty => act(empty.insert(self.load_sealer()?)),
+        }
     }
 
     /// Reads the end of the ledger, from which the next [`Ledger::seal`] continues the tree. Returns
     /// `corrupt` if it is damaged. Then no block can be added, so the caller must not accept any leaf.
     pub fn check_end(&self) -> Result<()> {
-        let mut sealer = self.sealer.lock();
-        if sealer.is_none() {
-            *sealer = Some(self.load_sealer()?);
-        }
-        Ok(())
+        self.with_sealer(|_| Ok(()))
     }
 
     /// The state after the last appended block, read from the files.

@@ -15,20 +15,15 @@ mod edge;
 mod tree;
 mod walk;
 
-use std::collections::VecDeque;
 use std::path::PathBuf;
-use std::sync::mpsc;
-use std::thread;
-
-use parking_lot::Mutex;
 
 use super::inspect::{Inspection, inspect};
 use super::read::window::{STREAM_BYTES, Window};
 use super::store::Store;
 use super::{Ledger, StoredLeaf};
-use crate::error::{Code, Error, Result};
+use crate::error::Result;
 use crate::host::cancel::Cancel;
-use crate::host::threads::not_started;
+use crate::host::parallel::Workers;
 use crate::proof::{Frontier, Hash};
 use audit::{Auditor, Start};
 use walk::{Job, Walker};
@@ -67,8 +62,8 @@ pub struct Fault {
 /// The part of a ledger to verify.
 #[derive(Clone, Copy)]
 pub struct VerifyScope<'a> {
-    /// The number of worker threads.
-    pub threads: usize,
+    /// They read and hash the blocks.
+    pub workers: &'a Workers,
     /// The first block to read. If damage hides its position, all blocks are read.
     pub from_block: u64,
     /// Sizes for which the roots are needed, ascending.
@@ -77,10 +72,10 @@ pub struct VerifyScope<'a> {
     pub cancel: &'a dyn Cancel,
 }
 
-impl VerifyScope<'_> {
-    /// The whole ledger, with `threads` worker threads.
-    pub fn whole(threads: usize) -> Self {
-        VerifyScope { threads, from_block: 0, sizes: &[], cancel: &|| Ok(()) }
+impl<'a> VerifyScope<'a> {
+    /// The whole ledger.
+    pub fn whole(workers: &'a Workers) -> Self {
+        VerifyScope { workers, from_block: 0, sizes: &[], cancel: &|| Ok(()) }
     }
 }
 
@@ -110,8 +105,10 @@ pub struct VerifySummary {
 
 /// Receives the faults.
 type Report<'a> = &'a mut dyn FnMut(Fault);
+/// Receives the readable leaves of a block, including its header leaf.
+type EachBlock<'a> = &'a mut dyn FnMut(&[StoredLeaf]) -> Result<()>;
 
-/// Verifies `ledger` up to its current end. `each` is called with every readable leaf in order
+/// Verifies `ledger` up to its current end. `each` is called with all readable leaves in order
 /// (with [`super::Slot::Skipped`] if only the body is lost), `fault` with every fault, and
 /// `progress` with the number of processed leaves.
 ///
@@ -120,7 +117,7 @@ type Report<'a> = &'a mut dyn FnMut(Fault);
 pub fn verify(
     ledger: &Ledger,
     scope: &VerifyScope<'_>,
-    each: &mut dyn FnMut(&StoredLeaf),
+    each: EachBlock<'_>,
     fault: &mut dyn FnMut(Fault),
     progress: &dyn Fn(u64),
 ) -> Result<VerifySummary> {
@@ -132,88 +129,37 @@ pub fn verify(
     let start = Start::find(store, scope.from_block, fault)?;
     let mut walker = Walker::new(store, end, start.segment, start.block);
     let mut auditor = Auditor::new(store, end, start, scope.sizes, fault)?;
-    let mut take = |job: Job, found: Inspection, fault: Report<'_>| -> Result<()> {
-        auditor.take(&job, found, each, fault)?;
-        progress(auditor.leaves());
-        Ok(())
-    };
-    let whole = match scope.threads {
-        0 | 1 => run_alone(scope, store.collection(), &mut walker, fault, &mut take)?,
-        _ => run_parallel(scope, store.collection(), &mut walker, fault, &mut take)?,
-    };
-    if whole { auditor.finish(walker.lost(), fault) } else { Ok(auditor.stop()) }
+    let collection = store.collection();
+    let is_whole = scope.workers.pipeline(
+        |job: Job| read_block(job, collection),
+        |mut blocks| -> Result<bool> {
+            loop {
+                while blocks.has_room()
+                    && let Some(job) = walker.next(fault)?
+                {
+                    blocks.push(job);
+                }
+                if !blocks.is_empty() && scope.cancel.check().is_err() {
+                    return Ok(false);
+                }
+                let Some(block) = blocks.pop().transpose()? else { return Ok(true) };
+                auditor.take(&block.job, block.found, each, fault)?;
+                progress(auditor.leaves());
+            }
+        },
+    )?;
+    if is_whole { auditor.finish(walker.lost(), fault) } else { Ok(auditor.stop()) }
 }
 
-/// Processes the blocks on this thread. Returns false if the run was stopped.
-fn run_alone(
-    scope: &VerifyScope<'_>,
-    collection: [u8; 16],
-    walker: &mut Walker<'_>,
-    fault: Report<'_>,
-    take: &mut dyn FnMut(Job, Inspection, Report<'_>) -> Result<()>,
-) -> Result<bool> {
-    while let Some(job) = walker.next(fault)? {
-        if scope.cancel.check().is_err() {
-            return Ok(false);
-        }
-        let found = run(&job, collection)?;
-        take(job, found, fault)?;
-    }
-    Ok(true)
+/// A block that was read and hashed.
+struct HashedBlock {
+    job: Job,
+    found: Inspection,
 }
 
-/// Reads and hashes the block of a job.
-fn run(job: &Job, collection: [u8; 16]) -> Result<Inspection> {
+fn read_block(job: Job, collection: [u8; 16]) -> Result<HashedBlock> {
     let mut window = Window::new(job.file.clone(), job.path.clone(), STREAM_BYTES)?;
     walk::missing_is_none(window.fetch_block(job.offset, &job.head))?;
-    Ok(inspect(&mut window, job.offset, &job.head, collection))
-}
-
-type Reply = mpsc::SyncSender<Result<Inspection>>;
-
-/// Distributes blocks to worker threads and processes their results in order. Returns false if the
-/// run was stopped.
-fn run_parallel(
-    scope: &VerifyScope<'_>,
-    collection: [u8; 16],
-    walker: &mut Walker<'_>,
-    fault: Report<'_>,
-    take: &mut dyn FnMut(Job, Inspection, Report<'_>) -> Result<()>,
-) -> Result<bool> {
-    let threads = scope.threads;
-    let (sender, receiver) = mpsc::channel::<(Job, Reply)>();
-    let receiver = Mutex::new(receiver);
-    thread::scope(|workers| {
-        // Moved into this closure so that it is dropped on every exit, which ends the workers.
-        let sender = sender;
-        for _ in 0..threads {
-            let name = "blockdb-verify";
-            let started =
-                thread::Builder::new().name(name.to_owned()).spawn_scoped(workers, || {
-                    loop {
-                        let next = receiver.lock().recv();
-                        let Ok((job, reply)) = next else { return };
-                        // The receiver is gone only if the verification has already failed.
-                        let _ = reply.send(run(&job, collection));
-                    }
-                });
-            started.map_err(|cause| not_started(name, &cause))?;
-        }
-        let mut waiting = VecDeque::new();
-        loop {
-            while waiting.len() < 2 * threads {
-                let Some(job) = walker.next(fault)? else { break };
-                let (reply, result) = mpsc::sync_channel(1);
-                let lost = |_| Error::new(Code::Internal, "no verification worker is left");
-                sender.send((job.clone(), reply)).map_err(lost)?;
-                waiting.push_back((job, result));
-            }
-            let Some((job, result)) = waiting.pop_front() else { return Ok(true) };
-            if scope.cancel.check().is_err() {
-                return Ok(false);
-            }
-            let lost = |_| Error::new(Code::Internal, "a verification worker failed");
-            take(job, result.recv().map_err(lost)??, fault)?;
-        }
-    })
+    let found = inspect(&mut window, job.offset, &job.head, collection);
+    Ok(HashedBlock { job, found })
 }

@@ -216,11 +216,11 @@ impl Environment {
             ),
         };
         let work = Arc::new(work);
-        let (clock, signal) = (host.clock.clone(), (!read_only).then(|| work.clone()));
+        let signal = (!read_only).then(|| work.clone());
         let env = Environment {
             // Maps take at most half of the time of one worker.
             maps: PacedQueue::new(host.clock.clone(), 1, signal.clone()),
-            columns: Arc::new(ColumnWork::new(pool.clone(), cache.clone(), clock, &tuning, signal)),
+            columns: Arc::new(ColumnWork::new(pool.clone(), cache.clone(), &host, &tuning, signal)),
             pool,
             archive: Arc::new(Archive::new(
                 &host,

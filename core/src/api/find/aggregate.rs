@@ -4,19 +4,25 @@ use crate::api::engine::Records;
 use crate::collection::query::{Aggregation, Groups};
 use crate::document::Document;
 use crate::error::Result;
+use crate::host::parallel::Workers;
 use crate::host::supervision::LargeMemory;
+use crate::limits::AGGREGATE_BYTES_MIN;
 
 /// Returns the groups of the records that match the filter of `aggregation`. `read` returns the same records for each pass.
 pub fn group(
     aggregation: &Aggregation,
     read: impl Fn() -> Result<Records>,
 ) -> Result<Vec<Document>> {
-    let (mut groups, mut memory) = (Groups::new(aggregation), LargeMemory::default());
+    // The records can come from a server, so there may be no memory budget.
+    let mut groups = Groups::new(aggregation, Workers::one(), AGGREGATE_BYTES_MIN);
+    let mut memory = LargeMemory::default();
     loop {
+        let mut adder = groups.adder();
         for record in read()? {
-            groups.add(&record?.encoded(), 1)?;
-            memory.grow_to(groups.bytes())?;
+            adder.add(&record?.encoded(), 1)?;
+            memory.grow_to(adder.groups_bytes())?;
         }
+        adder.flush()?;
         if !groups.next_pass()? {
             break;
         }

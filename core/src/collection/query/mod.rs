@@ -48,7 +48,7 @@ pub mod words;
 
 use crate::document::fields::decimal;
 pub use crate::document::fields::{order, path, reached, reading};
-pub use aggregate::{Aggregate, Aggregation, Groups, Period};
+pub use aggregate::{Adder, Aggregate, Aggregation, Groups, Period};
 pub use cursor::{Cursor, query_hash};
 pub use fields::Projection;
 pub use filter::Filter;

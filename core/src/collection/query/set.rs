@@ -7,9 +7,12 @@ use std::hint::{black_box, select_unpredictable};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// The strings that are worth fetching together.
-pub(super) const BATCH: usize = 64;
-/// So many slots and their strings stay in the processor's cache.
-const CACHED_SLOTS: usize = 1 << 14;
+const BATCH: usize = 64;
+/// Smaller sets stay in the processor's cache, even if a query fills dozens in turn.
+const CACHED_SLOTS: usize = 1 << 9;
+/// A set with more strings or bytes may not have room for another batch of a few million.
+const CROWDED_STRINGS: usize = 8 << 20;
+const CROWDED_BYTES: usize = 2 << 30;
 /// The bits of a slot that have a position.
 const POSITION: u32 = (1 << 24) - 1;
 
@@ -83,6 +86,11 @@ impl ByteSet {
         (self.list.bytes.len() + size_of_val(&*self.list.ends) + size_of_val(&*self.slots)) as u64
     }
 
+    /// Whether the set is close to its limits.
+    pub fn is_crowded(&self) -> bool {
+        self.list.len() > CROWDED_STRINGS || self.list.bytes.len() > CROWDED_BYTES
+    }
+
     /// The position of a string.
     pub fn position(&self, string: &[u8]) -> Option<usize> {
         self.find(string, self.hash(string)).ok()
@@ -91,10 +99,36 @@ impl ByteSet {
     /// The position of a string, and whether it is new.
     #[inline]
     pub fn insert(&mut self, string: &[u8]) -> (usize, bool) {
+        self.insert_hashed(string, self.hash(string))
+    }
+
+    /// Inserts the strings at the positions `chosen`. Calls `visit` for each one: with its position in `strings`, its
+    /// position in the set, and whether it is new.
+    #[inline]
+    pub fn insert_each(
+        &mut self,
+        strings: &ByteList,
+        chosen: &[u32],
+        mut visit: impl FnMut(usize, usize, bool),
+    ) {
+        let mut hashes = [0; BATCH];
+        for batch in chosen.chunks(BATCH) {
+            for (hash, at) in hashes.iter_mut().zip(batch) {
+                *hash = self.hash(strings.get(*at as usize));
+            }
+            self.prefetch(&hashes[..batch.len()]);
+            for (hash, at) in hashes.iter().zip(batch) {
+                let (position, is_new) = self.insert_hashed(strings.get(*at as usize), *hash);
+                visit(*at as usize, position, is_new);
+            }
+        }
+    }
+
+    #[inline]
+    fn insert_hashed(&mut self, string: &[u8], hash: u64) -> (usize, bool) {
         if 4 * (self.list.len() + 1) > 3 * self.slots.len() {
             self.grow();
         }
-        let hash = self.hash(string);
         match self.find(string, hash) {
             Ok(at) => (at, false),
             Err(free) => {
@@ -106,14 +140,14 @@ impl ByteSet {
         }
     }
 
-    /// Reads the memory that inserting the first of `strings` will need. In these short loops, no read waits for another one.
-    pub fn prefetch(&self, strings: &ByteList) {
+    /// Reads the memory that inserting strings with these hashes will need. In these short loops, no read waits for another one.
+    fn prefetch(&self, hashes: &[u64]) {
         if self.slots.len() <= CACHED_SLOTS || self.list.len() == 0 {
             return;
         }
         let (mut all, mask) = ([0; BATCH], self.slots.len() - 1);
-        let all = &mut all[..strings.len().min(BATCH)];
-        all.iter_mut().zip(strings.iter()).for_each(|(own, string)| *own = self.hash(string));
+        let all = &mut all[..hashes.len()];
+        all.copy_from_slice(hashes);
         for own in all.iter_mut() {
             let [first, second] = [0, 1].map(|step| self.slots[(*own as usize + step) & mask]);
             let slot = select_unpredictable(first & !POSITION == tag(*own), first, second);

@@ -55,14 +55,18 @@ impl Verification<'_> {
         let position = collection.ledger.position();
         let beside_writer = self.shard.env.beside_writer;
         let sizes = signatures.sizes();
-        let mut each = |leaf: &StoredLeaf| {
-            key_check.add_leaf(leaf);
-            indexes::add_leaf(&mut index_checks, leaf);
-            derived.iter_mut().for_each(|check| check.add_leaf(leaf));
-            erasures.add_leaf(leaf);
-            maps.add_leaf(leaf);
-            times.add(leaf.kind, leaf.seq, leaf.time_us);
-            signatures.add_leaf(leaf);
+        let workers = &run.workers;
+        let mut each = |leaves: &[StoredLeaf]| {
+            for leaf in leaves {
+                key_check.add_leaf(leaf);
+                erasures.add_leaf(leaf);
+                maps.add_leaf(leaf);
+                times.add(leaf.kind, leaf.seq, leaf.time_us);
+                signatures.add_leaf(leaf);
+            }
+            // These checks decode the documents, which takes longer than all others.
+            indexes::add_leaves(&mut index_checks, leaves, workers)?;
+            derived.iter_mut().try_for_each(|check| check.add_leaves(leaves, workers))
         };
         let mut live_tail = false;
         let (listed_before, mut unlisted) = (report.faults.len(), 0_u64);
@@ -76,7 +80,7 @@ impl Verification<'_> {
             }
         };
         let scope = VerifyScope {
-            threads: run.threads,
+            workers,
             from_block: self.options.from_block.unwrap_or(0),
             sizes: &sizes,
             cancel: self.options,
@@ -138,9 +142,9 @@ impl Verification<'_> {
         let now = state.collections.get(&collection.id).unwrap_or(view);
         if summary.next_block.is_none() && now.descriptor.status != Status::Purged {
             let from_seq = summary.from_seq;
-            entries = key_check.finish(from_seq, &mut faults)?;
+            entries = key_check.finish(from_seq, workers, &mut faults)?;
             for check in index_checks {
-                index_entries += check.finish(view, from_seq, &mut faults)?;
+                index_entries += check.finish(view, from_seq, workers, &mut faults)?;
             }
         }
         // The operator's own run has `note_future` instead.

@@ -9,8 +9,10 @@ use crate::database::verify::Fault;
 use crate::database::verify::tables::{self, Fingerprint, Rules};
 use crate::document::Document;
 use crate::error::Result;
+use crate::host::parallel::Workers;
 use crate::ledger::{Slot, StoredLeaf};
 use crate::proof::{Erasures, LeafKind};
+use crate::shard::derived::check_in_pieces;
 use crate::shard::index::{Index, record_keys};
 use crate::shard::state::View;
 use crate::table::{EntryRef, Manifest, TableSet};
@@ -50,20 +52,50 @@ pub(in crate::database) fn checks(
     indexes.iter().map(one).collect()
 }
 
-/// Adds the index entries of a leaf to the expected sums.
-pub(in crate::database) fn add_leaf(checks: &mut [IndexCheck], leaf: &StoredLeaf) {
-    if checks.is_empty() || leaf.kind != LeafKind::Record {
+/// The entries that some leaves have in an index.
+#[derive(Clone, Copy, Default)]
+struct Entries {
+    sum: Fingerprint,
+    /// Whether the entries of a leaf are unknown, so that the sums cannot be compared.
+    are_unknown: bool,
+}
+
+/// Adds the index entries of leaves to the expected sums.
+pub(in crate::database) fn add_leaves(
+    checks: &mut [IndexCheck],
+    leaves: &[StoredLeaf],
+    workers: &Workers,
+) -> Result<()> {
+    if checks.is_empty() {
+        return Ok(());
+    }
+    let of_piece = |leaves: &[StoredLeaf]| {
+        let mut all = vec![Entries::default(); checks.len()];
+        leaves.iter().for_each(|leaf| add_leaf(checks, leaf, &mut all));
+        all
+    };
+    for piece in check_in_pieces(leaves, workers, of_piece)? {
+        for (check, entries) in checks.iter_mut().zip(piece) {
+            check.expected.merge(entries.sum);
+            check.unreadable |= entries.are_unknown;
+        }
+    }
+    Ok(())
+}
+
+/// Adds the entries of a leaf to `all`, which has one element for each of `checks`.
+fn add_leaf(checks: &[IndexCheck], leaf: &StoredLeaf, all: &mut [Entries]) {
+    if leaf.kind != LeafKind::Record {
         return;
     }
     let Slot::Live { body, .. } = &leaf.slot else {
-        // The lost document is already reported as a fault. Its index entries are unknown, so the
-        // sums cannot be compared.
+        // The lost document is already reported as a fault.
         let lost = matches!(leaf.slot, Slot::Skipped);
-        checks.iter_mut().for_each(|check| check.unreadable |= lost);
+        all.iter_mut().for_each(|entries| entries.are_unknown |= lost);
         return;
     };
     let document = Document::from_trusted(body.clone());
-    for check in checks.iter_mut().filter(|check| check.covers(leaf.seq)) {
+    for (check, entries) in checks.iter().zip(all).filter(|(check, _)| check.covers(leaf.seq)) {
         match record_keys(std::slice::from_ref(&check.index), &document, leaf.actor.as_deref()) {
             Ok(keys) => {
                 // Outdated tables have other keys for this record, unless it was written after the upgrade.
@@ -72,15 +104,14 @@ pub(in crate::database) fn add_leaf(checks: &mut [IndexCheck], leaf: &StoredLeaf
                     let object = document.try_to_object();
                     object.is_ok_and(|object| check.index.fields.has_new_values(&object))
                 };
-                let differs = check.is_outdated && (has_elements || has_new_values());
-                check.unreadable |= differs;
+                entries.are_unknown |= check.is_outdated && (has_elements || has_new_values());
                 for key in keys.iter().flat_map(|(_, keys)| &keys.keys) {
-                    check.expected.add(key, leaf.seq, leaf.seq);
+                    entries.sum.add(key, leaf.seq, leaf.seq);
                 }
             }
             // A record without valid index keys is refused when it is written, or it makes building
             // the index fail.
-            Err(_) => check.unreadable = true,
+            Err(_) => entries.are_unknown = true,
         }
     }
 }
@@ -101,10 +132,11 @@ impl IndexCheck {
         self,
         view: &View,
         from_seq: u64,
+        workers: &Workers,
         faults: &mut Vec<Fault>,
     ) -> Result<u64> {
         let expected = (!self.unreadable).then_some(self.expected);
-        tables::compare(view, &self, expected, from_seq, &self.tables, faults)
+        tables::compare(view, &self, expected, from_seq, &self.tables, workers, faults)
     }
 }
 

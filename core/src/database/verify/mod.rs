@@ -41,6 +41,7 @@ use crate::database::verify::claims::Held;
 use crate::database::verify::signatures::KnownKeys;
 use crate::error::{Code, Error, Result};
 use crate::host::cancel::Cancel;
+use crate::host::parallel::Workers;
 use crate::host::supervision;
 use crate::proof::VerifierKeys;
 use crate::shard::Shard;
@@ -55,7 +56,7 @@ pub(super) use report::{add_error, is_damage, of_error};
 pub struct VerifyOptions {
     /// One collection by name. By default all collections are verified, including dropped ones.
     pub collection: Option<String>,
-    /// Number of worker threads; 0 means one per processor.
+    /// The largest number of threads; 0 means one per processor.
     pub threads: usize,
     /// The trusted keys. After a rotation, an earlier key is enough; the report then names the new one. By default the
     /// keys in the system collection are used. An attacker who can write to the whole folder can replace those. The logs must
@@ -104,7 +105,7 @@ pub(super) struct Verification<'a> {
 
 /// What a [`Verification`] determines before each reading of the collections.
 struct Run {
-    threads: usize,
+    workers: Workers,
     keys: KnownKeys,
     /// What the caller has brought, with the collection that it is compared with.
     held: Vec<(CollectionId, Held)>,
@@ -181,11 +182,9 @@ impl<'a> Verification<'a> {
             let Some(valid) = claim.verify(&keys, &mut report.faults)? else { continue };
             held.extend(self.log_of(&valid, &keys, &mut report)?.map(|id| (id, valid)));
         }
-        let threads = match options.threads {
-            0 => std::thread::available_parallelism().map_or(1, usize::from),
-            threads => threads,
-        };
-        let run = Run { threads, keys, held };
+        let workers = Workers::of(&self.shard.env.host);
+        let workers = if options.threads == 0 { workers } else { workers.at_most(options.threads) };
+        let run = Run { workers, keys, held };
         let mut views = self.views_to_verify(&run)?;
         views.retain(|view| only.is_none_or(|names| names.contains(&view.descriptor.name)));
         self.verify_key_records(&run.keys, &mut report)?;

@@ -5,7 +5,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use xxhash_rust::xxh3::Xxh3;
+use xxhash_rust::xxh3::xxh3_128;
 
 use crate::collection::Status;
 use crate::database::verify::Verification;
@@ -13,6 +13,7 @@ use crate::database::verify::indexes;
 use crate::database::verify::{Fault, VerifyReport, is_damage, of_error};
 use crate::disk::archive::is_object;
 use crate::error::Result;
+use crate::host::parallel::Workers;
 use crate::host::supervision;
 use crate::host::sync::atomic::Ordering;
 use crate::ledger::StoredLeaf;
@@ -33,12 +34,16 @@ pub(in crate::database) struct Fingerprint {
 
 impl Fingerprint {
     pub fn add(&mut self, key: &[u8], rank: u64, seq: u64) {
-        let mut hash = Xxh3::new();
-        hash.update(&rank.to_le_bytes());
-        hash.update(&seq.to_le_bytes());
-        hash.update(key);
-        self.sum = self.sum.wrapping_add(hash.digest128());
-        self.count += 1;
+        // Two short hashes take less time than one that is fed in parts.
+        let parts =
+            [xxh3_128(key), u128::from(rank) << 64 | u128::from(seq)].map(u128::to_le_bytes);
+        self.merge(Fingerprint { sum: xxh3_128(parts.as_flattened()), count: 1 });
+    }
+
+    /// Adds the entries of another sum.
+    pub fn merge(&mut self, other: Fingerprint) {
+        self.sum = self.sum.wrapping_add(other.sum);
+        self.count += other.count;
     }
 }
 
@@ -114,7 +119,7 @@ impl Verification<'_> {
 }
 
 /// What the entries of some tables must be.
-pub(in crate::database) trait Rules {
+pub(in crate::database) trait Rules: Sync {
     /// What a fault says about a wrong entry.
     const WRONG: &'static str;
 
@@ -175,7 +180,7 @@ impl<'v> KeyCheck<'v> {
     }
 
     /// Compares the tables with the added leaves, which are those from `from_seq` on. Returns the number of entries.
-    pub fn finish(self, from_seq: u64, faults: &mut Vec<Fault>) -> Result<u64> {
+    pub fn finish(self, from_seq: u64, workers: &Workers, faults: &mut Vec<Fault>) -> Result<u64> {
         let collection = &self.view.collection;
         let what = match collection.has_personal_keys {
             true => "the leaf contains the key, although the keys of the collection are personal",
@@ -185,7 +190,7 @@ impl<'v> KeyCheck<'v> {
             Fault::of_file(self.view, collection.dir.clone(), Some(*seq), what.to_owned())
         };
         faults.extend(self.misplaced.iter().map(fault));
-        compare(self.view, &self, Some(self.expected), from_seq, &self.tables, faults)
+        compare(self.view, &self, Some(self.expected), from_seq, &self.tables, workers, faults)
     }
 }
 
@@ -217,6 +222,16 @@ impl Rules for KeyCheck<'_> {
     }
 }
 
+/// The result of reading one table.
+#[derive(Default)]
+struct ReadTable {
+    /// The sum over the entries that are compared.
+    sum: Fingerprint,
+    /// The number of all entries of records.
+    count: u64,
+    fault: Option<Fault>,
+}
+
 /// Reads all tables and compares the entries of records from `from_seq` on with `expected`, the sum that the ledger
 /// gives. Without it, they are only read. Returns the number of entries.
 pub(in crate::database) fn compare<R: Rules>(
@@ -225,25 +240,31 @@ pub(in crate::database) fn compare<R: Rules>(
     expected: Option<Fingerprint>,
     from_seq: u64,
     tables: &TableSet,
+    workers: &Workers,
     faults: &mut Vec<Fault>,
 ) -> Result<u64> {
-    let mut sum = Fingerprint::default();
-    let (mut is_readable, mut count) = (true, 0);
-    for table in tables.tables() {
+    let read = workers.map_each(tables.tables(), |table| {
+        let mut read = ReadTable::default();
         let checked = table.verify(&mut |entry| {
             supervision::check()?;
             if rules.is_of_record(&entry) {
-                count += 1;
+                read.count += 1;
                 if entry.seq >= from_seq && !rules.is_erased(entry.seq) {
-                    sum.add(entry.key, entry.rank, entry.seq);
+                    read.sum.add(entry.key, entry.rank, entry.seq);
                 }
             }
             Ok(())
         });
-        if let Err(error) = checked {
-            is_readable = false;
-            faults.push(of_error(&view.descriptor.name, &table.path(), error)?);
-        }
+        let fault =
+            checked.err().map(|error| of_error(&view.descriptor.name, &table.path(), error));
+        Ok(ReadTable { fault: fault.transpose()?, ..read })
+    })?;
+    let is_readable = read.iter().all(|table| table.fault.is_none());
+    let count = read.iter().map(|table| table.count).sum();
+    let mut sum = Fingerprint::default();
+    for table in read {
+        sum.merge(table.sum);
+        faults.extend(table.fault);
     }
     if let Some(expected) = expected.filter(|expected| is_readable && sum != *expected) {
         name_faults(view, rules, (sum, expected), tables, faults)?;

@@ -412,9 +412,14 @@ impl BlockBuilder {
         raw_bytes: u64,
         compression: Compression,
     ) -> Result<Vec<u8>> {
+        Ok(self.finish_frames(compression)?.with_header(header, hash, raw_bytes))
+    }
+
+    /// Like [`BlockBuilder::finish`], for a block whose header is not known yet.
+    pub fn finish_frames(&mut self, compression: Compression) -> Result<BlockFrames> {
         self.close_leaves(compression);
         self.close_bodies(compression);
-        let result = self.assemble(header, hash, raw_bytes);
+        let result = self.assemble();
         self.clear();
         result
     }
@@ -428,7 +433,7 @@ impl BlockBuilder {
         (self.leaf_count, self.body_count) = (0, 0);
     }
 
-    fn assemble(&self, header: &BlockHeader, hash: &Hash, raw_bytes: u64) -> Result<Vec<u8>> {
+    fn assemble(&self) -> Result<BlockFrames> {
         let frames = self.leaves.frames.len() + self.bodies.frames.len();
         let head_bytes = HEAD_FIXED_BYTES + frames * ENTRY_BYTES;
         let block_bytes = head_bytes + self.leaves.stored.len() + self.bodies.stored.len();
@@ -443,13 +448,7 @@ impl BlockBuilder {
         for size in [head_bytes, block_bytes, runs[0], runs[1]] {
             bytes.extend_from_slice(&(size as u32).to_le_bytes());
         }
-        for number in [raw_bytes, header.id, header.first_seq, header.count] {
-            bytes.extend_from_slice(&number.to_le_bytes());
-        }
-        bytes.extend_from_slice(&header.timestamp.to_le_bytes());
-        for hash in [&header.previous_hash, &header.merkle_root, hash] {
-            bytes.extend_from_slice(hash);
-        }
+        bytes.resize(HEAD_FIXED_BYTES, 0);
         let mut end = head_bytes as u32;
         for frame in self.leaves.frames.iter().chain(&self.bodies.frames) {
             end += frame.stored_bytes;
@@ -458,11 +457,36 @@ impl BlockBuilder {
             }
             bytes.push(frame.codec as u8);
         }
-        let crc = crc32c::crc32c(&bytes[4..]);
-        bytes[..4].copy_from_slice(&crc.to_le_bytes());
         bytes.extend_from_slice(&self.leaves.stored);
         bytes.extend_from_slice(&self.bodies.stored);
-        Ok(bytes)
+        Ok(BlockFrames { bytes })
+    }
+}
+
+/// The bytes of a block, with zeros for the header's fields and for the checksum of the head.
+#[derive(Debug)]
+pub(in crate::ledger) struct BlockFrames {
+    bytes: Vec<u8>,
+}
+
+impl BlockFrames {
+    /// Completes the head, and returns the bytes of the block.
+    pub fn with_header(self, header: &BlockHeader, hash: &Hash, raw_bytes: u64) -> Vec<u8> {
+        let mut bytes = self.bytes;
+        let numbers = [
+            raw_bytes,
+            header.id,
+            header.first_seq,
+            header.count,
+            header.timestamp.cast_unsigned(),
+        ];
+        let hashes = [header.previous_hash, header.merkle_root, *hash];
+        bytes[24..64].copy_from_slice(numbers.map(u64::to_le_bytes).as_flattened());
+        bytes[64..HEAD_FIXED_BYTES].copy_from_slice(hashes.as_flattened());
+        let head_bytes = u32_at(&bytes, 8) as usize;
+        let crc = crc32c::crc32c(&bytes[4..head_bytes]);
+        bytes[..4].copy_from_slice(&crc.to_le_bytes());
+        bytes
     }
 }
 

@@ -263,9 +263,10 @@ fn a_run_from_a_block_whose_position_is_lost_reads_all_blocks() {
     let path = ledger.store.segment_path(position.segment);
     // The first block head of the unfinished segment is directly after the file header.
     bench.disk.flip(&path, 70, 0xff);
-    let scope = VerifyScope { from_block: position.blocks - 1, ..VerifyScope::whole(1) };
+    let workers = crate::host::parallel::Workers::one();
+    let scope = VerifyScope { from_block: position.blocks - 1, ..VerifyScope::whole(&workers) };
     let mut faults = Vec::new();
-    let each = &mut |_: &StoredLeaf| ();
+    let each = &mut |_: &[StoredLeaf]| Ok(());
     let found = &mut |fault| faults.push(fault);
     let summary = verify(&bench.open(position), &scope, each, found, &|_| ());
     assert_eq!(summary.expect("a working disk").from_seq, 0);

@@ -219,8 +219,12 @@ fn naive_root(leaves: &[Hash]) -> Hash {
 
 fn verify_all(ledger: &Ledger, threads: usize) -> (VerifySummary, Vec<Fault>, u64) {
     let (mut faults, mut seen) = (Vec::new(), 0);
-    let each = &mut |_: &StoredLeaf| seen += 1;
-    let scope = VerifyScope::whole(threads);
+    let each = &mut |leaves: &[StoredLeaf]| {
+        seen += leaves.len() as u64;
+        Ok(())
+    };
+    let workers = crate::host::parallel::Workers::exactly(threads);
+    let scope = VerifyScope::whole(&workers);
     let summary = verify(ledger, &scope, each, &mut |fault| faults.push(fault), &|_| ());
     (summary.expect("a working disk"), faults, seen)
 }

@@ -2,7 +2,7 @@
 
 use super::tree::{Tree, block_fault};
 use super::walk::{Job, Lost, missing_is_none, report};
-use super::{Fault, FaultKind, Report, VerifySummary};
+use super::{EachBlock, Fault, FaultKind, Report, VerifySummary};
 use crate::error::{Error, Result};
 use crate::ledger::format::footer::Wanted;
 use crate::ledger::format::leaf::{Slot, StoredLeaf, Tally};
@@ -128,7 +128,7 @@ impl<'a> Auditor<'a> {
         &mut self,
         job: &Job,
         mut found: Inspection,
-        each: &mut dyn FnMut(&StoredLeaf),
+        each: EachBlock<'_>,
         fault: Report<'_>,
     ) -> Result<()> {
         let header = job.head.header();
@@ -171,10 +171,9 @@ impl<'a> Auditor<'a> {
                 let what = "the body does not contain key and document";
                 fault(Fault { seq: Some(leaf.seq), ..block_fault(job, 0, what) });
             }
-            each(leaf);
         }
-        each(&StoredLeaf::of_header(header));
-        Ok(())
+        found.leaves.push(StoredLeaf::of_header(header));
+        each(&found.leaves)
     }
 
     fn check_chain(&self, job: &Job, header: &BlockHeader, fault: Report<'_>) {

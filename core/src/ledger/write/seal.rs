@@ -1,12 +1,18 @@
 //! Sealing: computes the bytes of a block, its header and its tile hashes from leaves in memory. It
-//! writes nothing. Blocks are sealed in order, and any number of them may wait to be appended. The
-//! frontier of the tree is kept between seals. After an open, it is computed from the tiles and the
-//! last leaves, and must match the root in the last block's header.
+//! writes nothing. There are two steps:
+//!
+//! 1. *Preparing* hashes the leaves and compresses the frames. It needs no earlier block, so several
+//!    threads can prepare blocks at once.
+//! 2. The [`Sealer`] adds the hashes to the tree and completes the header, in the order of the blocks.
+//!
+//! Any number of sealed blocks may wait to be appended. The frontier of the tree is kept between seals.
+//! After an open, it is computed from the tiles and the last leaves, and must match the root in the last
+//! block's header.
 
 use std::cell::Cell;
 
 use crate::error::{Code, Error, Result};
-use crate::ledger::format::block::{BlockBuilder, SlotRef};
+use crate::ledger::format::block::{BlockBuilder, BlockFrames, SlotRef};
 use crate::ledger::format::footer::Wanted;
 use crate::ledger::format::leaf::{PendingLeaf, Tally, is_encodable};
 use crate::ledger::position::LedgerPosition;
@@ -57,6 +63,16 @@ pub(in crate::ledger) struct Sealer {
     frontier: Frontier,
     blocks: u64,
     head: Hash,
+}
+
+/// The parts of a block that do not depend on earlier blocks.
+#[derive(Debug)]
+pub struct PreparedBlock {
+    first_seq: u64,
+    /// The hashes of the leaves, without the header leaf.
+    hashes: Vec<Hash>,
+    frames: BlockFrames,
+    tally: Tally,
     /// Whether the ledger stores leaf hashes. Otherwise leaf frames contain some commitments.
     has_leaf_level: bool,
 }
@@ -73,51 +89,32 @@ thread_local! {
     static SCRATCH: Cell<Option<Box<Scratch>>> = const { Cell::new(None) };
 }
 
-impl Sealer {
-    /// Continues at `end`.
-    pub fn load(store: &Store, end: &LedgerPosition) -> Result<Sealer> {
-        let has_leaf_level = store.tree().has_leaf_level()?;
-        let frontier = load_frontier(store, end)?;
-        assert_eq!(frontier.size(), end.end_seq, "the tree continues at the end of the ledger");
-        Ok(Sealer { frontier, blocks: end.blocks, head: end.head, has_leaf_level })
-    }
-
-    /// The next sequence number.
-    pub fn end_seq(&self) -> u64 {
-        self.frontier.size()
-    }
-
-    /// Seals the next `count` leaves. On failure the state is unchanged.
-    pub fn seal(
-        &mut self,
+impl PreparedBlock {
+    /// Prepares the `count` leaves from `first_seq` on.
+    pub(in crate::ledger) fn new(
         store: &Store,
-        timestamp: i64,
+        first_seq: u64,
         leaves: &mut dyn Iterator<Item = PendingLeaf<'_>>,
         count: u64,
-    ) -> Result<SealedBlock> {
+    ) -> Result<PreparedBlock> {
         let mut scratch = SCRATCH.take().unwrap_or_default();
-        let mut next = self.clone();
-        let sealed = next.seal_with(&mut scratch, store, timestamp, leaves, count);
+        let prepared = PreparedBlock::with(&mut scratch, store, first_seq, leaves, count);
         scratch.builder.clear();
         scratch.leaves.clear();
         SCRATCH.set(Some(scratch));
-        let sealed = sealed?;
-        *self = next;
-        Ok(sealed)
+        prepared
     }
 
-    fn seal_with(
-        &mut self,
+    fn with(
         scratch: &mut Scratch,
         store: &Store,
-        timestamp: i64,
+        first_seq: u64,
         leaves: &mut dyn Iterator<Item = PendingLeaf<'_>>,
         count: u64,
-    ) -> Result<SealedBlock> {
+    ) -> Result<PreparedBlock> {
         let (collection, options) = (store.collection(), store.options());
-        let first_seq = self.frontier.size();
-        let header_seq = first_seq.saturating_add(count);
-        let block = first_seq..header_seq;
+        let has_leaf_level = store.tree().has_leaf_level()?;
+        let block = first_seq..first_seq.saturating_add(count);
         let mut tally = Tally { last_time_us: i64::MIN, ..Tally::default() };
         let mut hashes = Vec::new();
         for (seq, leaf) in (first_seq..).zip(leaves) {
@@ -131,7 +128,7 @@ impl Sealer {
             tally.add(leaf.kind, leaf.revision, leaf.time_us, leaf.body.len() as u64);
             tally.raw_bytes += (encoded_bytes + leaf.body.len()) as u64;
             let with_commitment =
-                !self.has_leaf_level && has_own_commitment(seq, &block, leaf_ref.body_len);
+                !has_leaf_level && has_own_commitment(seq, &block, leaf_ref.body_len);
             let (builder, frame_bytes) = (&mut scratch.builder, options.frame_bytes);
             builder.push_leaf(&leaf_ref, with_commitment, frame_bytes, options.compression);
             let slot = match is_hidden {
@@ -144,6 +141,40 @@ impl Sealer {
         if count == 0 || hashes.len() as u64 != count {
             return Err(Error::new(Code::Internal, "a seal has other leaves than its count"));
         }
+        let frames = scratch.builder.finish_frames(options.compression)?;
+        Ok(PreparedBlock { first_seq, hashes, frames, tally, has_leaf_level })
+    }
+}
+
+impl Sealer {
+    /// Continues at `end`.
+    pub fn load(store: &Store, end: &LedgerPosition) -> Result<Sealer> {
+        // Each block needs this answer. A ledger that cannot give it must not accept leaves.
+        store.tree().has_leaf_level()?;
+        let frontier = load_frontier(store, end)?;
+        assert_eq!(frontier.size(), end.end_seq, "the tree continues at the end of the ledger");
+        Ok(Sealer { frontier, blocks: end.blocks, head: end.head })
+    }
+
+    /// The next sequence number.
+    pub fn end_seq(&self) -> u64 {
+        self.frontier.size()
+    }
+
+    /// Seals the next block. On failure the state is unchanged.
+    pub fn seal(
+        &mut self,
+        store: &Store,
+        timestamp: i64,
+        block: PreparedBlock,
+    ) -> Result<SealedBlock> {
+        let PreparedBlock { first_seq, mut hashes, frames, mut tally, has_leaf_level } = block;
+        if first_seq != self.end_seq() {
+            return Err(Error::new(Code::Internal, "the prepared block is not the next one"));
+        }
+        let collection = store.collection();
+        let count = hashes.len() as u64;
+        let header_seq = first_seq + count;
         let mut levels = Levels::default();
         tiles::extend(&mut self.frontier, &hashes, &mut levels);
         let merkle_root = self.frontier.root();
@@ -152,13 +183,13 @@ impl Sealer {
         let header = BlockHeader { id, previous_hash, first_seq, count, merkle_root, timestamp };
         let hash = header.hash(collection, header_seq);
         tiles::extend(&mut self.frontier, &[hash], &mut levels);
-        if self.has_leaf_level {
+        if has_leaf_level {
             hashes.push(hash);
             levels[0] = hashes;
         }
         (self.blocks, self.head) = (id + 1, hash);
         add_header(&mut tally, &header, collection);
-        let bytes = scratch.builder.finish(&header, &hash, tally.raw_bytes, options.compression)?;
+        let bytes = frames.with_header(&header, &hash, tally.raw_bytes);
         Ok(SealedBlock { header, hash, first_seq, count, bytes, tiles: levels, tally })
     }
 }

@@ -1,10 +1,13 @@
 //! The sealer turns sealed records into blocks. It takes the sealed ranges in order, hashes and encodes them, and
 //! appends the blocks to their ledgers without fsync. It also seals records that have been pending for too long, and
 //! makes restart points. Only one thread at a time does this work, so a restart point never meets a block that is only
-//! partly written.
+//! partly written. If several large blocks wait, helpers hash and encode the next ones meanwhile (`ahead.rs`).
+
+mod ahead;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use self::ahead::Ahead;
 use crate::collection::CollectionId;
 use crate::error::{Code, Error, Result};
 use crate::host::bugs::bug;
@@ -17,7 +20,6 @@ use crate::shard::context::Context;
 use crate::shard::derived::KINDS;
 use crate::shard::environment::{Durability, Environment};
 use crate::shard::open_collection::{OpenCollection, SealJob};
-use crate::shard::pending;
 use crate::shard::replica::member::Member;
 use crate::shard::state::{ShardState, View};
 use crate::shard::two_phase::StepTrail;
@@ -171,12 +173,25 @@ impl Sealer {
     ) -> Result<usize> {
         // Blocks that are sealed from now on wait for the next call. During a load, the loop would not end otherwise,
         // and flushes and timers would wait for it.
-        let queued = self.sealed.lock().len();
+        let queued: Vec<CollectionId> = self.sealed.lock().iter().copied().collect();
+        if queued.is_empty() {
+            return Ok(0);
+        }
+        Ahead::run(cx, &queued, |ahead| self.write_queued(cx, restart, queued.len(), ahead))
+    }
+
+    fn write_queued(
+        &self,
+        cx: Context<'_>,
+        restart: &mut RestartPoint,
+        queued: usize,
+        ahead: &mut Ahead<'_>,
+    ) -> Result<usize> {
         let mut count = 0;
         while count < queued
             && let Some(id) = self.next_sealed()
         {
-            let written = self.write_block(cx, restart, id).inspect_err(|error| {
+            let written = self.write_block(cx, restart, id, ahead).inspect_err(|error| {
                 // The ledger does not show any part of the block, so writing it can be retried, in the same order.
                 self.sealed.lock().push_front(id);
                 if error.code() != Code::StorageFull {
@@ -217,6 +232,7 @@ impl Sealer {
         cx: Context<'_>,
         restart: &mut RestartPoint,
         id: CollectionId,
+        ahead: &mut Ahead<'_>,
     ) -> Result<()> {
         let state = cx.current();
         let Some(view) = state.collections.get(&id) else { return Ok(()) };
@@ -224,9 +240,8 @@ impl Sealer {
         drop(state);
         let Some(job) = collection.sealing.lock().front().cloned() else { return Ok(()) };
         collection.mend_end()?;
-        let parts = collection.pending.block(job.first_seq, job.count);
-        let mut leaves = pending::leaves(&parts);
-        let block = collection.ledger.seal(job.timestamp_us, &mut leaves, job.count)?;
+        let prepared = ahead.take(&collection, &job)?;
+        let block = collection.ledger.seal_prepared(job.timestamp_us, prepared)?;
         let head = (block.header.id, block.hash);
         let append = || {
             check_head(&collection, &job)?;

@@ -3,14 +3,14 @@
 
 use std::sync::Arc;
 
-use crate::collection::query::Target;
-use crate::collection::query::column::{Column, Row, RowValues};
-use crate::document::Document;
+use crate::collection::query::column::{Column, Row, RowReader};
+use crate::collection::query::{Encoded, Target};
 use crate::error::{Code, Error, Result};
+use crate::host::parallel::Workers;
 use crate::ledger::{Slot, StoredLeaf};
 use crate::proof::LeafKind;
 use crate::shard::columns::{ColumnFile, REPLACES, replaced_distance};
-use crate::shard::derived::{Check, Flaw};
+use crate::shard::derived::{Check, Flaw, check_in_pieces};
 use crate::shard::read::find::encoded;
 use crate::shard::state::View;
 use crate::sorting::ColdSort;
@@ -60,33 +60,58 @@ impl<'v> ColumnCheck<'v> {
         self.open.push(Open { file: file.clone(), field, target, column, is_gap });
         Ok(())
     }
-}
 
-impl Check for ColumnCheck<'_> {
-    /// A file with a flaw is not used any more, and a writer makes it again.
-    fn add_leaf(&mut self, leaf: &StoredLeaf) {
+    /// Opens the files that have the leaf `seq`, and closes all others. Returns the next leaf at which they change.
+    fn move_to(&mut self, seq: u64) -> u64 {
         let collection = &self.view.collection;
-        self.open.retain(|open| leaf.seq < open.file.seqs.end);
-        while let Some(file) = self.waiting.pop_if(|file| file.seqs.start <= leaf.seq) {
-            if leaf.seq < file.seqs.end
+        self.open.retain(|open| seq < open.file.seqs.end);
+        while let Some(file) = self.waiting.pop_if(|file| file.seqs.start <= seq) {
+            if seq < file.seqs.end
                 && let Err(error) = self.begin(&file)
             {
                 self.flaws.push(Flaw { file: collection.column_path(&file), seq: None, error });
                 collection.discard_column(&file);
             }
         }
-        for open in self.open.extract_if(.., |open| !open.agrees(self.view, leaf)) {
+        let ends = self.open.iter().map(|open| open.file.seqs.end);
+        ends.chain(self.waiting.last().map(|file| file.seqs.start)).min().unwrap_or(u64::MAX)
+    }
+
+    /// Compares the open columns with leaves that all of them have.
+    fn compare(&mut self, leaves: &[StoredLeaf], workers: &Workers) -> Result<()> {
+        if self.open.is_empty() {
+            return Ok(());
+        }
+        let (view, open) = (self.view, &self.open);
+        let pieces =
+            check_in_pieces(leaves, workers, |leaves| first_differences(view, open, leaves))?;
+        for (column, open) in std::mem::take(&mut self.open).into_iter().enumerate() {
+            let Some(seq) = pieces.iter().find_map(|piece| piece[column]) else {
+                self.open.push(open);
+                continue;
+            };
             let error = Error::new(
                 Code::Corrupt,
                 format!("the column of {} differs from the record", open.field),
             );
-            self.flaws.push(Flaw {
-                file: collection.column_path(&open.file),
-                seq: Some(leaf.seq),
-                error,
-            });
-            collection.discard_column(&open.file);
+            let file = view.collection.column_path(&open.file);
+            self.flaws.push(Flaw { file, seq: Some(seq), error });
+            view.collection.discard_column(&open.file);
         }
+        Ok(())
+    }
+}
+
+impl Check for ColumnCheck<'_> {
+    /// A file with a flaw is not used any more, and a writer makes it again.
+    fn add_leaves(&mut self, mut leaves: &[StoredLeaf], workers: &Workers) -> Result<()> {
+        while let Some(first) = leaves.first() {
+            let end_seq = self.move_to(first.seq);
+            let count = leaves.partition_point(|leaf| leaf.seq < end_seq).max(1);
+            self.compare(&leaves[..count], workers)?;
+            leaves = &leaves[count..];
+        }
+        Ok(())
     }
 
     fn finish(self: Box<Self>) -> Vec<Flaw> {
@@ -94,19 +119,47 @@ impl Check for ColumnCheck<'_> {
     }
 }
 
+/// For each of `columns`, the first of `leaves` from which it differs.
+fn first_differences(view: &View, columns: &[Open], leaves: &[StoredLeaf]) -> Vec<Option<u64>> {
+    let mut reader = RowReader::new(columns.iter().map(|open| open.target.as_ref()));
+    let mut differences = vec![None; columns.len()];
+    for leaf in leaves {
+        let document = leaf.record_document();
+        // The check of the ledger reports a record that cannot be read.
+        let record = document.as_ref().and_then(|document| encoded(leaf, document).ok());
+        if let Some(record) = &record {
+            reader.begin(record.document.borrowed());
+        }
+        for (place, (open, difference)) in columns.iter().zip(&mut differences).enumerate() {
+            let has = |row: Row, target: &Target| {
+                let has = |record: &Encoded<'_>| {
+                    let values = reader.values(place, target, record);
+                    values.ok().is_none_or(|values| open.column.has(row, &values))
+                };
+                record.as_ref().is_none_or(has)
+            };
+            if difference.is_none() && !open.agrees(view, leaf, has) {
+                *difference = Some(leaf.seq);
+            }
+        }
+    }
+    differences
+}
+
 impl Open {
-    fn agrees(&self, view: &View, leaf: &StoredLeaf) -> bool {
+    /// `has` compares a row with the values of a target in the document of `leaf`.
+    fn agrees(
+        &self,
+        view: &View,
+        leaf: &StoredLeaf,
+        has: impl FnOnce(Row, &Target) -> bool,
+    ) -> bool {
         let row = (leaf.seq - self.file.seqs.start) as Row;
         let Some(target) = &self.target else {
             return self.column.has(row, &replaced_distance(leaf).into());
         };
         match (leaf.kind, &leaf.slot, self.is_gap[row as usize]) {
-            (LeafKind::Record, Slot::Live { body, .. }, false) => {
-                let document = Document::from_trusted(body.clone());
-                let has = |record| Ok(self.column.has(row, &RowValues::of(&record, target)?));
-                // The check of the ledger reports a document that cannot be read.
-                encoded(leaf, &document).and_then(has).unwrap_or(true)
-            }
+            (LeafKind::Record, Slot::Live { .. }, false) => has(row, target),
             (LeafKind::Record, Slot::Live { .. }, true) => view.collection.is_erased(leaf.seq),
             // The record may have been erased since the file was made. The check of erasures finds out whether it was.
             (LeafKind::Record, ..) => true,

@@ -17,10 +17,19 @@ const LONG_SHARE: u64 = 4;
 pub(super) const FIELDS_MAX: usize = 32;
 /// The fields whose use is remembered.
 const REMEMBERED_MAX: usize = 4 * FIELDS_MAX;
-/// These columns may have `1 / BUDGET_SHARE` of the size of the ledger.
+/// These columns may have `1 / BUDGET_SHARE` of the size of the documents, or of the ledger (see [`LeafBytes`]).
 const BUDGET_SHARE: f64 = 2.0;
 /// A field that was not used for this long loses its columns to others.
 const IDLE_US: u64 = 3_600_000_000;
+
+/// The average size of a leaf.
+#[derive(Clone, Copy)]
+pub(super) struct LeafBytes {
+    /// In the ledger. This limits the columns that an import makes as a guess.
+    pub stored: f64,
+    /// Its document without compression. Columns have none either, so one of long texts can be as large as the whole ledger.
+    pub document: f64,
+}
 
 /// The use of the fields of a collection since the database was opened.
 #[derive(Debug, Default)]
@@ -121,12 +130,12 @@ impl Demand {
         }
     }
 
-    /// The wanted fields that fit into the budget, if the ledger has `leaf_bytes` for each leaf. Fields that have files
-    /// keep them while they are in use. Otherwise two large ones would replace each other for ever.
+    /// The wanted fields that fit into the budget. Fields that have files keep them while they are in use.
+    /// Otherwise two large ones would replace each other for ever.
     pub fn chosen(
         &self,
         is_allowed: impl Fn(&Target) -> bool,
-        leaf_bytes: f64,
+        leaf_bytes: LeafBytes,
         now_us: u64,
     ) -> Vec<Target> {
         let is_idle =
@@ -140,10 +149,13 @@ impl Demand {
             (true, bits) => (true, false, Reverse(used.last_us), bits),
             (false, bits) => (false, !used.has_files, Reverse(None), bits),
         });
-        let mut left = leaf_bytes / BUDGET_SHARE;
+        let mut taken = 0.0;
         wanted.retain(|used| {
-            let fits = used.row_bytes <= left;
-            left -= if fits { used.row_bytes } else { 0.0 };
+            let LeafBytes { stored, document } = leaf_bytes;
+            let is_guess = self.has_import && used.last_us.is_none();
+            let budget = if is_guess { stored } else { stored.max(document) } / BUDGET_SHARE;
+            let fits = taken + used.row_bytes <= budget;
+            taken += if fits { used.row_bytes } else { 0.0 };
             fits
         });
         wanted.iter().take(FIELDS_MAX).map(|used| used.target.clone()).collect()

@@ -1,25 +1,25 @@
 //! Making column files. One step chooses the fields, deletes the files of all others, and makes the missing files of one
-//! stripe, in one pass over its leaves. The newest stripes come first, because most questions concern them.
+//! stripe, in one pass over its leaves. The newest stripes come first, because most questions concern them. During an import
+//! and while the database is closed, a step makes several passes at once, each on its own thread.
 
 use std::borrow::Cow;
 use std::ops::Range;
-use std::panic::resume_unwind;
 use std::sync::Arc;
 
+use super::demand::LeafBytes;
 use super::queue::{MEMORY_SHARE, ROW_MEMORY_BYTES};
 use super::{ColumnFile, Files, REPLACES, erased_in, field_id};
 use crate::collection::Descriptor;
 use crate::collection::columns::ColumnChoice;
-use crate::collection::query::column::{Builder, RowValues};
+use crate::collection::query::column::{Builder, RowReader};
 use crate::collection::query::{Reached, Target};
 use crate::disk::found::remove_found;
 use crate::disk::replace::{Replacement, Synced};
 use crate::document::Value;
 use crate::error::{Code, Error, Result, Storage};
-use crate::host::Background;
 use crate::host::cancel::{Cancel, CancelFlag};
+use crate::host::parallel::Workers;
 use crate::host::sync::atomic::Ordering;
-use crate::host::threads::not_started;
 use crate::ledger::StoredLeaf;
 use crate::proof::LeafKind;
 use crate::shard::environment::Environment;
@@ -31,7 +31,6 @@ use crate::shard::state::View;
 const ROW_VALUE_BYTES: usize = 64;
 /// Columns are only made while the disk has room for so many full logs. They must not be what fills it.
 const FREE_LOGS_MIN: u64 = 4;
-const THREAD: &str = "blockdb-columns";
 
 /// What a column contains: the values of a field, or with `None` those of [`REPLACES`].
 type Wanted = Option<Target>;
@@ -95,28 +94,30 @@ impl View {
         }
         let one_bytes = collection.columns.stripe_rows() * ROW_MEMORY_BYTES;
         let fields_max = (env.tuning.memory_bytes / MEMORY_SHARE / one_bytes).max(1) as usize;
-        let (first, second) = match collection.next_passes(&wanted, is_closing, fields_max)? {
-            [Some(first), second] => (first, second),
-            _ => {
-                collection.columns.demand.lock().missed = 0;
-                return Ok(false);
-            }
-        };
+        let is_urgent = is_closing || collection.columns.has_import();
+        let workers = Workers::of(&env.host).at_most(if is_urgent { usize::MAX } else { 1 });
+        let mut passes =
+            collection.next_passes(&wanted, is_closing, fields_max, workers.count())?;
+        // At the end, writes need no more memory.
+        let mut fields_left = if is_closing { 2 * fields_max } else { fields_max };
+        passes.retain(|(_, fields)| {
+            let fits = fields.len() <= fields_left;
+            fields_left = fields_left.saturating_sub(fields.len());
+            fits
+        });
+        if passes.is_empty() {
+            collection.columns.demand.lock().missed = 0;
+            return Ok(false);
+        }
         collection.check_space(env, "making columns", FREE_LOGS_MIN * env.tuning.log_bytes_max)?;
-        // At the end, the caller waits, and writes need no more memory.
-        let second = second.filter(|_| is_closing && env.host.background == Background::Threads);
-        let made = std::thread::scope(|scope| {
-            let start = |pass| {
-                let work = move || (pass, collection.encode_files(pass, &CancelFlag::default()));
-                let thread = std::thread::Builder::new().name(THREAD.to_owned());
-                thread.spawn_scoped(scope, work).map_err(|cause| not_started(THREAD, &cause))
-            };
-            let other = second.as_ref().map(start).transpose()?;
-            let own = (&first, collection.encode_files(&first, cancel));
-            let other = other.map(|it| it.join().unwrap_or_else(|panic| resume_unwind(panic)));
-            Ok::<_, Error>([own].into_iter().chain(other))
-        })?;
-        for ((seqs, _), files) in made {
+        let made = match &passes[..] {
+            [pass] => vec![collection.encode_files(pass, cancel)],
+            // A database that is closed after an import needs these files anyway, so they are not cancelled.
+            _ => workers.map_each(&passes, |pass| {
+                Ok(collection.encode_files(pass, &CancelFlag::default()))
+            })?,
+        };
+        for ((seqs, _), files) in passes.iter().zip(made) {
             match files {
                 Err(error) if error.code() == Code::Corrupt => {
                     env.pool.damages().note(&error);
@@ -156,7 +157,10 @@ impl View {
             let bytes = whole.clone().map(|file| file.bytes(collection)).sum::<Result<u64>>()?;
             sizes.push((target, bytes as f64 / (whole.count() as u64 * longest) as f64));
         }
-        let leaf_bytes = collection.ledger.bytes_on_disk() as f64 / end_seq.max(1) as f64;
+        let leaf_bytes = LeafBytes {
+            stored: collection.ledger.bytes_on_disk() as f64 / end_seq.max(1) as f64,
+            document: self.body_bytes as f64 / self.end_seq.max(1) as f64,
+        };
         let (now_us, mut demand) =
             (env.host.clock.monotonic_us(), collection.columns.demand.lock());
         demand.note_files(&sizes, &offered);
@@ -189,13 +193,14 @@ impl OpenCollection {
         Ok(None)
     }
 
-    /// The next two passes, each for at most `fields_max` columns.
+    /// The next `count` passes, each for at most `fields_max` columns.
     fn next_passes(
         &self,
         wanted: &[Wanted],
         is_closing: bool,
         fields_max: usize,
-    ) -> Result<[Option<Pass>; 2]> {
+        count: usize,
+    ) -> Result<Vec<Pass>> {
         let (files, rows) = (self.column_files()?, self.columns.stripe_rows());
         let (end_seq, demand) = (self.ledger.position().end_seq, self.columns.demand.lock());
         let last = end_seq / rows * rows..end_seq;
@@ -214,12 +219,11 @@ impl OpenCollection {
         // Whole stripes come first. They show better how large the columns of a field are.
         let whole = (0..end_seq / rows).rev().map(|number| number * rows..(number + 1) * rows);
         let whole = whole.filter_map(|seqs| lacking(seqs, &|_| true));
-        let mut passes =
-            whole.chain(lacking(last.clone(), &is_last_due)).flat_map(|(seqs, all)| {
-                let size = all.len().div_ceil(all.len().div_ceil(fields_max));
-                all.chunks(size).map(|some| (seqs.clone(), some.to_vec())).collect::<Vec<_>>()
-            });
-        Ok([passes.next(), passes.next()])
+        let passes = whole.chain(lacking(last.clone(), &is_last_due)).flat_map(|(seqs, all)| {
+            let size = all.len().div_ceil(all.len().div_ceil(fields_max));
+            all.chunks(size).map(|some| (seqs.clone(), some.to_vec())).collect::<Vec<_>>()
+        });
+        Ok(passes.take(count).collect())
     }
 
     /// Returns the files of a pass, each with its bytes.
@@ -266,6 +270,7 @@ impl OpenCollection {
     ) -> Result<Vec<Builder>> {
         let bytes_max = self.columns.stripe_rows() as usize * ROW_VALUE_BYTES;
         let mut builders: Vec<Builder> = wanted.iter().map(|_| Builder::new(bytes_max)).collect();
+        let mut reader = RowReader::new(wanted.iter().map(Option::as_ref));
         let mut leaves = self.ledger.iter(seqs.start, true);
         for seq in seqs.clone() {
             cancel.check()?;
@@ -273,10 +278,15 @@ impl OpenCollection {
             let leaf = leaf.ok_or_else(|| self.ends_early(seqs))?;
             let document = leaf.record_document();
             let record = document.as_ref().map(|document| encoded(&leaf, document)).transpose()?;
-            for (one, builder) in wanted.iter().zip(&mut builders) {
+            if let Some(document) = &document {
+                reader.begin(document.borrowed());
+            }
+            for (column, (one, builder)) in wanted.iter().zip(&mut builders).enumerate() {
                 match (one, &record) {
                     (None, _) => builder.push(&replaced_distance(&leaf).into()),
-                    (Some(target), Some(record)) => builder.push(&RowValues::of(record, target)?),
+                    (Some(target), Some(record)) => {
+                        builder.push(&reader.values(column, target, record)?)
+                    }
                     (Some(_), None) => builder.push_gap(),
                 }
             }

@@ -47,6 +47,7 @@ use crate::collection::query::column::Column;
 use crate::disk::found::{found, list_found, remove_found};
 use crate::error::{Code, Result, Storage};
 use crate::host::bugs::bug;
+use crate::host::parallel::Workers;
 use crate::host::sync::Mutex;
 use crate::host::sync::atomic::{AtomicBool, Ordering};
 use crate::proof::Erasures;
@@ -105,6 +106,16 @@ impl Columns {
     /// The number of leaves below which a scan is so fast that columns are not worth a file.
     pub fn rows_min(&self) -> u64 {
         self.work.rows / 16
+    }
+
+    /// The threads that can share a query.
+    pub fn workers(&self) -> &Workers {
+        &self.work.workers
+    }
+
+    /// The memory for the groups of an aggregation in one pass.
+    pub fn groups_bytes_max(&self) -> u64 {
+        self.work.groups_bytes_max
     }
 
     /// Whether an import has begun since the database was opened.

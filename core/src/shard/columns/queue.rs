@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use crate::collection::query::column::ROWS_MAX;
 use crate::disk::pool::FilePool;
-use crate::host::Clock;
+use crate::host::parallel::Workers;
+use crate::host::{Clock, Host};
+use crate::limits::{AGGREGATE_BYTES_MIN, AGGREGATE_MEMORY_SHARE};
 use crate::shard::background::paced::PacedQueue;
 use crate::shard::environment::{Signal, Tuning};
 use crate::table::BlockCache;
@@ -27,6 +29,10 @@ pub struct ColumnWork {
     pub(super) clock: Arc<dyn Clock>,
     /// The number of leaves in a stripe.
     pub(super) rows: u64,
+    /// The threads that share the stripes of a query.
+    pub(super) workers: Workers,
+    /// The memory for the groups of an aggregation, for all of these threads together.
+    pub(super) groups_bytes_max: u64,
     /// The collections that need a step.
     pub queue: PacedQueue,
 }
@@ -35,14 +41,21 @@ impl ColumnWork {
     pub(in crate::shard) fn new(
         pool: Arc<FilePool>,
         cache: Arc<BlockCache>,
-        clock: Arc<dyn Clock>,
+        host: &Host,
         tuning: &Tuning,
         signal: Option<Arc<Signal>>,
     ) -> Self {
         let in_memory = tuning.memory_bytes / MEMORY_SHARE / ROW_MEMORY_BYTES;
         let rows = in_memory.min(tuning.ledger_segment_bytes / SEGMENT_BYTES_PER_ROW);
         let rows = 1 << rows.clamp(ROWS_MIN, ROWS_MAX).ilog2();
-        let queue = PacedQueue::new(clock.clone(), REST_FACTOR, signal);
-        ColumnWork { pool, cache, clock, rows, queue }
+        ColumnWork {
+            pool,
+            cache,
+            clock: host.clock.clone(),
+            rows,
+            workers: Workers::of(host),
+            groups_bytes_max: AGGREGATE_BYTES_MIN.max(tuning.memory_bytes / AGGREGATE_MEMORY_SHARE),
+            queue: PacedQueue::new(host.clock.clone(), REST_FACTOR, signal),
+        }
     }
 }

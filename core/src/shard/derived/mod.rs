@@ -25,6 +25,7 @@ use std::path::{Path, PathBuf};
 use crate::collection::{CollectionId, Descriptor};
 use crate::error::{Code, Error, Result};
 use crate::host::cancel::Cancel;
+use crate::host::parallel::Workers;
 use crate::ledger::StoredLeaf;
 use crate::proof::Positions;
 use crate::shard::Shard;
@@ -40,6 +41,9 @@ pub(in crate::shard) use tiles::Tiles;
 /// All kinds, in the order in which they are rebuilt and erased. They are deleted in the opposite order, because the manifest of
 /// the tables shows that a purge is complete.
 pub(crate) const KINDS: &[&dyn DerivedFiles] = &[&Tiles, &Tables, &columns::Columns, &maps::Maps];
+
+/// Checking so many leaves takes longer than the start of a thread.
+const PIECE_LEAVES: usize = 200;
 
 /// One kind of derived files.
 pub(crate) trait DerivedFiles {
@@ -106,11 +110,21 @@ pub(crate) trait DerivedFiles {
 
 /// Compares the files of one kind with the leaves of a collection.
 pub(crate) trait Check {
-    /// Adds the next leaf.
-    fn add_leaf(&mut self, leaf: &StoredLeaf);
+    /// Adds the next leaves, which are in ascending order.
+    fn add_leaves(&mut self, leaves: &[StoredLeaf], workers: &Workers) -> Result<()>;
 
     /// Returns the files that differ or cannot be read.
     fn finish(self: Box<Self>) -> Vec<Flaw>;
+}
+
+/// Runs `check` on consecutive pieces of `leaves`, and returns the results in their order.
+pub(crate) fn check_in_pieces<T: Send>(
+    leaves: &[StoredLeaf],
+    workers: &Workers,
+    check: impl Fn(&[StoredLeaf]) -> T + Sync,
+) -> Result<Vec<T>> {
+    let workers = workers.at_most(leaves.len() / (2 * PIECE_LEAVES));
+    workers.map_each(leaves.chunks(PIECE_LEAVES), |piece| Ok(check(piece)))
 }
 
 /// A file that has failed its [`Check`].

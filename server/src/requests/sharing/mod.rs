@@ -7,6 +7,8 @@
 //! A read that takes longer returns its permit and takes turns with other long reads. So short calls never wait for long
 //! ones. A tenant gets at most `limits.tenant_share_max` of all permits. Its queries take turns from the beginning, on this
 //! share of the processors. So one tenant cannot stop the others. Administration has permits of its own.
+//!
+//! A long read can use further threads. Each needs a turn too, and gets it only while a processor has nothing else to do.
 
 mod running;
 mod turns;
@@ -82,6 +84,7 @@ pub type Permit = (Option<OwnedSemaphorePermit>, OwnedSemaphorePermit);
 pub struct Share {
     tenant: Option<Arc<Pool>>,
     all: Arc<Pool>,
+    processors: usize,
 }
 
 impl Share {
@@ -108,6 +111,27 @@ impl Share {
             None => None,
         };
         (own, self.all.turns.take(is_first).await)
+    }
+
+    /// Returns a turn without waiting, if a processor is idle and the tenant has a turn left.
+    fn try_take_idle_turn(&self) -> Option<(Option<Turn>, Turn)> {
+        let own = match &self.tenant {
+            Some(tenant) => Some(tenant.turns.try_take(usize::MAX)?),
+            None => None,
+        };
+        Some((own, self.all.turns.try_take(self.processors_for_turns())?))
+    }
+
+    /// Whether an operation waits for a turn that this caller could have, or the processors are too few for all calls.
+    fn are_turns_scarce(&self) -> bool {
+        self.tenant.as_ref().is_some_and(|tenant| tenant.turns.are_scarce(usize::MAX))
+            || self.all.turns.are_scarce(self.processors_for_turns())
+    }
+
+    /// The processors that short calls do not need.
+    fn processors_for_turns(&self) -> usize {
+        let (free, count) = self.all.of(Use::Call);
+        self.processors.saturating_sub(count - free.available_permits())
     }
 
     /// Whether the caller belongs to a tenant.
@@ -186,6 +210,7 @@ impl Drop for TenantBody {
 pub struct Shares {
     limits: Limits,
     all: Arc<Pool>,
+    processors: usize,
     administration: Arc<Semaphore>,
     /// The number of permits that a tenant gets for each [`Use`], and of its turns.
     tenant_counts: ([usize; 4], usize),
@@ -195,15 +220,19 @@ pub struct Shares {
 impl Shares {
     /// Creates the permits that `limits` allow.
     pub fn new(limits: &Limits) -> Self {
+        Shares::for_processors(limits, std::thread::available_parallelism().map_or(1, usize::from))
+    }
+
+    fn for_processors(limits: &Limits, processors: usize) -> Self {
         let calls = (limits.calls_max as usize).min(QUEUE_MAX);
         let queue = (calls + limits.queue_max as usize).min(QUEUE_MAX);
         let counts = [queue, calls, STREAMS_MAX, LARGE_MAX];
         let part =
             |count: usize| ((count as f64 * limits.tenant_share_max.min(1.0)) as usize).max(1);
-        let processors = std::thread::available_parallelism().map_or(1, usize::from);
         Shares {
             limits: limits.clone(),
             all: Pool::new("", counts, calls),
+            processors,
             administration: Arc::new(Semaphore::new(ADMINISTRATION_MAX)),
             tenant_counts: (counts.map(part), part(processors)),
             tenants: Mutex::default(),
@@ -222,7 +251,8 @@ impl Shares {
 
     /// [`Shares::of`] for the name of a tenant.
     pub fn of_name(&self, tenant: Option<&str>) -> Share {
-        Share { tenant: tenant.map(|tenant| self.pool_of(tenant)), all: self.all.clone() }
+        let tenant = tenant.map(|tenant| self.pool_of(tenant));
+        Share { tenant, all: self.all.clone(), processors: self.processors }
     }
 
     /// Starts to count the bytes of a request body for its tenant, if the caller has one.
@@ -260,7 +290,8 @@ impl Shares {
 mod tests {
     use blockdb::Db;
     use blockdb::internals::access::{AccessRequest, NewTenant, Registry};
-    use blockdb::internals::host::supervision;
+    use blockdb::internals::host::supervision::{self, Supervisor};
+    use futures_util::FutureExt;
 
     use super::*;
 
@@ -273,6 +304,37 @@ mod tests {
             assert!(waiting + 512 < THREADS_MAX, "{waiting}");
             assert!(share.count(Use::Call) <= share.count(Use::Queue));
         }
+    }
+
+    #[test]
+    fn further_threads_get_only_idle_processors_and_give_way_to_other_calls() {
+        let limits = Limits { tenant_share_max: 0.5, ..Limits::default() };
+        let shares = Shares::for_processors(&limits, 4);
+        let spare_turns =
+            |running: &Running| -> Vec<_> { std::iter::from_fn(|| running.spare_turn()).collect() };
+
+        // The call itself needs one of the processors.
+        let running = Running::new(shares.of(None), None, false);
+        let mut turns = spare_turns(&running);
+        assert_eq!(turns.len(), 3);
+        assert!(!turns[0].is_wanted());
+        let short_call = shares.try_run().unwrap();
+        assert!(turns[0].is_wanted());
+        turns.pop();
+        assert!(!turns[0].is_wanted() && running.spare_turn().is_none());
+        drop((short_call, turns, running));
+
+        // A tenant has half of them, and its next query ends the further thread.
+        let acme = shares.of_name(Some("acme"));
+        let running = Running::new(acme.clone(), None, false);
+        let turns = spare_turns(&running);
+        assert_eq!(turns.len(), 1);
+        assert!(!turns[0].is_wanted());
+        let mut next_query = acme.take_turn(true).boxed();
+        assert!((&mut next_query).now_or_never().is_none());
+        assert!(turns[0].is_wanted());
+        drop(turns);
+        assert!(next_query.now_or_never().is_some());
     }
 
     #[test]

@@ -1,12 +1,13 @@
 //! Supervises the call on the current thread. The engine asks it regularly whether a long read may continue.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::rc::Rc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use blockdb::Result;
-use blockdb::hosting::supervision::{self, MemoryPermit, Supervisor};
+use blockdb::hosting::supervision::{self, MemoryPermit, SpareTurn, Supervisor};
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 
@@ -32,6 +33,27 @@ pub struct Running {
     /// When the next turn is due.
     until: Cell<Instant>,
     memory: RefCell<Weak<Permit>>,
+    /// Tells the further threads of the call that it waits for memory. Most calls have none.
+    is_waiting: OnceCell<Arc<AtomicBool>>,
+}
+
+/// The turn of a further thread of a call.
+struct Spare {
+    _turn: (Option<Turn>, Turn),
+    share: Share,
+    presence: Option<Arc<Presence>>,
+    ends_with_client: bool,
+    is_call_waiting: Arc<AtomicBool>,
+}
+
+impl SpareTurn for Spare {
+    fn is_wanted(&self) -> bool {
+        self.is_call_waiting.load(Ordering::Relaxed) || self.share.are_turns_scarce()
+    }
+
+    fn check_caller(&self) -> Result<()> {
+        self.presence.as_ref().map_or(Ok(()), |presence| presence.check(self.ends_with_client))
+    }
 }
 
 impl Running {
@@ -46,6 +68,7 @@ impl Running {
             had_turn: Cell::default(),
             until: Cell::new(Instant::now()),
             memory: RefCell::default(),
+            is_waiting: OnceCell::new(),
         }
     }
 
@@ -64,6 +87,12 @@ impl Running {
         self.turn.replace(Some(turn));
         self.until.set(Instant::now() + TURN);
         Ok(())
+    }
+
+    fn note_waiting(&self, is_waiting: bool) {
+        if let Some(shared) = self.is_waiting.get() {
+            shared.store(is_waiting, Ordering::Relaxed);
+        }
     }
 
     /// Waits for a permit or a turn, unless the call has to end.
@@ -119,12 +148,33 @@ impl Supervisor for Running {
         }
         // An operation that has the memory may be waiting for a turn.
         self.rest();
-        let permit = Arc::new(self.wait_for(self.share.take(Use::Memory))?);
+        // Further threads must not fill the memory meanwhile.
+        self.note_waiting(true);
+        let permit = self.wait_for(self.share.take(Use::Memory));
+        self.note_waiting(false);
+        let permit = Arc::new(permit?);
         self.memory.replace(Arc::downgrade(&permit));
         Ok(permit)
     }
 
     fn tenant(&self) -> Option<Arc<str>> {
         self.share.tenant()
+    }
+
+    fn spare_turn(&self) -> Option<Box<dyn SpareTurn>> {
+        // The call gets a turn before its further threads do. So these never hold all turns.
+        if self.turn.borrow().is_none() {
+            self.turn.replace(Some(self.share.try_take_idle_turn()?));
+            self.had_turn.set(true);
+            self.until.set(Instant::now() + TURN);
+            drop(self.permit.take());
+        }
+        Some(Box::new(Spare {
+            _turn: self.share.try_take_idle_turn()?,
+            share: self.share.clone(),
+            presence: self.presence.clone(),
+            ends_with_client: self.ends_with_client,
+            is_call_waiting: self.is_waiting.get_or_init(Arc::default).clone(),
+        }))
     }
 }

@@ -16,6 +16,7 @@ pub struct Turns(Arc<Mutex<State>>);
 
 #[derive(Debug)]
 struct State {
+    count: usize,
     free: usize,
     /// Operations that wait for their first turn, and for a later one.
     first: VecDeque<oneshot::Sender<Turn>>,
@@ -32,7 +33,7 @@ impl Turns {
     /// Allows `count` operations to run at the same time.
     pub fn new(count: usize) -> Self {
         let (first, later) = (VecDeque::new(), VecDeque::new());
-        Turns(Arc::new(Mutex::new(State { free: count, first, later, firsts: 0 })))
+        Turns(Arc::new(Mutex::new(State { count, free: count, first, later, firsts: 0 })))
     }
 
     /// Waits for a turn. `is_first` means that the operation has had none yet.
@@ -49,6 +50,22 @@ impl Turns {
             passed_on
         };
         passed_on.await.expect("a waiting operation stays in the list until it gets a turn")
+    }
+
+    /// Returns a turn if one is free, and fewer than `used_max` are in use. No operation waits while a turn is free.
+    pub fn try_take(&self, used_max: usize) -> Option<Turn> {
+        let mut state = self.0.lock();
+        if state.free == 0 || state.count - state.free >= used_max {
+            return None;
+        }
+        state.free -= 1;
+        Some(Turn(Some(self.clone())))
+    }
+
+    /// Whether an operation waits for a turn, or more than `used_max` are in use.
+    pub fn are_scarce(&self, used_max: usize) -> bool {
+        let state = self.0.lock();
+        !state.first.is_empty() || !state.later.is_empty() || state.count - state.free > used_max
     }
 }
 

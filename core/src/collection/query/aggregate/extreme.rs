@@ -84,17 +84,17 @@ impl Extreme {
         }
     }
 
+    /// Adds the winners of other values. Returns how much the memory has grown.
+    pub fn merge(&mut self, other: &Extreme, wanted: Ordering) -> u64 {
+        other.0.iter().map(|(kind, value)| self.add(*kind, value, wanted)).sum()
+    }
+
     /// Whether a text has won by its characters against amounts or times, or against other dates.
     pub fn is_doubtful(&self) -> bool {
         let other = self.0.iter().find(|(kind, _)| *kind == Kind::Other);
         other
             .and_then(|(_, value)| value.as_str())
             .is_some_and(|text| self.0.len() > 1 || has_year_last(text))
-    }
-
-    /// The memory of the winners.
-    pub fn bytes(&self) -> u64 {
-        self.0.iter().map(|(_, value)| (size_of::<(Kind, Value)>() + bytes(value)) as u64).sum()
     }
 
     /// The encoding of the winner. That of null if there are no values.

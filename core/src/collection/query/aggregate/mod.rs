@@ -3,7 +3,7 @@
 //! ```text
 //!   Aggregate (as callers write it) ── Aggregation::parse ──▶ Aggregation
 //!                                                                │
-//!   records or index entries ── Groups::add ──▶ Groups ── Groups::finish ──▶ one document per group
+//!   records or index entries ── Adder::add ───▶ Groups ── Groups::finish ──▶ one document per group
 //! ```
 //!
 //! A group is identified by the encoding of its values ([`order`](super::order)). So 12 and 12.0 are one group, and null
@@ -35,7 +35,7 @@ use crate::error::{Error, Result, check_limit};
 use crate::limits::{AGGREGATE_VALUES_MAX, GROUP_FIELDS_MAX};
 
 pub(crate) use extreme::Kind;
-pub use groups::Groups;
+pub use groups::{Adder, Groups};
 pub use period::Period;
 
 /// What to compute from the records of a collection: the groups, and the values of each group. The number of records is

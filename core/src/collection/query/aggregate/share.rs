@@ -1,51 +1,64 @@
-//! Shares of the groups, and of the different values in them. If not all fit into memory, the records are read once for
-//! each share. A hash assigns each group and each value to one share, so the results of the shares do not overlap.
+//! Shares of the groups, and of the different values in them. A hash assigns each group and each value to a *partition*,
+//! and a share is a range of partitions. If not all fit into memory, the records are read once for each share.
 //!
-//! The first pass begins with everything. Whenever the memory is full, it drops one half of its share and leaves that half
-//! to a later pass. So no pass is lost, and the sizes need not be known in advance.
+//! The first pass begins with everything. Whenever the memory is full, it drops its last partitions and leaves them to
+//! later passes. So no pass is lost, and the sizes need not be known in advance.
+
+use std::ops::Range;
 
 use xxhash_rust::xxh3::xxh3_64;
 
-/// The encodings whose hash ends with certain bits. The default has all.
-#[derive(Clone, Copy, Debug, Default)]
+use crate::limits::AGGREGATE_PASSES_MAX;
+
+/// The number of partitions. A pass has at least one.
+pub(super) const PARTITIONS: usize = AGGREGATE_PASSES_MAX as usize;
+
+/// The partition of an encoding. The hash has no random seed, so a query needs the same passes each time. The only group of
+/// an aggregation without keys is in the first partition, which is never dropped.
+#[inline]
+pub(super) fn partition_of(encoded: &[u8]) -> usize {
+    if encoded.is_empty() { 0 } else { xxh3_64(encoded) as usize % PARTITIONS }
+}
+
+/// The partitions of one pass.
+#[derive(Clone, Copy, Debug)]
 pub(super) struct Share {
-    /// The number of bits that are compared.
-    pub bits: u32,
-    ending: u64,
+    start: usize,
+    /// The number of partitions that fit into memory. The last share can have fewer.
+    pub width: usize,
 }
 
 impl Share {
-    /// Whether the encoding belongs to this share.
+    /// All partitions.
+    pub const ALL: Share = Share { start: 0, width: PARTITIONS };
+
+    /// The numbers of its partitions.
+    pub fn partitions(self) -> Range<usize> {
+        self.start..PARTITIONS.min(self.start + self.width)
+    }
+
+    /// Whether a partition belongs to this share.
     #[inline]
-    pub fn has(self, encoded: &[u8]) -> bool {
-        self.bits == 0 || xxh3_64(encoded) & ((1 << self.bits) - 1) == self.ending
-    }
-}
-
-/// The share of the current pass, and those that are left.
-#[derive(Debug, Default)]
-pub(super) struct Shares {
-    pub current: Share,
-    left: Vec<Share>,
-}
-
-impl Shares {
-    /// Leaves one half of the current share for later.
-    pub fn halve(&mut self) {
-        let Share { bits, ending } = self.current;
-        self.left.push(Share { bits: bits + 1, ending: ending | (1 << bits) });
-        self.current.bits += 1;
+    pub fn has(self, partition: usize) -> bool {
+        partition.wrapping_sub(self.start) < self.width
     }
 
-    /// Goes to the next share. Returns false if none is left.
-    pub fn advance(&mut self) -> bool {
-        let next = self.left.pop();
-        self.current = next.unwrap_or_default();
-        next.is_some()
+    /// The first share of this width.
+    pub fn first(self) -> Share {
+        Share { start: 0, ..self }
     }
 
-    /// Whether the current share is the last one.
-    pub fn is_last(&self) -> bool {
-        self.left.is_empty()
+    /// The share after this one, if there is one. Partitions have similar sizes, so it has the same width.
+    pub fn next(self) -> Option<Share> {
+        let start = self.start + self.width;
+        (start < PARTITIONS).then_some(Share { start, ..self })
+    }
+
+    /// This share without up to `count` partitions at its end. Returns `None` if it cannot lose any, because it would need
+    /// too many passes together with `other`.
+    pub fn narrowed(self, count: usize, other: Share) -> Option<Share> {
+        let length = self.partitions().len();
+        let width = length.saturating_sub(count.max(1)).max(PARTITIONS.div_ceil(other.width));
+        (width < length).then_some(Share { width, ..self })
     }
 }

@@ -54,6 +54,12 @@ impl Order {
             }
             order.push((*column, descending));
         }
+        // Keys decide between equal positions. So last fields that only repeat their order need not be computed.
+        let repeats_keys = |fields: &[(Column, bool)]| {
+            fields.iter().enumerate().all(|(at, field)| *field == (Column::By(at), false))
+        };
+        let length = (0..order.len()).find(|start| repeats_keys(&order[*start..]));
+        order.truncate(length.unwrap_or(order.len()));
         Ok(Order(order))
     }
 }

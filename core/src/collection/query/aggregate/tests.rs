@@ -3,6 +3,7 @@
 use super::*;
 use crate::collection::query::{Encoded, IndexEntry, IndexFields};
 use crate::document::{Document, Timestamp, Value};
+use crate::host::parallel::Workers;
 use crate::{Code, doc};
 
 fn sales() -> Vec<Document> {
@@ -17,11 +18,12 @@ fn sales() -> Vec<Document> {
 
 fn try_group(given: &Aggregate, documents: &[Document]) -> Result<Vec<Document>> {
     let aggregation = Aggregation::parse(given)?;
-    let mut groups = Groups::new(&aggregation);
+    let groups = Groups::new(&aggregation, Workers::one(), u64::MAX);
+    let mut adder = groups.adder();
     for (seq, document) in documents.iter().enumerate() {
         let key = format!("k-{seq}");
         let time_us = seq as i64 * 3_600_000_000;
-        groups.add(
+        adder.add(
             &Encoded {
                 key: &key,
                 seq: seq as u64,
@@ -32,6 +34,7 @@ fn try_group(given: &Aggregate, documents: &[Document]) -> Result<Vec<Document>>
             1,
         )?;
     }
+    adder.flush()?;
     groups.finish()
 }
 
@@ -110,11 +113,13 @@ fn records_and_index_entries_give_the_same_groups() {
     assert!(!aggregation.is_covered_by(&IndexFields::parse(&["shop"]).unwrap()));
     let sum = Aggregation::parse(&Aggregate::new().sum("cents")).unwrap();
     assert!(!sum.is_covered_by(&fields), "entries do not tell 2.0 from 2");
-    let mut groups = Groups::new(&aggregation);
+    let groups = Groups::new(&aggregation, Workers::one(), u64::MAX);
+    let mut adder = groups.adder();
     for document in sales() {
         let keys = fields.keys(&document.to_object()).unwrap().keys;
-        groups.add(&IndexEntry::decode(&fields, &keys[0], 1).unwrap(), 1).unwrap();
+        adder.add(&IndexEntry::decode(&fields, &keys[0], 1).unwrap(), 1).unwrap();
     }
+    adder.flush().unwrap();
     assert_eq!(groups.finish().unwrap(), group(&wanted, &sales()));
 }
 
@@ -131,13 +136,20 @@ fn a_sum_that_does_not_fit_and_a_value_without_a_sum_are_refused() {
 fn group_within(bytes_max: u64, given: &Aggregate) -> Result<(Vec<Document>, u64)> {
     let row = |n: i64| doc! { "few": n % 3, "many": n * n % 211, "n": n, "tags": [n % 50, n % 7] };
     let aggregation = Aggregation::parse(given)?;
-    let (mut groups, mut passes) = (Groups::new(&aggregation), 0);
-    groups.bytes_max = bytes_max;
+    // The result with unlimited memory is the reference, so it has one worker.
+    let workers = Workers::exactly(if bytes_max == u64::MAX { 1 } else { 3 });
+    let mut groups = Groups::new(&aggregation, workers.clone(), bytes_max);
+    let mut passes = 0;
     loop {
-        for document in (0..300).map(row) {
-            let (provenance, document) = (Default::default(), &document);
-            groups.add(&Encoded { key: "k", seq: 1, time_us: 0, provenance, document }, 1)?;
-        }
+        // Each task fills the memory further, and adds to groups that the others have too.
+        workers.map_each((0..300).step_by(60), |first| {
+            let mut adder = groups.adder();
+            for document in (first..first + 60).map(row) {
+                let (provenance, document) = (Default::default(), &document);
+                adder.add(&Encoded { key: "k", seq: 1, time_us: 0, provenance, document }, 1)?;
+            }
+            adder.flush()
+        })?;
         passes += 1;
         if !groups.next_pass()? {
             return Ok((groups.finish()?, passes));
@@ -179,6 +191,18 @@ fn a_limit_returns_the_first_of_all_groups() {
             assert_eq!(first, all[..limit as usize], "{wanted:?}");
         }
     }
+}
+
+#[test]
+fn sorting_by_the_keys_gives_the_order_of_their_values() {
+    let groups = Aggregate::new().by("few").by("many");
+    let pairs = |wanted: Aggregate| -> Vec<[Option<i64>; 2]> {
+        let value = |group: &Document, name: &str| group.get(name).unwrap()?.as_i64();
+        let (all, _) = group_within(u64::MAX, &wanted).unwrap();
+        all.iter().map(|group| [value(group, "by.few"), value(group, "by.many")]).collect()
+    };
+    assert!(pairs(groups.clone().sort("by.few").sort("by.many")).is_sorted());
+    assert!(pairs(groups.sort("by.many").sort("by.few")).is_sorted_by_key(|it| (it[1], it[0])));
 }
 
 #[test]

@@ -77,6 +77,18 @@ impl Total {
         (self.has_texts, self.scale) = (true, self.scale.max(scale.into()));
     }
 
+    /// Adds the numbers of another sum.
+    pub fn merge(&mut self, other: &Total) {
+        self.add_integers(other.count, other.whole);
+        self.add_amounts(0, other.millionths.into(), other.has_floats);
+        for (place, multiple) in &other.rest.0 {
+            self.rest.add(*place, *multiple);
+        }
+        self.scale = self.scale.max(other.scale);
+        self.has_texts |= other.has_texts;
+        self.has_rounded |= other.has_rounded;
+    }
+
     /// Adds a float if it prints with at most six decimals and 15 digits. No other decimal of 15 digits gives this float.
     fn add_millionths(&mut self, float: f64) -> bool {
         let millionths = (float * 1e6 + 0.5_f64.copysign(float)) as i64;

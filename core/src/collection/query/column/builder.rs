@@ -1,4 +1,4 @@
-//! Making a column. While all values fit the scale of the first one, only their numbers are collected. Otherwise the
+//! Making a column. While all values fit one scale, only their numbers are collected. Otherwise the
 //! different values are collected, and the end chooses between a scale and a list.
 
 use super::codes::Codes;
@@ -113,13 +113,29 @@ impl Collected {
         if self.numbers.is_empty() && self.known.list.len() == 0 {
             self.scale = Scale::for_value(value).into_iter().find(|it| it.number(value).is_some());
         }
-        if let Some(number) = self.scale.and_then(|scale| scale.number(value)) {
+        let number =
+            self.scale.and_then(|own| own.number(value).or_else(|| self.change_scale(own, value)));
+        if let Some(number) = number {
             self.ids.push(FIRST as u32 + self.numbers.len() as u32);
             return self.numbers.push(number);
         }
         self.leave_scale();
         let id = self.id(value).unwrap_or(OTHER as u32);
         self.ids.push(id);
+    }
+
+    /// Moves the numbers from `old` to a scale of amounts that also has `value`, and returns its number. The first amount
+    /// does not show how whole ones are stored. A column never returns to a scale that it has left.
+    #[cold]
+    fn change_scale(&mut self, old: Scale, value: &Value) -> Option<i64> {
+        let scales = Scale::for_value(value).into_iter();
+        scales.filter(|scale| matches!(scale, Scale::Amounts { .. })).find_map(|scale| {
+            let number = scale.number(value)?;
+            let moved = self.numbers.iter().map(|number| scale.number(&old.value(*number)));
+            self.numbers = moved.collect::<Option<_>>()?;
+            self.scale = Some(scale);
+            Some(number)
+        })
     }
 
     /// Turns the numbers into entries.
@@ -158,7 +174,8 @@ impl Collected {
     fn finish(mut self, gaps: &[(u16, u16)], out: &mut Vec<u8>) {
         let (mut codes, mut list) = (vec![OTHER, NULL], Vec::new());
         let own = self.scale.and_then(|scale| Numbers::of(scale, self.numbers.iter().copied()));
-        let numbers = own.inspect(|own| codes.extend(self.numbers.iter().map(|it| own.code(*it))));
+        let numbers =
+            own.inspect(|own| codes.extend(self.numbers.iter().copied().map(own.coder())));
         let numbers = numbers.or_else(|| {
             self.leave_scale();
             self.on_a_scale(&mut codes)
@@ -198,7 +215,8 @@ impl Collected {
                 found.push(number);
             }
             let numbers = Numbers::of(scale, found.iter().flatten().copied())?;
-            codes.extend(found.iter().map(|number| number.map_or(OTHER, |it| numbers.code(it))));
+            let code = numbers.coder();
+            codes.extend(found.iter().map(|number| number.map_or(OTHER, &code)));
             Some(numbers)
         })
     }

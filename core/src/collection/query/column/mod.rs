@@ -3,7 +3,7 @@
 //! ```text
 //!   records ── Builder ──▶ bytes ── Column::parse ──▶ Column ─┐
 //!                                                             ├─ Stripe ──▶ Filter::narrow     the rows that match
-//!                                      the columns of others ─┘             Groups::add_rows   their groups
+//!                                      the columns of others ─┘             Adder::add_rows    their groups
 //!                                                                           Sort::narrow       the first of them
 //! ```
 //!
@@ -19,6 +19,7 @@ mod builder;
 mod codes;
 mod elements;
 pub(super) mod numbers;
+mod row_reader;
 mod stripe;
 #[cfg(test)]
 #[cfg(not(explored))]
@@ -41,6 +42,7 @@ use crate::error::{Code, Error, Result};
 pub use builder::Builder;
 pub use elements::RowValues;
 pub use numbers::Numbers;
+pub use row_reader::RowReader;
 pub use stripe::{Selection, Stripe};
 
 /// The position of a leaf in a column, or of a value among its elements.
@@ -56,6 +58,8 @@ pub(super) const NULL: u64 = 1;
 pub(super) const FIRST: u64 = 2;
 /// Follows the encoding of a float without a fraction, which is that of the integer.
 const FLOAT_MARK: u8 = 0;
+/// The encoding of a text writes its bytes 0 and 1 with the bytes 1 and 2.
+const ESCAPE_BYTE_MAX: u8 = 2;
 
 /// The values of one field in consecutive leaves.
 #[derive(Clone, Debug)]
@@ -184,7 +188,25 @@ impl Column {
     }
 
     fn has_value(&self, row: Row, value: &Value) -> bool {
-        self.code(row) == OTHER || self.value(self.code(row)).is_ok_and(|own| is_same(&own, value))
+        let code = self.code(row);
+        code == OTHER
+            || self.is_plainly(code, value)
+            || self.value(code).is_ok_and(|own| is_same(&own, value))
+    }
+
+    /// Whether `code` stands for this text. It needs no memory, but can also return false for the right text.
+    fn is_plainly(&self, code: u64, value: &Value) -> bool {
+        let Some(text) = value.as_str().filter(|_| code >= FIRST) else { return false };
+        match (&self.values, self.entry(code)) {
+            (Values::Numbers(numbers), _) => {
+                numbers.scale.number(value) == Some(numbers.number(code))
+            }
+            // The encoding escapes the bytes 0 and 1.
+            (Values::Listed { .. }, [tag::STRING, own @ .., tag::END]) => {
+                own == text.as_bytes() && own.iter().all(|byte| *byte > 1)
+            }
+            (Values::Listed { .. }, _) => false,
+        }
     }
 
     /// Calls `visit` with each row that has an integer, and with this integer. Fails if a row has another value than these
@@ -258,6 +280,47 @@ impl Column {
     pub(super) fn text(&self, code: u64) -> Option<&str> {
         let [tag::STRING, text @ .., tag::END] = self.entry(code) else { return None };
         memchr::memchr2(0, 1, text).map_or_else(|| str::from_utf8(text).ok(), |_| None)
+    }
+
+    /// Whether the value of each code contains `part`, by one search through the whole list. `accepts` decides for values
+    /// other than texts in which the bytes occur. Returns `None` if there is no list, or if encodings change `part`.
+    pub(super) fn containing(
+        &self,
+        part: &str,
+        accepts: impl Fn(u64) -> Result<bool>,
+    ) -> Result<Option<Vec<bool>>> {
+        let Values::Listed { starts, entries } = &self.values else { return Ok(None) };
+        if part.is_empty() || part.bytes().any(|byte| byte <= ESCAPE_BYTE_MAX) {
+            return Ok(None);
+        }
+        let starts = starts.as_chunks().0;
+        let start = |at: usize| u32::from_le_bytes(starts[at]) as usize;
+        let finder = memchr::memmem::Finder::new(part);
+        let mut contains = vec![false; self.highest as usize + 1];
+        let mut at = 0;
+        while let Some(distance) = finder.find(&entries[start(at)..]) {
+            let found = start(at) + distance;
+            while start(at + 1) <= found {
+                at += 1;
+            }
+            // A match that begins in a text cannot leave it, because `part` lacks the byte that ends it.
+            let is_in_text = found > start(at) && entries[start(at)] == tag::STRING;
+            contains[FIRST as usize + at] = is_in_text || accepts(FIRST + at as u64)?;
+            at += 1;
+        }
+        Ok(Some(contains))
+    }
+
+    /// The codes of the texts that begin with `prefix`. Returns `None` unless all values are listed texts.
+    pub(super) fn beginning_with(&self, prefix: &str) -> Result<Option<Range<u64>>> {
+        if self.numbers().is_some() || !self.has_only(|value| value.as_str().is_some())? {
+            return Ok(None);
+        }
+        let prefix = order::encode_prefix(prefix);
+        let start = first_code(FIRST..self.highest + 1, |code| self.entry(code) >= &prefix[..]);
+        let end =
+            first_code(start..self.highest + 1, |code| !self.entry(code).starts_with(&prefix));
+        Ok(Some(start..end))
     }
 
     /// The bytes of the values' encodings that have the order of the codes, unless all have.

@@ -66,7 +66,7 @@ impl Scale {
                 (amount * MILLION as f64).round() as i64
             }
             (Scale::Timestamps, Value::Timestamp(time)) => time.micros(),
-            (Scale::Times(notation), Value::String(text)) => notation.number(text)?,
+            (Scale::Times(notation), Value::String(text)) => return notation.exact_number(text),
             (Scale::Decimals { .. }, Value::String(text)) => texts::millionths(text)?,
             _ => return None,
         };
@@ -102,8 +102,14 @@ impl Numbers {
     /// The codes for these numbers. `None` if there are none, or if they would need too many bits.
     pub(super) fn of(scale: Scale, numbers: impl Iterator<Item = i64> + Clone) -> Option<Self> {
         let (lowest, highest) = (numbers.clone().min()?, numbers.clone().max()?);
-        let shared = |step, it: i64| if step == 1 { 1 } else { divisor(step, it.abs_diff(lowest)) };
-        let step = numbers.fold(0, shared).max(1);
+        let (mut step, mut multiples) = (0, Multiples::of(1));
+        for distance in numbers.map(|number| number.abs_diff(lowest)) {
+            if distance > 0 && (step == 0 || !multiples.contain(distance)) {
+                step = divisor(step, distance);
+                multiples = Multiples::of(step);
+            }
+        }
+        let step = step.max(1);
         Numbers { scale, lowest, step, steps: highest.abs_diff(lowest) / step }.checked()
     }
 
@@ -117,8 +123,10 @@ impl Numbers {
         FIRST + self.steps
     }
 
-    pub(super) fn code(&self, number: i64) -> u64 {
-        FIRST + number.abs_diff(self.lowest) / self.step
+    /// A function from one of the numbers to its code.
+    pub(super) fn coder(&self) -> impl Fn(i64) -> u64 + use<> {
+        let (lowest, multiples) = (self.lowest, Multiples::of(self.step));
+        move |number| FIRST + multiples.quotient(number.abs_diff(lowest))
     }
 
     #[inline]
@@ -205,6 +213,39 @@ impl Numbers {
     }
 }
 
+/// Divides the multiples of a step without the processor's slow division (Granlund and Montgomery, "Division by invariant
+/// integers using multiplication", section 9).
+#[derive(Clone, Copy)]
+struct Multiples {
+    /// The step is an odd number, shifted by so many bits.
+    shift: u32,
+    /// The inverse of this odd number, modulo 2^64.
+    inverse: u64,
+    quotient_max: u64,
+}
+
+impl Multiples {
+    /// `step` must not be 0.
+    fn of(step: u64) -> Self {
+        let shift = step.trailing_zeros();
+        let odd = step >> shift;
+        // An odd number is its own inverse in three bits. Each round of Newton's method doubles these bits.
+        let improve = |it: u64, _| it.wrapping_mul(2_u64.wrapping_sub(odd.wrapping_mul(it)));
+        Multiples { shift, inverse: (0..5).fold(odd, improve), quotient_max: u64::MAX / step }
+    }
+
+    /// The quotient of a multiple. Any other number gives more than `quotient_max`.
+    #[inline]
+    fn quotient(self, number: u64) -> u64 {
+        number.wrapping_mul(self.inverse).rotate_right(self.shift)
+    }
+
+    #[inline]
+    fn contain(self, number: u64) -> bool {
+        self.quotient(number) <= self.quotient_max
+    }
+}
+
 /// The greatest common divisor.
 fn divisor(mut a: u64, mut b: u64) -> u64 {
     while a != 0 {
@@ -244,5 +285,24 @@ impl Field for Numbers {
         let (lowest, step, steps): (i64, _, _) = Field::take(from)?;
         let lowest = lowest.checked_add(i64::from(offset_minutes.unwrap_or(0)) * MINUTE_NANOS)?;
         Numbers { scale, lowest, step, steps }.checked()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn multiples_are_recognised_and_divided() {
+        for step in [1, 2, 3, 12, 250_000, 86_400_000_000_000, 1 << 63, u64::MAX] {
+            let multiples = Multiples::of(step);
+            for quotient in [0, 1, 7, u64::MAX / step] {
+                for offset in [0, 1, step / 2, step - 1] {
+                    let number = quotient.wrapping_mul(step).wrapping_add(offset);
+                    let found = multiples.contain(number).then(|| multiples.quotient(number));
+                    assert_eq!(found, number.is_multiple_of(step).then_some(number / step));
+                }
+            }
+        }
     }
 }

@@ -114,6 +114,25 @@ impl Notation {
         time.ok()?.duration_since(EPOCH).as_nanos().try_into().ok()
     }
 
+    /// The [`Notation::number`] of a text, if [`Notation::text`] gives exactly this text again.
+    pub(super) fn exact_number(self, text: &str) -> Option<i64> {
+        let number = self.number(text)?;
+        // The number has confirmed all digits up to the second.
+        let mut layout = *b"0000-00-00T00:00:00";
+        layout[DAY_BYTES] = self.separator;
+        let layout = if self.is_day() { &layout[..DAY_BYTES] } else { &layout[..] };
+        let (start, end) = text.as_bytes().split_at_checked(layout.len())?;
+        let has_marks = layout.iter().zip(start).all(|(mark, byte)| *mark == b'0' || mark == byte);
+        if !has_marks || (self.is_day() && !end.is_empty()) {
+            return None;
+        }
+        let (nanos, zone) = fraction(end, NANO_DIGITS)?;
+        let shown = usize::from(needed_digits(nanos as u64, NANO_DIGITS).max(self.digits));
+        let fraction_bytes = if shown == 0 { 0 } else { 1 + shown };
+        let own_zone = self.zone.iter().take_while(|byte| **byte != 0);
+        (end.len() - zone.len() == fraction_bytes && own_zone.eq(zone)).then_some(number)
+    }
+
     pub(super) fn text(self, nanos: i64) -> String {
         // Nanoseconds in 64 bits reach from the year 1677 to 2262.
         let time = EPOCH.saturating_add(SignedDuration::from_nanos(nanos));
@@ -179,5 +198,33 @@ fn push_fraction(text: &mut String, fraction: u64, width: u8, fewest: u8) {
         push_digits(text, fraction, width.into());
         text.truncate(end);
         text.extend((width..shown).map(|_| '0'));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_time_is_exact_if_its_number_gives_the_same_text() {
+        let mut texts = vec!["2026-01-31".to_owned()];
+        for fraction in ["", ".", ".0", ".5", ".50", ".000", ".123456789", ".1234567890"] {
+            for zone in ["", "Z", "+01:00", "Z\0"] {
+                texts.push(format!("2026-01-31T12:00:59{fraction}{zone}"));
+            }
+        }
+        let notations: Vec<Notation> = texts.iter().filter_map(|it| Notation::of(it)).collect();
+        for text in ["2026-01-31", "1969-12-31T23:59:59.25Z"] {
+            for at in 0..text.len() {
+                let changed = |new: &str| format!("{}{new}{}", &text[..at], &text[at + 1..]);
+                texts.extend(["", " ", "6", "\0"].map(changed));
+            }
+        }
+        for notation in notations {
+            for text in &texts {
+                let expected = notation.number(text).filter(|it| notation.text(*it) == *text);
+                assert_eq!(notation.exact_number(text), expected, "{text:?} in {notation:?}");
+            }
+        }
     }
 }

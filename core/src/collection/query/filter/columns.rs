@@ -17,6 +17,8 @@ use crate::error::{Code, Error, Result};
 
 /// Looking up one operand of a list takes as long as checking so many rows.
 const ROWS_PER_OPERAND: usize = 32;
+/// Searching so many texts of a list at once takes as long as searching one by itself.
+const TEXTS_PER_ROW: u64 = 16;
 
 /// Returns whether a condition accepts each of some rows.
 pub(super) type Verdicts<'a> = &'a mut dyn FnMut(&Target, &Test) -> Result<Vec<bool>>;
@@ -247,6 +249,12 @@ impl Test {
             Some(text) => Ok(self.accepts_text(text)),
             None => Ok(code != OTHER && self.accepts(&column.value(code)?)),
         };
+        if let Test::Contains(part) = self
+            && column.highest() <= TEXTS_PER_ROW * rows.len() as u64
+            && let Some(contains) = column.containing(part, accepts)?
+        {
+            return Ok(codes.map(|code| contains[code as usize]).collect());
+        }
         let mut is_accepted = Vec::new();
         match intervals.as_deref() {
             Some(&[Range { start, end }]) => {
@@ -288,6 +296,7 @@ impl Test {
             (Test::Exists(there), _) => Some(if *there { all } else { NULL..FIRST }),
             (Test::Equals(_) | Test::In(_), _) => return equal_codes(self.listed(), column, rows),
             (_, Some(numbers)) => self.interval(numbers),
+            (Test::Prefix(prefix), None) => column.beginning_with(prefix)?,
             // Other operands also read the values as amounts or times.
             (
                 Test::Side(side, operand @ (Value::Int(_) | Value::Float(_) | Value::String(_))),

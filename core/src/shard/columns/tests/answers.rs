@@ -14,7 +14,7 @@ use crate::{
     Period, Result, Timestamp, Tuning, Value, doc,
 };
 
-const FIELDS: [&str; 24] = [
+pub(super) const FIELDS: [&str; 24] = [
     "word",
     "int",
     "amount",
@@ -50,7 +50,7 @@ const KEYS: u64 = 700;
 /// Two days before summer time ends in Zurich.
 const START_S: i64 = 1_792_713_600;
 
-struct Dice(StdRng);
+pub(super) struct Dice(pub StdRng);
 
 impl Dice {
     fn below(&mut self, end: u64) -> i64 {
@@ -100,7 +100,7 @@ impl Dice {
         }
     }
 
-    fn document(&mut self, at: i64) -> Document {
+    pub fn document(&mut self, at: i64) -> Document {
         let mut object = Object::new();
         for field in &FIELDS[..TOP] {
             match self.below(400) {
@@ -212,7 +212,7 @@ fn one(name: &str, value: impl Into<Value>) -> Object {
 }
 
 /// The answers to some questions, as text.
-fn answers(records: &Collection, seed: u64) -> Vec<(String, String)> {
+pub(super) fn answers(records: &Collection, seed: u64) -> Vec<(String, Result<String>)> {
     let dice = &mut Dice(StdRng::seed_from_u64(seed));
     let (filter, all_revisions) = (dice.filter(&FIELDS, 0), dice.below(5) == 0);
     let as_of_seq = (dice.below(3) == 0).then(|| dice.below(4 * ROWS) as u64);
@@ -249,9 +249,8 @@ fn answers(records: &Collection, seed: u64) -> Vec<(String, String)> {
     ]
 }
 
-/// Of an error only the code is compared. Its message names the collection, or the first of several unusable records.
-fn shown(answer: Result<impl std::fmt::Debug>) -> String {
-    format!("{:?}", answer.map_err(|error| error.code()))
+fn shown(answer: Result<impl std::fmt::Debug>) -> Result<String> {
+    answer.map(|answer| format!("{answer:?}"))
 }
 
 fn compare(revisions: bool, time: Option<&str>, seeds: std::ops::Range<u64>) {
@@ -307,8 +306,10 @@ fn compare(revisions: bool, time: Option<&str>, seeds: std::ops::Range<u64>) {
         for ((question, found), (_, expected)) in
             answers(&both[0], seed).into_iter().zip(answers(&both[1], seed))
         {
+            // A message names the collection, or the first of several unusable records.
+            let [found, expected] = [found, expected].map(|it| it.map_err(|error| error.code()));
             assert_eq!(found, expected, "seed {seed}: {question}");
-            answered += u64::from(found.starts_with("Ok") && found != "Ok([])");
+            answered += u64::from(found.is_ok_and(|found| found != "[]"));
         }
     }
     assert!(answered > 3 * (seeds.end - seeds.start) / 2, "only {answered} questions have results");

@@ -1,8 +1,9 @@
 //! Tests of column files. `answers.rs` compares results with and without them, and `lives.rs` follows the files through
-//! erasures, damage and crashes.
+//! erasures, damage and crashes. `workers.rs` compares results with one thread and with several.
 
 mod answers;
 mod lives;
+mod workers;
 
 use std::path::PathBuf;
 use std::sync::Arc;

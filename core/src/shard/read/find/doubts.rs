@@ -16,7 +16,7 @@ use crate::limits::{LEFT_OUT_RECORDS_MIN, NAMES_EXAMINED_MAX, SORT_EXAMINED_MAX}
 use crate::shard::index::Index;
 use crate::shard::state::View;
 
-/// What one query has noticed. No other thread uses it at the same time.
+/// What one query has noticed. Its workers share it.
 #[derive(Default)]
 pub struct Doubts {
     /// Whether a condition may have met a value that it cannot compare.
@@ -75,6 +75,11 @@ impl Doubts {
     pub(super) fn examines(&self, sort: &Sort) -> bool {
         sort.paths().next().is_some()
             && self.examined.fetch_add(1, Ordering::Relaxed) < SORT_EXAMINED_MAX
+    }
+
+    /// Whether [`Doubts::examines`] would return true.
+    pub(super) fn is_examining(&self, sort: &Sort) -> bool {
+        sort.paths().next().is_some() && self.examined.load(Ordering::Relaxed) < SORT_EXAMINED_MAX
     }
 
     /// Lets the records that a sort returns be examined, in addition to the first ones that it has read.

@@ -5,13 +5,41 @@ use super::matches::{Matches, encoded};
 use super::sweep::Part;
 use super::{Found, Query, note_use};
 use crate::collection::query::{
-    self, Aggregation, Filter, Groups, IndexFields, LeftOut, Sort, Target,
+    self, Adder, Aggregation, Filter, Groups, IndexFields, LeftOut, Sort, Target,
 };
 use crate::document::Document;
 use crate::error::Result;
+use crate::host::parallel::Workers;
 use crate::host::supervision::LargeMemory;
 use crate::ledger::{Slot, StoredLeaf};
 use crate::shard::state::View;
+
+/// A worker needs about this much memory besides the groups, for the columns of a stripe and a batch of keys.
+const WORKER_BYTES: u64 = 4 << 20;
+
+/// What one worker needs to add records to the groups.
+struct Grouper<'g> {
+    adder: Adder<'g>,
+    memory: LargeMemory,
+}
+
+impl Grouper<'_> {
+    /// Adds all matches that are left.
+    fn add_all(&mut self, matches: &mut Matches) -> Result<()> {
+        while let Some(part) = matches.next()? {
+            match part {
+                Part::Leaf(leaf) => {
+                    with_document(&leaf, |document| self.adder.add(&encoded(&leaf, document)?, 1))?;
+                }
+                Part::Rows(stripe, rows) => {
+                    matches.read_records(&stripe, &self.adder.add_rows(&stripe, rows)?);
+                }
+            }
+            self.memory.grow_to(self.adder.groups_bytes())?;
+        }
+        Ok(())
+    }
+}
 
 impl View {
     /// Returns the groups of the records that match `filter`, which replaces the filter of `aggregation`, and what
@@ -21,10 +49,14 @@ impl View {
         aggregation: &Aggregation,
         filter: &Filter,
     ) -> Result<(Vec<Document>, Vec<LeftOut>)> {
-        let (mut groups, mut memory) = (Groups::new(aggregation), LargeMemory::default());
+        let bytes_max = self.collection.columns.groups_bytes_max();
+        let workers =
+            self.collection.columns.workers().at_most((bytes_max / WORKER_BYTES) as usize);
+        let mut groups = Groups::new(aggregation, workers.clone(), bytes_max);
+        let mut memory = LargeMemory::default();
         if !self.add_extremes(aggregation, filter, &mut groups)? {
             loop {
-                self.add_matches(aggregation, filter, &mut groups, &mut memory)?;
+                self.add_matches(aggregation, filter, &groups, &workers, &mut memory)?;
                 if !groups.next_pass()? {
                     break;
                 }
@@ -97,7 +129,8 @@ impl View {
         &self,
         aggregation: &Aggregation,
         filter: &Filter,
-        groups: &mut Groups<'_>,
+        groups: &Groups<'_>,
+        workers: &Workers,
         memory: &mut LargeMemory,
     ) -> Result<()> {
         // An index also has entries of old revisions. Only a record shows whether it is the newest.
@@ -120,23 +153,18 @@ impl View {
         note_use(index.as_deref());
         let mut matches = Matches::new(self, &plan, index, None, None, Some(&values))?;
         if is_covered {
-            return matches.each_value(|entry, count| {
-                groups.add(entry, count)?;
-                memory.grow_to(groups.bytes())
-            });
+            let mut adder = groups.adder();
+            matches.each_value(|entry, count| {
+                adder.add(entry, count)?;
+                memory.grow_to(adder.groups_bytes())
+            })?;
+            return adder.flush();
         }
-        while let Some(part) = matches.next()? {
-            match part {
-                Part::Leaf(leaf) => {
-                    with_document(&leaf, |document| groups.add(&encoded(&leaf, document)?, 1))?;
-                }
-                Part::Rows(stripe, rows) => {
-                    matches.read_records(&stripe, &groups.add_rows(&stripe, rows)?);
-                }
-            }
-            memory.grow_to(groups.bytes())?;
-        }
-        Ok(())
+        let start = || Grouper { adder: groups.adder(), memory: memory.clone() };
+        let mut groupers = matches.share(workers, start, Grouper::add_all)?;
+        groupers.iter_mut().try_for_each(|grouper| grouper.adder.flush())?;
+        // The caller takes over the permit of its grouper, before that is dropped.
+        memory.grow_to(groups.bytes())
     }
 }
 

@@ -8,7 +8,10 @@ use std::sync::Arc;
 use super::index_scan::{FieldRuns, IndexScan};
 use super::postings::Postings;
 use super::revisions::Revisions;
-use super::sweep::{ColumnReads, Part, Sweep};
+use super::scan::{Scan, Scanned, Sieve, is_local, piece_leaves, take_leaves};
+use super::selector::Selector;
+use super::sorted::Cutoff;
+use super::sweep::{ColumnReads, Part, Sweep, Swept};
 use super::{BATCH_MAX, Doubts, Reads};
 use crate::collection::query::column::{Row, Stripe};
 use crate::collection::query::plan::LedgerRange;
@@ -17,6 +20,7 @@ use crate::collection::query::{
 };
 use crate::document::Document;
 use crate::error::{Code, Error, Result};
+use crate::host::parallel::Workers;
 use crate::host::{quick, supervision};
 use crate::ledger::{LedgerReader, Slot, StoredLeaf};
 use crate::proof::LeafKind;
@@ -24,6 +28,9 @@ use crate::shard::index::Index;
 use crate::shard::read::backward::Backward;
 use crate::shard::read::{KeyRange, Records};
 use crate::shard::state::View;
+
+/// So many pieces of the ledger are worth a thread.
+const PIECES_PER_WORKER: usize = 2;
 
 pub(super) type Leaves = Box<dyn Iterator<Item = Result<StoredLeaf>> + Send>;
 
@@ -34,6 +41,7 @@ enum AccessPath {
     Keyed(Box<Records>),
     Points(std::vec::IntoIter<String>),
     Leaves(Leaves),
+    Scan(Box<Scan>),
     Sweep(Box<Sweep>),
 }
 
@@ -71,10 +79,8 @@ impl AccessPath {
                 // A scan reads ahead, and asks for columns.
                 quick::check()?;
                 let seqs = stretch(view, range, *reverse, after)?;
-                match Sweep::new(view, seqs.clone(), *reverse, &plan.residual, values)? {
-                    Some(sweep) => AccessPath::Sweep(Box::new(sweep)),
-                    None => AccessPath::Leaves(between(view, seqs, *reverse)),
-                }
+                let selector = Selector::new(view, seqs.clone(), &plan.residual, values)?;
+                AccessPath::of_ledger(selector.map(Arc::new), seqs, *reverse)
             }
             Access::Index { ranges, reverse, distinct, .. } => {
                 let index = index.ok_or_else(|| missing_index(plan))?;
@@ -96,6 +102,14 @@ impl AccessPath {
                 AccessPath::Postings(Box::new(postings))
             }
         })
+    }
+
+    /// Reads the leaves `seqs`, with the help of columns if there is a selector.
+    fn of_ledger(selector: Option<Arc<Selector>>, seqs: Range<u64>, reverse: bool) -> Self {
+        match selector {
+            Some(selector) => AccessPath::Sweep(Box::new(Sweep::new(selector, seqs, reverse))),
+            None => AccessPath::Scan(Box::new(Scan::new(seqs, reverse))),
+        }
     }
 
     /// Returns the sequence number of the next entry of an index, and whether its record can match.
@@ -149,8 +163,9 @@ fn missing_index(plan: &Plan) -> Error {
 }
 
 /// Conditions that remain to be checked.
-struct Wanted {
-    filter: Filter,
+#[derive(Clone)]
+pub(super) struct Wanted {
+    pub filter: Filter,
     /// Whether an index entry is enough to evaluate the filter.
     covered: bool,
     /// Whether the record must be the newest revision of its key.
@@ -160,7 +175,7 @@ struct Wanted {
 impl Wanted {
     /// Whether a leaf is a record that is not erased, is the newest revision of its key if required, and matches the
     /// filter. The filter is not evaluated if `decided` is true.
-    fn accepts(&self, view: &View, leaf: &StoredLeaf, decided: bool) -> Result<bool> {
+    pub fn accepts(&self, view: &View, leaf: &StoredLeaf, decided: bool) -> Result<bool> {
         let (LeafKind::Record, Some(key), Slot::Live { body, .. }) =
             (leaf.kind, &leaf.key, &leaf.slot)
         else {
@@ -206,6 +221,8 @@ pub(super) struct Matches {
     ready: VecDeque<StoredLeaf>,
     batch: usize,
     batch_max: usize,
+    /// See [`Sieve::is_shared`].
+    is_shared: bool,
     pub reads: Reads,
 }
 
@@ -228,6 +245,8 @@ impl Matches {
             doubts.note_plan(plan, index.as_ref(), in_order && limit.is_some());
         }
         let batch_max = limit.map_or(BATCH_MAX, |limit| limit.clamp(1, BATCH_MAX as u64) as usize);
+        // If each entry is a result, a small limit is one batch. Growing batches would read beyond it.
+        let is_one_batch = plan.residual.is_all() && limit == Some(batch_max as u64);
         let meets_revisions = matches!(
             plan.access,
             Access::Ledger { .. } | Access::Index { .. } | Access::Words { .. }
@@ -244,8 +263,9 @@ impl Matches {
             wanted,
             in_order,
             ready: VecDeque::new(),
-            batch: batch_max.min(8),
+            batch: if is_one_batch { batch_max } else { batch_max.min(8) },
             batch_max,
+            is_shared: true,
             reads: Reads::default(),
         })
     }
@@ -286,14 +306,22 @@ impl Matches {
     }
 
     /// Returns the next matching record, or several ones as rows of columns.
+    #[inline]
     pub fn next(&mut self) -> Result<Option<Part>> {
+        self.next_within(None)
+    }
+
+    /// Like [`Matches::next`], for a sort. It may leave out matches that `cutoff` does not admit.
+    pub fn next_within(&mut self, cutoff: Option<Cutoff<'_>>) -> Result<Option<Part>> {
         loop {
             if let Some(leaf) = self.ready.pop_front() {
                 return Ok(Some(Part::Leaf(leaf)));
             }
             self.view.check_live()?;
             supervision::check()?;
-            let leaf = match &mut self.path {
+            let is_shared = self.is_shared;
+            let sieve = Sieve { view: &self.view, wanted: &self.wanted, cutoff, is_shared };
+            let step = match &mut self.path {
                 AccessPath::Nothing => None,
                 AccessPath::Index(_) | AccessPath::Postings(_) => {
                     if !self.fill()? {
@@ -301,26 +329,115 @@ impl Matches {
                     }
                     continue;
                 }
-                AccessPath::Keyed(records) => records.next().transpose()?,
-                AccessPath::Leaves(leaves) => leaves.next().transpose()?,
-                AccessPath::Sweep(sweep) => match sweep.next()? {
-                    Some(Part::Leaf(leaf)) => Some(leaf),
-                    rows => return Ok(rows),
+                AccessPath::Keyed(records) => records.next().transpose()?.map(Scanned::Candidate),
+                AccessPath::Leaves(leaves) => leaves.next().transpose()?.map(Scanned::Candidate),
+                AccessPath::Scan(scan) => scan.next(&sieve)?,
+                AccessPath::Sweep(sweep) => match sweep.next(&sieve)? {
+                    Some(Swept::Leaves(step)) => Some(step),
+                    Some(Swept::Rows(stripe, rows)) => return Ok(Some(Part::Rows(stripe, rows))),
+                    None => None,
                 },
                 AccessPath::Points(points) => match points.next() {
                     None => None,
                     Some(key) => match self.view.get(key.as_bytes(), None)? {
                         None => continue,
-                        found => found,
+                        Some(leaf) => Some(Scanned::Candidate(leaf)),
                     },
                 },
             };
-            let Some(leaf) = leaf else { return Ok(None) };
-            self.reads.records += 1;
-            if self.wanted.accepts(&self.view, &leaf, false)? {
-                return Ok(Some(Part::Leaf(leaf)));
+            match step {
+                None => return Ok(None),
+                Some(Scanned::Passed(count)) => self.reads.records += count,
+                Some(Scanned::Match(leaf)) => {
+                    self.reads.records += 1;
+                    return Ok(Some(Part::Leaf(leaf)));
+                }
+                Some(Scanned::Candidate(leaf)) => {
+                    self.reads.records += 1;
+                    if self.wanted.accepts(&self.view, &leaf, false)? {
+                        return Ok(Some(Part::Leaf(leaf)));
+                    }
+                }
             }
         }
+    }
+
+    /// Lets workers read all matches, for a caller to whom their order does not matter. Each worker has a state from `start`,
+    /// and calls `read` with one piece of the matches after the other. It must read each piece to its end. Returns the states.
+    /// The error is the one that a single worker would meet first.
+    pub fn share<S: Send>(
+        mut self,
+        workers: &Workers,
+        start: impl Fn() -> S + Sync,
+        read: impl Fn(&mut S, &mut Matches) -> Result<()> + Sync,
+    ) -> Result<Vec<S>> {
+        /// A worker's state, and its matches.
+        struct Reading<S> {
+            state: S,
+            matches: Matches,
+        }
+
+        let pieces = if workers.count() > 1 { self.pieces() } else { Vec::new() };
+        let workers = workers.at_most(pieces.len() / PIECES_PER_WORKER);
+        if workers.count() == 1 {
+            let mut state = start();
+            read(&mut state, &mut self)?;
+            return Ok(vec![state]);
+        }
+        let selector = self.selector().cloned();
+        let Matches { view, wanted, .. } = &self;
+        let begin = || {
+            let matches = Matches {
+                view: view.clone(),
+                wanted: wanted.clone(),
+                path: AccessPath::of_ledger(selector.clone(), 0..0, false),
+                in_order: false,
+                reader: view.collection.ledger.reader(),
+                ready: VecDeque::new(),
+                batch: BATCH_MAX,
+                batch_max: BATCH_MAX,
+                is_shared: false,
+                reads: Reads::default(),
+            };
+            Reading { state: start(), matches }
+        };
+        let readings = workers.fold(pieces.len(), begin, |Reading { state, matches }, at| {
+            match &mut matches.path {
+                AccessPath::Scan(scan) => scan.continue_with(pieces[at].clone()),
+                AccessPath::Sweep(sweep) => sweep.continue_with(pieces[at].clone()),
+                _ => unreachable!("workers read the ledger"),
+            }
+            read(state, matches)
+        })?;
+        Ok(readings.into_iter().map(|reading| reading.state).collect())
+    }
+
+    fn selector(&self) -> Option<&Arc<Selector>> {
+        if let AccessPath::Sweep(sweep) = &self.path { Some(&sweep.selector) } else { None }
+    }
+
+    /// Divides a range of the ledger that was not begun into the tasks of workers. Other access paths have none.
+    fn pieces(&self) -> Vec<Range<u64>> {
+        let left = match &self.path {
+            AccessPath::Scan(scan) => scan.left_ascending(),
+            AccessPath::Sweep(sweep) => sweep.left_ascending(),
+            _ => None,
+        };
+        let mut left = left.unwrap_or_default();
+        let mut pieces = Vec::new();
+        while !left.is_empty() {
+            let span = self.selector().map(|selector| selector.take_span(&mut left, false));
+            let is_covered = span.as_ref().is_some_and(|span| span.is_covered);
+            let rows = self.view.collection.columns.stripe_rows();
+            let mut seqs = span.map_or_else(|| take_leaves(&mut left, rows, false), |it| it.seqs);
+            // Documents take a hundred times as long as rows of columns.
+            let is_whole = is_covered || !is_local(&self.view, seqs.start);
+            let count = if is_whole { rows } else { 2 * piece_leaves(&self.view) };
+            while !seqs.is_empty() {
+                pieces.push(take_leaves(&mut seqs, count, false));
+            }
+        }
+        pieces
     }
 
     /// Resolves the next batch of index entries. Returns false if there were none.
@@ -359,7 +476,7 @@ impl Matches {
     }
 
     /// Counts the matches. If index entries are enough to evaluate the filter, no records are read.
-    pub fn count(&mut self) -> Result<u64> {
+    pub fn count(mut self) -> Result<u64> {
         let mut count = 0;
         if matches!(self.path, AccessPath::Index(_) | AccessPath::Postings(_))
             && self.wanted.covered
@@ -370,9 +487,13 @@ impl Matches {
             }
             return Ok(count);
         }
-        while let Some(part) = self.next()? {
-            count += if let Part::Rows(_, rows) = part { rows.len() as u64 } else { 1 };
-        }
-        Ok(count)
+        let workers = self.view.collection.columns.workers().clone();
+        let counts = self.share(&workers, u64::default, |count, matches| {
+            while let Some(part) = matches.next()? {
+                *count += if let Part::Rows(_, rows) = part { rows.len() as u64 } else { 1 };
+            }
+            Ok(())
+        })?;
+        Ok(counts.into_iter().sum())
     }
 }

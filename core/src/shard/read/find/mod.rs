@@ -10,6 +10,9 @@
 //!            or columns (`sweep.rs`) ──► rows that match, and records that may ──────────────┤
 //!                                                       ◄── order, limit, cursor ◄───────────┘
 //! ```
+//!
+//! Several workers share a long range of the ledger. For counts and groups, each takes whole pieces (`Matches::share`). Where
+//! the order matters, they work ahead of one reader (`scan.rs`, `sweep.rs`).
 
 mod doubts;
 mod grouped;
@@ -18,8 +21,11 @@ mod matches;
 mod postings;
 mod replaced;
 mod revisions;
+mod scan;
+mod selector;
 mod sorted;
 mod sweep;
+mod usable;
 
 use std::ops::Bound;
 use std::sync::Arc;

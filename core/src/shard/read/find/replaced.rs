@@ -66,6 +66,11 @@ impl Replaced {
         }
     }
 
+    /// Whether all of `seqs` were examined.
+    pub fn covers(&self, seqs: &Range<u64>) -> bool {
+        self.seqs.start <= seqs.start && seqs.end <= self.seqs.end
+    }
+
     /// Whether no record is replaced.
     pub fn is_empty(&self) -> bool {
         self.bits.is_empty()

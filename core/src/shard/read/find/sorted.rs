@@ -7,6 +7,7 @@ use super::matches::{Matches, encoded};
 use super::sweep::{ColumnReads, Part};
 use super::{BATCH_MAX, Doubts, Reads};
 use crate::collection::query::Sort;
+use crate::collection::query::column::{Row, Stripe};
 use crate::document::Document;
 use crate::error::{Error, Result};
 use crate::host::supervision::LargeMemory;
@@ -49,7 +50,11 @@ fn sort_seqs(
     let count = limit.map_or(usize::MAX, |limit| usize::try_from(limit).unwrap_or(usize::MAX));
     let mut first = First { count, after_key, ..First::default() };
     matches.note_sort(sort, None);
-    while let Some(part) = matches.next()? {
+    loop {
+        // The first matches are examined, also if the result does not need them.
+        let last = first.last_key().filter(|_| !doubts.is_some_and(|it| it.is_examining(sort)));
+        let cutoff = last.map(|last| Cutoff { sort, count, after: after_key, last });
+        let Some(part) = matches.next_within(cutoff)? else { break };
         match part {
             Part::Leaf(leaf) => {
                 doubts.map(|doubts| examine(doubts, sort, &leaf)).transpose()?;
@@ -70,6 +75,31 @@ fn sort_seqs(
         }
     }
     Ok(first.kept.into_sorted_vec().into_iter().map(|(_, seq)| seq).collect())
+}
+
+/// The sort keys that can still be among the first `count` ones. Workers use it to drop other matches early.
+#[derive(Clone, Copy)]
+pub(super) struct Cutoff<'a> {
+    pub sort: &'a Sort,
+    count: usize,
+    after: Option<&'a [u8]>,
+    last: &'a [u8],
+}
+
+impl Cutoff<'_> {
+    /// Whether a match with this sort key may be needed.
+    pub fn admits(&self, key: &[u8]) -> bool {
+        key < self.last && self.after.is_none_or(|after| key > after)
+    }
+
+    /// Removes rows that are not needed. Those with arrays stay, because only their records have the sort keys.
+    pub fn narrow(&self, stripe: &Stripe, rows: &mut Vec<Row>) -> Result<()> {
+        let mut arrays = stripe.take_arrays(&self.sort.targets(), rows);
+        self.sort.narrow(stripe, rows, self.count, (self.after, Some(self.last)))?;
+        rows.append(&mut arrays);
+        rows.sort_unstable();
+        Ok(())
+    }
 }
 
 /// The first `count` sort keys after `after_key`, each with its sequence number.

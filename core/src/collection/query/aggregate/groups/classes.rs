@@ -1,8 +1,9 @@
 //! Divides rows of columns into classes of rows with equal codes. Where it can, it computes the number of a class from the
 //! codes, because a hash table would take ten times as long.
 
+use std::hash::{BuildHasher, RandomState};
+
 use crate::collection::query::column::{Column, ROWS_MAX, Row};
-use crate::collection::query::set::ByteSet;
 
 /// The numbers of classes stay below this, so that an array with one entry for each class is small.
 const CLASSES_MAX: u64 = 2 * ROWS_MAX;
@@ -50,12 +51,25 @@ impl Classes {
             self.end *= end as usize;
             return;
         }
-        let mut known = ByteSet::for_count(rows);
+        // A table with linear probing. A slot is 0, or the new number of a class plus 1.
+        let mut slots = vec![0_u32; (2 * rows).next_power_of_two()];
+        let mut known: Vec<(u32, u64)> = Vec::with_capacity(rows);
+        let mask = slots.len() - 1;
+        // Random, because users choose the values. They decide only the slots, so they need not repeat from a seed.
+        let seeds = [0_u8, 1].map(|number| RandomState::new().hash_one(number));
         for (number, code) in pairs {
-            let pair = u128::from(*number) << 64 | u128::from(code);
-            *number = known.insert(&pair.to_le_bytes()).0 as u32;
+            let hash = folded(folded(code ^ seeds[0], u64::from(*number) ^ seeds[1]), seeds[0] | 1);
+            let mut at = hash as usize & mask;
+            while slots[at] != 0 && known[slots[at] as usize - 1] != (*number, code) {
+                at = (at + 1) & mask;
+            }
+            if slots[at] == 0 {
+                known.push((*number, code));
+                slots[at] = known.len() as u32;
+            }
+            *number = slots[at] - 1;
         }
-        self.end = known.list.len();
+        self.end = known.len();
     }
 
     /// The classes that have rows, in the order of their numbers.
@@ -71,4 +85,11 @@ impl Classes {
         let found = found.into_iter().enumerate().filter(|(_, (count, _))| *count > 0);
         found.map(|(number, (count, at))| Class { number, count, example: at as usize }).collect()
     }
+}
+
+/// Mixes two numbers by the halves of their product, as wyhash does.
+#[inline]
+fn folded(a: u64, b: u64) -> u64 {
+    let product = u128::from(a) * u128::from(b);
+    (product >> u64::BITS) as u64 ^ product as u64
 }

@@ -4,21 +4,29 @@
 use std::borrow::Cow;
 
 use super::added::Added;
+use super::adder::Adder;
 use super::classes::{Class, Classes};
 use super::measured::Measured;
-use super::{Groups, elements, put_period};
+use super::partitions::{Batch, Pairs, Place};
+use super::scattered::Scattered;
+use super::{elements, put_period};
 use crate::collection::query::Reached;
+use crate::collection::query::aggregate::Measure;
 use crate::collection::query::aggregate::period::Calendar;
+use crate::collection::query::aggregate::share::partition_of;
+use crate::collection::query::aggregate::total::Total;
 use crate::collection::query::column::{Column, NULL, Row, Stripe, first_code};
-use crate::collection::query::set::{BATCH, ByteList};
 use crate::error::Result;
 
-impl Groups<'_> {
+/// The memory that one batch may add to the functions of the groups. It is checked only after each batch.
+const STATES_BYTES_MAX: usize = 8 << 20;
+
+impl Adder<'_> {
     /// Adds the records of `rows`, whose values must all be in the columns. Returns those that must be added as records:
     /// rows whose group is an array from several objects, or all if a function cannot use one of the values. Adding the
     /// records then gives the error, with the key of the record.
     pub fn add_rows(&mut self, stripe: &Stripe, mut rows: Vec<Row>) -> Result<Vec<Row>> {
-        let aggregation = self.aggregation;
+        let aggregation = self.groups.aggregation;
         let column = |target| stripe.needed(target);
         let has_arrays = |target| stripe.column(target).is_some_and(Column::has_elements);
         // With arrays in both, the pairs of their elements could be very many.
@@ -53,7 +61,8 @@ impl Groups<'_> {
         rows: &[Row],
         by: &[(&Column, &[Row])],
     ) -> Result<bool> {
-        let (aggregation, mut classes) = (self.aggregation, Classes::new(rows.len()));
+        let aggregation = self.groups.aggregation;
+        let mut classes = Classes::new(rows.len());
         by.iter().for_each(|(column, rows)| classes.divide_by(column, rows));
         let times = match &aggregation.times {
             Some(times) => Some((&times.calendar, stripe.needed(&times.target)?)),
@@ -83,18 +92,24 @@ impl Groups<'_> {
             listed.iter().map(|class| column.code(rows[class.example])).collect()
         };
         let by: Vec<_> = by.iter().map(|one| (one.0, codes(one))).collect();
-        let (mut keys, mut owners) = (ByteList::default(), Vec::new());
-        for (at, class) in listed.iter().enumerate() {
+        let batch = ClassBatch { classes: &listed, added: &added };
+        let keys_max = STATES_BYTES_MAX / size_of::<Total>() / added.len().max(1);
+        // A share can only become narrower meanwhile, and the partitions check it again.
+        let share = self.groups.partitions.read().group_share;
+        for at in 0..listed.len() {
+            let keys = &mut self.keys;
             let mut put_key = |element: &[u8]| -> Result<()> {
                 for (position, (column, codes)) in by.iter().enumerate() {
                     match aggregation.each == Some(position) {
-                        true => keys.bytes.extend_from_slice(element),
-                        false => column.encode(codes[at], &mut keys.bytes)?,
+                        true => keys.strings.bytes.extend_from_slice(element),
+                        false => column.encode(codes[at], &mut keys.strings.bytes)?,
                     }
                 }
-                periods.get(at).into_iter().for_each(|start| put_period(*start, &mut keys.bytes));
-                owners
-                    .extend(keys.end_if(|key| self.group_shares.current.has(key)).then_some(class));
+                periods
+                    .get(at)
+                    .into_iter()
+                    .for_each(|start| put_period(*start, &mut keys.strings.bytes));
+                keys.end(at, |key| Some(partition_of(key)).filter(|it| share.has(*it)));
                 Ok(())
             };
             match aggregation.each.map(|each| &by[each]) {
@@ -104,45 +119,67 @@ impl Groups<'_> {
                     elements(&Reached::One(array)).iter().try_for_each(|it| put_key(it))?;
                 }
             }
-            if keys.len() >= BATCH || at + 1 == listed.len() {
-                self.keys.prefetch(&keys);
-                for (key, class) in keys.iter().zip(owners.drain(..)) {
-                    self.add_class(key, class, &added)?;
-                }
-                keys.clear();
+            if self.keys.is_full() || self.keys.len() >= keys_max || at + 1 == listed.len() {
+                self.add_batch(&batch)?;
             }
         }
         Ok(true)
     }
+}
 
-    /// Adds the rows of a class to the group with this key.
+/// What the classes of a stripe add. The owner of a key is the position of its class.
+struct ClassBatch<'a> {
+    classes: &'a [Class],
+    /// In the order of the functions.
+    added: &'a [Added<'a>],
+}
+
+impl Batch for ClassBatch<'_> {
     #[inline]
-    fn add_class(&mut self, key: &[u8], class: &Class, added: &[Added<'_>]) -> Result<()> {
-        let Some(at) = self.count(key, class.count.into()) else { return Ok(()) };
-        let measures = self.aggregation.measures.iter().zip(added);
-        for ((measure, added), measured) in measures.zip(&mut self.measured) {
-            match (added, measured) {
-                (Added::Codes(column, codes), Measured::Distinct(distinct)) => {
-                    for (code, _) in codes.of(class) {
-                        distinct
-                            .add(at, self.value_shares.current, |to| column.encode(*code, to))?;
-                    }
+    fn count(&self, owner: usize) -> u64 {
+        self.classes[owner].count.into()
+    }
+
+    fn add_to(
+        &self,
+        number: usize,
+        measure: &Measure,
+        measured: &mut Measured,
+        places: &[Place],
+    ) -> Result<u64> {
+        let mut grown = 0;
+        match (&self.added[number], measured) {
+            (Added::Sums(numbers, sums), Measured::Totals(totals)) => {
+                for place in places {
+                    let sum = &sums[self.classes[place.owner()].number];
+                    grown += sum.add_to(&mut totals[place.group()], numbers);
                 }
-                _ if self.counts_only_values => {}
-                (Added::Sums(numbers, sums), Measured::Totals(totals)) => {
-                    self.measured_bytes += sums[class.number].add_to(&mut totals[at], numbers);
-                }
-                (Added::Sums(..), _) => unreachable!("only totals have sums"),
-                (Added::Codes(column, codes), measured) => {
-                    for &(code, times) in codes.of(class) {
-                        let (value, times) = (column.value(code)?, times.into());
-                        let grown = measured.add_value(at, measure, &value, times);
-                        self.measured_bytes += grown.unwrap_or_default();
+            }
+            (Added::Sums(..), _) => unreachable!("only totals have sums"),
+            (Added::Codes(column, codes), measured) => {
+                for place in places {
+                    for &(code, times) in codes.of(&self.classes[place.owner()]) {
+                        let value = column.value(code)?;
+                        let added =
+                            measured.add_value(place.group(), measure, &value, times.into());
+                        grown += added.unwrap_or_default();
                     }
                 }
             }
         }
-        self.make_room()
+        Ok(grown)
+    }
+
+    fn add_values(&self, number: usize, keys: &Scattered, pairs: &mut Pairs<'_>) -> Result<()> {
+        let Added::Codes(column, codes) = &self.added[number] else {
+            unreachable!("only totals have sums");
+        };
+        for key in 0..keys.len() {
+            for (code, _) in codes.of(&self.classes[keys.owner(key)]) {
+                pairs.add(key, |out| column.encode(*code, out))?;
+            }
+        }
+        Ok(())
     }
 }
 

@@ -2,94 +2,17 @@
 
 use super::{decoded, unusable};
 use crate::collection::query::aggregate::extreme::Extreme;
-use crate::collection::query::aggregate::share::Share;
 use crate::collection::query::aggregate::total::{Overflow, Total};
 use crate::collection::query::aggregate::{Function, Measure};
-use crate::collection::query::set::{BATCH, ByteList, ByteSet};
 use crate::collection::query::source::Source;
 use crate::document::Value;
 use crate::error::{Error, Result};
 
-/// Long values do not wait for a whole batch.
-const WAITING_BYTES_MAX: usize = 16 << 10;
-
 pub(super) enum Measured {
     Totals(Vec<Total>),
     Extremes(Vec<Extreme>),
-    Distinct(Distinct),
-}
-
-/// Counts the different values of one field in each group.
-#[derive(Default)]
-pub(super) struct Distinct {
-    /// The values of the current share: the position of a group in four bytes, and the encoding of a value.
-    pairs: ByteSet,
-    /// Pairs that are added together.
-    waiting: ByteList,
-    /// With those of earlier shares.
-    counts: Vec<u64>,
-}
-
-impl Distinct {
-    /// Adds a value to the group `at`, if it belongs to `share`. `encode` appends its encoding.
-    #[inline]
-    pub fn add(
-        &mut self,
-        at: usize,
-        share: Share,
-        encode: impl FnOnce(&mut Vec<u8>) -> Result<()>,
-    ) -> Result<()> {
-        self.waiting.bytes.extend_from_slice(&(at as u32).to_le_bytes());
-        encode(&mut self.waiting.bytes)?;
-        self.waiting.end_if(|pair| share.has(&pair[4..]));
-        if self.waiting.len() >= BATCH || self.waiting.bytes.len() > WAITING_BYTES_MAX {
-            self.add_waiting();
-        }
-        Ok(())
-    }
-
-    fn add_waiting(&mut self) {
-        self.pairs.prefetch(&self.waiting);
-        for pair in self.waiting.iter() {
-            self.counts[split(pair).0] += u64::from(self.pairs.insert(pair).1);
-        }
-        self.waiting.clear();
-    }
-
-    /// Keeps only the numbers of the values of the current share.
-    pub fn end_share(&mut self) {
-        self.add_waiting();
-        self.pairs = ByteSet::default();
-    }
-
-    fn keep(&mut self, positions: &[Option<u32>], share: Share) {
-        self.add_waiting();
-        let mut moved = Vec::new();
-        for pair in std::mem::take(&mut self.pairs).list.iter() {
-            let (at, value) = split(pair);
-            let Some(new) = positions[at].filter(|_| share.has(value)) else {
-                self.counts[at] -= 1;
-                continue;
-            };
-            moved.clear();
-            moved.extend(new.to_le_bytes().iter().chain(value));
-            self.pairs.insert(&moved);
-        }
-        keep(&mut self.counts, positions);
-    }
-}
-
-/// The group and the value of a pair.
-#[inline]
-fn split(pair: &[u8]) -> (usize, &[u8]) {
-    let (at, value) = pair.split_first_chunk().expect("a pair begins with its group");
-    (u32::from_le_bytes(*at) as usize, value)
-}
-
-/// Keeps the states of the groups that have a new position.
-pub(super) fn keep<T>(states: &mut Vec<T>, positions: &[Option<u32>]) {
-    let mut positions = positions.iter();
-    states.retain(|_| positions.next().is_some_and(Option::is_some));
+    /// The numbers of different values. The values themselves have partitions of their own.
+    Distinct(Vec<u64>),
 }
 
 impl Measured {
@@ -97,43 +20,41 @@ impl Measured {
         match measure.function {
             Function::Sum | Function::Avg => Measured::Totals(Vec::new()),
             Function::Min | Function::Max => Measured::Extremes(Vec::new()),
-            Function::Distinct => Measured::Distinct(Distinct::default()),
+            Function::Distinct => Measured::Distinct(Vec::new()),
         }
     }
 
-    /// Adds a group without values. Returns its memory.
+    /// Adds `count` groups without values. Returns their memory.
     #[inline]
-    pub fn begin(&mut self) -> u64 {
-        fn push<T: Default>(states: &mut Vec<T>) -> u64 {
-            states.push(T::default());
-            size_of::<T>() as u64
+    pub fn begin(&mut self, count: usize) -> u64 {
+        fn extend<T: Default>(states: &mut Vec<T>, count: usize) -> u64 {
+            states.resize_with(states.len() + count, T::default);
+            (count * size_of::<T>()) as u64
         }
         match self {
-            Measured::Totals(totals) => push(totals),
-            Measured::Extremes(extremes) => push(extremes),
-            Measured::Distinct(distinct) => push(&mut distinct.counts),
+            Measured::Totals(totals) => extend(totals, count),
+            Measured::Extremes(extremes) => extend(extremes, count),
+            Measured::Distinct(counts) => extend(counts, count),
         }
     }
 
-    /// The memory of the different values.
-    #[inline]
-    pub fn distinct_bytes(&self) -> u64 {
-        if let Measured::Distinct(distinct) = self { distinct.pairs.bytes() } else { 0 }
+    /// The numbers of different values. Other functions have none.
+    pub fn distinct_counts(&mut self) -> &mut [u64] {
+        if let Measured::Distinct(counts) = self { counts } else { &mut [] }
     }
 
-    /// Keeps the groups that have a new position, and the different values in `share`. Returns the memory of these groups.
-    pub fn keep(&mut self, positions: &[Option<u32>], share: Share) -> u64 {
-        fn kept<T>(states: &mut Vec<T>, positions: &[Option<u32>], owned: fn(&T) -> u64) -> u64 {
-            keep(states, positions);
-            states.iter().map(|state| size_of::<T>() as u64 + owned(state)).sum()
-        }
-        match self {
-            Measured::Totals(totals) => kept(totals, positions, Total::bytes),
-            Measured::Extremes(extremes) => kept(extremes, positions, Extreme::bytes),
-            Measured::Distinct(distinct) => {
-                distinct.keep(positions, share);
-                size_of_val(&*distinct.counts) as u64
+    /// Adds the values of the group `from` of `other` to the group `at`. Returns how much the memory has grown.
+    pub fn merge(&mut self, at: usize, measure: &Measure, other: &Measured, from: usize) -> u64 {
+        match (self, other) {
+            (Measured::Totals(totals), Measured::Totals(others)) => {
+                let known = totals[at].bytes();
+                totals[at].merge(&others[from]);
+                totals[at].bytes() - known
             }
+            (Measured::Extremes(extremes), Measured::Extremes(others)) => {
+                extremes[at].merge(&others[from], measure.wanted())
+            }
+            _ => unreachable!("both have the same function, and different values are not merged"),
         }
     }
 
@@ -206,7 +127,7 @@ impl Measured {
             }
             Measured::Totals(totals) => totals[at].sum().map_err(overflown),
             Measured::Extremes(all) => decoded(&mut &all[at].encoded(measure.wanted())[..]),
-            Measured::Distinct(distinct) => distinct.counts[at].try_into(),
+            Measured::Distinct(counts) => counts[at].try_into(),
         }
     }
 }

@@ -1,0 +1,309 @@
+//! Shares a job between threads. A *job* is a number of *tasks* that do not depend on each other. Its *workers* are the
+//! calling thread and some *helpers*, which are threads that end with the job. Each worker takes the next task in turn.
+//!
+//! The outcome does not depend on the number of workers: results are in the order of the tasks, and the error is that
+//! of the lowest task that fails. Under a [`Supervisor`], each helper needs a [`SpareTurn`]. It leaves after its current
+//! task if another operation wants the turn, so a task should take milliseconds.
+
+mod pipeline;
+#[cfg(test)]
+#[cfg(not(explored))]
+mod tests;
+
+use std::panic::resume_unwind;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::thread::{Scope, ScopedJoinHandle};
+
+use parking_lot::Mutex;
+
+use super::supervision::{self, MemoryPermit, SpareTurn, Supervisor};
+use super::threads::RealThreads;
+use super::{Background, Host, Threads, offline, quick};
+use crate::error::{Code, Error, Result};
+
+pub use pipeline::Pipeline;
+
+/// The name of a helper's thread.
+const HELPER_NAME: &str = "blockdb-worker";
+
+/// The threads that can share a job.
+#[derive(Clone, Debug)]
+pub struct Workers {
+    threads: Arc<dyn Threads>,
+    count: usize,
+}
+
+impl Workers {
+    /// One worker for each processor. Simulations have a single one, so that they repeat from a seed.
+    pub fn of(host: &Host) -> Workers {
+        let is_simulated = cfg!(explored) || host.background == Background::Manual;
+        let count = if is_simulated { 1 } else { host.threads.processors().max(1) };
+        Workers { threads: host.threads.clone(), count }
+    }
+
+    /// Only the calling thread.
+    pub fn one() -> Workers {
+        Workers { threads: Arc::new(RealThreads), count: 1 }
+    }
+
+    /// This many threads, on any machine.
+    #[cfg(test)]
+    #[cfg(not(explored))]
+    pub(crate) fn exactly(count: usize) -> Workers {
+        Workers { count, ..Workers::one() }
+    }
+
+    /// The largest number of threads that work at the same time, including the caller. At least 1.
+    pub fn count(&self) -> usize {
+        self.count
+    }
+
+    /// These workers, but no more than `count`. The caller always works.
+    pub fn at_most(&self, count: usize) -> Workers {
+        Workers { threads: self.threads.clone(), count: self.count.min(count).max(1) }
+    }
+
+    /// Runs `task` for each index below `tasks`, and returns the results in this order.
+    pub fn map<T: Send>(
+        &self,
+        tasks: usize,
+        task: impl Fn(usize) -> Result<T> + Sync,
+    ) -> Result<Vec<T>> {
+        self.map_with(tasks, || (), |(), index| task(index))
+    }
+
+    /// Like [`Workers::map`]. Each worker has a state from `start`, such as buffers that its tasks reuse.
+    pub fn map_with<S: Send, T: Send>(
+        &self,
+        tasks: usize,
+        start: impl Fn() -> S + Sync,
+        task: impl Fn(&mut S, usize) -> Result<T> + Sync,
+    ) -> Result<Vec<T>> {
+        let results: Vec<Mutex<Option<T>>> = (0..tasks).map(|_| Mutex::new(None)).collect();
+        self.fold(tasks, start, |state, index| {
+            let result = task(state, index)?;
+            *results[index].lock() = Some(result);
+            Ok(())
+        })?;
+        let results = results.into_iter().map(Mutex::into_inner);
+        Ok(results.map(|result| result.expect("a job without an error runs each task")).collect())
+    }
+
+    /// Like [`Workers::map`], for tasks that each own one of `items`, such as a buffer or a mutable reference.
+    pub fn map_each<I: Send, T: Send>(
+        &self,
+        items: impl IntoIterator<Item = I>,
+        task: impl Fn(I) -> Result<T> + Sync,
+    ) -> Result<Vec<T>> {
+        let items: Vec<Mutex<Option<I>>> =
+            items.into_iter().map(|item| Mutex::new(Some(item))).collect();
+        self.map(items.len(), |index| {
+            let item = items[index].lock().take();
+            task(item.expect("each task runs once"))
+        })
+    }
+
+    /// Runs `task` for each index below `tasks`, with the state of its worker. Returns the states, of which there are
+    /// between 1 and [`Workers::count`]. Each state sees rising indexes, but any state can get any task.
+    pub fn fold<S: Send>(
+        &self,
+        tasks: usize,
+        start: impl Fn() -> S + Sync,
+        task: impl Fn(&mut S, usize) -> Result<()> + Sync,
+    ) -> Result<Vec<S>> {
+        let mut own = start();
+        // Helpers would not know that the caller must not wait for the disk or the archive.
+        if self.count == 1 || tasks <= 1 || quick::is_attempted() || offline::is_attempted() {
+            (0..tasks).try_for_each(|index| task(&mut own, index))?;
+            return Ok(vec![own]);
+        }
+        let job = Job::new(tasks);
+        let idle_states: Mutex<Vec<S>> = Mutex::new(Vec::new());
+        self.run(&job, &mut |index| task(&mut own, index), &|helper| {
+            let idle = idle_states.lock().pop();
+            let mut state = idle.unwrap_or_else(&start);
+            job.help(helper, &mut |index| task(&mut state, index));
+            idle_states.lock().push(state);
+        });
+        if let Some(failure) = job.failure.into_inner() {
+            return Err(failure.error);
+        }
+        let mut states = idle_states.into_inner();
+        states.insert(0, own);
+        Ok(states)
+    }
+
+    /// Works on `job` until no task is left, and starts helpers that call `help`.
+    fn run(
+        &self,
+        job: &Job,
+        task: &mut dyn FnMut(usize) -> Result<()>,
+        help: &(dyn Fn(&Helper) + Sync),
+    ) {
+        std::thread::scope(|scope| {
+            let _stop = StopOnPanic(job);
+            let mut helpers = Vec::new();
+            let mut can_start = true;
+            while let Some(index) = job.take() {
+                // Turns that were in use at the last task can be free by now.
+                can_start = can_start && self.start_helpers(scope, job, help, &mut helpers);
+                job.report(index, task(index));
+            }
+            if helpers.iter().any(|helper| !helper.is_finished()) {
+                supervision::rest();
+            }
+            // Unlike the end of the scope, a join also waits for the thread's destructors. The library can be unloaded
+            // after the call.
+            let panics: Vec<_> = helpers.into_iter().filter_map(|it| it.join().err()).collect();
+            if let Some(panic) = panics.into_iter().next() {
+                resume_unwind(panic);
+            }
+        });
+    }
+
+    /// Starts helpers while there are tasks and turns for them. Returns false if the system refuses a thread.
+    fn start_helpers<'scope>(
+        &self,
+        scope: &'scope Scope<'scope, '_>,
+        job: &'scope Job,
+        help: &'scope (dyn Fn(&Helper) + Sync),
+        helpers: &mut Vec<ScopedJoinHandle<'scope, ()>>,
+    ) -> bool {
+        let wanted = job.tasks_left().min(self.count - 1);
+        for _ in job.helpers.load(Ordering::Acquire)..wanted {
+            let turn = match supervision::supervisor().map(|it| it.spare_turn()) {
+                Some(None) => break,
+                Some(turn) => turn,
+                None => None,
+            };
+            let tenant = supervision::tenant();
+            let body = move || {
+                let _stop = StopOnPanic(job);
+                let end = job.end.clone();
+                let helper = Rc::new(Helper { turn, tenant, end, task: AtomicUsize::new(0) });
+                supervision::under(helper.clone(), || help(&helper));
+                job.helpers.fetch_sub(1, Ordering::AcqRel);
+            };
+            job.helpers.fetch_add(1, Ordering::AcqRel);
+            // The other workers do the tasks of a thread that the system refuses.
+            match self.threads.start_scoped(scope, HELPER_NAME, Box::new(body)) {
+                Ok(helper) => helpers.push(helper),
+                Err(_) => return false,
+            }
+        }
+        true
+    }
+}
+
+/// What the workers of a job share.
+struct Job {
+    /// The lowest task that no worker has taken.
+    next: AtomicUsize,
+    /// The results of this task and of higher ones are not needed.
+    end: Arc<AtomicUsize>,
+    /// The number of helpers that run.
+    helpers: AtomicUsize,
+    failure: Mutex<Option<Failure>>,
+}
+
+/// The lowest task that has failed.
+struct Failure {
+    task: usize,
+    error: Error,
+}
+
+impl Job {
+    fn new(tasks: usize) -> Job {
+        Job {
+            next: AtomicUsize::new(0),
+            end: Arc::new(AtomicUsize::new(tasks)),
+            helpers: AtomicUsize::new(0),
+            failure: Mutex::new(None),
+        }
+    }
+
+    fn tasks_left(&self) -> usize {
+        self.end.load(Ordering::Acquire).saturating_sub(self.next.load(Ordering::Acquire))
+    }
+
+    fn take(&self) -> Option<usize> {
+        let index = self.next.fetch_add(1, Ordering::AcqRel);
+        (index < self.end.load(Ordering::Acquire)).then_some(index)
+    }
+
+    /// Lower tasks continue after a failure, because one of them can fail too.
+    fn report(&self, task: usize, result: Result<()>) {
+        let Err(error) = result else { return };
+        let mut failure = self.failure.lock();
+        if failure.as_ref().is_none_or(|lowest| task < lowest.task) {
+            *failure = Some(Failure { task, error });
+            self.end.fetch_min(task, Ordering::AcqRel);
+        }
+    }
+
+    /// Runs tasks on the thread of `helper`, until none is left or another operation wants its turn.
+    fn help(&self, helper: &Helper, task: &mut dyn FnMut(usize) -> Result<()>) {
+        while !helper.turn.as_ref().is_some_and(|turn| turn.is_wanted()) {
+            let Some(index) = self.take() else { return };
+            helper.task.store(index, Ordering::Relaxed);
+            self.report(index, task(index));
+        }
+    }
+}
+
+/// Ends the other workers if its own panics.
+struct StopOnPanic<'a>(&'a Job);
+
+impl Drop for StopOnPanic<'_> {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            self.0.end.store(0, Ordering::Release);
+        }
+    }
+}
+
+/// Supervises the tasks of a helper. It has no spare turns, so a job inside such a task starts no further threads.
+struct Helper {
+    /// `None` if the caller has no supervisor.
+    turn: Option<Box<dyn SpareTurn>>,
+    tenant: Option<Arc<str>>,
+    /// See [`Job::end`].
+    end: Arc<AtomicUsize>,
+    /// The task that runs.
+    task: AtomicUsize,
+}
+
+impl Supervisor for Helper {
+    fn check(&self) -> Result<()> {
+        if self.task.load(Ordering::Relaxed) >= self.end.load(Ordering::Acquire) {
+            // The caller gets the error of the lower task.
+            return Err(Error::new(Code::Unavailable, "another part of the operation has failed"));
+        }
+        self.check_caller()
+    }
+
+    fn begin_long_work(&self) -> Result<()> {
+        Ok(())
+    }
+
+    fn check_rights(&self) -> Result<()> {
+        self.check_caller()
+    }
+
+    fn check_caller(&self) -> Result<()> {
+        self.turn.as_ref().map_or(Ok(()), |turn| turn.check_caller())
+    }
+
+    fn rest(&self) {}
+
+    /// The caller takes the permit for the whole job, before its tasks use much memory.
+    fn take_memory(&self) -> Result<MemoryPermit> {
+        Ok(Arc::new(()))
+    }
+
+    fn tenant(&self) -> Option<Arc<str>> {
+        self.tenant.clone()
+    }
+}
