@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use super::explore;
 use super::machine::{Machine, document, only, thread};
-use crate::api::each::{Each, Insert, insert_each};
+use crate::api::each::{Each, Insert, Inserter, Part};
 use crate::error::Code;
 use crate::{Db, Keyed, Records, TransactionOptions};
 
@@ -141,8 +141,10 @@ fn grouped_inserts_exclude_other_inserts_of_their_keys_in_any_schedule() {
                 let keys = [own, "same"];
                 let item = |key: &str| Keyed { key: Some(key.to_owned()), document: document(key) };
                 let insert = |key| Insert { item: item(key), request: None };
-                let inserts = keys.into_iter().map(|key| (Ok(insert(key)), None));
-                let each = insert_each(machine.db.database(), "a", inserts.collect(), &|| Ok(()));
+                let inserts = keys.into_iter().map(|key| Ok(insert(key)));
+                let database = machine.db.database();
+                let part = Part::new(database, "a".to_owned(), None, inserts.collect());
+                let each = Inserter::new(database).insert(vec![part], &|_| Ok(())).remove(0);
                 for (key, each) in keys.into_iter().zip(each) {
                     match each {
                         Each::Done(record) => {

@@ -3,9 +3,9 @@
 //! or filter that the write changes.
 
 use crate::document::Document;
-use crate::error::{Code, Result};
-use crate::host::suspension;
+use crate::error::{Code, Error, Result};
 use crate::host::sync::RwLockReadGuard;
+use crate::host::{supervision, suspension};
 use crate::ledger::Slot;
 use crate::shard::Shard;
 use crate::shard::index::Index;
@@ -53,7 +53,7 @@ pub(super) struct Admission<'a> {
     pub name: &'a str,
     /// Whether the write may replace a document, as a put does.
     pub replaces: bool,
-    /// Longest wait for locks and for conflicting reads of other transactions.
+    /// Longest wait for locks and for conflicting reads of other transactions. With 0, the write does not wait for the gate either.
     pub wait_ms: u64,
 }
 
@@ -91,7 +91,7 @@ impl<'a> Admission<'a> {
                 }
                 Ok(None) => {
                     owner.restart();
-                    *ready = Ready::of(self.shard, self.collection, items, ready.writers.clone());
+                    *ready = Ready::of(self.shard, self.collection, items, ready.actor.clone());
                 }
                 Err(error) if error.code() == Code::Deadlock && admissions < ADMISSIONS_MAX => {
                     admissions += 1;
@@ -153,7 +153,7 @@ impl<'a> Admission<'a> {
         owner.lock_all(locks, Mode::Exclusive, deadline)?;
         let mut replaced: Option<Vec<(&[u8], Document)>> = (!self.replaces).then(Vec::new);
         loop {
-            let gate = collection.gate.read();
+            let gate = self.gate()?;
             if !ready.model.is_current(collection) {
                 return Ok(None);
             }
@@ -178,6 +178,19 @@ impl<'a> Admission<'a> {
                 }
             }
         }
+    }
+
+    /// Takes the gate shared.
+    fn gate(&self) -> Result<RwLockReadGuard<'a, ()>> {
+        let gate = &self.collection.gate;
+        if let Some(held) = gate.try_read() {
+            return Ok(held);
+        }
+        if self.wait_ms == 0 {
+            return Err(Error::new(Code::LockTimeout, "another call has locked the collection"));
+        }
+        supervision::rest();
+        Ok(gate.read())
     }
 
     /// Reads the committed documents that `items` replace, with their keys.

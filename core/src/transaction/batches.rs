@@ -116,7 +116,7 @@ pub fn check_batch<'a>(
             });
         }
         items = encoded.items();
-        ready = Ready::of(shard, &view.collection, &mut items, ready.writers);
+        ready = Ready::of(shard, &view.collection, &mut items, ready.actor);
     }
     let rule = Rule {
         expect: Expect::New,

@@ -22,7 +22,7 @@ use crate::shard::state::View;
 use crate::transaction::admission::Admitted;
 use crate::transaction::batches::{PreparedBatch, check_bytes};
 use crate::transaction::locks::{LockManager, Mode, lock_of};
-use crate::transaction::prepare::{Item, Model, Ready, Writers};
+use crate::transaction::prepare::{Item, Model, Ready};
 
 /// Number of salts drawn at once.
 const SALTS_AT_ONCE: usize = 256;
@@ -75,13 +75,12 @@ impl<'a> Draft<'a> {
 
     /// Completes the batch.
     pub fn finish(mut self) -> PreparedBatch {
-        let writers = Writers::One(self.actor.clone());
         let ready = match &mut self.encoded {
             Some(encoded) => {
                 encoded.batch.shrink();
-                Ready { model: self.model, items: Vec::new(), writers }
+                Ready { model: self.model, items: Vec::new(), actor: self.actor.clone() }
             }
-            None => Ready::of(self.shard, self.collection, &mut self.items, writers),
+            None => Ready::of(self.shard, self.collection, &mut self.items, self.actor.clone()),
         };
         PreparedBatch { items: self.items, ready, encoded: self.encoded, actor: self.actor }
     }

@@ -71,29 +71,12 @@ pub(super) struct Prepared {
     pub salt: [u8; 16],
 }
 
-/// The principals that write a list of items. An index can contain them.
-#[derive(Clone)]
-pub(super) enum Writers {
-    /// One principal writes all items.
-    One(Actor),
-    /// The principal of each item.
-    Each(Vec<Actor>),
-}
-
-impl Writers {
-    fn of_item(&self, at: usize) -> Option<&str> {
-        match self {
-            Writers::One(actor) => actor.as_deref(),
-            Writers::Each(actors) => actors[at].as_deref(),
-        }
-    }
-}
-
 /// The results of preparing a list of items, and the schema and indexes they were prepared for.
 pub(super) struct Ready {
     pub model: Model,
     pub items: Vec<Result<Prepared>>,
-    pub writers: Writers,
+    /// The principal that writes the items. An index can contain it.
+    pub actor: Actor,
 }
 
 impl Ready {
@@ -102,16 +85,16 @@ impl Ready {
         shard: &Shard,
         collection: &OpenCollection,
         items: &mut [Item],
-        writers: Writers,
+        actor: Actor,
     ) -> Self {
         let model = Model::of(collection);
-        let prepare = |(at, item)| {
+        let prepare = |item| {
             let mut salt = [0; 16];
             shard.env.host.random.fill(&mut salt);
-            prepare(collection, &model, item, writers.of_item(at), salt)
+            prepare(collection, &model, item, actor.as_deref(), salt)
         };
-        let items = items.iter_mut().enumerate().map(prepare).collect();
-        Ready { model, items, writers }
+        let items = items.iter_mut().map(prepare).collect();
+        Ready { model, items, actor }
     }
 
     /// The locks that writing `items` needs: one per key and one per value in a unique index.

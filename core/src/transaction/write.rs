@@ -1,5 +1,5 @@
 //! Inserts and puts outside of transactions. Each one locks its keys, checks the write against the current state,
-//! assigns the revision, and commits. `batches.rs` does this for bulk inserts.
+//! assigns the revision, and commits. `batches.rs` does this for bulk inserts, and `each.rs` for the inserts of a server.
 
 use crate::error::{Code, Error, Result};
 use crate::host::offline;
@@ -9,7 +9,7 @@ use crate::shard::Shard;
 use crate::shard::commit::committer::{Committed, Work};
 use crate::shard::commit::entry::{Actor, BatchBuilder, NewRecord};
 use crate::shard::commit::requests::Mark;
-use crate::shard::commit::throttle::{may_wait_for_archive, throttle};
+use crate::shard::commit::throttle::{pass_at_once, throttle};
 use crate::shard::open_collection::OpenCollection;
 use crate::shard::replica::epoch::Permit;
 use crate::shard::state::View;
@@ -19,7 +19,7 @@ use crate::transaction::batches::OnError;
 use crate::transaction::duplicates::Accepted;
 use crate::transaction::expect::Expect;
 use crate::transaction::locks::LockManager;
-use crate::transaction::prepare::{Item, Model, Prepared, Ready, Writers};
+use crate::transaction::prepare::{Item, Model, Prepared, Ready};
 
 /// A written record, with the schema's defaults filled in.
 #[derive(Debug)]
@@ -56,7 +56,7 @@ pub fn write_one(
     proceed: fn() -> Result<()>,
 ) -> Result<Written> {
     let mut items = vec![item];
-    let ready = Ready::of(shard, &view.collection, &mut items, Writers::One(caller.actor.clone()));
+    let ready = Ready::of(shard, &view.collection, &mut items, caller.actor.clone());
     let (on_error, wait_ms) = (OnError::Stop, LOCK_WAIT_MS_MAX);
     let rule = Rule { expect, on_error, wait_ms, throttles: true, is_shared: false };
     let mut evaluated = rule.evaluate(shard, locks, view, items, ready)?;
@@ -76,59 +76,8 @@ pub fn write_one(
 /// The archive has answered each time until then.
 pub(super) const RELEASES_MAX: usize = 3;
 
-/// Result for one of many items, `None` if the caller has to insert it again on its own.
-pub type Outcome = Option<Result<Written>>;
-
-/// Inserts independent items together. They are locked together and committed as one group, but each item is a log entry of
-/// its own, with its own caller.
-///
-/// This function waits neither for locks nor for the archive. An item that conflicts with another one of these items, or whose
-/// check needs an archived record, has the outcome `None`. The caller inserts it again on its own.
-/// If the function returns an error, none of the items was written. `proceed` can refuse all of them when their locks are held.
-pub fn insert_each(
-    shard: &Shard,
-    locks: &LockManager,
-    view: &View,
-    mut items: Vec<Item>,
-    callers: Vec<Caller>,
-    proceed: &dyn Fn() -> Result<()>,
-) -> Result<Vec<Outcome>> {
-    if may_wait_for_archive(shard, &view.collection) {
-        return Ok(items.iter().map(|_| None).collect());
-    }
-    let writers = Writers::Each(callers.iter().map(|caller| caller.actor.clone()).collect());
-    let ready = Ready::of(shard, &view.collection, &mut items, writers);
-    let rule = Rule {
-        expect: Expect::New,
-        on_error: OnError::Skip,
-        wait_ms: 0,
-        throttles: true,
-        is_shared: true,
-    };
-    let mut evaluated = rule.evaluate(shard, locks, view, items, ready)?;
-    proceed()?;
-    let verdicts = std::mem::take(&mut evaluated.verdicts);
-    let mut works = Vec::with_capacity(verdicts.len());
-    let judged = verdicts.into_iter().zip(&evaluated.items).zip(callers);
-    let judged = judged.map(|((verdict, item), caller)| match verdict {
-        Verdict::Accepted(valid) => {
-            works.push(evaluated.work(valid, item, caller));
-            Some(Ok(()))
-        }
-        Verdict::Rejected { is_uncertain: true, .. } => None,
-        Verdict::Rejected { error, .. } => Some(Err(error)),
-    });
-    let judged: Vec<Option<Result<()>>> = judged.collect();
-    let mut committed = shard.commit_each(works).into_iter();
-    let outcomes = judged.into_iter().zip(evaluated.items).map(|(judged, item)| {
-        let written = judged?.and_then(|()| committed.next().expect("one for each accepted item"));
-        Some(written.map(|committed| Written::of(item, 1, &evaluated.model, &committed)))
-    });
-    Ok(outcomes.collect())
-}
-
 impl Written {
-    fn of(item: Item, revision: u64, model: &Model, committed: &Committed) -> Self {
+    pub(super) fn of(item: Item, revision: u64, model: &Model, committed: &Committed) -> Self {
         let (seq, time_us) = (committed.first_seqs[0], committed.time_us);
         Written { item, seq, revision, time_us, schema: model.schema_version() }
     }
@@ -145,7 +94,8 @@ pub(super) struct Rule {
     pub wait_ms: u64,
     /// Whether the caller is delayed while background work is behind.
     pub throttles: bool,
-    /// Whether the items have different callers. Then an item whose check needs the archive is rejected as uncertain.
+    /// Whether the thread works for other callers too. Then the evaluation fails instead of waiting for background work, and an
+    /// item whose check needs the archive is rejected as uncertain.
     pub is_shared: bool,
 }
 
@@ -190,7 +140,7 @@ impl Rule {
         mut items: Vec<Item>,
         mut ready: Ready,
     ) -> Result<Evaluated<'a>> {
-        let Rule { expect, wait_ms, throttles, .. } = self;
+        let Rule { expect, wait_ms, throttles, is_shared, .. } = self;
         if items.len() > BATCH_RECORDS_MAX {
             let (limit, found) = ("the number of records in a batch", items.len() as u64);
             return Err(Error::too_large(limit, found, BATCH_RECORDS_MAX as u64));
@@ -198,7 +148,10 @@ impl Rule {
         let (collection, name) = (&view.collection, &view.descriptor.name);
         if throttles {
             let bytes = || items.iter().map(|item| item.document.as_bytes().len() as u64).sum();
-            throttle(shard, std::iter::once(&**collection), bytes)?;
+            match is_shared {
+                true => pass_at_once(shard, collection, bytes)?,
+                false => throttle(shard, std::iter::once(&**collection), bytes)?,
+            }
         }
         // The permit must be taken before the state is read (`shard/replica/epoch.rs`).
         let permit = shard.permit()?;
@@ -207,7 +160,7 @@ impl Rule {
         let mut releases = 0;
         loop {
             let admitted = admission.admit(locks, &mut items, &mut ready)?;
-            let Ready { model, items: prepared, writers } = ready;
+            let Ready { model, items: prepared, actor } = ready;
             // The locks are held from here on, so the state of these keys cannot change.
             let distinct = admitted.distinct;
             let judge = |items: &[Item], prepared| {
@@ -230,8 +183,11 @@ impl Rule {
             }
 
             // The check needs an archived record. Other writers must not wait for it.
-            let Ready { items: prepared, writers, .. } =
-                Ready::of(shard, collection, &mut items, writers);
+            if is_shared {
+                return Err(needs_archive());
+            }
+            let Ready { items: prepared, actor, .. } =
+                Ready::of(shard, collection, &mut items, actor);
             if let Some((admitted, verdicts)) =
                 admitted.without_gate(&collection.gate, || judge(&items, prepared))
             {
@@ -244,7 +200,7 @@ impl Rule {
                     verdicts: verdicts?,
                 });
             }
-            ready = Ready::of(shard, collection, &mut items, writers);
+            ready = Ready::of(shard, collection, &mut items, actor);
             releases += 1;
         }
     }
@@ -280,8 +236,7 @@ impl Rule {
                     }
                 }
                 None => {
-                    let error = Error::new(Code::Unavailable, "the check needs an archived record");
-                    verdicts.push(Verdict::Rejected { error, is_uncertain: true });
+                    verdicts.push(Verdict::Rejected { error: needs_archive(), is_uncertain: true })
                 }
             }
         }
@@ -298,7 +253,7 @@ impl Evaluated<'_> {
     }
 
     /// Returns an accepted item as a log entry of its own.
-    fn work(&self, valid: Valid, item: &Item, caller: Caller) -> Work {
+    pub fn work(&self, valid: Valid, item: &Item, caller: Caller) -> Work {
         let mut batch = self.begin(caller.actor);
         batch.expect(1, item.bytes());
         valid.encode(item, &self.model, &mut batch);
@@ -330,6 +285,10 @@ impl Valid {
             batch.index_keys(prepared.keys);
         }
     }
+}
+
+fn needs_archive() -> Error {
+    Error::new(Code::Unavailable, "the check needs an archived record")
 }
 
 /// Whether an error rejects a single item and not the whole call.

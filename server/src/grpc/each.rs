@@ -23,6 +23,7 @@ use crate::app::App;
 use crate::grpc::answers::{Answer, Form, Received, request_of};
 use crate::grpc::messages::part;
 use crate::grpc::{proofs, records};
+use crate::requests::inserts::Sent;
 
 /// Maximum number of inserts or reads in one call. The first one waits for the last one.
 const EACH_MAX: usize = 1000;
@@ -54,39 +55,54 @@ pub async fn insert_each(
     let Received { app, form, request } = received;
     let count = request.inserts.len();
     admit(&app, count)?;
-    let mut groups = HashMap::<String, Group>::new();
+    let mut groups = HashMap::<String, Vec<(usize, v1::InsertRequest)>>::new();
     for (place, mut insert) in request.inserts.into_iter().enumerate() {
         let group = groups.entry(std::mem::take(&mut insert.collection)).or_default();
         group.push((place, insert));
     }
-    let bytes = AtomicUsize::new(0);
+    let (sent, asked): (Vec<Sent>, Vec<Vec<Asked>>) =
+        groups.into_iter().map(|(name, group)| split(&app, name, group)).unzip();
+    // If all inserts into a collection fail, for example because a permission is missing, they get no results. The clients
+    // then get the error from `Insert`.
+    let inserted = app.insert_each(sent).await.unwrap_or_default();
+    let inserted = asked.into_iter().zip(inserted);
     let inserted =
-        groups.into_iter().map(|(name, group)| insert_group(&app, form, name, group, &bytes));
-    let inserted = join_all(inserted).await;
+        inserted.flat_map(|(asked, each)| asked.into_iter().zip(each.unwrap_or_default()));
     let mut results = vec![v1::InsertEachResult::default(); count];
-    for (place, result) in inserted.into_iter().flatten() {
+    let mut bytes = 0;
+    for (Asked { place, document }, each) in inserted {
+        let result = result_of(each, form, document);
+        bytes += result.encoded_len();
+        // The server has stored the results that do not fit into the response, and returns them to `Insert`.
+        if bytes > ANSWER_BYTES_MAX {
+            break;
+        }
         results[place] = result;
     }
     Ok(Response::new(v1::InsertEachResponse { results }))
 }
 
-/// Inserts into one collection, with their places in the call.
-type Group = Vec<(usize, v1::InsertRequest)>;
+/// What the result of an insert needs of its request.
+struct Asked {
+    /// Its index in the call.
+    place: usize,
+    /// Its document, if it was sent in CBOR.
+    document: Option<Bytes>,
+}
 
-/// Executes the inserts of a group. If the whole group fails, for example because a permission is missing, it returns
-/// no results. The clients then get the error from `Insert`. `bytes` is the size of the results of all groups.
-async fn insert_group(
+/// Divides the inserts into one collection, which come with their places in the call, into what the queue and the results need.
+fn split(
     app: &App,
-    form: Form,
     collection: String,
-    group: Group,
-    bytes: &AtomicUsize,
-) -> Vec<(usize, v1::InsertEachResult)> {
-    let (mut sent, mut inserts, mut received) = (Vec::new(), Vec::new(), 0);
+    group: Vec<(usize, v1::InsertRequest)>,
+) -> (Sent, Vec<Asked>) {
+    let mut asked = Vec::with_capacity(group.len());
+    let mut inserts = Vec::with_capacity(group.len());
+    let mut bytes = 0;
     for (place, mut insert) in group {
-        received += insert.encoded_len();
+        bytes += insert.encoded_len();
         let id = id_of(app, &mut insert);
-        sent.push((place, insert.item.as_ref().and_then(cbor_of)));
+        asked.push(Asked { place, document: insert.item.as_ref().and_then(cbor_of) });
         inserts.push((insert.item, id));
     }
     let read = move || -> Vec<Result<Insert>> {
@@ -96,17 +112,7 @@ async fn insert_group(
         });
         inserts.collect()
     };
-    let each = app.insert_each(&collection, sent.len() as u32, received, read).await;
-    let each = each.unwrap_or_default();
-    // Results that do not fit into the response are left out at once, so that they do not stay in memory. The server has
-    // stored them, and returns them to `Insert`.
-    let results = sent.into_iter().zip(each).filter_map(|((place, sent), each)| {
-        let result = result_of(each, form, sent);
-        let length = result.encoded_len();
-        let fits = bytes.fetch_add(length, Ordering::Relaxed) + length <= ANSWER_BYTES_MAX;
-        fits.then_some((place, result))
-    });
-    results.collect()
+    (Sent { collection, count: asked.len() as u32, bytes, read: Box::new(read) }, asked)
 }
 
 /// The request id of an insert. It is required, because a client repeats an insert that has an empty result.

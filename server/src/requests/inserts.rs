@@ -1,15 +1,18 @@
-//! Commits single inserts of many clients together. An insert that arrives while others are being committed waits in a
-//! queue and blocks no thread. One thread then commits all waiting inserts in batches, so the cost of each insert falls
-//! as the number of clients grows. `docs/internals/decisions/server.md` says why the queue of the committer is not enough.
+//! Commits single inserts of many clients together, whatever their collections. The thread of the connection decodes and
+//! validates an insert. It then waits in a queue and blocks no thread. One thread commits all waiting inserts, together with the
+//! other writes that wait, so the cost of each falls as the number of clients grows. An insert that would have to wait for a
+//! lock or for background work returns to its caller. `docs/internals/decisions/server.md` gives the reasons.
 
-use std::panic::AssertUnwindSafe;
+use std::collections::VecDeque;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
-use blockdb::api::each::{Each, Insert, insert_each};
+use blockdb::api::each::{Each, Insert, Inserter, Part, insert_parts};
 use blockdb::hosting::access::{Needs, Permission};
 use blockdb::hosting::node::raft;
+use blockdb::hosting::supervision::{self, QUICK_BYTES_MAX};
 use blockdb::hosting::system::Mutex;
-use blockdb::hosting::{Database, Hosted, supervision};
+use blockdb::hosting::{Database, Hosted};
 use blockdb::{Record, Result};
 use tokio::sync::oneshot;
 
@@ -19,35 +22,49 @@ use crate::requests::front::Presence;
 use crate::requests::sharing::Permit;
 use crate::tasks::{spawn, spawn_blocking};
 
-/// Inserts in one batch. This is enough to share the cost of one sync, and few enough that no client waits long for the
-/// others.
-const TOGETHER_MAX: u32 = 256;
+/// Inserts in one batch. This is about the default length of the queue. Checking them takes a few milliseconds.
+const TOGETHER_MAX: u32 = 1024;
 /// A batch ends when its requests reach this size, because their documents are copied on their way to the log.
 const TOGETHER_BYTES_MAX: usize = 4 << 20;
-/// Larger calls have a thread of their own, because the others would wait while their documents are parsed.
+/// Larger calls have a thread of their own, because the queue limits only the number of inserts and not their memory.
 const APART_BYTES: usize = 256 << 10;
+
+/// The inserts of a call into one collection, before they are decoded.
+pub struct Sent {
+    /// The name of the collection.
+    pub collection: String,
+    /// Number of inserts.
+    pub count: u32,
+    /// Their size in the request.
+    pub bytes: usize,
+    /// Decodes the inserts.
+    pub read: Box<dyn FnOnce() -> Vec<Result<Insert>> + Send>,
+}
 
 /// The inserts of one call in the queue.
 struct Waiting {
-    collection: String,
+    parts: Vec<Part>,
     /// Number of inserts.
     count: u32,
     /// Size of the request.
     bytes: usize,
-    /// The authenticated user, whose name is stored in the records.
-    actor: Option<Arc<str>>,
     client: Option<Arc<Presence>>,
-    /// Decodes the inserts.
-    read: Box<dyn FnOnce() -> Vec<Result<Insert>> + Send>,
-    /// Takes the results. If the call or another one of its batch has written something, also the permit of that write.
-    answer: oneshot::Sender<(Vec<Each>, Option<raft::Permit>)>,
+    answer: oneshot::Sender<Answer>,
     /// Queue permit. Held until the inserts complete, even if the client disconnects; this bounds the queue.
     place: Permit,
 }
 
+/// The results of a call.
+struct Answer {
+    /// Those of each part.
+    results: Vec<Vec<Each>>,
+    /// If the call or another one of its batch has written something, the permit of that write.
+    written: Option<raft::Permit>,
+}
+
 #[derive(Default)]
 struct Queue {
-    waiting: Vec<Waiting>,
+    waiting: VecDeque<Waiting>,
     /// Whether a thread is working on the queue.
     served: bool,
 }
@@ -67,128 +84,171 @@ impl Inserts {
     /// start one then.
     fn enqueue(&self, waiting: Waiting) -> bool {
         let mut queue = self.0.lock();
-        queue.waiting.push(waiting);
+        queue.waiting.push_back(waiting);
         !std::mem::replace(&mut queue.served, true)
     }
 
-    /// Removes the next batch from the queue: the oldest call and others into the same collection. If the queue is
-    /// empty, this returns nothing, and the next [`Inserts::enqueue`] returns true.
+    /// Removes the oldest calls from the queue, as many as fit into a batch.
     fn next(&self) -> Vec<Waiting> {
         let mut queue = self.0.lock();
-        let Some(first) = queue.waiting.first() else {
-            queue.served = false;
-            return Vec::new();
-        };
-        let (collection, mut count, mut bytes) = (first.collection.clone(), 0, 0);
-        let together = queue.waiting.extract_if(.., |waiting| {
-            let has_room = count < TOGETHER_MAX && bytes < TOGETHER_BYTES_MAX;
-            let fits = has_room && waiting.collection == collection;
-            if fits {
-                count += waiting.count;
-                bytes += waiting.bytes;
-            }
-            fits
-        });
-        together.collect()
+        let mut batch = Vec::with_capacity(queue.waiting.len());
+        let mut count = 0;
+        let mut bytes = 0;
+        while count < TOGETHER_MAX
+            && bytes < TOGETHER_BYTES_MAX
+            && let Some(waiting) = queue.waiting.pop_front()
+        {
+            count += waiting.count;
+            bytes += waiting.bytes;
+            batch.push(waiting);
+        }
+        batch
+    }
+
+    /// Whether calls wait. If not, the thread must end its work, and the next [`Inserts::enqueue`] returns true.
+    fn keep_serving(&self) -> bool {
+        let mut queue = self.0.lock();
+        queue.served = !queue.waiting.is_empty();
+        queue.served
     }
 
     /// Carries out inserts until the queue is empty.
     fn serve(&self, database: &Arc<Database>) {
-        let mut last_batch = 0;
+        while self.keep_serving() {
+            // After a panic, clients without an answer see that their channel is closed.
+            let _ = catch_unwind(AssertUnwindSafe(|| self.commit_batches(database)));
+        }
+    }
+
+    /// Commits batches until the queue is empty, or until another queue of the same database waits.
+    fn commit_batches(&self, database: &Arc<Database>) {
+        // The batch is taken after this wait, so that it has all inserts that arrive during the commit in progress.
+        let mut inserter = Inserter::new(database);
         loop {
-            // The clients of the last batch have just been answered.
-            let now_us = || Hosted(database).host().clock.monotonic_us();
-            supervision::gather(last_batch, last_batch, now_us, || self.0.lock().waiting.len());
-            let together = self.next();
-            if together.is_empty() {
+            let batch = self.next();
+            let calls = batch.len();
+            if calls == 0 {
                 return;
             }
-            last_batch = together.len();
-            // After a panic, clients without an answer see that their channel is closed.
-            let _ = std::panic::catch_unwind(AssertUnwindSafe(|| carry_out(database, together)));
+            carry_out(&mut inserter, batch);
+            if inserter.is_awaited() {
+                return;
+            }
+            // The clients of this batch have just been answered. A lone one would only wait for itself.
+            if calls > 1 {
+                let now_us = || Hosted(database).host().clock.monotonic_us();
+                supervision::gather(calls, calls, now_us, || self.0.lock().waiting.len());
+            }
         }
     }
 }
 
 /// Carries out a batch and answers its clients.
-fn carry_out(database: &Arc<Database>, together: Vec<Waiting>) {
-    let collection = together[0].collection.clone();
-    let clients: Vec<_> = together.iter().filter_map(|waiting| waiting.client.clone()).collect();
-    let proceed = || clients.iter().try_for_each(|client| client.check_writes());
-    let (mut inserts, mut answers) = (Vec::new(), Vec::with_capacity(together.len()));
-    for Waiting { actor, read, answer, place, .. } in together {
-        let read = read();
-        answers.push((read.len(), answer, place));
-        inserts.extend(read.into_iter().map(|insert| (insert, actor.clone())));
+fn carry_out(inserter: &mut Inserter<'_>, mut batch: Vec<Waiting>) {
+    let counts: Vec<usize> = batch.iter().map(|call| call.parts.len()).collect();
+    let mut parts = Vec::with_capacity(batch.len());
+    let mut clients = Vec::with_capacity(batch.len());
+    for Waiting { parts: own, client, .. } in &mut batch {
+        clients.extend(std::iter::repeat_n(client.as_deref(), own.len()));
+        parts.append(own);
     }
-    let insert = || insert_each(database, &collection, inserts, &proceed);
-    let (results, written) = raft::during(insert);
-    let (calls, mut results) = (answers.len(), results.into_iter());
+    let proceed = |part: usize| clients[part].map_or(Ok(()), Presence::check_writes);
+    let (results, written) = raft::during(|| inserter.insert(parts, &proceed));
+    let is_lone = batch.len() == 1;
     let send = move || {
-        for (count, answer, _place) in answers {
+        let mut results = results.into_iter();
+        for (Waiting { answer, place, .. }, count) in batch.into_iter().zip(counts) {
+            // The caller needs a place for each insert that it has to execute alone.
+            drop(place);
             // Sending fails only if the client has disconnected.
-            let _ = answer.send((results.by_ref().take(count).collect(), written));
+            let _ =
+                answer.send(Answer { results: results.by_ref().take(count).collect(), written });
         }
     };
     // Several answers are sent by a task, so that this thread wakes one thread and not one for each call. A task wakes the
     // other tasks of the runtime almost without system calls.
-    match calls {
-        1 => send(),
-        _ => drop(spawn(async move { send() })),
+    match is_lone {
+        true => send(),
+        false => drop(spawn(async move { send() })),
     }
 }
 
 impl App {
-    /// Executes the `count` inserts that `read` decodes from `bytes` bytes, in one batch with those of concurrent calls.
-    /// Returns a result for each. `rate_limited` if too many calls are waiting.
-    pub async fn insert_each(
-        &self,
-        collection: &str,
-        count: u32,
-        bytes: usize,
-        read: impl FnOnce() -> Vec<Result<Insert>> + Send + 'static,
-    ) -> Result<Vec<Each>> {
-        let (operation, needs) = ("insert", Needs::One(Permission::Write));
-        let principal = self.caller.as_ref().map(|caller| &caller.guard.principal);
-        // A refusal is recorded in the audit log, and the data of a tenant is counted every second. Both may need the disk.
-        let check =
-            move |app: &App, name: &str| app.reach_to_write(operation, needs, name).map(drop);
-        match supervision::attempt(|| check(self, collection)) {
-            Some(checked) => checked?,
-            None => {
-                let name = collection.to_owned();
-                self.call(move |app| check(app, &name)).await?;
-            }
+    /// Executes the inserts of a call, in one batch with those of concurrent calls. Returns the results for each collection,
+    /// or the reason why the caller may not write there. `rate_limited` if too many calls are waiting.
+    pub async fn insert_each(&self, sent: Vec<Sent>) -> Result<Vec<Result<Vec<Each>>>> {
+        let mut names = Vec::with_capacity(sent.len());
+        let mut allowed = Vec::with_capacity(sent.len());
+        for part in sent {
+            let name = part.collection.clone();
+            let checked = self.check_insert(&name).await;
+            allowed.extend(checked.is_ok().then_some(part));
+            names.push(checked.map(|()| name));
         }
-        let actor = principal.map(|principal| principal.name.clone());
+        let results = if allowed.is_empty() { Vec::new() } else { self.execute(allowed).await? };
+        let mut results = results.into_iter();
+        let shown = names.into_iter().map(|name| {
+            let name = name?;
+            let shown = |one| match one {
+                Each::Done(Err(error)) => Each::Done(Err(self.without_data(&name, error))),
+                one => one,
+            };
+            Ok(results.next().expect("each part has results").into_iter().map(shown).collect())
+        });
+        Ok(shown.collect())
+    }
+
+    /// Fails if the caller may not insert into `collection`, or if its tenant has reached its limits.
+    async fn check_insert(&self, collection: &str) -> Result<()> {
+        let check = |app: &App, name: &str| {
+            app.reach_to_write("insert", Needs::One(Permission::Write), name).map(drop)
+        };
+        // A refusal is recorded in the audit log, and the data of a tenant is counted every second. Both may need the disk.
+        if let Some(checked) = supervision::attempt(|| check(self, collection)) {
+            return checked;
+        }
         let name = collection.to_owned();
-        let each = if bytes > APART_BYTES {
+        self.call(move |app| check(app, &name)).await
+    }
+
+    /// Executes inserts that the caller may make.
+    async fn execute(&self, sent: Vec<Sent>) -> Result<Vec<Vec<Each>>> {
+        let count: u32 = sent.iter().map(|part| part.count).sum();
+        let bytes: usize = sent.iter().map(|part| part.bytes).sum();
+        if bytes > APART_BYTES {
             let insert = move |app: &App| {
                 supervision::begin_conversion(bytes)?;
-                let inserts = read().into_iter().map(|insert| (insert, actor.clone()));
-                Ok(insert_each(&app.engine, &name, inserts.collect(), &supervision::check_caller))
+                Ok(insert_parts(&app.engine, app.validate(sent), &|_| supervision::check_caller()))
             };
-            self.call(insert).await?
+            return self.call(insert).await;
+        }
+        let (_, place) = self.places_in_queue(count)?;
+        let parts = if bytes > QUICK_BYTES_MAX {
+            let app = self.clone();
+            self.compute(move || app.validate(sent)).await
         } else {
-            let (_, place) = self.places_in_queue(count)?;
-            let (answer, answered) = oneshot::channel();
-            let (collection, client, read) = (name, self.presence.clone(), Box::new(read));
-            let waiting = Waiting { collection, count, bytes, actor, client, read, answer, place };
-            if self.inserts.enqueue(waiting) {
-                let app = self.clone();
-                spawn_blocking(move || app.inserts.serve(&app.engine));
-            }
-            let (each, written) = answered.await.map_err(|_| self.ended_early())?;
-            if let Some(call) = Written::of_task() {
-                call.note(written);
-            }
-            each
+            self.validate(sent)
         };
-        let shown = |one| match one {
-            Each::Done(Err(error)) => Each::Done(Err(self.without_data(collection, error))),
-            one => one,
+        let (answer, answered) = oneshot::channel();
+        let client = self.presence.clone();
+        if self.inserts.enqueue(Waiting { parts, count, bytes, client, answer, place }) {
+            let app = self.clone();
+            spawn_blocking(move || app.inserts.serve(&app.engine));
+        }
+        let Answer { results, written } = answered.await.map_err(|_| self.ended_early())?;
+        if let Some(call) = Written::of_task() {
+            call.note(written);
+        }
+        Ok(results)
+    }
+
+    /// Decodes inserts, and checks them against their schemas.
+    fn validate(&self, sent: Vec<Sent>) -> Vec<Part> {
+        let actor = self.caller.as_ref().map(|caller| &caller.guard.principal.name);
+        let part = |Sent { collection, read, .. }| {
+            Part::new(&self.engine, collection, actor.cloned(), read())
         };
-        Ok(each.into_iter().map(shown).collect())
+        sent.into_iter().map(part).collect()
     }
 
     /// Inserts the record that `read` decodes from `bytes` bytes, in one batch with concurrent inserts. `rate_limited` if
@@ -199,7 +259,9 @@ impl App {
         bytes: usize,
         read: impl FnOnce() -> Result<Insert> + Send + 'static,
     ) -> Result<Record> {
-        let mut each = self.insert_each(&collection, 1, bytes, move || vec![read()]).await?;
+        let read = Box::new(move || vec![read()]);
+        let sent = Sent { collection: collection.clone(), count: 1, bytes, read };
+        let mut each = self.insert_each(vec![sent]).await?.pop().expect("one part has results")?;
         match each.pop().expect("one insert has one result") {
             Each::Done(result) => result,
             Each::Alone(Insert { item, request }) => {
@@ -218,44 +280,4 @@ impl App {
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
-mod tests {
-    use std::sync::mpsc::{Receiver, channel};
-    use std::time::Duration;
-
-    use blockdb::{Code, Db, Keyed, doc};
-    use blockdb_test_support::wait;
-    use tokio::time::timeout;
-
-    use super::*;
-
-    #[tokio::test(flavor = "multi_thread")]
-    async fn the_insert_queue_is_bounded_even_if_clients_disconnect() {
-        let dir = tempfile::tempdir().unwrap();
-        let db = Db::open(dir.path().join("data")).unwrap();
-        let events = db.create_collection("events", Default::default()).unwrap();
-        let app = App::new(db, 1, 2);
-        let insert = |held: Option<Receiver<()>>| {
-            app.insert("events".to_owned(), 10, move || {
-                // Ends when the sender is dropped.
-                let _ = held.map(|held| held.recv());
-                Ok(Insert { item: Keyed { key: None, document: doc! { "n": 1 } }, request: None })
-            })
-        };
-        let (go_on, held) = channel();
-        for held in [Some(held), None, None] {
-            assert!(
-                timeout(Duration::ZERO, insert(held)).await.is_err(),
-                "it waits, and is given up"
-            );
-        }
-        assert_eq!(insert(None).await.unwrap_err().code(), Code::RateLimited);
-        drop(go_on);
-        let carried_out = async {
-            while insert(None).await.is_err() {
-                tokio::task::yield_now().await;
-            }
-        };
-        timeout(wait::TIMEOUT, carried_out).await.unwrap();
-        assert_eq!(events.count().unwrap(), 4);
-    }
-}
+mod tests;

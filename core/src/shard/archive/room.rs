@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use crate::error::{Code, Error, Result, Storage};
-use crate::host::Background;
 use crate::host::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use crate::host::{Background, supervision};
 use crate::shard::environment::Environment;
 
 /// Space for a restart point, a manifest and a stub.
@@ -35,12 +35,21 @@ impl Room {
     /// Waits until the disk has space for a write of `bytes`, and for all work that earlier writes have left. Fails with
     /// `storage_full` if no segment frees it in time.
     pub fn take(&self, env: &Environment, bytes: u64) -> Result<()> {
+        self.take_within(env, bytes, WAIT_US_MAX)
+    }
+
+    /// Like [`Room::take`], but fails instead of waiting.
+    pub fn take_at_once(&self, env: &Environment, bytes: u64) -> Result<()> {
+        self.take_within(env, bytes, 0)
+    }
+
+    fn take_within(&self, env: &Environment, bytes: u64, wait_us: u64) -> Result<()> {
         // A document is in the log and in the ledger.
         let needed = 2 * bytes + WRITE_BYTES;
         if self.credit_bytes.fetch_sub(needed as i64, Ordering::Relaxed) >= needed as i64 {
             return Ok(());
         }
-        let end_us = env.host.clock.monotonic_us() + WAIT_US_MAX;
+        let end_us = env.host.clock.monotonic_us() + wait_us;
         loop {
             let seen = env.progress.seen();
             let kept = kept_bytes(env);
@@ -64,6 +73,7 @@ impl Room {
                 return Err(Error::new(Code::StorageFull, detail));
             }
             env.check_not_stopping()?;
+            supervision::rest();
             env.progress.wait(seen, Some(LOOK_AGAIN));
         }
     }

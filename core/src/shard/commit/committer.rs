@@ -1,6 +1,7 @@
 //! Group commit. There is no committer thread. A writer that finds no other thread committing commits its own work.
 //! Writers that arrive meanwhile wait in the queue; then one of them commits for all that wait. This is the one that
-//! completes the next group, or the first one if no more arrive.
+//! completes the next group, or the first one if no more arrive. A server's thread, which collects the writes of many
+//! clients, goes before these writers (`committer/collector.rs`).
 //!
 //! ```text
 //!   writer ──► queue ──► stage: number, time, seal ──► log: one write, one sync ──► apply ──► publish
@@ -12,15 +13,17 @@
 //! If the committing thread panics, a group may be applied only in part. Its state is never published, and all writes
 //! are disabled. The next opening replays the log.
 
+mod collector;
+
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
 
 use crate::collection::CollectionId;
 use crate::error::{Code, Error, Result};
-use crate::host::arrivals;
 use crate::host::bugs::bug;
 use crate::host::sync::atomic::{AtomicU64, Ordering};
 use crate::host::sync::{Mutex, MutexGuard};
+use crate::host::{arrivals, supervision};
 use crate::log::LogWriter;
 use crate::shard::Shard;
 use crate::shard::commit::entry::Proposal;
@@ -35,6 +38,8 @@ use crate::shard::replica::member::Trail;
 use crate::shard::signing::signed::Signed;
 use crate::shard::state::ShardState;
 use crate::shard::two_phase::Request;
+
+pub use collector::Collector;
 
 /// Maximum size of a group, so that writing it to the log does not take long.
 const GROUP_BYTES_MAX: usize = 4 << 20;
@@ -85,6 +90,20 @@ pub struct Committed {
     /// First sequence number per collection, in the order of the request. For a write, that of its first record. For a
     /// seal, the first one after the block.
     pub first_seqs: Vec<u64>,
+}
+
+/// A group that is committed or has failed. Its writers still wait.
+struct EndedGroup {
+    tickets: Vec<Arc<Ticket>>,
+    results: Vec<Result<Committed>>,
+}
+
+impl EndedGroup {
+    fn deliver(self) {
+        for (ticket, result) in self.tickets.iter().zip(self.results) {
+            ticket.deliver(Outcome::Done(result));
+        }
+    }
 }
 
 /// The queue of waiting writers, the state with which groups are numbered, and the write epoch of this node.
@@ -139,6 +158,11 @@ impl Shard {
     pub fn commit(&self, work: Work) -> Result<Committed> {
         let ticket = Ticket::of(work);
         let role = self.committer.queue.lock().add(std::slice::from_ref(&ticket), self.gathers());
+        // A server runs a limited number of calls. Those that wait for a permit would miss the next sync. Large writes keep
+        // their permits, which limit their memory.
+        if matches!(role, Role::Follow) && ticket.is_small() {
+            supervision::rest();
+        }
         self.outcome(&ticket, role)
     }
 
@@ -171,44 +195,55 @@ impl Shard {
                     return result;
                 }
                 Outcome::Lead(group) => role = Role::Gather(group),
+                Outcome::Collect => unreachable!("the ticket of a collector has no work"),
             }
         }
     }
 
-    /// Commits one group, passes the role of the committer to the next waiting writer, and delivers the results.
+    /// Commits one group, passes the role of the committer on, and delivers the results.
     fn lead(&self) {
-        let group = self.take_group();
-        let works: Vec<Work> = group.iter().map(|ticket| ticket.take()).collect();
+        let group = self.commit_next();
+        self.pass_role(&mut self.committer.queue.lock());
+        group.deliver();
+    }
+
+    /// Commits the next group. The caller has the role of the committer, and loses it only by a panic.
+    fn commit_next(&self) -> EndedGroup {
+        let tickets = self.take_group();
+        let works: Vec<Work> = tickets.iter().map(|ticket| ticket.take()).collect();
         // A panic must not keep the role, because all later writers would wait forever.
         let committed = catch_unwind(AssertUnwindSafe(|| self.commit_group(works)));
         let results = committed.unwrap_or_else(|panic| {
-            self.refuse_waiting(&group);
+            self.refuse_waiting(&tickets);
             resume_unwind(panic)
         });
-        {
-            let mut queue = self.committer.queue.lock();
-            match queue.waiting.front().cloned() {
-                Some(next) if !bug!("keep_the_role") => {
-                    next.deliver(Outcome::Lead(queue.open_next(self.gathers())));
-                }
-                _ => queue.led = false,
-            }
+        EndedGroup { tickets, results }
+    }
+
+    /// Passes the role of the committer to a waiting collector, or else to the first waiting writer.
+    fn pass_role(&self, queue: &mut Queue) {
+        if let Some(collector) = queue.collectors.pop_front() {
+            return collector.deliver(Outcome::Collect);
         }
-        for (ticket, result) in group.iter().zip(results) {
-            ticket.deliver(Outcome::Done(result));
+        match queue.waiting.front().cloned() {
+            Some(next) if !bug!("keep_the_role") => {
+                next.deliver(Outcome::Lead(queue.open_next(self.gathers())));
+            }
+            _ => queue.led = false,
         }
     }
 
     /// Disables all writes after a panic of the committer, and releases its role. The writers of `group` and all
-    /// waiting writers get the error. The role is not passed on, because the next ticket may belong to the thread that
+    /// waiting writers get the error. None of them gets the role, because the next ticket may belong to the thread that
     /// panicked, which does not wait for it any more.
     fn refuse_waiting(&self, group: &[Arc<Ticket>]) {
         self.env.poison_after_panic();
         let refusal = self.env.check_healthy().expect_err("writes were just disabled");
         let waiting = {
             let mut queue = self.committer.queue.lock();
-            queue.led = false;
-            std::mem::take(&mut queue.waiting)
+            let waiting = std::mem::take(&mut queue.waiting);
+            self.pass_role(&mut queue);
+            waiting
         };
         for ticket in group.iter().chain(&waiting) {
             ticket.deliver(Outcome::Done(Err(refusal.again())));

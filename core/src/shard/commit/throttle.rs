@@ -8,9 +8,9 @@
 use std::time::Duration;
 
 use crate::collection::index::IndexState;
-use crate::error::Result;
-use crate::host::Background;
+use crate::error::{Code, Error, Result};
 use crate::host::sync::atomic::Ordering;
+use crate::host::{Background, supervision};
 use crate::shard::Shard;
 use crate::shard::environment::Environment;
 use crate::shard::open_collection::OpenCollection;
@@ -46,6 +46,25 @@ pub fn throttle<'c>(
     shard.env.check_healthy()
 }
 
+/// Like [`throttle`] for a collection of users, but fails instead of waiting.
+pub fn pass_at_once(
+    shard: &Shard,
+    collection: &OpenCollection,
+    bytes: impl Fn() -> u64,
+) -> Result<()> {
+    collection.check_end()?;
+    let is_delayed = shard.env.compaction_pressure(std::iter::once(collection)) != Pressure::None
+        || over_budget(shard)
+        || shard.is_replica() && lacks_unique_index(shard, collection);
+    if is_delayed {
+        return Err(Error::new(Code::Unavailable, "the write has to wait for background work"));
+    }
+    if shard.env.archive.settings().moves_segments() {
+        shard.archiver.room.take_at_once(&shard.env, bytes())?;
+    }
+    shard.env.check_healthy()
+}
+
 /// Waits while a unique index is incomplete on this replica although it is marked as ready. This happens if another
 /// replica completed it as leader. Without the wait, duplicates of missing records would be accepted.
 fn wait_for_unique_indexes<'c>(
@@ -73,13 +92,6 @@ fn lacks_unique_index(shard: &Shard, collection: &OpenCollection) -> bool {
         let known = view.descriptor.indexes.iter().find(|known| known.id == index.id);
         known.is_some_and(|known| known.state == IndexState::Ready)
     })
-}
-
-/// Whether [`throttle`] would wait for work that can need the archive: a unique index, or the rebuild of damaged tables.
-pub fn may_wait_for_archive(shard: &Shard, collection: &OpenCollection) -> bool {
-    let is_stopped = shard.env.compaction_pressure(std::iter::once(collection)) == Pressure::Stop;
-    (is_stopped || shard.is_replica() && lacks_unique_index(shard, collection))
-        && collection.has_archived()
 }
 
 fn wait_for_background<'c>(
@@ -120,6 +132,7 @@ impl Environment {
         let clock = &*self.host.clock;
         let begun_us = clock.monotonic_us();
         let end_us = begun_us + pause.as_micros() as u64;
+        supervision::rest();
         loop {
             let seen = self.progress.seen();
             let left_us = end_us.saturating_sub(clock.monotonic_us());

@@ -19,6 +19,8 @@ pub(in crate::shard) enum Outcome {
     /// The caller has to commit the group with this number, for itself and for the others in the queue, unless another
     /// caller does this first.
     Lead(u64),
+    /// The caller is a collector, and has the role of the committer.
+    Collect,
 }
 
 /// What a caller has to do after it was added to the queue.
@@ -32,7 +34,8 @@ pub(in crate::shard) enum Role {
     Lead,
 }
 
-/// A waiting caller.
+/// A waiting caller. The default is a collector, which has no work yet.
+#[derive(Default)]
 pub(in crate::shard) struct Ticket {
     /// The permit of a write.
     pub permit: Option<Permit>,
@@ -48,6 +51,11 @@ impl Ticket {
         let (permit, bytes, signal) = (work.permit(), work.bytes(), Condvar::new());
         let (work, outcome) = (Mutex::new(Some(work)), Mutex::new(None));
         Arc::new(Ticket { permit, bytes, work, outcome, signal })
+    }
+
+    /// Whether the work needs little memory.
+    pub fn is_small(&self) -> bool {
+        self.bytes < SMALL_GROUP_BYTES
     }
 
     /// Takes the work out of the ticket. May be called only once.
@@ -75,6 +83,8 @@ impl Ticket {
 #[derive(Default)]
 pub(in crate::shard) struct Queue {
     pub waiting: VecDeque<Arc<Ticket>>,
+    /// The collectors that wait for the role of the committer.
+    pub collectors: VecDeque<Arc<Ticket>>,
     /// Whether a thread commits a group or is going to.
     pub led: bool,
     /// Number of the next group.
@@ -100,6 +110,19 @@ impl Queue {
             return Role::Lead;
         }
         first.map_or(Role::Follow, Role::Gather)
+    }
+
+    /// Gives the role of the committer to a collector, also if a caller has it who still waits for others. If a group is in
+    /// progress, returns the ticket with which the collector has to wait.
+    pub fn add_collector(&mut self) -> Option<Arc<Ticket>> {
+        if !self.led || self.awaited > 0 {
+            self.led = true;
+            self.awaited = 0;
+            return None;
+        }
+        let ticket = Arc::new(Ticket::default());
+        self.collectors.push_back(ticket.clone());
+        Some(ticket)
     }
 
     /// Begins to collect the next group, with which `expected` callers are likely to wait. Returns its number.
@@ -153,6 +176,21 @@ mod tests {
         assert!(matches!(queue.add(&tickets[3..], true), Role::Follow));
         let next = queue.open(true, 1);
         assert!(queue.close(next), "the first caller commits if no more arrive");
+    }
+
+    #[test]
+    fn a_collector_takes_over_a_group_that_has_not_begun_and_waits_for_one_that_has() {
+        let mut queue = Queue { last_group: 3, ..Queue::default() };
+        let ticket = || [Ticket::of(Work::Seal(Vec::new()))];
+        let Role::Gather(group) = queue.add(&ticket(), true) else {
+            panic!("the first caller waits for two others");
+        };
+        assert!(queue.add_collector().is_none());
+        assert!(!queue.close(group), "the collector commits the group");
+        for _ in 0..3 {
+            assert!(matches!(queue.add(&ticket(), true), Role::Follow));
+        }
+        assert!(queue.add_collector().is_some());
     }
 
     #[test]

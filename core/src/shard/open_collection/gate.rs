@@ -19,6 +19,12 @@ impl Gate {
         self.lock.read()
     }
 
+    /// Takes the lock shared, unless a thread holds it exclusively or waits for that.
+    #[inline]
+    pub fn try_read(&self) -> Option<RwLockReadGuard<'_, ()>> {
+        self.lock.try_read()
+    }
+
     /// Takes the lock exclusively.
     pub fn write(&self) -> RwLockWriteGuard<'_, ()> {
         let guard = self.lock.write();

@@ -6,6 +6,7 @@
 mod connections;
 mod copying;
 mod erasing;
+mod inserts;
 mod joining;
 mod leading;
 mod members;
