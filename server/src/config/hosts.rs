@@ -89,8 +89,8 @@ pub fn check_request<B>(
     let host = without_dot(host);
     let is_address = host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
     let is = |name: &str| without_dot(name).eq_ignore_ascii_case(host);
-    let is_local = is("localhost") || host.to_ascii_lowercase().ends_with(".localhost");
-    if has_tls || is_address || is_local || settings.hosts.iter().any(|name| is(name)) {
+    let is_local = || is("localhost") || host.to_ascii_lowercase().ends_with(".localhost");
+    if has_tls || is_address || is_local() || settings.hosts.iter().any(|name| is(name)) {
         return Ok(());
     }
     Err(Error::new(

@@ -15,26 +15,58 @@ mod records;
 mod service;
 mod transactions;
 
+use axum::Router;
+use axum::body::Body;
+use axum::http::{Request, Response};
 use blockdb::hosting::limits::MESSAGE_BYTES_MAX;
 use blockdb_proto::DESCRIPTORS;
 use blockdb_proto::cluster::cluster_server::{self, ClusterServer};
 use blockdb_proto::v1::block_db_server::{self, BlockDbServer};
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 use tonic::service::Routes;
 use tonic_health::pb::health_server::{self, HealthServer};
 use tonic_health::server::{HealthReporter, HealthService};
 use tonic_reflection::pb::{v1, v1alpha};
+use tower::Service as _;
 
 use crate::app::App;
 use crate::node::cluster::Admin;
+use crate::requests::front::{self, Protocol, SERVICE};
 
 pub use service::Service;
 
-/// The service for clients alone.
-pub fn client_routes(app: App) -> Routes {
-    let service = BlockDbServer::new(Service::new(app))
+/// Answers gRPC calls. Those of the service for clients bypass the router, which would cost more than a read.
+#[derive(Debug)]
+pub struct Services {
+    for_clients: BlockDbServer<Service>,
+    router: Router,
+}
+
+impl Services {
+    /// The service for clients, and `others`.
+    pub fn new(app: App, others: Routes) -> Self {
+        Services { for_clients: for_clients(app), router: others.into_axum_router() }
+    }
+}
+
+impl front::Routes for Services {
+    fn route(&self, request: Request<Body>, protocol: Protocol) -> BoxFuture<'_, Response<Body>> {
+        if !request.uri().path().starts_with(SERVICE) {
+            return front::Routes::route(&self.router, request, protocol);
+        }
+        let answered = self.for_clients.clone().call(request.map(tonic::body::Body::new));
+        Box::pin(answered.map(|answered| match answered {
+            Ok(response) => response.map(Body::new),
+            Err(never) => match never {},
+        }))
+    }
+}
+
+fn for_clients(app: App) -> BlockDbServer<Service> {
+    BlockDbServer::new(Service::new(app))
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
-        .max_encoding_message_size(MESSAGE_BYTES_MAX);
-    Routes::new(service)
+        .max_encoding_message_size(MESSAGE_BYTES_MAX)
 }
 
 /// All gRPC services. The health service returns the status that is set in `health`.
@@ -56,7 +88,9 @@ pub fn routes(app: App, health: &HealthReporter, admin: Option<Admin>) -> Routes
     // For tools that only know the earlier version of the reflection protocol.
     let name = v1alpha::server_reflection_server::SERVICE_NAME;
     let earlier = described(name).build_v1alpha().expect(valid);
-    let routes =
-        client_routes(app).add_service(health).add_service(reflection).add_service(earlier);
+    let routes = Routes::new(for_clients(app))
+        .add_service(health)
+        .add_service(reflection)
+        .add_service(earlier);
     if let Some(admin) = admin { routes.add_service(ClusterServer::new(admin)) } else { routes }
 }

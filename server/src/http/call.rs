@@ -20,13 +20,12 @@ use percent_encoding::percent_decode_str;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio_stream::StreamExt;
-use tower_http::timeout::TimeoutError;
 
 use super::answer::{JSON, NDJSON, json, text_of};
 use super::route::{Answer, Route};
 use super::shared::{Room, Shared};
 use crate::app::App;
-use crate::requests::front::limits;
+use crate::requests::front::{Silent, limits};
 use crate::requests::problem::{Problem, body_incomplete};
 
 /// The default page size.
@@ -347,7 +346,7 @@ fn broken_off(error: &axum::Error) -> Problem {
     if let Some(status) = causes().find_map(|cause| cause.downcast_ref::<tonic::Status>()) {
         return error_of(status).into();
     }
-    match causes().any(|cause| cause.is::<TimeoutError>()) {
+    match causes().any(|cause| cause.is::<Silent>()) {
         true => {
             let idle_ms = limits::current().idle_ms;
             let detail = format!("the client sent nothing of the body for {idle_ms} ms");

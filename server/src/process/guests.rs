@@ -11,6 +11,7 @@ use blockdb::hosting::system::check_intact;
 use blockdb::{Code, Db, Error, Result};
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::timeout;
+use tonic::service::Routes;
 
 use crate::app::App;
 use crate::config::{Config, Limits};
@@ -55,8 +56,8 @@ impl GuestServer for Guests {
         let access = Arc::new(Access::of_guests(&db)?);
         let app = App::with_access(db, access, None, &config.limits);
         let running = Arc::new(Running::new(app, config, tls, None));
-        let router = grpc::client_routes(running.app.clone()).into_axum_router();
-        let front = Arc::new(Front::new(router, running.clone()));
+        let services = grpc::Services::new(running.app.clone(), Routes::default());
+        let front = Arc::new(Front::new(services, running.clone()));
 
         let failed = |error| {
             let detail = format!("cannot serve other processes: {error}");

@@ -2,6 +2,7 @@
 //! after its running calls; a second signal closes their connections at once.
 
 pub(crate) mod guests;
+mod routing;
 pub mod serve;
 pub(crate) mod signals;
 #[cfg(feature = "console")]

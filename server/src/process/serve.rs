@@ -1,145 +1,30 @@
-//! Starts, reconfigures and stops a server, and routes its requests.
+//! Starts, reconfigures and stops a server.
 
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
-use axum::Router;
-use axum::body::Body;
-use axum::http::header::{CONTENT_TYPE, ETAG, LOCATION};
-use axum::http::{Method, Request, Response};
 use blockdb::hosting::backups::BackupSchedule;
 use blockdb::hosting::node::peers::Wanted;
 use blockdb::hosting::node::recovering::MissingEntries;
 use blockdb::hosting::{Database, Hosted};
 use blockdb::{Code, Db, Error, Result, Tuning};
-use bytes::Bytes;
 use tokio::net::TcpListener;
-use tokio::time::{sleep, timeout};
-use tower::ServiceExt;
-use tower_http::cors::{AllowHeaders, AllowMethods, AllowOrigin, CorsLayer};
+use tokio::time::timeout;
 
 use crate::app::App;
 use crate::config::Config;
 use crate::health::monitor::{self, Monitor};
 use crate::jobs::{backups, following, unusual};
-use crate::node::cluster::{self, Admin, Cluster};
+use crate::node::cluster::Cluster;
 use crate::node::groups::Groups;
+use crate::process::routing::Routing;
 use crate::requests::access::Access;
-use crate::requests::console;
-use crate::requests::front::{self, Front, Protocol, refuse};
-use crate::requests::identity::{self, Identity, Meant};
+use crate::requests::front::Front;
 use crate::running::{Phase, Running, ms};
 use crate::tasks::{Task, blocking, spawn};
 use crate::transport::connections;
 use crate::transport::socket::Listener;
 use crate::transport::tls::Tls;
-use crate::{grpc, health, http};
-
-/// How long a node that stops waits for the leader's response to a forwarded request.
-const LEADER_WITHIN: Duration = Duration::from_secs(1);
-
-/// All services of the server. Requests with a gRPC content type go to gRPC, all others to HTTP.
-fn router(running: &Arc<Running>, identity: Identity, groups: Option<Arc<Groups>>) -> Router {
-    let admin =
-        running.cluster.clone().zip(groups.clone()).map(|(cluster, groups)| Admin(cluster, groups));
-    let grpc = grpc::routes(running.app.clone(), &running.grpc_health, admin).into_axum_router();
-    let http = http::router(running.app.clone()).merge(health::routes::router(running.clone()));
-    let http = http.merge(health::groups::router(running.app.clone(), groups.clone()));
-    let running = running.clone();
-    let origins = running.config.load().server.origins.clone();
-    let router = Router::new().fallback(move |mut request: Request<Body>| {
-        http::trim_slash(request.uri_mut());
-        let kind = request.headers().get(CONTENT_TYPE);
-        let is_grpc = kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"));
-        let (side, protocol) = match is_grpc {
-            true => (grpc.clone(), Protocol::Grpc),
-            false => (http.clone(), Protocol::Http),
-        };
-        #[cfg(feature = "otlp")]
-        let side = match crate::requests::otlp::signal_at(request.uri().path()) {
-            Some(_) => http.clone(),
-            None => side,
-        };
-        let (identity, running, groups) = (identity.clone(), running.clone(), groups.clone());
-        let is_head = request.method() == Method::HEAD;
-        async move {
-            let redirection = console::redirection(&request);
-            if let Some(response) = redirection.filter(|_| running.app.access.is_required()) {
-                return response;
-            }
-            let meant = match identity.check(&request, protocol) {
-                Ok(meant) => meant,
-                Err(refusal) => return refusal,
-            };
-            let asked = (meant == Meant::Any).then_some(identity);
-            let answer = |mut request: Request<Body>| {
-                let (running, side, asked) = (running.clone(), side.clone(), asked.clone());
-                async move {
-                    if let Err(error) = running.app.access.admit(&mut request).await {
-                        return refuse(protocol, &error);
-                    }
-                    front::admit(&running.app, request.extensions());
-                    // Some paths need no token, but the id of the database does.
-                    let asked = asked.filter(|_| running.app.access.has_admitted(&request));
-                    let answered = side.oneshot(request).await;
-                    let mut response = answered.unwrap_or_else(|never| match never {});
-                    if let Some(identity) = asked {
-                        identity.tell(&mut response);
-                    }
-                    response
-                }
-            };
-            let mut response = match running.cluster.as_ref().zip(groups.as_ref()) {
-                None => answer(request).await,
-                Some((cluster, groups)) => {
-                    let has_tokens = running.app.access.is_required();
-                    let served =
-                        cluster::serve(cluster, groups, protocol, has_tokens, request, answer);
-                    tokio::select! {
-                        // A request that is answered at once does not register for the end of the server.
-                        biased;
-                        response = served => response,
-                        error = stopping(&running, groups) => refuse(protocol, &error),
-                    }
-                }
-            };
-            let streams_max = running.config.load().limits.streams_max;
-            identity::tell_limit(meant, streams_max, &mut response);
-            if is_head { with_unknown_length(response) } else { response }
-        }
-    });
-    if origins.is_empty() { router } else { router.layer(pages(&origins)) }
-}
-
-/// Waits until the server has stopped for so long that the leader does not answer a forwarded request soon. It may wait
-/// for a lock.
-async fn stopping(running: &Running, groups: &Groups) -> Error {
-    running.reached(Phase::Ending).await;
-    sleep(LEADER_WITHIN).await;
-    if Hosted(running.database()).leads() || groups.exist() {
-        // The request may run here, and ends with the others.
-        std::future::pending::<()>().await;
-    }
-    let detail = "this node is stopping; the request may have been carried out";
-    Error::new(Code::Unavailable, detail)
-}
-
-/// Replaces the empty body of a response to HEAD by one of unknown length. Otherwise the outer router would state the
-/// length 0 if the inner one has stated none, because the response to GET is streamed.
-fn with_unknown_length(response: Response<Body>) -> Response<Body> {
-    response.map(|_| Body::from_stream(tokio_stream::empty::<Result<Bytes, Infallible>>()))
-}
-
-/// Lets web pages of `origins` read responses (CORS).
-fn pages(origins: &[String]) -> CorsLayer {
-    CorsLayer::new()
-        .allow_origin(AllowOrigin::list(origins.iter().filter_map(|origin| origin.parse().ok())))
-        .allow_headers(AllowHeaders::mirror_request())
-        .allow_methods(AllowMethods::mirror_request())
-        .expose_headers([ETAG, LOCATION])
-}
 
 /// A running server.
 #[derive(Debug)]
@@ -222,9 +107,7 @@ impl Server {
             spawn(following::run(running.clone(), whole)),
             spawn(unusual::run(running.clone())),
         ];
-        let identity = Identity::of(running.database());
-        let front =
-            Arc::new(Front::new(router(&running, identity, groups.clone()), running.clone()));
+        let front = Arc::new(Front::new(Routing::new(&running, groups.clone()), running.clone()));
         let connections = spawn(connections::accept(Listener::Network(listener), front));
         Ok(Ok(Server { address, running, connections, watching, groups }))
     }

@@ -4,6 +4,7 @@
 mod cluster;
 mod engine;
 mod jobs;
+mod requests;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -24,21 +25,21 @@ use crate::jobs::attesting::Attesting;
 use crate::jobs::following::Followed;
 use crate::node::cluster::Cluster;
 use crate::node::groups::Replicas;
-use crate::requests::front::{Call, Kind, Outcome};
+use crate::requests::front::{Call, Outcome};
+
+use requests::RequestMetrics;
 
 /// The content type of [`Metrics::to_text`].
 pub const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
 /// The names and values of the `N` labels of a metric.
 type Labels<const N: usize> = [(&'static str, &'static str); N];
-type Seconds = Family<Labels<2>, Histogram, fn() -> Histogram>;
 
 /// The server's own counters, and the registry of all metrics.
 #[derive(Debug)]
 pub struct Metrics {
     registry: Registry,
-    requests: Family<Labels<3>, Counter>,
-    seconds: Seconds,
+    requests: RequestMetrics,
     /// Open connections.
     pub connections: Gauge,
     connections_lost: Family<Labels<1>, Counter>,
@@ -95,8 +96,7 @@ impl Metrics {
     ) -> Self {
         let mut metrics = Metrics {
             registry: Registry::with_prefix("blockdb"),
-            requests: Family::default(),
-            seconds: Seconds::new_with_constructor(latencies),
+            requests: RequestMetrics::default(),
             connections: Gauge::default(),
             connections_lost: Family::default(),
             checks: Family::default(),
@@ -109,12 +109,7 @@ impl Metrics {
             cluster: cluster.cloned(),
         };
         let registry = &mut metrics.registry;
-        registry.register("requests", "Requests served", metrics.requests.clone());
-        registry.register(
-            "request_seconds",
-            "Time from request to response",
-            metrics.seconds.clone(),
-        );
+        metrics.requests.register(registry);
         registry.register("connections", "Open connections", metrics.connections.clone());
         let about = "Connections refused, or closed after a timeout";
         registry.register("connections_lost", about, metrics.connections_lost.clone());
@@ -151,11 +146,7 @@ impl Metrics {
 
     /// Counts a request that was answered.
     pub fn request(&self, call: &Call, outcome: Outcome, took: Duration, slow: bool) {
-        let (kind, protocol) = (("kind", call.kind.as_str()), ("protocol", call.protocol.as_str()));
-        self.requests.get_or_create(&[kind, protocol, ("outcome", outcome.as_str())]).inc();
-        if call.kind != Kind::Feed {
-            self.seconds.get_or_create(&[kind, protocol]).observe(took.as_secs_f64());
-        }
+        self.requests.count(call, outcome, took);
         self.totals.requests.fetch_add(1, Ordering::Relaxed);
         self.totals.failed.fetch_add(u64::from(outcome == Outcome::Failed), Ordering::Relaxed);
         self.totals.slow.fetch_add(u64::from(slow), Ordering::Relaxed);

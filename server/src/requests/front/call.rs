@@ -6,7 +6,7 @@ use axum::http::{HeaderMap, Method, Response};
 use super::Endpoint;
 
 /// The beginning of the path of each gRPC method for clients.
-const SERVICE: &str = "/blockdb.v1.BlockDB/";
+pub const SERVICE: &str = "/blockdb.v1.BlockDB/";
 
 /// The class of a request in metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,6 +31,9 @@ pub enum Kind {
 }
 
 impl Kind {
+    /// The number of variants.
+    pub const COUNT: usize = Kind::Other as usize + 1;
+
     /// The label in metrics.
     pub fn as_str(self) -> &'static str {
         match self {
@@ -52,6 +55,9 @@ pub enum Protocol {
 }
 
 impl Protocol {
+    /// The number of variants.
+    pub const COUNT: usize = Protocol::Grpc as usize + 1;
+
     /// The label in metrics.
     pub fn as_str(self) -> &'static str {
         match self {
@@ -75,6 +81,9 @@ pub enum Outcome {
 }
 
 impl Outcome {
+    /// The number of variants.
+    pub const COUNT: usize = Outcome::Failed as usize + 1;
+
     /// The label in metrics and in the log.
     pub fn as_str(self) -> &'static str {
         match self {

@@ -10,7 +10,9 @@ mod intake;
 pub mod limits;
 mod presence;
 mod reading;
+mod silence;
 
+use std::fmt::Write;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -25,10 +27,9 @@ use blockdb::api::remote::status::status_of;
 use blockdb::hosting::Hosted;
 use blockdb::{Code, Error};
 use futures_util::FutureExt;
-use futures_util::future::{self, Either};
+use futures_util::future::{self, BoxFuture, Either};
 use tokio::time::Instant;
 use tower::ServiceExt;
-use tower_http::timeout::TimeoutBody;
 use tracing::Instrument;
 
 use crate::app::App;
@@ -41,13 +42,15 @@ use crate::transport::connections::{Busy, Handler, Refused};
 
 pub use answer::Answer;
 use answer::Form;
-pub use call::{Call, Kind, Outcome, Protocol};
+pub use call::{Call, Kind, Outcome, Protocol, SERVICE};
 use ending::EndingBody;
 pub use endpoint::Endpoint;
 use intake::{Counted, Intake};
 use presence::Attended;
 pub use presence::Presence;
 use reading::Reading;
+use silence::Awaited;
+pub use silence::Silent;
 
 /// The message for a client whose deadline has passed. The call may still be executed.
 pub const TOO_LATE: &str = "the deadline of the call has passed; whether it was done is unknown";
@@ -58,13 +61,26 @@ const REQUEST_ID_BYTES_MAX: usize = 64;
 const RETRY_AFTER_S: &str = "1";
 const RETRY_AFTER_MS: &str = "1000";
 
+/// Answers the requests that [`Front`] has accepted.
+pub trait Routes: std::fmt::Debug + Send + Sync + 'static {
+    /// Passes a request to its route.
+    fn route(&self, request: Request<Body>, protocol: Protocol) -> BoxFuture<'_, Response<Body>>;
+}
+
+impl Routes for Router {
+    fn route(&self, request: Request<Body>, _: Protocol) -> BoxFuture<'_, Response<Body>> {
+        let answered = self.clone().oneshot(request);
+        Box::pin(answered.map(|answered| answered.unwrap_or_else(|never| match never {})))
+    }
+}
+
 /// The entry point for all requests of a server.
 #[derive(Debug)]
 pub struct Front {
-    router: Router,
+    routes: Box<dyn Routes>,
     running: Arc<Running>,
-    /// The start time of the server. It is part of generated request ids, so that they stay unique after a restart.
-    start: u64,
+    /// The beginning of generated request ids. It has the start time of the server, so that they stay unique after a restart.
+    id_prefix: String,
     next: AtomicU64,
     /// Total size of the request bodies that are held in memory.
     bodies: Arc<AtomicU64>,
@@ -162,10 +178,11 @@ impl Handler for Front {
 }
 
 impl Front {
-    /// Passes requests to `router`.
-    pub fn new(router: Router, running: Arc<Running>) -> Self {
-        let start = Hosted(running.database()).wall_us() as u64;
-        Front { router, running, start, next: AtomicU64::new(1), bodies: Arc::default() }
+    /// Passes requests to `routes`.
+    pub fn new(routes: impl Routes, running: Arc<Running>) -> Self {
+        let id_prefix = format!("{:x}-", Hosted(running.database()).wall_us() as u64);
+        let (routes, next) = (Box::new(routes), AtomicU64::new(1));
+        Front { routes, running, id_prefix, next, bodies: Arc::default() }
     }
 
     async fn carry_out(&self, mut request: Request<Body>, call: &Call) -> Response<Body> {
@@ -185,14 +202,15 @@ impl Front {
         if !request.body().is_end_stream() {
             // Axum's limit is replaced by the limits below. A stream has no limit for its whole body.
             DefaultBodyLimit::disable().apply(&mut request);
-            if !is_stream(&request) {
+            let is_stream = is_stream(&request);
+            if !is_stream {
                 let counted = Arc::new(Intake::new(&self.bodies, limits, call.protocol));
                 request.extensions_mut().insert(counted.clone());
                 intake = Some(counted);
             }
             let (silence_max, intake) = (ms(limits.idle_ms), intake.clone());
             // The bodies of single gRPC calls are complete almost at once.
-            let can_pause = call.protocol == Protocol::Http || is_stream(&request);
+            let can_pause = call.protocol == Protocol::Http || is_stream;
             let running = can_pause.then(|| self.running.clone());
             request = request.map(|body| {
                 let counted = match intake {
@@ -203,17 +221,17 @@ impl Front {
                     Some(running) => Body::new(EndingBody::new(counted, running)),
                     None => counted,
                 };
-                Body::new(Box::pin(TimeoutBody::new(silence_max, ending)))
+                Body::new(Awaited::new(ending, silence_max))
             });
         }
-        let answering = limits::within(limits.clone(), self.router.clone().oneshot(request));
+        let routed = async { self.routes.route(request, call.protocol).await };
+        let answering = limits::within(limits.clone(), routed);
         let answered = AssertUnwindSafe(answering).catch_unwind().await;
         if let Some(error) = intake.as_ref().and_then(|intake| intake.refusal()) {
             return refuse(call.protocol, error);
         }
         match answered {
-            Ok(Ok(response)) => response,
-            Ok(Err(never)) => match never {},
+            Ok(response) => response,
             Err(_) => {
                 self.running.app.panics.fetch_add(1, Ordering::Relaxed);
                 let what = "a defect of the server ended this request; see the log of the server";
@@ -228,7 +246,9 @@ impl Front {
         });
         given.cloned().unwrap_or_else(|| {
             let number = self.next.fetch_add(1, Ordering::Relaxed);
-            let id = format!("{:x}-{number:x}", self.start);
+            let mut id = String::with_capacity(REQUEST_ID_BYTES_MAX);
+            id.push_str(&self.id_prefix);
+            write!(id, "{number:x}").expect("writing to a string cannot fail");
             let mut id = HeaderValue::try_from(id).expect("digits and a dash");
             // HTTP/2 keeps values that are not sensitive, to compress later headers. Each id would replace a header that
             // repeats, and would be compared with all ids before it.
