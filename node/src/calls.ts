@@ -1,12 +1,12 @@
 // The asynchronous `Line` of `blockdb`: every call returns a promise, and runs on a native thread that may block. The event
-// loop encodes requests and decodes responses, one page at a time. It also runs short reads of data in memory, because
-// passing them to a thread and back would take several times as long.
+// loop encodes requests and decodes responses, one page at a time. It also runs short reads (`attempts.ts`), and sends
+// short calls to a server (`core/src/api/calls/inline.rs`).
 
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { performance } from 'node:perf_hooks'
-import { setImmediate } from 'node:timers'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { inspect, types } from 'node:util'
+import { attempt } from './attempts.js'
 import { AbortError, BlockDBError, invalid } from './errors.js'
 import { checkFinished, checkQueriesRead } from './functions.js'
 import { checkSource, overdue, Pieces } from './import.js'
@@ -20,7 +20,6 @@ import {
   pagesOf,
   readPage,
   type Request,
-  returned,
   type Steps,
   type Waiting,
   written,
@@ -49,13 +48,6 @@ const pending = new WeakMap<Handle, number>()
 const WRITES = ['insert', 'put', 'run', 'restore', 'repair']
 /** How long `close` waits for started writes if none of them ends, for example because of a lock. */
 const CLOSE_PATIENCE_MS = 1000
-/**
- * How long the event loop reads by itself in one turn. Awaiting such a read lets no timer or socket run, so further reads use
- * threads.
- */
-const TURN_MS_MAX = 2
-/** When the first of these reads in this turn has begun. */
-let turnBegun: number | undefined
 
 /** A timer that only keeps the process alive. It is referenced while calls are pending. */
 const alive = setInterval(() => {}, 2 ** 30).unref()
@@ -87,7 +79,7 @@ function send(handle: Handle, request: Written, options?: Waiting, isWrite = fal
   return new Promise<Buffer | Handle>((resolve, reject) => {
     if (signal?.aborted) throw new AbortError(signal)
     const id = (lastId = (lastId + 1) >>> 0)
-    const underWay = handle.send(port, id, request.bytes, request.length, inside())
+    handle.send(port, id, request.bytes, request.length, inside())
     let timer: NodeJS.Timeout | undefined
     const settle = () => {
       calls.delete(id)
@@ -99,13 +91,13 @@ function send(handle: Handle, request: Written, options?: Waiting, isWrite = fal
     const call: Call = {
       writesTo: isWrite ? handle : undefined,
       resolve: answer => (settle(), resolve(answer)),
-      reject: error => (settle(), underWay.stop(), reject(error)),
+      reject: error => (settle(), port.stop(id), reject(error)),
     }
     const abort = () => {
       const end = () => call.reject(new AbortError(signal as AbortSignal))
       if (!isWrite) return end()
       call.resolve = end
-      underWay.stop()
+      port.stop(id)
     }
     pending.set(handle, (pending.get(handle) ?? 0) + 1)
     if (calls.size === 0) alive.ref()
@@ -131,15 +123,6 @@ async function finishStarted(handle: Handle): Promise<void> {
   }
 }
 
-/** Runs a read on this thread. Returns `null` if it needs another one. */
-function atOnce(handle: Handle, { bytes, length }: Written): Reader | Handle | null {
-  const now = performance.now()
-  if (turnBegun === undefined) setImmediate(() => (turnBegun = undefined))
-  turnBegun ??= now
-  const answer = now - turnBegun < TURN_MS_MAX ? handle.attempt(bytes, length) : null
-  return answer === null ? null : returned(answer, bytes)
-}
-
 /** Returns the response or its promise. Decode a response that is not a promise before the next request. */
 function carryOut({
   handle,
@@ -153,7 +136,7 @@ function carryOut({
   }
   const request = written(operation, collection, args?.())
   const isShort = (operation === 'get' || operation === 'find') && !options?.signal
-  const answer = isShort ? atOnce(handle, request) : null
+  const answer = isShort ? attempt(handle, request) : null
   return answer ?? send(handle, request, options, WRITES.includes(operation))
 }
 

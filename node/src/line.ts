@@ -137,9 +137,8 @@ export function apart<T>(run: () => T): T {
 export function contentOf(answer: Buffer, length = answer.length): Reader {
   if (answer[0] === 0) return new Reader(answer, 1, length)
   if (answer[0] === 2) {
-    // The longer texts of the records are stored after the items. The last four bytes contain their offset.
-    const end = answer.readUInt32BE(length - 4)
-    return new Reader(answer, 1, end, JSON.parse(answer.toString('utf8', end, length - 4)))
+    // The texts of the records are stored after the items. The last four bytes contain their offset.
+    return new Reader(answer, 1, answer.readUInt32BE(length - 4))
   }
   if (answer[0] === 3) {
     // Warnings about the values that a query has left out precede the response.

@@ -15,10 +15,10 @@ export interface Handle {
   /** Like `call`, for a read. Returns `null` unless it is short and its data is in memory. */
   attempt(bytes: Buffer, length: number): number | Buffer | Handle | null
   /**
-   * Runs a copy of the request on another thread. The response is sent to `port`. `inside` contains the transactions
-   * whose functions make the request.
+   * Runs a copy of the request without blocking this thread. The response is sent to `port`. `inside` contains the
+   * transactions whose functions make the request.
    */
-  send(port: Port, id: number, bytes: Buffer, length: number, inside: Inside): { stop(): void }
+  send(port: Port, id: number, bytes: Buffer, length: number, inside: Inside): void
   /** Whether both are handles of one database. It sends no request. */
   isSameDatabase(other: Handle): boolean
   /** Releases the native object immediately. */
@@ -26,8 +26,8 @@ export interface Handle {
 }
 
 export interface Port {
-  /** Only used by native code. */
-  readonly port?: never
+  /** Asks the request with this id to end early. */
+  stop(id: number): void
 }
 
 /** The transactions whose functions make a request. It is rejected if it would wait for their locks. */

@@ -1,6 +1,6 @@
 // Decodes responses: a sequence of CBOR items. Documents have their stored encoding (docs/internals/format/document.md), except
-// that field names are replaced by shapes (`shapes.ts`), and longer texts are stored separately.
-// `bindings/node/src/answer.rs` encodes responses.
+// that field names are replaced by shapes (`shapes.ts`), and most texts are cut from the segments that follow the items.
+// `bindings/node/src/answer.rs` encodes responses, and `texts.rs` their segments.
 
 import { printable } from './json.js'
 import { makerOf, put } from './shapes.js'
@@ -17,27 +17,32 @@ const PAGE_MAX = 1 << 20
 /** Size of the cache for names and repeated texts. It must be a power of two. */
 const NAMES = 4096
 
+/** Initial bytes that are unused in CBOR: a map with its shape, and a text in a segment. */
+const SHAPE = 0xfc
+const CUT = 0xfd
+
 /** Cached names by a hash of their bytes, so that most names need no new string. */
 const names: string[] = new Array(NAMES).fill('')
 
 /** A response that is being decoded. */
 export class Reader {
   #at = 0
-  /** For a page of records: all bytes as Latin-1 characters. */
-  readonly #all: string
-  #textsRead = 0
+  /** All items as Latin-1 characters, once a short text among them needs it. Empty if that is not worth it. */
+  #all: string | undefined
+  /** The current segment, the start of its next text, and the position of the next segment in `bytes`. */
+  #segment = ''
+  #cutAt = 0
+  #segmentAt = 0
   #hasBigint = false
 
-  /** Reads `bytes` from `start` to `end`. `texts` contains the longer texts of records. */
+  /** Reads the items in `bytes` from `start` to `end`. Their segments begin at `end`. */
   constructor(
     readonly bytes: Buffer,
     start: number,
     readonly end: number,
-    readonly texts: string[] = [],
   ) {
     this.#at = start
-    const isPage = end - start >= PAGE_MIN && end - start <= PAGE_MAX
-    this.#all = isPage ? bytes.toString('latin1', 0, end) : ''
+    this.#segmentAt = end
   }
 
   /** Number of bytes left. */
@@ -61,7 +66,27 @@ export class Reader {
 
   /** Reads the next item of any type. */
   value(): unknown {
+    // This method is small, so that V8 inlines it into the function of each shape.
     const first = this.bytes[this.#at++] as number
+    return first === CUT ? this.#cut() : this.#item(first)
+  }
+
+  #cut(): string {
+    const length = this.bytes[this.#at++] as number
+    if (this.#cutAt + length > this.#segment.length) this.#nextSegment()
+    const start = this.#cutAt
+    this.#cutAt = start + length
+    return this.#segment.substring(start, start + length)
+  }
+
+  #nextSegment(): void {
+    const start = this.#segmentAt + 2
+    this.#segmentAt = start + uint16(this.bytes, start - 2)
+    this.#segment = this.bytes.toString('utf8', start, this.#segmentAt)
+    this.#cutAt = 0
+  }
+
+  #item(first: number): unknown {
     const info = first & 0x1f
     switch (first >> 5) {
       case 0:
@@ -83,8 +108,8 @@ export class Reader {
         return this.#text(this.#length(info) as number)
       case 4: {
         const length = this.#length(info) as number
-        const items = []
-        for (let index = 0; index < length; index++) items.push(this.value())
+        const items: unknown[] = new Array(length)
+        for (let index = 0; index < length; index++) items[index] = this.value()
         return items
       }
       case 5:
@@ -143,6 +168,8 @@ export class Reader {
       for (let at = start; at < end; at++) bits |= bytes[at] as number
       // Characters and bytes are identical only in ASCII.
       if (bits <= 0x7f) {
+        const isPage = this.end >= PAGE_MIN && this.end <= PAGE_MAX
+        this.#all ??= isPage ? bytes.toString('latin1', 0, this.end) : ''
         if (this.#all !== '') return this.#all.substring(start, end)
         let text = ''
         for (let at = start; at < end; at++) text += String.fromCharCode(bytes[at] as number)
@@ -163,14 +190,14 @@ export class Reader {
     }
     if (info === 25) {
       this.#at += 2
-      return bytes.readUInt16BE(at)
+      return uint16(bytes, at)
     }
     if (info === 26) {
       this.#at += 4
-      return bytes.readUInt32BE(at)
+      return uint32(bytes, at)
     }
     this.#at += 8
-    const value = bytes.readUInt32BE(at) * 0x1_0000_0000 + bytes.readUInt32BE(at + 4)
+    const value = uint32(bytes, at) * 0x1_0000_0000 + uint32(bytes, at + 4)
     if (Number.isSafeInteger(value)) return value
     this.#hasBigint = true
     return bytes.readBigUInt64BE(at)
@@ -196,12 +223,10 @@ export class Reader {
         return true
       case 0xf9:
         this.#at += 2
-        return halfValue(this.bytes.readUInt16BE(at))
-      case 0xfc:
+        return halfValue(uint16(this.bytes, at))
+      case SHAPE:
         this.#at += 2
-        return makerOf(this.bytes.readUInt16BE(at))(this)
-      case 0xfd:
-        return this.texts[this.#textsRead++]
+        return makerOf(uint16(this.bytes, at))(this)
       case 0xfa:
         this.#at += 4
         return this.bytes.readFloatBE(at)
@@ -212,6 +237,15 @@ export class Reader {
         return null
     }
   }
+}
+
+/** Like `readUInt16BE`, without the checks of its argument. */
+function uint16(bytes: Buffer, at: number): number {
+  return ((bytes[at] as number) << 8) | (bytes[at + 1] as number)
+}
+
+function uint32(bytes: Buffer, at: number): number {
+  return uint16(bytes, at) * 0x1_0000 + uint16(bytes, at + 2)
 }
 
 function halfValue(half: number): number {

@@ -118,6 +118,21 @@ test('timers run while a program awaits only reads', async t => {
   }
 })
 
+test('reads late in a turn return their own records, also with fake timers', async t => {
+  const db = await database(t, blockdb)
+  const events = await db.createCollection('events')
+  const keys = Array.from({ length: 2000 }, (_, n) => `k${n}`)
+  await events.insertMany(keys.map(key => [key, { text: `the text of ${key}` }]))
+  t.mock.timers.enable({ apis: ['setImmediate'] })
+  const reads = keys.map(key => events.get(key))
+  const texts = (await Promise.all(reads)).map(record => record.document.text)
+  t.mock.timers.reset()
+  assert.deepEqual(
+    texts,
+    keys.map(key => `the text of ${key}`),
+  )
+})
+
 test('a model can read the database while the records of a query are parsed', async t => {
   for (const module of [blockdb, sync]) {
     const db = await database(t, module)

@@ -5,6 +5,7 @@ import { execFile } from 'node:child_process'
 import { join } from 'node:path'
 import test from 'node:test'
 import { promisify } from 'node:util'
+import v8 from 'node:v8'
 import vm from 'node:vm'
 import { open, Timestamp } from 'blockdb'
 import * as blockdb from 'blockdb/sync'
@@ -119,6 +120,39 @@ test('random numbers, texts and nestings come back as they went in', async t => 
     assert.deepStrictEqual(document, { values })
     assert.deepStrictEqual(on.get(key).document, { values })
   }
+})
+
+test('texts of each length and width come back from a page of records', async t => {
+  const on = await things(t)
+  const characters = ['', 'a', 'é', '€', '\ufeff', '😀', 'a😀é']
+  // Its names are too long for a shape, so the texts before it are taken back and written again.
+  const withoutShape = Object.fromEntries([...'abcdefghijk'].map(it => [it.repeat(200), it]))
+  const documents = Array.from({ length: 260 }, (_, n) => ({
+    texts: characters.map(character => character.repeat(n)),
+    ...(n % 7 === 0 && { withoutShape }),
+    one: characters[n % characters.length],
+  }))
+  const keyOf = n => `${1000 + n}${characters[n % characters.length].repeat(n % 5)}`
+  const items = documents.map((document, n) => [keyOf(n), document])
+  on.insertMany(items)
+  assert.deepStrictEqual(
+    Array.from(on.scan(), ({ key, document }) => [key, document]),
+    items,
+  )
+})
+
+test('a text that a program keeps does not keep its page in memory', async t => {
+  const on = await things(t)
+  const texts = Array.from({ length: 10 }, (_, n) => `${n}`.repeat(200))
+  on.insertMany(Array.from({ length: 100 }, () => ({ texts })))
+  v8.setFlagsFromString('--expose-gc')
+  const collect = vm.runInNewContext('gc')
+  const heapBytes = () => (collect(), process.memoryUsage().heapUsed)
+  const before = heapBytes()
+  const kept = Array.from({ length: 50 }, () => on.scan().all()[50].document.texts[0])
+  // The pages have 10 MB.
+  assert.ok(heapBytes() - before < 2_000_000)
+  assert.deepEqual(new Set(kept), new Set([texts[0]]))
 })
 
 test('documents of a thousand shapes and more come back as they went in', async t => {

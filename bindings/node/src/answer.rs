@@ -7,6 +7,7 @@ use serde::Serialize;
 
 use crate::operations::Resource;
 use crate::records::Records;
+use crate::texts::COPIED_BYTES_MAX;
 
 const VEC_WRITES: &str = "writing to a vector cannot fail";
 
@@ -24,8 +25,7 @@ const USUAL_BYTES: usize = 1024;
 /// Values of the status byte.
 const DONE: u8 = 0;
 const FAILED: u8 = 1;
-/// Like `DONE`, but the items are followed by a JSON array with the texts of the records. The last four bytes are the
-/// offset of this array.
+/// Like `DONE`, but the items are followed by the texts of the records (`texts.rs`). The last four bytes are their offset.
 const DONE_WITH_TEXTS: u8 = 2;
 /// Warnings follow as JSON, after their length in four bytes. The response itself comes after them.
 const WARNED: u8 = 3;
@@ -49,7 +49,7 @@ impl Items {
 
     /// Number of bytes written so far.
     pub fn len(&self) -> usize {
-        self.bytes.len() + self.records.len()
+        self.bytes.len() + self.records.texts.len()
     }
 
     pub fn text(mut self, text: &str) -> Self {
@@ -95,7 +95,12 @@ impl Items {
     pub fn record(&mut self, record: Option<&Record>) {
         let Some(record) = record else { return self.absent() };
         self.encoder().str(&record.collection).expect(VEC_WRITES);
-        self.records.text(record.key.as_bytes(), &mut self.bytes);
+        // Programs often keep only the keys, so a key must not keep other texts in memory.
+        if record.key.len() <= COPIED_BYTES_MAX {
+            self.records.texts.add(record.key.as_bytes(), &mut self.bytes);
+        } else {
+            self.encoder().str(&record.key).expect(VEC_WRITES);
+        }
         let mut encoder = self.encoder();
         let written = encoder
             .u64(record.seq)
@@ -135,7 +140,10 @@ impl Answer {
 impl From<Items> for Answer {
     fn from(Items { mut bytes, records }: Items) -> Self {
         let texts_at = (bytes.len() as u32).to_be_bytes();
-        if records.end(&mut bytes) {
+        let texts_bytes = records.texts.len();
+        bytes.reserve(texts_bytes + texts_at.len());
+        records.end(&mut bytes);
+        if texts_bytes > 0 {
             bytes[0] = DONE_WITH_TEXTS;
             bytes.extend_from_slice(&texts_at);
         }

@@ -9,42 +9,37 @@
 //! Requests and responses are bytes. Both sides use the canonical encoding of documents, so fields are not converted
 //! individually through Node-API, and all values keep their types. In responses, field names are replaced by shape
 //! numbers (`shapes.rs`). `call` runs on the calling thread, for `blockdb/sync`. `send` runs on another thread, so
-//! that the event loop is not blocked, and needs none while it waits for a lock or for news. Both run the same
-//! operations, each of which is one call of the engine's API.
+//! that the event loop is not blocked, and needs none while it waits for a lock or for news. A short call to a server needs no
+//! thread at all. All run the same operations, each of which is one call of the engine's API.
 
 mod answer;
 mod operations;
+mod port;
 mod records;
 mod request;
 mod shapes;
+mod texts;
 
 use std::sync::Arc;
 
-use blockdb::api::calls::{self, Calls};
+use blockdb::api::calls::{Calls, start_inline};
 use blockdb::api::transaction::Running;
 use blockdb::hosting::supervision::attempt;
 use napi::bindgen_prelude::{
-    Buffer, BufferSlice, Either, Either3, FnArgs, Function, retain_current_module_for_unload_safety,
+    Buffer, BufferSlice, Either3, retain_current_module_for_unload_safety,
 };
-use napi::threadsafe_function::{ThreadsafeFunction, ThreadsafeFunctionCallMode};
 use napi_derive::napi;
 
 use crate::answer::Answer;
 use crate::operations::Resource;
+use crate::port::Port;
 
 /// Calls make many small allocations that other threads free, which is slow with the allocator of the C library.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// A response as passed to JavaScript.
-type Given = Either<Buffer, Handle>;
-
-/// The same, or the length of a response that was written into the request's buffer.
+/// A response as passed to JavaScript, or the length of one that was written into the request's buffer.
 type Returned = Either3<u32, Buffer, Handle>;
-
-/// Sends responses to the event loop of one JavaScript thread. It does not keep the event loop alive.
-type Answers =
-    ThreadsafeFunction<(u32, Answer), (), FnArgs<(u32, Given)>, napi::Status, false, true>;
 
 /// A native object held by JavaScript: the module itself, a database, a transaction or a cursor.
 #[napi]
@@ -93,26 +88,19 @@ impl Handle {
         Some(returned(answer, bytes))
     }
 
-    /// Runs such a request on another thread. The response is sent to `port` with the same `id`. `inside`
+    /// Runs such a request without blocking this thread. The response is sent to `port` with the same `id`. `inside`
     /// contains the transactions whose functions make the request.
     #[napi]
-    pub fn send(
-        &self,
-        port: &Port,
-        id: u32,
-        bytes: BufferSlice<'_>,
-        length: u32,
-        inside: &Inside,
-    ) -> Stop {
-        let (resource, answers) = (self.0.clone(), port.0.clone());
-        let request = first(&bytes, length).to_vec();
-        let act = move || Ok(operations::carry_out(&resource, &request));
-        let done = move |answer: blockdb::Result<Answer>| {
-            let answer = answer.unwrap_or_else(Answer::from);
-            // The JavaScript thread may have ended. Nothing waits for the response in this case.
-            answers.call((id, answer), ThreadsafeFunctionCallMode::NonBlocking);
-        };
-        Stop(inside.0.clone().within(|| Calls::shared().start(act, done)))
+    pub fn send(&self, port: &Port, id: u32, bytes: BufferSlice<'_>, length: u32, inside: &Inside) {
+        let (resource, request) = (self.0.clone(), first(&bytes, length).to_vec());
+        let is_inline = operations::is_short_remote_call(&resource, &request);
+        let act = move || operations::try_carry_out(&resource, &request);
+        let done = port.responder(id);
+        let call = inside.0.clone().within(|| match is_inline {
+            true => start_inline(act, done),
+            false => Calls::shared().start(act, done),
+        });
+        port.keep(id, call);
     }
 
     /// Whether both are handles of one database.
@@ -175,49 +163,4 @@ impl Inside {
 #[napi]
 pub fn fields_of(shape: u32) -> Vec<String> {
     shapes::names(shape)
-}
-
-/// Asks a running request to end early. A request that waits for a lock or for news ends, and so do long verifications,
-/// imports and exports. Others run to their end. Dropping this object has the same effect: JavaScript holds it as long as something waits for
-/// the response, and a worker thread can be terminated.
-#[napi]
-pub struct Stop(calls::Call);
-
-impl Drop for Stop {
-    fn drop(&mut self) {
-        self.stop();
-    }
-}
-
-#[napi]
-impl Stop {
-    /// Ends the request early.
-    #[napi]
-    pub fn stop(&self) {
-        self.0.cancel();
-    }
-}
-
-/// Receives the responses for one JavaScript thread.
-#[napi]
-pub struct Port(Arc<Answers>);
-
-#[napi]
-impl Port {
-    /// `answered` is called with the id of each request and its response.
-    #[napi(constructor)]
-    pub fn new(answered: Function<'_, FnArgs<(u32, Given)>, ()>) -> napi::Result<Port> {
-        let answers = answered
-            .build_threadsafe_function::<(u32, Answer)>()
-            .weak::<true>()
-            .build_callback(|context| {
-                let (id, answer) = context.value;
-                let given = match answer {
-                    Answer::Bytes(bytes) => Either::A(bytes.into()),
-                    Answer::Resource(resource) => Either::B(Handle(Arc::new(resource))),
-                };
-                Ok((id, given).into())
-            })?;
-        Ok(Port(Arc::new(answers)))
-    }
 }

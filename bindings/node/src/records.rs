@@ -1,28 +1,16 @@
-//! Encodes records so that JavaScript can decode them quickly. Maps are written with their shapes (`shapes.rs`). All
-//! texts except short ones are collected in one JSON array after the items, because creating a string with its own
-//! call costs V8 several times as much as getting it from `JSON.parse`.
+//! Encodes records so that JavaScript can decode them quickly. Maps are written with their shapes (`shapes.rs`), and most
+//! texts are collected after the items (`texts.rs`).
 
 use std::cell::Cell;
 
-use crate::shapes::{self, Shape};
+use crate::shapes::{self, NAMES_BYTES_MAX, Shape};
+use crate::texts::{CUT_BYTES_MAX, Texts};
 
-/// Initial bytes that are unused in CBOR. They mark a map written with its shape, and a text that is the next element
-/// of the array.
+/// An initial byte that is unused in CBOR. It marks a map written with its shape.
 const SHAPE: u8 = 0xfc;
-const TEXT: u8 = 0xfd;
 
-/// Texts up to this length are decoded by JavaScript itself.
-const SHORT: usize = 12;
-
-/// Initial byte of a text, without its length (RFC 8949, 3.1).
-const TEXT_HEAD: u8 = 0x60;
-
-/// Capacity that each thread keeps for the texts of its next response.
-const TEXTS_KEPT: usize = 64 << 10;
-
-/// Number of maps in a document whose shapes are remembered for the next document. All further maps share the last
-/// entry.
-const PLACES: usize = 64;
+/// Number of shapes that a thread finds without the lock of all shapes.
+const RECENT_SHAPES: usize = 256;
 
 thread_local! {
     /// The state after the last response, because the next one probably has records of the same collection.
@@ -32,10 +20,11 @@ thread_local! {
 /// State shared by the records of a response.
 #[derive(Default)]
 pub struct Records {
-    /// A JSON array without its closing bracket, or empty.
-    texts: Vec<u8>,
-    /// The shapes of the last document, in the order of its maps. The next document probably has the same shapes.
-    last: Vec<Option<&'static Shape>>,
+    pub texts: Texts,
+    /// The encoded names of the maps that are being written, from the outermost one on.
+    names: Vec<u8>,
+    /// Shapes that were used lately, by the number and the length of their names.
+    recent: Vec<Option<&'static Shape>>,
 }
 
 impl Records {
@@ -44,58 +33,36 @@ impl Records {
         LAST.take()
     }
 
-    /// Writes a text, which must be valid UTF-8.
-    pub fn text(&mut self, text: &[u8], out: &mut Vec<u8>) {
-        if text.len() <= SHORT && text.iter().fold(0, |bits, byte| bits | byte) < 0x80 {
-            out.push(TEXT_HEAD | text.len() as u8);
-            out.extend_from_slice(text);
-            return;
-        }
-        out.push(TEXT);
-        self.texts.push(if self.texts.is_empty() { b'[' } else { b',' });
-        if text
-            .iter()
-            .fold(true, |plain, &byte| plain & (byte >= b' ') & (byte != b'"') & (byte != b'\\'))
-        {
-            self.texts.push(b'"');
-            self.texts.extend_from_slice(text);
-            self.texts.push(b'"');
-        } else {
-            let text = String::from_utf8_lossy(text);
-            serde_json::to_writer(&mut self.texts, &text)
-                .expect("a text can always be written to a vector");
-        }
-    }
-
     /// Writes a document (docs/internals/format/document.md). If not all of its shapes can be registered, the document is
     /// copied unchanged.
     pub fn document(&mut self, document: &[u8], out: &mut Vec<u8>) {
-        let (start, texts) = (out.len(), self.texts.len());
-        out.reserve(document.len());
-        let mut walk = Walk { document, at: 0, maps: 0, records: self, out };
+        let start = out.len();
+        let texts = self.texts.mark();
+        let mut walk = Walk { document, at: 0, records: self, out };
         if walk.item().is_none() {
             out.truncate(start);
             self.texts.truncate(texts);
+            self.names.clear();
             out.extend_from_slice(document);
         }
     }
 
-    /// Writes the array of texts, if there are any. Returns whether it was written.
-    pub fn end(mut self, out: &mut Vec<u8>) -> bool {
-        let has_texts = !self.texts.is_empty();
-        if has_texts {
-            out.extend_from_slice(&self.texts);
-            out.push(b']');
-        }
-        self.texts.clear();
-        self.texts.shrink_to(TEXTS_KEPT);
+    /// Writes the texts.
+    pub fn end(mut self, out: &mut Vec<u8>) {
+        self.texts.move_to(out);
         LAST.set(self);
-        has_texts
     }
 
-    /// Number of bytes of texts so far.
-    pub fn len(&self) -> usize {
-        self.texts.len()
+    /// Removes the names from `start` on, and returns their shape. `count` is their number.
+    fn take_shape(&mut self, start: usize, count: usize) -> Option<&'static Shape> {
+        let names = &self.names[start..];
+        self.recent.resize(RECENT_SHAPES, None);
+        let recent = &mut self.recent[(count * 31 + names.len()) % RECENT_SHAPES];
+        if recent.is_none_or(|shape| shape.names != names) {
+            *recent = Some(shapes::find(names)?);
+        }
+        self.names.truncate(start);
+        *recent
     }
 }
 
@@ -104,14 +71,13 @@ impl Records {
 struct Walk<'a> {
     document: &'a [u8],
     at: usize,
-    /// Number of maps found so far.
-    maps: usize,
     records: &'a mut Records,
     out: &'a mut Vec<u8>,
 }
 
 impl Walk<'_> {
     /// Writes the next item with everything it contains.
+    #[inline(always)]
     fn item(&mut self) -> Option<()> {
         let start = self.at;
         let first = *self.document.get(start)?;
@@ -124,17 +90,12 @@ impl Walk<'_> {
                 5 => self.copy::<5>(start),
                 _ => self.copy::<9>(start),
             },
-            3 => {
+            3 if number <= CUT_BYTES_MAX => {
                 let text = self.document.get(self.at..self.at + number)?;
-                self.records.text(text, self.out);
+                self.records.texts.add(text, self.out);
                 self.at += number;
             }
-            4 => {
-                self.out.extend_from_slice(&self.document[start..self.at]);
-                for _ in 0..number {
-                    self.item()?;
-                }
-            }
+            4 => self.array(start, number)?,
             5 => self.map(number)?,
             _ => {
                 self.at = start;
@@ -150,39 +111,32 @@ impl Walk<'_> {
         self.out.extend_from_slice(&self.document[start..start + N]);
     }
 
-    fn map(&mut self, count: usize) -> Option<()> {
-        let place = self.maps.min(PLACES - 1);
-        self.maps += 1;
-        let number_at = self.out.len() + 1;
-        self.out.extend_from_slice(&[SHAPE, 0, 0]);
-        let mut guess = self.records.last.get(place).copied().flatten();
-        // Filled only from the first field that differs from the expected shape.
-        let mut names = Vec::new();
-        for field in 0..count {
-            let start = self.at;
-            match guess.and_then(|shape| shape.names.get(field)) {
-                Some(name) if self.document[start..].starts_with(name) => self.at += name.len(),
-                _ => {
-                    if let Some(shape) = guess.take() {
-                        names = shape.names[..field].concat();
-                    }
-                    self.skip()?;
-                    names.extend_from_slice(&self.document[start..self.at]);
-                }
-            }
+    /// Writes an array whose head was read from `start`.
+    fn array(&mut self, start: usize, count: usize) -> Option<()> {
+        self.out.extend_from_slice(&self.document[start..self.at]);
+        for _ in 0..count {
             self.item()?;
         }
-        let shape = match guess {
-            Some(shape) if shape.names.len() == count => shape,
-            Some(shape) => shapes::find(shape.names[..count].concat())?,
-            None => shapes::find(names)?,
-        };
-        self.out[number_at..number_at + 2].copy_from_slice(&shape.number.to_be_bytes());
-        // Nested maps are completed before this one, so the entry may not exist yet.
-        if self.records.last.len() <= place {
-            self.records.last.resize(place + 1, None);
+        Some(())
+    }
+
+    fn map(&mut self, count: usize) -> Option<()> {
+        let number_at = self.out.len() + 1;
+        self.out.extend_from_slice(&[SHAPE, 0, 0]);
+        let names_at = self.records.names.len();
+        for _ in 0..count {
+            let start = self.at;
+            let length = self.head()?;
+            self.at = self.at.checked_add(length)?;
+            let name = self.document.get(start..self.at)?;
+            if self.records.names.len() + name.len() > names_at + NAMES_BYTES_MAX {
+                return None;
+            }
+            self.records.names.extend_from_slice(name);
+            self.item()?;
         }
-        self.records.last[place] = Some(shape);
+        let shape = self.records.take_shape(names_at, count)?;
+        self.out[number_at..number_at + 2].copy_from_slice(&shape.number.to_be_bytes());
         Some(())
     }
 
@@ -205,6 +159,7 @@ impl Walk<'_> {
     }
 
     /// Skips the head of an item, and returns its argument (RFC 8949, 3).
+    #[inline(always)]
     fn head(&mut self) -> Option<usize> {
         let info = self.document.get(self.at)? & 0x1f;
         self.at += 1;

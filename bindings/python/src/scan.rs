@@ -188,7 +188,8 @@ impl Source {
                 self.records.insert(Box::new((self.begin)(self.limit)?.take(limit)))
             }
         };
-        let (mut page, mut bytes) = (Vec::new(), 0);
+        let mut page = Vec::with_capacity(if self.has_ended { 0 } else { self.page_records });
+        let mut bytes = 0;
         while page.len() < self.page_records && bytes < PAGE_BYTES_MAX {
             match records.next() {
                 Some(Ok(record)) => {

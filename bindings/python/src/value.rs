@@ -388,7 +388,7 @@ pub fn dict<'py>(py: Python<'py>, document: &Document) -> PyResult<Bound<'py, Py
 fn fields<'py>(py: Python<'py>, bytes: &mut Decoder<'_>, depth: usize) -> Converted<'py, PyDict> {
     let dict = PyDict::new(py);
     for _ in 0..bytes.map()?.ok_or("an indefinite length")? {
-        dict.set_item(field_name(py, bytes.str()?), write(py, bytes, depth)?)?;
+        dict.set_item(field_name(py, text_bytes(bytes)?)?, write(py, bytes, depth)?)?;
     }
     Ok(dict)
 }
@@ -396,7 +396,7 @@ fn fields<'py>(py: Python<'py>, bytes: &mut Decoder<'_>, depth: usize) -> Conver
 /// Converts the next value of a container at nesting level `depth`.
 fn write<'py>(py: Python<'py>, bytes: &mut Decoder<'_>, depth: usize) -> Converted<'py, PyAny> {
     Ok(match bytes.datatype()? {
-        Type::String => PyString::new(py, bytes.str()?).into_any(),
+        Type::String => text(py, text_bytes(bytes)?)?.into_any(),
         Type::Null => bytes.null().map(|()| py.None().into_bound(py))?,
         Type::Bool => PyBool::new(py, bytes.bool()?).to_owned().into_any(),
         Type::F16 | Type::F32 | Type::F64 => PyFloat::new(py, bytes.f64()?).into_any(),
@@ -413,26 +413,54 @@ fn write<'py>(py: Python<'py>, bytes: &mut Decoder<'_>, depth: usize) -> Convert
         }
         Type::Array => {
             let count = bytes.array()?.ok_or("an indefinite length")?;
-            let items = (0..count).map(|_| write(py, bytes, depth + 1));
-            PyList::new(py, items.collect::<Result<Vec<_>, _>>()?)?.into_any()
+            // The count of a damaged document can be larger than its bytes.
+            let mut items = Vec::with_capacity(bytes.input().len().min(count as usize));
+            for _ in 0..count {
+                items.push(write(py, bytes, depth + 1)?);
+            }
+            PyList::new(py, items)?.into_any()
         }
         Type::Map => fields(py, bytes, depth + 1)?.into_any(),
         _ => PyInt::new(py, bytes.i64()?).into_any(),
     })
 }
 
+/// Returns the bytes of the next text. `Decoder::str` would also check them, which Python does again.
+#[inline]
+fn text_bytes<'b>(bytes: &mut Decoder<'b>) -> Result<&'b [u8], Box<dyn std::error::Error>> {
+    // The heads of texts with up to 255 bytes (RFC 8949, 3).
+    let (head_bytes, length) = match bytes.input().get(bytes.position()..) {
+        Some([first @ 0x60..=0x77, ..]) => (1, first & 0x1f),
+        Some([0x78, length, ..]) => (2, *length),
+        _ => return Ok(bytes.str()?.as_bytes()),
+    };
+    let start = bytes.position() + head_bytes;
+    let end = start + usize::from(length);
+    bytes.set_position(end);
+    Ok(bytes.input().get(start..end).ok_or("a text ends too early")?)
+}
+
+#[inline]
+fn text<'py>(py: Python<'py>, bytes: &[u8]) -> Converted<'py, PyString> {
+    PyString::from_bytes(py, bytes).or_else(|error| {
+        // Invalid bytes are a fault of the document.
+        std::str::from_utf8(bytes)?;
+        Err(error.into())
+    })
+}
+
 /// Returns the name of a field. The first short name with each hash is kept, because most documents have the same ones.
-fn field_name<'py>(py: Python<'py>, name: &str) -> Bound<'py, PyString> {
-    type Known = OnceLock<(Box<str>, Py<PyString>)>;
+fn field_name<'py>(py: Python<'py>, name: &[u8]) -> Converted<'py, PyString> {
+    type Known = OnceLock<(Box<[u8]>, Py<PyString>)>;
     static NAMES: [Known; 2048] = [const { OnceLock::new() }; 2048];
-    let hash = name.bytes().fold(0_usize, |hash, byte| hash.wrapping_mul(31) ^ usize::from(byte));
+    let hash = name.iter().fold(0_usize, |hash, byte| hash.wrapping_mul(31) ^ usize::from(*byte));
     let slot = &NAMES[hash % NAMES.len()];
-    if let Some((_, known)) = slot.get().filter(|(text, _)| **text == *name) {
-        return known.bind(py).clone();
+    if let Some((_, known)) = slot.get().filter(|(bytes, _)| **bytes == *name) {
+        return Ok(known.bind(py).clone());
     }
-    let interned = PyString::intern(py, name);
+    let interned = PyString::intern(py, std::str::from_utf8(name)?);
     if name.len() <= 64 {
         slot.get_or_init(|| (name.into(), interned.clone().unbind()));
     }
-    interned
+    Ok(interned)
 }

@@ -13,11 +13,12 @@ use std::convert::Infallible;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel, sync_channel};
 use std::time::{Duration, Instant};
 
-use blockdb::hosting::supervision::Resumable;
+use blockdb::hosting::supervision::{Patience, Resumable};
 use blockdb::{Code, Error, Result};
-use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
 use pyo3::sync::PyOnceLock;
+use pyo3::types::PyDict;
+use pyo3::{IntoPyObjectExt, intern};
 
 use crate::error::{OrRaise, raise};
 use crate::fork::{calls, forks};
@@ -120,7 +121,7 @@ fn in_place<T: Send>(py: Python<'_>, mut act: impl FnMut() -> Result<T> + Send) 
     }
     let (wake, mut woken) = sync_channel(1);
     // A full channel already has a signal.
-    let call = Resumable::new(move || _ = wake.try_send(()));
+    let call = Resumable::with_patience(patience(py)?, move || _ = wake.try_send(()));
     let mut run = || py.detach(|| call.run(|| running.clone().within(&mut act)));
     loop {
         if let Some(result) = run() {
@@ -134,6 +135,14 @@ fn in_place<T: Send>(py: Python<'_>, mut act: impl FnMut() -> Result<T> + Send) 
             return Err(interrupt);
         }
     }
+}
+
+/// How long a call may block a thread that handles signals or runs greenlets.
+fn patience(py: Python<'_>) -> PyResult<Patience> {
+    static MODULES: PyOnceLock<Py<PyDict>> = PyOnceLock::new();
+    let modules = MODULES.import(py, "sys", "modules")?;
+    let has_greenlets = modules.contains(intern!(py, "gevent.monkey"))?;
+    Ok(if has_greenlets { Patience::Short } else { Patience::Long })
 }
 
 /// Runs an operation that may work for long, for at most `timeout_ms`.

@@ -17,7 +17,8 @@ const FIRST_PAGE_RECORDS: usize = 100;
 /// Returns the only page of a short result, so that it needs one call. Otherwise returns a cursor. Pages carry the entries
 /// of `tally` as warnings.
 pub fn page_or_cursor(mut records: Records, tally: Tally) -> Answer {
-    let (mut first, mut bytes) = (Vec::<Result<Record>>::new(), 0);
+    let mut first = Vec::<Result<Record>>::with_capacity(FIRST_PAGE_RECORDS + 1);
+    let mut bytes = 0;
     while first.len() <= FIRST_PAGE_RECORDS && bytes < PAGE_BYTES {
         let Some(record) = records.next() else {
             let mut items = Items::new();

@@ -13,7 +13,8 @@ mod transaction;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use blockdb::{Code, Db, Error, Event, Record, Transaction};
+use blockdb::hosting::supervision::QUICK_BYTES_MAX;
+use blockdb::{Code, Db, Error, Event, LogBound, Record, Result, Transaction};
 
 use crate::answer::{Answer, Items};
 use crate::request::Request;
@@ -51,31 +52,7 @@ impl Resource {
 
 /// Runs a request.
 pub fn carry_out(resource: &Resource, request: &[u8]) -> Answer {
-    let act = || {
-        let mut ask = Request::new(request);
-        let (operation, collection) = (ask.text()?, ask.optional(Request::text)?);
-        match (resource, collection) {
-            (Resource::Module, _) => module::carry_out(operation, ask),
-            (Resource::Released, _) => {
-                Err(Error::new(Code::Closed, "this object was already released"))
-            }
-            (Resource::Database(db), None) => database::carry_out(db, operation, ask),
-            (Resource::Database(db), Some(name)) => {
-                collection::carry_out(&db.collection(name), operation, ask)
-            }
-            (Resource::Transaction(tx), None) => transaction::carry_out(tx, operation, ask),
-            (Resource::Transaction(tx), Some(name)) => {
-                transaction::within(tx, name, operation, ask)
-            }
-            (Resource::Records(records), _) => {
-                records.page(ask, |items, record| items.record(Some(record)))
-            }
-            (Resource::Events(events), _) => events.page(ask, Items::event),
-            (Resource::Feed(feed), _) => feed.page(ask),
-            (Resource::Import(import), _) => import.carry_out(operation, ask),
-            (Resource::Outbox(outbox), _) => logs::carry_out(outbox, operation, ask),
-        }
-    };
+    let act = || try_carry_out(resource, request);
     let done = catch_unwind(AssertUnwindSafe(act)).unwrap_or_else(|_| {
         Err(Error::new(
             Code::Internal,
@@ -83,6 +60,51 @@ pub fn carry_out(resource: &Resource, request: &[u8]) -> Answer {
         ))
     });
     done.unwrap_or_else(Answer::from)
+}
+
+/// Like [`carry_out`], for callers that catch panics and encode errors themselves.
+pub fn try_carry_out(resource: &Resource, request: &[u8]) -> Result<Answer> {
+    let mut ask = Request::new(request);
+    let (operation, collection) = (ask.text()?, ask.optional(Request::text)?);
+    match (resource, collection) {
+        (Resource::Module, _) => module::carry_out(operation, ask),
+        (Resource::Released, _) => {
+            Err(Error::new(Code::Closed, "this object was already released"))
+        }
+        (Resource::Database(db), None) => database::carry_out(db, operation, ask),
+        (Resource::Database(db), Some(name)) => {
+            collection::carry_out(&db.collection(name), operation, ask)
+        }
+        (Resource::Transaction(tx), None) => transaction::carry_out(tx, operation, ask),
+        (Resource::Transaction(tx), Some(name)) => transaction::within(tx, name, operation, ask),
+        (Resource::Records(records), _) => {
+            records.page(ask, |items, record| items.record(Some(record)))
+        }
+        (Resource::Events(events), _) => events.page(ask, Items::event),
+        (Resource::Feed(feed), _) => feed.page(ask),
+        (Resource::Import(import), _) => import.carry_out(operation, ask),
+        (Resource::Outbox(outbox), _) => logs::carry_out(outbox, operation, ask),
+    }
+}
+
+/// Whether a request is one call to a server that can run without a thread (`blockdb::api::calls::start_inline`).
+pub fn is_short_remote_call(resource: &Resource, request: &[u8]) -> bool {
+    let is_remote = matches!(resource, Resource::Database(db) if !db.is_embedded());
+    // A malformed request fails when it is carried out.
+    is_remote && request.len() <= QUICK_BYTES_MAX && is_one_call(request).unwrap_or(false)
+}
+
+fn is_one_call(request: &[u8]) -> Result<bool> {
+    let mut ask = Request::new(request);
+    Ok(match (ask.text()?, ask.optional(Request::text)?) {
+        ("insert" | "put", Some(_)) => true,
+        ("get", Some(_)) => {
+            let (_key, _revision) = (ask.text()?, ask.optional(Request::number)?);
+            // A read of the past first asks whether the server supports it, and blocks meanwhile.
+            ask.place()? == LogBound::Open
+        }
+        _ => false,
+    })
 }
 
 /// The error for an unknown operation.

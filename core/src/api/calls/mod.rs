@@ -10,6 +10,7 @@
 //! While calls are suspended, one thread is idle. It takes the next call that is ready, and ends waits that last too
 //! long.
 
+mod inline;
 mod turn;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -21,13 +22,14 @@ use std::time::Duration;
 
 use crate::error::{Code, Error, Result};
 use crate::host::real::RealClock;
-use crate::host::suspension::{self, Resumable};
+use crate::host::suspension::{self, Patience, Resumable};
 pub use crate::host::suspension::{blocking, stop_flag};
 use crate::host::sync::{Condvar, Mutex, MutexGuard};
 use crate::host::threads::{RealThreads, not_started};
 use crate::host::{Clock, Threads};
 use crate::transaction::locks::Running;
 
+pub use inline::start_inline;
 pub use turn::Turn;
 
 /// Number of threads that take the next call immediately. Further threads take one only if these are stuck, because calls
@@ -48,7 +50,7 @@ pub struct Calls(Arc<Pool>);
 
 /// A call that was started. It continues if this handle is dropped.
 #[derive(Clone, Debug)]
-pub struct Call(Arc<Task>);
+pub struct Call(Arc<Resumable>);
 
 /// The result of a call, for async code. If it is dropped early, the call is cancelled.
 #[derive(Debug)]
@@ -78,31 +80,11 @@ impl Calls {
         act: impl FnMut() -> Result<T> + Send + 'static,
         done: impl FnOnce(Result<T>) + Send + 'static,
     ) -> Call {
-        let (running, mut ends) = (Running::here(), Some((act, done)));
-        let step = move |turn: Result<&Arc<Resumable>>| {
-            let Some((act, _)) = &mut ends else { return true };
-            let run = |call: &Arc<Resumable>| {
-                let run = || call.run(|| running.clone().within(act));
-                catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|_| {
-                    let detail = "a bug in BlockDB ended the call; see the panic message on stderr";
-                    Some(Err(Error::new(Code::Internal, detail)))
-                })
-            };
-            let Some(result) = turn.map_or_else(|error| Some(Err(error)), run) else {
-                return false;
-            };
-            if let Some((act, done)) = ends.take() {
-                // A caller that closes or drops a database after the call must have the last reference to it.
-                drop(act);
-                done(result);
-            }
-            true
-        };
-        let task = Task::new(&self.0, Box::new(step));
+        let task = Task::new(&self.0, step_of(act, done));
         if let Err(error) = self.0.enqueue(&task) {
             task.step(Err(error));
         }
-        Call(task)
+        Call(task.call.clone())
     }
 
     /// Ends after `time`, without a thread.
@@ -139,7 +121,7 @@ impl Call {
     /// Ends the call if it waits for a lock or for news, or when it begins to. A write that does not hold its locks yet has
     /// no effect. One that holds them runs to its end, and later writes of its keys wait for it.
     pub fn cancel(&self) {
-        self.0.call.cancel();
+        self.0.cancel();
     }
 }
 
@@ -166,6 +148,34 @@ impl<T> Drop for Pending<T> {
 
 /// Runs a call up to its end or its next wait, or ends it with an error. Returns whether it has ended.
 type Step = Box<dyn FnMut(Result<&Arc<Resumable>>) -> bool + Send>;
+
+/// Returns the step that runs `act` on behalf of the current thread, and passes its result to `done`.
+fn step_of<T: 'static>(
+    act: impl FnMut() -> Result<T> + Send + 'static,
+    done: impl FnOnce(Result<T>) + Send + 'static,
+) -> Step {
+    let (running, mut ends) = (Running::here(), Some((act, done)));
+    let step = move |turn: Result<&Arc<Resumable>>| {
+        let Some((act, _)) = &mut ends else { return true };
+        let run = |call: &Arc<Resumable>| {
+            let run = || call.run(|| running.clone().within(act));
+            catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|_| {
+                let detail = "a bug in BlockDB ended the call; see the panic message on stderr";
+                Some(Err(Error::new(Code::Internal, detail)))
+            })
+        };
+        let Some(result) = turn.map_or_else(|error| Some(Err(error)), run) else {
+            return false;
+        };
+        if let Some((act, done)) = ends.take() {
+            // A caller that closes or drops a database after the call must have the last reference to it.
+            drop(act);
+            done(result);
+        }
+        true
+    };
+    Box::new(step)
+}
 
 struct Task {
     call: Arc<Resumable>,
@@ -204,7 +214,7 @@ impl Task {
                 }
             };
             let (step, phase) = (Mutex::new(Some(step)), Mutex::new(Phase::New));
-            Task { call: Resumable::new(wake), step, phase }
+            Task { call: Resumable::with_patience(Patience::Long, wake), step, phase }
         })
     }
 

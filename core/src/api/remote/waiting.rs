@@ -7,18 +7,19 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::task::JoinHandle;
 
 use crate::api::remote::inside::carried;
-use crate::api::remote::transport::driver::Need;
+use crate::api::remote::transport::driver::Started;
 use crate::api::remote::transport::{Act, Transport, boxed};
 use crate::error::{Code, Error, Result};
-use crate::host::suspension::{self, Resumable};
+use crate::host::suspension::{self, Patience, Resumable};
 
 /// How long a caller runs the runtime if its thread may block.
 const DRIVEN_BLOCKING: Duration = Duration::from_secs(1);
-/// The same if its thread has other duties, such as signals or greenlets.
-const DRIVEN_BRIEFLY: Duration = Duration::from_millis(1);
+/// The same with [`Patience::Long`]. Most writes are synced within this time.
+const DRIVEN_LONG: Duration = Duration::from_millis(10);
+/// The same with [`Patience::Short`].
+const DRIVEN_SHORT: Duration = Duration::from_millis(1);
 
 impl Transport {
     /// Runs an operation and returns its result. In a call that waits without a thread, an error means that the call has
@@ -44,6 +45,10 @@ impl Transport {
             None => Underway::begin(self, &call, begin()),
         };
         if let Some(result) = underway.take() {
+            drop(underway);
+            if call.patience() == Patience::None {
+                self.driver.rest();
+            }
             return result;
         }
         if call.is_cancelled() {
@@ -63,7 +68,7 @@ impl Transport {
 struct Underway<T> {
     result: Arc<Mutex<Option<Result<T>>>>,
     /// `None` if it has ended immediately.
-    task: Option<(JoinHandle<()>, Need)>,
+    _started: Option<Started>,
 }
 
 impl<T: Send + 'static> Underway<T> {
@@ -75,23 +80,15 @@ impl<T: Send + 'static> Underway<T> {
     ) -> Self {
         let result = Arc::new(Mutex::new(None));
         let given = Given { result: result.clone(), call: Arc::downgrade(call) };
-        let task = transport.start(Box::pin(async move {
+        let operation = Box::pin(async move {
             let result = operation.await;
             *given.result.lock() = Some(result);
-        }));
-        Underway { result, task }
+        });
+        Underway { result, _started: transport.start(operation, call.patience()) }
     }
 
     fn take(&self) -> Option<Result<T>> {
         self.result.lock().take()
-    }
-}
-
-impl<T> Drop for Underway<T> {
-    fn drop(&mut self) {
-        if let Some((task, _)) = &self.task {
-            task.abort();
-        }
     }
 }
 
@@ -114,14 +111,14 @@ impl<T> Drop for Given<T> {
 }
 
 impl Transport {
-    /// Runs a boxed future on the runtime. Its first step is taken on this thread, so that requests enter their queue
-    /// before the runtime's thread continues.
-    fn start(&self, mut future: Act<()>) -> Option<(JoinHandle<()>, Need)> {
-        if self.driver.drive(&mut future, DRIVEN_BRIEFLY) {
-            return None;
-        }
-        let (need, _context) = (self.driver.need(), self.enter());
-        step(&mut future, Waker::noop()).is_none().then(|| (self.spawn(future), need))
+    /// Runs a boxed future on the runtime. Its first step is taken on this thread. Returns `None` if it has ended.
+    fn start(&self, mut future: Act<()>, patience: Patience) -> Option<Started> {
+        let time = match patience {
+            Patience::None => return self.driver.send(future),
+            Patience::Short => DRIVEN_SHORT,
+            Patience::Long => DRIVEN_LONG,
+        };
+        if self.driver.drive(&mut future, time) { None } else { self.driver.hand_over(future) }
     }
 }
 

@@ -4,21 +4,26 @@
 //!
 //! The own thread then rests. It continues when an operation [needs](Driver::need) it, or soon after the last call. So an idle
 //! client still answers pings, and notices that a server closes a connection.
+//!
+//! An event loop must not wait for the response. It only [sends](Driver::send) its request, and wakes the own thread while the
+//! server works.
 
 use std::mem::{replace, take};
 use std::sync::Arc;
+use std::task::Waker;
 use std::time::Duration;
 
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::Notify;
-use tokio::task::yield_now;
-use tokio::time::timeout;
+use tokio::task::{JoinHandle, yield_now};
+use tokio::time::{Instant, timeout};
 
 use super::Act;
+use crate::api::remote::waiting::step;
 use crate::disk::descriptors::check_intact;
 use crate::error::{Code, Error, Result};
 use crate::host::Threads;
-use crate::host::sync::{Condvar, Mutex};
+use crate::host::sync::{Condvar, Mutex, MutexGuard};
 use crate::host::threads::{RealThreads, not_started};
 use crate::transaction::locks::Running;
 
@@ -27,6 +32,9 @@ const NAME: &str = "blockdb-client";
 const LONE_CALLS_MIN: u64 = 3;
 /// The own thread continues if no call has begun for this time.
 const REST: Duration = Duration::from_millis(20);
+/// A call does not look for closed connections if an operation has ended within this time. A server can close its
+/// connection just as well while the request is on its way.
+const CHECKED_WITHIN: Duration = Duration::from_micros(250);
 
 /// The runtime of a client, and its own thread. Dropping this ends both.
 #[derive(Debug)]
@@ -49,6 +57,8 @@ struct DriverState {
     operations: usize,
     /// Calls in a row that have begun without another operation.
     lone_calls: u64,
+    /// When the last operation has ended. Until then, some thread has handled the events of the sockets.
+    ended_at: Option<Instant>,
     is_resting: bool,
     /// Whether a caller has taken the runtime since the own thread last looked.
     was_taken: bool,
@@ -58,6 +68,13 @@ struct DriverState {
 /// An operation in progress. Until this is dropped, some thread runs the runtime.
 #[derive(Debug)]
 pub struct Need(Arc<Drivers>);
+
+/// An operation that continues as a task of the runtime. Dropping this cancels it.
+#[derive(Debug)]
+pub struct Started {
+    task: JoinHandle<()>,
+    _need: Need,
+}
 
 impl Driver {
     /// Starts the runtime and the thread.
@@ -98,32 +115,93 @@ impl Driver {
     /// whether the call has ended.
     pub fn drive(&self, call: &mut Act<()>, time: Duration) -> bool {
         let mut state = self.0.state.lock();
-        state.lone_calls = if state.operations == 0 { state.lone_calls + 1 } else { 0 };
-        if state.lone_calls < LONE_CALLS_MIN || Handle::try_current().is_ok() {
+        if !state.begin_call() {
             return false;
         }
-        (state.operations, state.was_taken) = (1, true);
-        if !replace(&mut state.is_resting, true) {
-            self.0.leaves.notify_one();
+        self.0.send_to_rest(&mut state);
+        self.run_here(state, async { timeout(time, call).await.is_ok() })
+    }
+
+    /// Begins a call without waiting for its response. If it is alone and the own thread rests, this thread writes the
+    /// request. Returns `None` if the call has ended.
+    pub fn send(&self, call: Act<()>) -> Option<Started> {
+        let mut state = self.0.state.lock();
+        if !state.begin_call() || !state.is_resting {
+            drop(state);
+            return self.hand_over(call);
         }
+        let task = self.run_here(state, async {
+            let task = spawn_after_step(self.handle(), call)?;
+            // This ends when no task is ready any more, so the connection has written the request.
+            yield_now().await;
+            Some(task)
+        });
+        task.map(|task| Started { task, _need: self.need() })
+    }
+
+    /// Lets the own thread run a call. Returns `None` if the call has ended.
+    pub fn hand_over(&self, call: Act<()>) -> Option<Started> {
+        let (_need, _context) = (self.need(), self.handle().enter());
+        spawn_after_step(self.handle(), call).map(|task| Started { task, _need })
+    }
+
+    /// Lets the own thread rest after a lone call, so that [`Driver::send`] finds the runtime free.
+    pub fn rest(&self) {
+        let mut state = self.0.state.lock();
+        if state.operations == 0 && state.lone_calls >= LONE_CALLS_MIN {
+            self.0.send_to_rest(&mut state);
+        }
+    }
+
+    /// Runs `work` and the runtime on this thread, as the only operation.
+    fn run_here<T>(
+        &self,
+        mut state: MutexGuard<'_, DriverState>,
+        work: impl Future<Output = T>,
+    ) -> T {
+        let is_checked = state.ended_at.is_some_and(|at| at.elapsed() < CHECKED_WITHIN);
+        state.operations = 1;
         drop(state);
         let _need = Need(self.0.clone());
-        let call = async {
+        let checked = async {
             // A request must not be sent over a connection that the server has closed since the last call. The first pause
             // collects the events of the sockets, and the second one lets the connections handle them.
-            yield_now().await;
-            yield_now().await;
-            call.await;
+            if !is_checked {
+                yield_now().await;
+                yield_now().await;
+            }
+            work.await
         };
         // Tasks of other callers can run here too. They are outside of the transactions of this thread.
-        let driven = async { timeout(time, call).await.is_ok() };
-        Running::default().within(|| self.0.runtime().block_on(driven))
+        Running::default().within(|| self.0.runtime().block_on(checked))
+    }
+}
+
+/// Takes the first step of a call on this thread, so that its request enters its queue before the runtime continues. Returns
+/// the task for the rest, unless the call has ended.
+fn spawn_after_step(runtime: &Handle, mut call: Act<()>) -> Option<JoinHandle<()>> {
+    step(&mut call, Waker::noop()).is_none().then(|| runtime.spawn(call))
+}
+
+impl DriverState {
+    /// Counts a call. Returns whether its caller may run the runtime.
+    fn begin_call(&mut self) -> bool {
+        self.lone_calls = if self.operations == 0 { self.lone_calls + 1 } else { 0 };
+        self.lone_calls >= LONE_CALLS_MIN && Handle::try_current().is_err()
     }
 }
 
 impl Drivers {
     fn runtime(&self) -> &Runtime {
         self.runtime.as_ref().expect("only drop takes the runtime")
+    }
+
+    /// Asks the own thread to leave the runtime, or prolongs its rest.
+    fn send_to_rest(&self, state: &mut DriverState) {
+        state.was_taken = true;
+        if !replace(&mut state.is_resting, true) {
+            self.leaves.notify_one();
+        }
     }
 
     /// The work of the own thread. While a caller runs the runtime, `block_on` waits to take it over.
@@ -144,7 +222,15 @@ impl Drivers {
 
 impl Drop for Need {
     fn drop(&mut self) {
-        self.0.state.lock().operations -= 1;
+        let mut state = self.0.state.lock();
+        state.operations -= 1;
+        state.ended_at = Some(Instant::now());
+    }
+}
+
+impl Drop for Started {
+    fn drop(&mut self) {
+        self.task.abort();
     }
 }
 

@@ -63,6 +63,29 @@ fn a_caller_does_not_run_the_runtime_while_another_operation_needs_it() {
 }
 
 #[test]
+fn an_event_loop_sends_a_lone_call_itself_and_the_own_thread_ends_it() {
+    let driver = driven();
+    // Returns the thread that has run the task which stands for the connection.
+    let sender = || {
+        let (respond, response) = tokio::sync::oneshot::channel();
+        let (give, take) = channel();
+        let started = driver.send(Box::pin(async move {
+            let sender = tokio::spawn(async { current().id() });
+            response.await.unwrap();
+            give.send((sender.await.unwrap(), current().id())).unwrap();
+        }));
+        respond.send(()).unwrap();
+        let (sender, receiver) = take.recv_timeout(wait::TIMEOUT).unwrap();
+        assert_ne!(receiver, current().id());
+        drop(started);
+        driver.rest();
+        sender
+    };
+    // The own thread can still have the runtime.
+    wait::until("the caller sends a call", || sender() == current().id());
+}
+
+#[test]
 fn the_own_thread_continues_after_the_last_call_and_ends_with_its_client() {
     let driver = driven();
     let (give, take) = channel();

@@ -1,0 +1,93 @@
+//! Delivers responses to the event loop of one JavaScript thread, and cancels its requests.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use blockdb::api::calls::Call;
+use napi::Env;
+use napi::bindgen_prelude::{Buffer, BufferSlice, Either3, FnArgs, Function};
+use napi::threadsafe_function::{ThreadsafeFunction, ThreadsafeFunctionCallMode};
+use napi_derive::napi;
+use parking_lot::Mutex;
+
+use crate::Handle;
+use crate::answer::Answer;
+
+/// Shorter responses are copied. A buffer with native memory needs a finalizer, which costs more than such a copy.
+const COPIED_BYTES_MAX: usize = 16 << 10;
+
+/// A response as passed to JavaScript.
+type Given = Either3<BufferSlice<'static>, Buffer, Handle>;
+
+/// Sends responses to the event loop. It does not keep the event loop alive.
+type Answers =
+    ThreadsafeFunction<(u32, Answer), (), FnArgs<(u32, Given)>, napi::Status, false, true>;
+
+/// Receives the responses for one JavaScript thread. Dropping it stops all requests, because a worker thread can be terminated.
+#[napi]
+pub struct Port {
+    answers: Arc<Answers>,
+    /// The requests without a response, by their id.
+    calls: Arc<Mutex<HashMap<u32, Call>>>,
+}
+
+#[napi]
+impl Port {
+    /// `answered` is called with the id of each request and its response.
+    #[napi(constructor)]
+    pub fn new(answered: Function<'_, FnArgs<(u32, Given)>, ()>) -> napi::Result<Port> {
+        let calls = Arc::<Mutex<HashMap<u32, Call>>>::default();
+        let pending = calls.clone();
+        let answers = answered
+            .build_threadsafe_function::<(u32, Answer)>()
+            .weak::<true>()
+            .build_callback(move |context| {
+                let (id, answer) = context.value;
+                pending.lock().remove(&id);
+                Ok((id, given(&context.env, answer)?).into())
+            })?;
+        Ok(Port { answers: Arc::new(answers), calls })
+    }
+
+    /// Asks a request to end early. A request that waits for a lock or for news ends, and so do long verifications, imports
+    /// and exports. Others run to their end.
+    #[napi]
+    pub fn stop(&self, id: u32) {
+        let call = self.calls.lock().get(&id).cloned();
+        call.iter().for_each(Call::cancel);
+    }
+}
+
+impl Port {
+    /// Returns the function that sends the response to the request `id`, from any thread.
+    pub fn responder(&self, id: u32) -> impl FnOnce(blockdb::Result<Answer>) + Send + use<> {
+        let answers = self.answers.clone();
+        move |answer| {
+            let answer = answer.unwrap_or_else(Answer::from);
+            // The JavaScript thread may have ended. Nothing waits for the response in this case.
+            answers.call((id, answer), ThreadsafeFunctionCallMode::NonBlocking);
+        }
+    }
+
+    /// Keeps the call of the request `id` until its response is delivered. That happens in a later turn of the event loop.
+    pub fn keep(&self, id: u32, call: Call) {
+        self.calls.lock().insert(id, call);
+    }
+}
+
+impl Drop for Port {
+    fn drop(&mut self) {
+        let calls = std::mem::take(&mut *self.calls.lock());
+        calls.values().for_each(Call::cancel);
+    }
+}
+
+fn given(env: &Env, answer: Answer) -> napi::Result<Given> {
+    Ok(match answer {
+        Answer::Bytes(bytes) if bytes.len() <= COPIED_BYTES_MAX => {
+            Either3::A(BufferSlice::copy_from(env, bytes)?)
+        }
+        Answer::Bytes(bytes) => Either3::B(bytes.into()),
+        Answer::Resource(resource) => Either3::C(Handle(Arc::new(resource))),
+    })
+}

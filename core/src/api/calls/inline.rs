@@ -1,0 +1,111 @@
+//! Calls to a server that need no thread of their own. The caller's thread sends the request, and the thread that receives the
+//! response ends the call. A thread of the pool would only pass both on, and waking it takes longer than a near server.
+//!
+//! ```text
+//!   caller: first run ──► request ──► server ──► response ──► the client's thread: second run ──► done
+//! ```
+
+use std::sync::Arc;
+
+use super::{Call, Step, step_of};
+use crate::error::Result;
+use crate::host::suspension::{Patience, Resumable};
+use crate::host::sync::Mutex;
+
+#[derive(Default)]
+struct InlineState {
+    /// `None` during a run, and after the end.
+    suspended: Option<Suspended>,
+    /// Whether the call has to run again when the current run has ended.
+    is_woken: bool,
+}
+
+/// A call between two runs. It owns itself through the function that wakes it, so it continues without its [`Call`].
+struct Suspended {
+    call: Arc<Resumable>,
+    step: Step,
+}
+
+/// Like [`Calls::start`](super::Calls::start), but `act` runs on this thread, and again on the thread that wakes or cancels
+/// the call. So `done` can run before this returns.
+///
+/// Neither function may block or work for long. So `act` must be one `get`, `insert` or `put` of a client, outside of
+/// transactions. An embedded database does not qualify, because it wakes calls while it holds its mutexes.
+pub fn start_inline<T: 'static>(
+    act: impl FnMut() -> Result<T> + Send + 'static,
+    done: impl FnOnce(Result<T>) + Send + 'static,
+) -> Call {
+    let state = Arc::<Mutex<InlineState>>::default();
+    let woken = state.clone();
+    let call = Resumable::with_patience(Patience::None, move || wake(&woken));
+    run(&state, Suspended { call: call.clone(), step: step_of(act, done) });
+    Call(call)
+}
+
+fn wake(state: &Mutex<InlineState>) {
+    let mut locked = state.lock();
+    let Some(suspended) = locked.suspended.take() else {
+        locked.is_woken = true;
+        return;
+    };
+    drop(locked);
+    run(state, suspended);
+}
+
+/// Runs the call up to its end or its next wait.
+fn run(state: &Mutex<InlineState>, mut suspended: Suspended) {
+    while !(suspended.step)(Ok(&suspended.call)) {
+        let mut locked = state.lock();
+        if !std::mem::take(&mut locked.is_woken) {
+            locked.suspended = Some(suspended);
+            return;
+        }
+    }
+}
+
+#[cfg(test)]
+#[cfg(not(explored))]
+mod tests {
+    use std::sync::mpsc::{Receiver, TryRecvError, channel};
+    use std::thread::{ThreadId, current, scope};
+
+    use super::*;
+    use crate::host::suspension;
+
+    /// Starts a call whose first run does `first` and waits. Its result is the thread of its second run.
+    fn start(first: fn(&Resumable)) -> (Call, Receiver<ThreadId>) {
+        let (give, take) = channel();
+        let act = move || {
+            let call = suspension::repeatable(suspension::here).unwrap();
+            if call.is_resumed() {
+                return Ok(current().id());
+            }
+            first(&call);
+            Err(call.suspend(None))
+        };
+        (start_inline(act, move |thread| give.send(thread.unwrap()).unwrap()), take)
+    }
+
+    #[test]
+    fn a_call_ends_on_the_thread_that_wakes_it_also_without_its_handle() {
+        let (call, ended) = start(|_| {});
+        assert_eq!(ended.try_recv(), Err(TryRecvError::Empty));
+        let weak = Arc::downgrade(&call.0);
+        drop(call);
+        let wake = || {
+            weak.upgrade().unwrap().wake();
+            current().id()
+        };
+        let waker = scope(|scope| scope.spawn(wake).join().unwrap());
+        assert_eq!(ended.try_recv(), Ok(waker));
+        assert!(weak.upgrade().is_none(), "a call that has ended is freed");
+    }
+
+    #[test]
+    fn a_wake_during_a_run_is_not_lost_and_one_after_the_end_has_no_effect() {
+        let (call, ended) = start(Resumable::wake);
+        assert_eq!(ended.try_recv(), Ok(current().id()));
+        call.cancel();
+        assert_eq!(ended.try_recv(), Err(TryRecvError::Disconnected));
+    }
+}
