@@ -454,25 +454,27 @@ impl Reading {
 
     fn document(&self, text: &[u8]) -> Result<(Document, u64)> {
         let (document, rounded) = keep::read(text, &self.parse)?;
-        let document = match self.parse.expands_dots {
-            true => expanded(&document)?,
-            false => document,
-        };
-        Ok((self.timed(document)?, rounded))
+        Ok((self.adapted(document)?, rounded))
     }
 
-    /// Converts times if the schema of the collection asks for timestamps.
-    fn timed(&self, document: Document) -> Result<Document> {
+    /// Like [`Reading::read`], for a row without a key that is already a document.
+    pub fn read_row(&self, document: Document) -> Result<Parsed> {
+        let content =
+            Content::Document { key: None, document: self.adapted(document)?, rounded: 0 };
+        Ok(Parsed { kind: Kind::Table, content, row: None })
+    }
+
+    /// Nests names with dots on request, and converts times if the schema of the collection asks for timestamps.
+    fn adapted(&self, document: Document) -> Result<Document> {
+        let document = match self.parse.expands_dots {
+            true => dots::expand(document.try_to_object()?)?.try_into()?,
+            false => document,
+        };
         match &self.parse.times {
             Some(times) => times.convert(document),
             None => Ok(document),
         }
     }
-}
-
-/// Converts field names that contain a dot to nested objects.
-fn expanded(document: &Document) -> Result<Document> {
-    dots::expand(document.try_to_object()?)?.try_into()
 }
 
 /// A row of a table that `export` has written. A row that was added later has no key.

@@ -1,13 +1,15 @@
 //! One pass through an input: its texts, parsed, and the position after each.
 
 use blockdb::Result;
+use blockdb::hosting::system::{Host, Workers};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::batches::Open;
+use super::exports::Kind;
 use super::parse::{Parse, Parsed, Reading};
 use super::rejected::InputLine;
 use super::state::position::{HEAD_DOCUMENTS, Position};
-use crate::input::Documents;
+use crate::input::{Documents, ReadAhead};
 
 /// A text of the input: the line in which it begins, and its content or the reason why it is rejected.
 pub type Text = (u64, Result<Parsed>);
@@ -21,6 +23,7 @@ pub struct Pass {
     /// The hashes of the first positions.
     pub head: Vec<u64>,
     is_tracked: bool,
+    ahead: ReadAhead<Parsed>,
 }
 
 impl Pass {
@@ -29,19 +32,28 @@ impl Pass {
         if documents.is_table()? {
             reading.begin_table(documents.has_keys())?;
         }
-        let (position, is_tracked) = (Position::default(), parse.is_tracked);
-        Ok(Pass { documents, reading, position, head: Vec::new(), is_tracked })
+        Ok(Pass {
+            documents,
+            reading,
+            position: Position::default(),
+            head: Vec::new(),
+            is_tracked: parse.is_tracked,
+            ahead: ReadAhead::new(Workers::of(&Host::real())),
+        })
     }
 
     /// Reads the next text. Returns `None` at the end of the input.
     pub fn read(&mut self) -> Result<Option<Text>> {
         let mut hash = self.position.hash;
-        let next = self.documents.next(&mut |text| {
-            if self.is_tracked {
-                hash = xxh3_64_with_seed(text, self.position.hash);
-            }
-            self.reading.read(text)
-        })?;
+        let next = match self.read_ahead()? {
+            Some(row) => Some(row),
+            None => self.documents.next(&mut |text| {
+                if self.is_tracked {
+                    hash = xxh3_64_with_seed(text, self.position.hash);
+                }
+                self.ahead.take(text).map_or_else(|| self.reading.read(text), Ok)
+            })?,
+        };
         if next.is_some() {
             self.position =
                 Position { documents: self.position.documents + 1, hash, has_ended: false };
@@ -55,6 +67,22 @@ impl Pass {
             Some(cells) => (number, self.reading.with_cells(parsed, cells)),
             None => (number, parsed),
         }))
+    }
+
+    /// Lets workers parse the next texts, if these do not depend on each other. Returns the next one if it is an ordinary row.
+    fn read_ahead(&mut self) -> Result<Option<Text>> {
+        let Pass { documents, reading, ahead, .. } = self;
+        match reading.kind {
+            // The hashes in a state file are those of the rows in JSON.
+            Some(Kind::Table) if !self.is_tracked && !reading.needs_cells() => {
+                let row = ahead.next_row(documents, |row| reading.read_row(row).ok())?;
+                return Ok(row.map(|(line, parsed)| (line, Ok(parsed))));
+            }
+            // In a bulk request, the previous line decides whether a line is an action.
+            None | Some(Kind::Table | Kind::Bulk) => {}
+            Some(_) => ahead.parse_lines(documents, |text| reading.read(text).ok())?,
+        }
+        Ok(None)
     }
 
     /// Leaves out a text that is stored already. The meaning of later ones can depend on it.
@@ -78,3 +106,6 @@ impl Pass {
         &self.head[..position.documents.min(self.head.len() as u64) as usize]
     }
 }
+
+#[cfg(test)]
+mod tests;

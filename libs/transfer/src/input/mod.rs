@@ -25,7 +25,7 @@ use blockdb::{Document, Result};
 use crate::files;
 
 pub use encoding::Encoding;
-pub use reader::{Documents, Place};
+pub use reader::{Documents, Place, ReadAhead};
 pub use table::{
     Cells, Column, Decimal, EarlierTables, Format, StoredTypes, Structure, TableOptions, Type,
     Types, WholeFile, check_separator, parse_separator, parse_type, type_named, type_option,

@@ -9,6 +9,7 @@
 //! its own line, any other invalid line is rejected alone, too. In other layouts the following lines could be fragments
 //! of the same document, so reading ends there.
 
+mod ahead;
 mod lists;
 mod mistakes;
 mod nesting;
@@ -33,6 +34,7 @@ use super::{DOCUMENT_TEXT_BYTES_MAX, READ_BYTES, format, logs};
 use nesting::Nesting;
 use tables::Layout;
 
+pub use ahead::ReadAhead;
 pub use lists::Place;
 
 /// Begins each document of a text sequence (RFC 7464), which `jq --seq` writes.

@@ -1,8 +1,8 @@
 //! Tables: CSV, TSV and the text format of PostgreSQL's `COPY`. Each row becomes a document in JSON, so the reader passes
-//! rows on like the documents of other inputs.
+//! rows on like the documents of other inputs. Where no text in JSON is needed, `encoder.rs` makes the same documents directly.
 //!
 //! ```text
-//!   sample ──▶ layout (separator, names) ──▶ inference (a type per column) ──▶ structure
+//!   sample ──▶ layout (separator, names) ──▶ survey, inference (a type per column) ──▶ structure
 //!   row ──▶ rows (fields) ──▶ types (values in JSON) ──▶ document
 //! ```
 //!
@@ -12,6 +12,7 @@
 mod cells;
 pub mod copy;
 mod earlier;
+mod encoder;
 mod header;
 mod heading;
 mod inference;
@@ -21,6 +22,7 @@ mod number;
 mod options;
 mod rows;
 mod structure;
+mod survey;
 mod types;
 pub mod values;
 mod whole;
@@ -32,6 +34,7 @@ use blockdb::{Error, Result};
 
 pub use cells::Cells;
 pub use earlier::EarlierTables;
+pub use encoder::RowEncoder;
 pub use header::not_utf8;
 pub use known::{StoredTypes, Types};
 pub use number::Decimal;
@@ -47,7 +50,7 @@ use crate::spreadsheet::restore;
 
 use copy::Statement;
 use heading::{Heading, Likeness};
-use rows::{NULL, Notation, Splitter};
+use rows::{Fields, NULL, Notation, Splitter};
 
 use crate::advice::{AS_IS, FORMAT};
 
@@ -167,8 +170,7 @@ impl Table {
 
     /// Converts a row to a document.
     pub fn document(&mut self, row: &[u8]) -> Result<Found<'_>> {
-        let Structure { columns, width, dialect, .. } = &self.structure;
-        let notation = dialect.notation;
+        let notation = self.dialect().notation;
         if notation == Notation::Escaped && copy::is_end(row) {
             return Ok(Found::End);
         }
@@ -176,24 +178,12 @@ impl Table {
         let may_have_mark = self.heading.is_some() && notation != Notation::Escaped;
         self.splitter.split(if may_have_mark { without_mark(row) } else { row })?;
         let fields = &self.splitter.fields;
-        match self.heading.as_ref().map(|heading| heading.likeness(fields)) {
-            Some(Likeness::Same) => return Ok(Found::Header),
-            Some(Likeness::OtherOrder) => return Ok(Found::OtherHeader),
-            Some(Likeness::None) | None => {}
-        }
-        // In a dump, such a row has missing values and empty texts.
-        let is_data = notation == Notation::Escaped && fields.len() == columns.len();
-        if fields.filled() == 0 && !is_data {
-            return Ok(Found::Nothing);
-        }
-        if !fields.fit(columns.len(), *width) {
-            if row.trim_ascii() == FENCE {
-                return Ok(Found::Nothing);
-            }
-            return Err(wrong_count(fields.len(), columns.len()));
+        if let Some(found) = self.without_document(row, fields)? {
+            return Ok(found);
         }
         self.has_cells = true;
-        let out = &mut self.document;
+        let mut document = std::mem::take(&mut self.document);
+        let out = &mut document;
         out.clear();
         if let Some(place) = self.key {
             let key = fields.get(place).filter(|key| *key != NULL).map(std::str::from_utf8);
@@ -206,31 +196,8 @@ impl Table {
         }
         let begin = out.len();
         out.push(b'{');
-        for (place, (column, name)) in columns.iter().zip(&self.names).enumerate() {
-            let Some(value) = fields.get(place).filter(|_| !name.is_empty()) else { continue };
-            if value == NULL && notation != Notation::Escaped {
-                if dialect.separator != b'\t' {
-                    continue;
-                }
-                return Err(Error::invalid(format!(
-                    "\\N is a missing value in files of PostgreSQL and MySQL; read the file with {advice}",
-                    advice = FORMAT.with("copy")
-                )));
-            }
-            let value = std::str::from_utf8(value).map_err(|_| not_utf8())?;
-            let value = match column.kind {
-                Type::Text if self.restores => restore(value).unwrap_or(value),
-                _ => value,
-            };
-            if column.name.is_none() {
-                if value.trim().is_empty() {
-                    continue;
-                }
-                return Err(Error::invalid(format!(
-                    "column {} has a value, but no name in the header",
-                    place + 1
-                )));
-            }
+        for (place, (column, name)) in self.structure.columns.iter().zip(&self.names).enumerate() {
+            let Some(value) = self.cell(fields, place)? else { continue };
             let length = out.len();
             if length > begin + 1 {
                 out.push(b',');
@@ -249,7 +216,62 @@ impl Table {
         if self.key.is_some() {
             out.push(b'}');
         }
-        Ok(Found::Document(out))
+        self.document = document;
+        Ok(Found::Document(&self.document))
+    }
+
+    /// The meaning of a row that has no document. Returns `None` if its `fields` are values of the columns.
+    fn without_document(&self, row: &[u8], fields: &Fields) -> Result<Option<Found<'static>>> {
+        let Structure { columns, width, dialect, .. } = &self.structure;
+        match self.heading.as_ref().map(|heading| heading.likeness(fields)) {
+            Some(Likeness::Same) => return Ok(Some(Found::Header)),
+            Some(Likeness::OtherOrder) => return Ok(Some(Found::OtherHeader)),
+            Some(Likeness::None) | None => {}
+        }
+        // In a dump, such a row has missing values and empty texts.
+        let is_data = dialect.notation == Notation::Escaped && fields.len() == columns.len();
+        if fields.filled() == 0 && !is_data {
+            return Ok(Some(Found::Nothing));
+        }
+        if !fields.fit(columns.len(), *width) {
+            if row.trim_ascii() == FENCE {
+                return Ok(Some(Found::Nothing));
+            }
+            return Err(wrong_count(fields.len(), columns.len()));
+        }
+        Ok(None)
+    }
+
+    /// The text of the cell at `place`. Returns `None` if the document gets no field for it.
+    #[inline]
+    fn cell<'f>(&self, fields: &'f Fields, place: usize) -> Result<Option<&'f str>> {
+        let dialect = self.dialect();
+        let column = &self.structure.columns[place];
+        let Some(value) = fields.get(place).filter(|_| !self.names[place].is_empty()) else {
+            return Ok(None);
+        };
+        if value == NULL && dialect.notation != Notation::Escaped {
+            if dialect.separator != b'\t' {
+                return Ok(None);
+            }
+            return Err(Error::invalid(format!(
+                "\\N is a missing value in files of PostgreSQL and MySQL; read the file with {advice}",
+                advice = FORMAT.with("copy")
+            )));
+        }
+        let value = std::str::from_utf8(value).map_err(|_| not_utf8())?;
+        let value = match column.kind {
+            Type::Text if self.restores => restore(value).unwrap_or(value),
+            _ => value,
+        };
+        match column.name {
+            Some(_) => Ok(Some(value)),
+            None if value.trim().is_empty() => Ok(None),
+            None => Err(Error::invalid(format!(
+                "column {} has a value, but no name in the header",
+                place + 1
+            ))),
+        }
     }
 }
 

@@ -332,7 +332,7 @@ impl Documents {
         }
     }
 
-    fn consume(&mut self, length: usize, lines: u64) {
+    pub(super) fn consume(&mut self, length: usize, lines: u64) {
         self.start += length;
         self.line += lines;
     }

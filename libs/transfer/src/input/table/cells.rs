@@ -14,7 +14,7 @@ use super::options::TableOptions;
 use super::rows::{Dialect, NULL, Notation, Sample, Splitter};
 use super::structure::Structure;
 use super::types::{Column, Type};
-use super::whole::each_row;
+use super::whole::each_part;
 use crate::spreadsheet::headings::KEY;
 use crate::spreadsheet::{restore, text};
 
@@ -109,15 +109,21 @@ pub fn find_exported_types(
     let mut kinds: Vec<Option<Type>> =
         structure.columns.iter().map(|column| (!is_open(column)).then_some(Type::Text)).collect();
     let mut splitter = Splitter::new(dialect);
-    each_row(sample.after(structure.start, dialect), dialect, options, |row, _| {
-        if row.mistake.is_some() || splitter.split(row.text).is_err() {
-            return ControlFlow::Continue(());
-        }
-        for (place, kind) in kinds.iter_mut().enumerate() {
-            if let Some(cell) = splitter.fields.get(place).filter(|_| *kind != Some(Type::Text)) {
-                let found = exported_type(&String::from_utf8_lossy(cell));
-                *kind =
-                    Some(if kind.is_none_or(|kind| kind == found) { found } else { Type::Text });
+    each_part(sample.after(structure.start, dialect), dialect, options, |rows, _| {
+        for row in rows {
+            if row.mistake.is_some() || splitter.split(row.text).is_err() {
+                continue;
+            }
+            for (place, kind) in kinds.iter_mut().enumerate() {
+                if let Some(cell) = splitter.fields.get(place).filter(|_| *kind != Some(Type::Text))
+                {
+                    let found = exported_type(&String::from_utf8_lossy(cell));
+                    *kind = Some(if kind.is_none_or(|kind| kind == found) {
+                        found
+                    } else {
+                        Type::Text
+                    });
+                }
             }
         }
         ControlFlow::Continue(())

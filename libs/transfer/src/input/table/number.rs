@@ -3,7 +3,7 @@
 
 use std::borrow::Cow;
 
-use blockdb::Document;
+use blockdb::{Document, Value};
 use serde::{Deserialize, Serialize};
 
 /// Significant digits that every 64-bit float preserves (IEEE 754, DBL_DIG).
@@ -96,6 +96,14 @@ pub fn json(text: &str, decimal: Decimal) -> Cow<'_, str> {
     match decimal {
         Decimal::Comma if text.contains(',') => Cow::Owned(text.replace(',', ".")),
         _ => Cow::Borrowed(text),
+    }
+}
+
+/// The value of a number in JSON: a float if it has decimals or an exponent, and otherwise an integer.
+pub fn value(json: &str) -> Option<Value> {
+    match json.bytes().any(|byte| matches!(byte, b'.' | b'e' | b'E')) {
+        true => json.parse().ok().map(Value::Float),
+        false => json.parse().ok().map(Value::Int),
     }
 }
 
@@ -228,8 +236,9 @@ fn is_digits(text: &str) -> bool {
 }
 
 /// Whether a document keeps all digits of a number in JSON.
-fn is_exact(number: &str) -> bool {
-    Document::from_json(&format!("{{\"n\":{number}}}")).is_ok()
+pub fn is_exact(number: &str) -> bool {
+    let is_short = number.len() <= DIGITS_KEPT && !number.contains(['e', 'E']);
+    is_short || Document::from_json(&format!("{{\"n\":{number}}}")).is_ok()
 }
 
 #[cfg(test)]

@@ -1,42 +1,24 @@
 //! Determines how a table is read: its separator, its columns and their types.
 
 use std::collections::HashSet;
-use std::ops::ControlFlow;
 
 use blockdb::hosting::text::without_mark;
 use blockdb::{Error, Result};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use super::copy::{self, Statement};
+use super::copy::Statement;
 use super::heading::{Heading, Likeness};
 use super::inference::{Evidence, infer};
 use super::layout::{self, Layout};
 use super::options::TableOptions;
-use super::rows::{Dialect, Fields, NULL, Notation, Sample, Splitter};
+use super::rows::{Dialect, Notation, Sample, Splitter};
+use super::survey::{Shape, gather};
 use super::types::{Column, Type};
-use super::whole::each_row;
 use crate::advice::{COLUMNS, HEADER, TYPES, trailing_column};
 
 /// Name of the first column if the header has none.
 const FIRST_COLUMN: &str = "column_1";
-/// Words with which spreadsheets in common languages begin the row of totals.
-const TOTALS: [&str; 14] = [
-    "total",
-    "totals",
-    "grand total",
-    "subtotal",
-    "sum",
-    "gesamt",
-    "summe",
-    "somme",
-    "totale",
-    "somma",
-    "suma",
-    "totaal",
-    "合計",
-    "总计",
-];
 
 /// How a table is read. The state file stores it, so that the rest of a file is read like its beginning.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -98,7 +80,8 @@ impl Structure {
         }
         let rows = sample.after(start, dialect);
         width += usize::from(ends_with_separator(rows, dialect, width, header, &heading)?);
-        let table = Shape { dialect, names: &names, width, header, heading: &heading };
+        let table =
+            Shape { dialect, names: &names, width, header, heading: &Heading::new(&heading) };
         let evidence = gather(rows, &table, options, notes)?;
         name_columns(&mut names, &evidence, header.filter(|_| options.columns.is_empty()))?;
         let types = statement.map(|statement| &statement.types);
@@ -195,98 +178,6 @@ fn ends_with_separator(
         )));
     }
     Ok(has_rows)
-}
-
-/// What is known about a table when its values are gathered.
-struct Shape<'a> {
-    dialect: Dialect,
-    names: &'a [Option<String>],
-    width: usize,
-    header: Option<u64>,
-    heading: &'a [String],
-}
-
-/// Gathers the values of the columns. Returns an error if most rows have another number of fields than the header. Adds a
-/// sentence to `notes` if the last row looks like a total.
-fn gather(
-    sample: Sample<'_>,
-    table: &Shape<'_>,
-    options: &TableOptions,
-    notes: &mut Vec<String>,
-) -> Result<Vec<Evidence>> {
-    let Shape { dialect, names, width, header, heading } = *table;
-    let (columns, heading) = (names.len(), Heading::new(heading));
-    let known = options.known.types();
-    let types = names.iter().map(|name| {
-        let name = name.as_deref().unwrap_or_default();
-        let declared = options.type_of(name);
-        (declared, declared.or(known.get(name).copied()).is_none_or(|kind| kind == Type::Text))
-    });
-    let (declared, may_be_text): (Vec<Option<Type>>, Vec<bool>) = types.unzip();
-    let mut evidence: Vec<Evidence> = (0..columns).map(|_| Evidence::default()).collect();
-    let mut splitter = Splitter::new(dialect);
-    let is_escaped = dialect.notation == Notation::Escaped;
-    let (mut fitting, mut others, mut first_other) = (0_u64, 0_u64, None);
-    // The line of the last row, if it looks like a total.
-    let mut total = None;
-    each_row(sample, dialect, options, |row, is_near_end| {
-        if is_escaped && copy::is_end(row.text) {
-            return ControlFlow::Break(());
-        }
-        if row.mistake.is_some() || splitter.split(without_mark(row.text)).is_err() {
-            return ControlFlow::Continue(());
-        }
-        let fields = &splitter.fields;
-        match heading.likeness(fields) {
-            Likeness::None if fields.filled() > 0 => {}
-            Likeness::OtherOrder => return ControlFlow::Break(()),
-            _ => return ControlFlow::Continue(()),
-        }
-        if !fields.fit(columns, width) {
-            others += 1;
-            first_other.get_or_insert((row.line, fields.len()));
-            return ControlFlow::Continue(());
-        }
-        fitting += 1;
-        total = (is_near_end && is_total(fields, columns)).then_some(row.line);
-        for (place, evidence) in evidence.iter_mut().enumerate() {
-            if may_be_text[place] && evidence.is_surely_text() {
-                continue;
-            }
-            let value = fields.get(place).filter(|value| is_escaped || *value != NULL);
-            if let Some(value) = value.and_then(|value| std::str::from_utf8(value).ok()) {
-                evidence.add_as(row.line, value, declared[place], options.decimal);
-            }
-        }
-        ControlFlow::Continue(())
-    });
-    match first_other {
-        Some((line, found)) if others > fitting => {
-            let names = match header {
-                Some(header) => format!("the header in line {header} has {columns}"),
-                None => format!("there are names for {columns}"),
-            };
-            Err(Error::invalid(format!(
-                "line {line} has {found} fields, but {names}; if another line is the header, name it with \
-                 {HEADER}; if numbers have a decimal comma, save the table with another separator"
-            )))
-        }
-        _ => {
-            if let Some(line) = total.filter(|_| !is_escaped && fitting > 1) {
-                notes.push(format!(
-                    "line {line} looks like a total of the rows above, but is stored as a record like them"
-                ));
-            }
-            Ok(evidence)
-        }
-    }
-}
-
-/// Whether a row begins with a word for a total, and leaves columns empty.
-fn is_total(fields: &Fields, columns: usize) -> bool {
-    let first = (0..columns).find_map(|place| fields.get(place)).unwrap_or_default();
-    let first = String::from_utf8_lossy(first).trim().trim_end_matches(':').to_lowercase();
-    TOTALS.contains(&first.as_str()) && (0..columns).any(|place| fields.get(place).is_none())
 }
 
 /// Names the first column if the header does not, as in tables with a number before each row. Other columns with values need

@@ -1,8 +1,9 @@
-//! Types of columns, and the conversion of their values to JSON.
+//! Types of columns, and the conversion of their cells.
 
 use std::borrow::Cow;
 
-use blockdb::{Error, Result};
+use blockdb::document::FlatValue;
+use blockdb::{Error, Result, Value};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -86,7 +87,7 @@ impl Column {
             return Ok(true);
         }
         let value = value.trim();
-        if value.is_empty() || (self.is_declared && self.is_lenient && is_missing(value)) {
+        if self.lacks_value(value) {
             return Ok(false);
         }
         let json = match self.kind {
@@ -100,6 +101,30 @@ impl Column {
         let json = json.ok_or_else(|| self.refused(value))?;
         out.extend_from_slice(json.as_bytes());
         Ok(true)
+    }
+
+    /// The value whose JSON [`Column::write`] appends. Returns `None` if that fails, or if a document would lose digits of it.
+    #[inline]
+    pub fn value<'c>(&self, cell: &'c str) -> Option<FlatValue<'c>> {
+        let trimmed = if self.kind == Type::Text { cell } else { cell.trim() };
+        let value = match self.kind {
+            Type::Text => return Some(FlatValue::Text(cell)),
+            _ if self.lacks_value(trimmed) => return Some(FlatValue::Missing),
+            Type::Int => number::value(&to_int(self.amount(trimmed)?)?)?,
+            Type::Float => {
+                let json = to_float(self.amount(trimmed)?);
+                number::value(&json).filter(|_| number::is_exact(&json))?
+            }
+            Type::Number => number::value(&self.number(trimmed)?)?,
+            Type::Bool => Value::Bool(read_bool(trimmed, self.is_declared)? == "true"),
+            Type::Timestamp => Value::Timestamp(time::parse_or_count(trimmed).ok()?),
+        };
+        Some(FlatValue::Owned(value))
+    }
+
+    /// Whether a trimmed cell has no value, in a column that is not text.
+    fn lacks_value(&self, cell: &str) -> bool {
+        cell.is_empty() || (self.is_declared && self.is_lenient && is_missing(cell))
     }
 
     /// A number in any notation.

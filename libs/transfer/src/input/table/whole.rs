@@ -9,6 +9,8 @@ use crate::input::{self, DOCUMENT_TEXT_BYTES_MAX, Encoding};
 
 /// The length of the parts in which the file is examined.
 const PART_BYTES: usize = 1 << 20;
+/// Short rows need more memory than their text.
+const PART_ROWS_MAX: usize = 16 << 10;
 
 /// A file that can be opened again. Pipes cannot.
 #[derive(Clone, Debug)]
@@ -17,18 +19,24 @@ pub struct WholeFile {
     pub encoding: Option<Encoding>,
 }
 
-/// Passes the rows from the start of `rows` to the end of the file to `take`. Its second argument is true in the last part of
-/// the table. If the file cannot be opened again, passes only `rows`.
-pub fn each_row(
+/// Passes the rows from the start of `rows` to the end of the file to `take`, in parts. Its second argument is true near the
+/// end of the table. If the file cannot be opened again, passes only `rows`.
+pub fn each_part(
     rows: Sample<'_>,
     dialect: Dialect,
     options: &TableOptions,
-    mut take: impl FnMut(Row<'_>, bool) -> ControlFlow<()>,
+    mut take: impl FnMut(&[Row<'_>], bool) -> ControlFlow<()>,
 ) {
     // Returns the length of the complete rows, unless `take` ends the search.
     let mut take_all = |part: Sample<'_>| {
-        let mut all = part.rows(dialect);
-        all.try_fold(0, |_, row| take(row, part.has_ended).is_continue().then_some(row.next))
+        let mut all = part.rows(dialect).peekable();
+        let mut length = 0;
+        while all.peek().is_some() {
+            let rows: Vec<Row<'_>> = all.by_ref().take(PART_ROWS_MAX).collect();
+            length = rows.last()?.next;
+            take(&rows, part.has_ended).continue_value()?;
+        }
+        Some(length)
     };
     // The import itself reports a file that cannot be read, with the line. So an error only ends the search here.
     let file = options.whole.as_ref().filter(|_| !rows.has_ended);

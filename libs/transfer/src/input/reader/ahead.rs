@@ -1,0 +1,146 @@
+//! Parses the lines or rows in the reader's buffer on several threads, before the reader reaches them.
+//!
+//! Workers keep only what they could parse. The reader handles everything else itself, in order: empty rows, headers and all
+//! errors. No further input is read for the workers. So results, line numbers and messages are those of a reader without
+//! workers, and a pipe's documents are not delayed.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+
+use blockdb::hosting::system::Workers;
+use blockdb::{Document, Result};
+use memchr::memchr_iter;
+
+use super::{Documents, without_comma};
+use crate::input::table::{RowEncoder, Sample};
+
+/// The text that is parsed at a time. This bounds the memory of the results.
+const CHUNK_BYTES_MAX: usize = 1 << 20;
+/// The lines or rows of one task.
+const TASK_LINES: usize = 128;
+/// Parsing so much text takes several times as long as the start of a thread.
+const WORKER_BYTES_MIN: usize = 32 << 10;
+
+/// The results for the next lines or rows of one input.
+pub struct ReadAhead<T> {
+    workers: Workers,
+    /// A copy of the lines of JSON that were parsed last.
+    chunk: Vec<u8>,
+    /// In the order of the input.
+    parsed: VecDeque<ParsedLine<T>>,
+    /// The first line that the workers have not seen.
+    end_line: u64,
+}
+
+/// The result for a line or row.
+struct ParsedLine<T> {
+    /// The line in which it begins.
+    line: u64,
+    /// Its place in the text that the workers have got. That of a row includes the line end.
+    bytes: Range<usize>,
+    result: T,
+}
+
+impl<T: Send> ReadAhead<T> {
+    /// For an input of which nothing was parsed yet.
+    pub fn new(workers: Workers) -> Self {
+        ReadAhead { workers, chunk: Vec::new(), parsed: VecDeque::new(), end_line: 0 }
+    }
+
+    /// Reads the next row of a table without JSON in between, and returns its line and the result of `finish`. Returns `None`
+    /// and consumes nothing if [`Documents::next`] has to read the row.
+    pub fn next_row(
+        &mut self,
+        input: &mut Documents,
+        finish: impl Fn(Document) -> Option<T> + Sync,
+    ) -> Result<Option<(u64, T)>> {
+        let Some(table) = input.table.as_deref() else { return Ok(None) };
+        let dialect = table.dialect();
+        if self.is_behind(input) {
+            let text = chunk_of(input);
+            let mut start = 0;
+            let rows = Sample { text, has_ended: false, line: input.line }.rows(dialect);
+            let rows: Vec<_> =
+                rows.map(|row| (std::mem::replace(&mut start, row.next), row)).collect();
+            self.end_line = rows.last().map_or(input.line, |(_, row)| row.line) + 1;
+            let tasks: Vec<_> = rows.chunks(TASK_LINES).collect();
+            let encode = |encoder: &mut Option<RowEncoder<'_>>, task: usize| {
+                let rows = tasks[task].iter().filter(|(_, row)| row.mistake.is_none());
+                let mut parsed = Vec::with_capacity(TASK_LINES);
+                parsed.extend(rows.filter_map(|(start, row)| {
+                    let result = finish(encoder.as_mut()?.encode(row.text)?)?;
+                    Some(ParsedLine { line: row.line, bytes: *start..row.next, result })
+                }));
+                Ok(parsed)
+            };
+            let workers = self.workers.at_most(text.len() / WORKER_BYTES_MIN);
+            let parsed = workers.map_with(tasks.len(), || RowEncoder::new(table), encode)?;
+            self.parsed.extend(parsed.into_iter().flatten());
+        }
+        let Some(row) = self.parsed.pop_front_if(|row| row.line == input.line) else {
+            return Ok(None);
+        };
+        let length = row.bytes.len();
+        input.consume(length, dialect.lines(&input.buffer[input.start..][..length]));
+        Ok(Some((row.line, row.result)))
+    }
+
+    /// Lets the workers call `parse` for the next lines of JSON, unless they have done so. [`ReadAhead::take`] returns the results.
+    pub fn parse_lines(
+        &mut self,
+        input: &Documents,
+        parse: impl Fn(&[u8]) -> Option<T> + Sync,
+    ) -> Result<()> {
+        let has_lines = input.has_lines == Some(true) && !input.is_within_line;
+        if !has_lines || !self.is_behind(input) {
+            return Ok(());
+        }
+        let text = chunk_of(input);
+        let mut start = 0;
+        let lines = memchr_iter(b'\n', text).map(|end| std::mem::replace(&mut start, end + 1)..end);
+        let lines: Vec<(u64, Range<usize>)> = (input.line..).zip(lines).collect();
+        self.end_line = input.line + lines.len().max(1) as u64;
+        let workers = self.workers.at_most(text.len() / WORKER_BYTES_MIN);
+        if workers.count() == 1 || lines.len() <= TASK_LINES {
+            return Ok(());
+        }
+        text.clone_into(&mut self.chunk);
+        let parsed = workers.map_each(lines.chunks(TASK_LINES), |lines| {
+            let mut parsed = Vec::with_capacity(lines.len());
+            parsed.extend(lines.iter().filter_map(|(line, bytes)| {
+                let result = parse(object_in(&text[bytes.clone()])?)?;
+                Some(ParsedLine { line: *line, bytes: bytes.clone(), result })
+            }));
+            Ok(parsed)
+        })?;
+        self.parsed.extend(parsed.into_iter().flatten());
+        Ok(())
+    }
+
+    /// The result of [`ReadAhead::parse_lines`] for the next line, if that line has exactly this text.
+    pub fn take(&mut self, text: &[u8]) -> Option<T> {
+        let chunk = &self.chunk;
+        let has_text = |line: &mut ParsedLine<T>| {
+            chunk.get(line.bytes.clone()).and_then(object_in) == Some(text)
+        };
+        self.parsed.pop_front_if(has_text).map(|line| line.result)
+    }
+
+    /// Drops the results that `input` has passed. Returns whether it has passed all lines that the workers have seen.
+    fn is_behind(&mut self, input: &Documents) -> bool {
+        while self.parsed.pop_front_if(|parsed| parsed.line < input.line).is_some() {}
+        self.end_line <= input.line
+    }
+}
+
+/// The beginning of the unread text. No line of it exceeds the limit for a document.
+fn chunk_of(input: &Documents) -> &[u8] {
+    let text = &input.buffer[input.start..];
+    &text[..text.len().min(CHUNK_BYTES_MAX).min(input.text_bytes_max)]
+}
+
+/// The text of a line that looks like one whole object.
+fn object_in(line: &[u8]) -> Option<&[u8]> {
+    let text = without_comma(line).trim_ascii_start();
+    (text.starts_with(b"{") && text.ends_with(b"}")).then_some(text)
+}
