@@ -19,7 +19,7 @@ import subprocess
 import tempfile
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from datetime import datetime, timedelta
@@ -109,15 +109,18 @@ class Server:
             if self.used_ms() - before_ms < IDLE_MS:
                 return
 
-    def ask(self, route: str, body: dict[str, Any]) -> tuple[float, list[str]]:
-        """Returns the milliseconds of a query, and its rows."""
+    def ask(
+        self, route: str, body: dict[str, Any], clock_ms: Callable[[], float] | None = None
+    ) -> tuple[float, list[str]]:
+        """Returns the milliseconds of a query, by default of processor time, and its rows."""
+        clock_ms = clock_ms or self.used_ms
         connection = http.client.HTTPConnection(self.address)
         path, headers = f"/v1/collections/events/{route}", {"Content-Type": "application/json"}
         connection.connect()
-        before_ms = self.used_ms()
+        before_ms = clock_ms()
         connection.request("POST", path, json.dumps(body), headers)
         response = connection.getresponse()
-        text, ms = response.read(), self.used_ms() - before_ms
+        text, ms = response.read(), clock_ms() - before_ms
         connection.close()
         if response.status != 200:
             raise SystemExit(f"{self.command} answered {response.status}: {text!r}")

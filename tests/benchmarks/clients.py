@@ -4,16 +4,17 @@
 # ///
 """Measures calls from Python and Node: embedded against SQLite, and a server against PostgreSQL.
 
-    cargo build --profile packages -p blockdb-cli
-    cargo xtask package python --platform linux-x64
-    cargo xtask package node --platform linux-x64
+    cargo build --release -p blockdb-cli
+    cargo xtask package python
+    cargo xtask package node
     python -m pip install --no-index --find-links target/dist/python blockdb
     python -m pip install 'psycopg[binary]==3.3.11'
     npm install --prefix target/bench/node target/dist/node/*.tgz better-sqlite3@12.11.1 pg@8.23.1
-    BLOCKDB_COMMAND=target/packages/blockdb python tests/benchmarks/clients.py [DOCUMENTS.jsonl.gz]
+    python tests/benchmarks/clients.py [DOCUMENTS.jsonl.gz]
 
 It has the needs and variables of `follow.py`. The programs in `client` make the calls, each system
-in a process of its own. They take objects and return objects.
+in a process of its own. They take objects and return objects. `--pairs`, `--works` and `--clients`
+choose a part of the rows, as in `--pairs python-server --works get find --clients 1`.
 
 - Each system has two collections with a key and an index on one field. Reads use the one with the
   documents of the file. Writes add the same documents to the other one, under new keys.
@@ -24,8 +25,7 @@ in a process of its own. They take objects and return objects.
   have a connection each to PostgreSQL. better-sqlite3 blocks, so its clients take turns.
 - The bare write overwrites a part of a file with one document and calls `fdatasync`. It has a row
   next to each single insert of one client.
-- The builds are those that users install. `--release` optimises the server, the bindings and their
-  network libraries less.
+- The builds are those of `docs/start/install.md`.
 
 In a round, the systems make the same calls, one after the other. A ratio above 1 means that BlockDB
 is faster. The run counts only if each system returns the documents of the file.
@@ -55,7 +55,6 @@ from builds import serve
 from follow import COMMAND, ROOT, empty_postgres, sql, table
 
 CLIENT = Path(__file__).resolve().parent / "client"
-CLIENTS = (1, 16)
 FOUND = 50
 WORKS = {"batch": "batch", "insert": "insert", "get": "get", "find": f"{FOUND} records by an index"}
 # Language, system of BlockDB, and its peer.
@@ -231,7 +230,7 @@ def compare(pair: str, documents: list[Any], options: argparse.Namespace) -> Non
     language, own, peer = PAIRS[pair]
     workload = Workload(documents, options.key, options.field, options.batch)
     setup = {"documents": documents, "field": options.field}
-    setup |= {"found": FOUND, "connections": max(CLIENTS)}
+    setup |= {"found": FOUND, "connections": max(options.clients)}
     with ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(dir=options.folder)))
         folder.chmod(0o755)
@@ -248,7 +247,7 @@ def compare(pair: str, documents: list[Any], options: argparse.Namespace) -> Non
         # Batches are last, because their background work would slow down the other rows.
         rows: dict[str, list[list[str]]] = {work: [] for work in WORKS}
         for work in filter(options.works.__contains__, reversed(WORKS)):
-            for clients in CLIENTS[:1] if own == "sync" else CLIENTS:
+            for clients in [1] if own == "sync" else options.clients:
                 limit = [bare] if (work, clients) == ("insert", 1) else []
                 rows[work] += race([*both, *limit], workload, work, clients, options)
         for client in both:
@@ -270,6 +269,7 @@ def main() -> None:
     add("--rounds", type=int, default=5)
     add("--pairs", nargs="+", choices=PAIRS, default=PAIRS)
     add("--works", nargs="+", choices=WORKS, default=WORKS)
+    add("--clients", nargs="+", type=int, default=[1, 16], help="blockdb/sync always has one")
     add("--node", type=Path, default=ROOT / "target/bench/node", help="has the node_modules")
     add("--folder", type=Path, help="where to create the temporary folders")
     options = parser.parse_args()

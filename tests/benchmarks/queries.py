@@ -2,7 +2,7 @@
 # requires-python = ">=3.10"
 # dependencies = ["duckdb==2.0.1"]
 # ///
-"""Compares the processor time of BlockDB and DuckDB for the queries of other benchmarks.
+"""Compares the elapsed time of BlockDB and DuckDB for the queries of other benchmarks.
 
     cargo build --release -p blockdb-cli
     python -m pip install duckdb==2.0.1
@@ -10,14 +10,16 @@
 
 It needs Linux. The variable BLOCKDB_COMMAND names another program than the release build.
 `query_list.py` has the queries and their sources, and `datasets.py` the records. BlockDB imports
-each data set with its default settings. DuckDB has one thread, and a table with typed columns.
+each data set with its default settings. DuckDB has a table with typed columns. Both may use all
+cores, so nothing else may run on the machine.
 
 1. "folder" is the whole command on the imported folder. DuckDB opens its file, answers and closes
    it. Its time does not include the start of Python or the loading of its library.
 2. "first" is the first call of each query in a new server, and in a new connection of DuckDB. The
    queries run in order, so a call can use or pay for columns that earlier ones have needed.
 3. "later" is a call after the server has made the columns that the import has left out.
-4. "no columns" is the command after the columns were turned off. DuckDB reads the JSON lines, and
+4. "one core" is like "later", but the server may use one core, and DuckDB has one thread.
+5. "no columns" is the command after the columns were turned off. DuckDB reads the JSON lines, and
    gets the types of the fields.
 
 The systems take turns, and every result is compared. Except for "first", the times are medians. A
@@ -29,15 +31,16 @@ from __future__ import annotations
 import argparse
 import json
 import math
+import os
 import re
-import resource
 import signal
 import statistics
 import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
 from datetime import date, datetime
 from decimal import Decimal
 from functools import partial
@@ -51,9 +54,10 @@ from datasets import DATASETS
 from follow import COMMAND, table
 from query_list import HELD_OUT, QUERIES, Query
 
-SITUATIONS = ("later", "first", "folder", "no columns")
+SITUATIONS = ("later", "first", "folder", "one core", "no columns")
+CORES = os.sched_getaffinity(0)
 
-# The milliseconds of processor time, and the rows.
+# The elapsed milliseconds, and the rows.
 Answer = tuple[float, list[list[Any]]]
 # The milliseconds of BlockDB and of DuckDB, by the title of the query.
 Times = dict[str, tuple[float, float]]
@@ -94,18 +98,18 @@ def check(query: Query, ours: list[list[Any]], theirs: list[list[Any]]) -> None:
         raise SystemExit(f"{query.title}: BlockDB returns {ours}, and DuckDB {theirs}")
 
 
+def ms_since(begun: float) -> float:
+    return (time.perf_counter() - begun) * 1000
+
+
 def blockdb(folder: Path, *words: str) -> tuple[float, str]:
     """Runs the command. Returns its milliseconds and its output."""
-
-    def used_ms() -> float:
-        usage = resource.getrusage(resource.RUSAGE_CHILDREN)
-        return (usage.ru_utime + usage.ru_stime) * 1000
-
-    command, before_ms = [COMMAND, "--db", str(folder), "--output", "json", *words], used_ms()
+    command = [COMMAND, "--db", str(folder), "--output", "json", *words]
+    begun = time.perf_counter()
     ended = subprocess.run(command, capture_output=True, text=True, check=False)
     if ended.returncode != 0:
         raise SystemExit(f"{command} has failed: {ended.stderr}")
-    return used_ms() - before_ms, ended.stdout
+    return ms_since(begun), ended.stdout
 
 
 def ask_command(folder: Path, query: Query) -> Answer:
@@ -121,26 +125,37 @@ def ask_command(folder: Path, query: Query) -> Answer:
 
 
 def ask_server(server: Server, query: Query) -> Answer:
-    ms, texts = server.ask(query.route, query.body)
+    ms, texts = server.ask(query.route, query.body, clock_ms=lambda: ms_since(0))
     return ms, rows_of(query, map(json.loads, texts))
+
+
+@contextmanager
+def on_one_core() -> Iterator[None]:
+    """Limits this thread, and the processes that it starts meanwhile."""
+    os.sched_setaffinity(0, {min(CORES)})
+    try:
+        yield
+    finally:
+        os.sched_setaffinity(0, CORES)
 
 
 def connect(file: Path | None) -> duckdb.DuckDBPyConnection:
     """Opens a file for reading, or else a database in memory."""
-    return duckdb.connect(file or ":memory:", read_only=file is not None, config={"threads": 1})
+    cores = len(os.sched_getaffinity(0))
+    return duckdb.connect(file or ":memory:", read_only=file is not None, config={"threads": cores})
 
 
 def ask_connection(db: duckdb.DuckDBPyConnection, query: Query) -> Answer:
-    begun = time.process_time()
+    begun = time.perf_counter()
     rows = db.execute(query.sql).fetchall()
-    return (time.process_time() - begun) * 1000, [list(row) for row in rows]
+    return ms_since(begun), [list(row) for row in rows]
 
 
 def ask_file(file: Path, query: Query) -> Answer:
-    begun = time.process_time()
+    begun = time.perf_counter()
     with connect(file) as db:
         _, rows = ask_connection(db, query)
-    return (time.process_time() - begun) * 1000, rows
+    return ms_since(begun), rows
 
 
 def race(
@@ -166,9 +181,8 @@ def generated(folder: Path, name: str, count: int) -> Path:
     path = folder / f"{name}-{count}.jsonl"
     if not path.exists():
         folder.mkdir(parents=True, exist_ok=True)
-        encode, unfinished = json.JSONEncoder(separators=(",", ":")).encode, path.with_suffix("")
-        with unfinished.open("w") as file:
-            file.writelines(encode(record) + "\n" for record in DATASETS[name].generate(count))
+        unfinished = path.with_suffix("")
+        DATASETS[name].write(count, unfinished)
         unfinished.rename(path)
     return path
 
@@ -178,27 +192,35 @@ def measure(
 ) -> dict[str, Times]:
     """Returns the times of one data set in each chosen situation."""
     lines = generated(options.data or folder, name, options.records)
-    quoted = str(lines).replace("'", "''")
-    read = f"read_json('{quoted}', columns = {DATASETS[name].types}, format = 'newline_delimited')"
+    read = DATASETS[name].reader(lines)
     ours, theirs, rounds = folder / "blockdb", folder / "peer.duckdb", options.rounds
     blockdb(ours, "import", "events", str(lines))
     with duckdb.connect(theirs) as db:
         db.execute(f"SET enable_progress_bar = false; CREATE TABLE events AS FROM {read}")
+    # Otherwise the first queries would share the machine with the writing of these files.
+    os.sync()
 
     times: dict[str, Times] = {}
     command = partial(ask_command, ours)
     if "folder" in options.situations:
         times["folder"] = race(queries, command, partial(ask_file, theirs), rounds)
-    if {"first", "later"} & set(options.situations):
+    if {"first", "later", "one core"} & set(options.situations):
         with serve(COMMAND, ours) as server, connect(theirs) as db:
             both = partial(ask_server, server), partial(ask_connection, db)
             server.settle()
             times["first"] = race(queries, *both, 1)
             # A field gets columns after two queries. Further ones ask for the missing rest.
             for _ in range(2):
-                race(queries, *both, 1)
+                for query in queries:
+                    ask_server(server, query)
                 server.settle()
             times["later"] = race(queries, *both, rounds)
+    if "one core" in options.situations:
+        with on_one_core(), serve(COMMAND, ours) as server, connect(theirs) as db:
+            both = partial(ask_server, server), partial(ask_connection, db)
+            race(queries, *both, 1)
+            server.settle()
+            times["one core"] = race(queries, *both, rounds)
     if "no columns" in options.situations:
         blockdb(ours, "configure", "events", "columns=-*")
         with connect(None) as db:
@@ -223,6 +245,13 @@ def report(queries: list[Query], times: dict[str, Times]) -> None:
                 title = max(ratios, key=ratios.__getitem__)
                 rows.append([label, str(len(ratios)), f"{mean:.2f}", f"{worst:.2f}", title])
     table(["multiple of DuckDB's time", "queries", "geometric mean", "worst", "its query"], rows)
+    if {"later", "one core"} <= times.keys():
+        pairs = [(times["one core"][it.title], times["later"][it.title]) for it in queries]
+        gains = [
+            f"{statistics.geometric_mean(one[side] / every[side] for one, every in pairs):.2f}"
+            for side in (0, 1)
+        ]
+        table(["speed, as a multiple of one core's", "BlockDB", "DuckDB"], [["all cores", *gains]])
 
 
 def main() -> None:
@@ -251,6 +280,7 @@ def main() -> None:
         for situation, each in times.items():
             each.update(measured[situation])
     print(f"{options.records:,} records, {options.rounds} rounds, DuckDB {duckdb.__version__}")
+    print(f"Both systems have {len(CORES)} cores.")
     report(queries, times)
 
 

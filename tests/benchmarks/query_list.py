@@ -6,6 +6,7 @@
 - TPC-H (https://www.tpc.org/tpch), for decimal text and arrays of objects. BlockDB has no joins and
   no arithmetic, and its filters choose whole orders. So these queries only follow the originals.
 
+The last three queries are our own. They read a field in which few values repeat.
 Sorts have further fields that decide ties, so that the results can be compared.
 """
 
@@ -278,6 +279,27 @@ QUERIES = [
         "by.custkey sum.lines.quantity",
         "SELECT custkey, sum(line.quantity) FROM (SELECT custkey, unnest(lines) AS line"
         " FROM events) GROUP BY 1 ORDER BY 2 DESC, 1 LIMIT 100",
+    ),
+    Query(
+        "hits",
+        "mostly different texts: a substring",
+        {"filter": {"Referer": {"$contains": "garden"}}},
+        "count",
+        "SELECT count(*) FROM events WHERE Referer LIKE '%garden%'",
+    ),
+    Query(
+        "hits",
+        "mostly different texts: the top ten",
+        top(10, "-count", "Referer"),
+        "by.Referer count",
+        "SELECT Referer, count(*) FROM events GROUP BY 1 ORDER BY 2 DESC, 1 LIMIT 10",
+    ),
+    Query(
+        "hits",
+        "mostly different texts: a distinct count",
+        {"distinct": ["Referer"]},
+        "distinct.Referer",
+        "SELECT count(DISTINCT Referer) FROM events",
     ),
 ]
 # Do not tune with these. They show whether a change also helps queries that it was not made for.

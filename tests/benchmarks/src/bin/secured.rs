@@ -1,9 +1,13 @@
 //! The cost of TLS and tokens. 64 clients with persistent connections call a server with both, and alternately one
-//! without. Clients and servers share this machine, and writes are durable.
+//! without. Clients and servers share this machine, and writes are durable. The servers are the command that users
+//! install (`command.rs`).
 //!
 //! ```console
 //! $ cargo run --release --manifest-path tests/benchmarks/Cargo.toml --features server --bin secured [SECONDS]
 //! ```
+
+#[path = "../command.rs"]
+mod command;
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -11,10 +15,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, anyhow, bail};
 use blockdb::internals::access::{AccessRequest, Answer, NewToken};
 use blockdb::{ConnectOptions, Db, doc};
-use blockdb_server::{Config, Server};
-use tokio::runtime::Runtime;
+use command::Running;
 
-/// The allocator of the command, whose server this measures.
+/// The allocator of the command, so that the clients and the server have the same.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -26,19 +29,19 @@ const ROUNDS: usize = 3;
 
 /// A server and its clients with persistent connections.
 struct Served {
-    server: Server,
     clients: Vec<Db>,
+    _server: Running,
 }
 
-fn serve(runtime: &Runtime, folder: &Path, is_secured: bool) -> Result<Served> {
-    let db = Db::open(folder.join(if is_secured { "secured" } else { "plain" }))?;
+fn serve(folder: &Path, is_secured: bool) -> Result<Served> {
+    let data = folder.join(if is_secured { "secured" } else { "plain" });
+    let db = Db::open(&data)?;
     let records = db.create_collection("records", Default::default())?;
     let document = || doc! { "text": "x".repeat(200) };
     records.insert_many((0..RECORDS).map(|n| (format!("r-{n:05}"), document())))?;
     db.create_collection("written", Default::default())?;
-    let mut config = Config::default();
-    config.server.listen = "127.0.0.1:0".to_owned();
-    config.limits.connections_per_address_max = 1000;
+    let address = command::free_ports(1)?.remove(0);
+    let mut server = command::serve(&command::path()?, &data, &address);
     let mut options = ConnectOptions::new();
     if is_secured {
         let new =
@@ -50,16 +53,19 @@ fn serve(runtime: &Runtime, folder: &Path, is_secured: bool) -> Result<Served> {
         let [certificate, key] = ["server.crt", "server.key"].map(|name| folder.join(name));
         std::fs::write(&certificate, made.cert.pem())?;
         std::fs::write(&key, made.signing_key.serialize_pem())?;
-        config.tls.certificate = certificate.display().to_string();
-        config.tls.key = key.display().to_string();
-        config.auth.required = true;
+        server
+            .env("BLOCKDB_TLS_CERTIFICATE", certificate)
+            .env("BLOCKDB_TLS_KEY", key)
+            .arg("--auth");
         options = options.token(&issued.token).ca(&made.cert.pem());
     }
-    let server = runtime.block_on(Server::start(db, config))?;
-    let url = format!("http{}://{}", if is_secured { "s" } else { "" }, server.address());
-    let connect = |_| Ok(options.connect(&url)?);
+    drop(records);
+    db.close()?;
+    let server = Running(server.spawn()?);
+    let url = format!("http{}://{address}", if is_secured { "s" } else { "" });
+    let connect = |_| command::connect(&options, &url);
     let clients = (0..CLIENTS / SHARING).map(connect).collect::<Result<_>>()?;
-    Ok(Served { server, clients })
+    Ok(Served { clients, _server: server })
 }
 
 /// Returns the calls per second of all clients together.
@@ -100,9 +106,8 @@ fn main() -> Result<()> {
     let seconds = std::env::args().nth(1).map_or(Ok(4.0), |word| word.parse())?;
     let length = Duration::from_secs_f64(seconds);
     let folder = tempfile::tempdir_in(".")?;
-    let runtime = Runtime::new()?;
-    let plain = serve(&runtime, folder.path(), false)?;
-    let secured = serve(&runtime, folder.path(), true)?;
+    let plain = serve(folder.path(), false)?;
+    let secured = serve(folder.path(), true)?;
     println!("| per second | TLS and tokens | neither | ratio |\n|---|---:|---:|---:|");
     type Call = fn(&Db, usize) -> Result<()>;
     for (name, call) in [("reads", read as Call), ("writes", write)] {
@@ -117,10 +122,6 @@ fn main() -> Result<()> {
             rates[ROUNDS / 2]
         });
         println!("| {name} | {with:.0} | {without:.0} | {:.2} |", with / without);
-    }
-    for served in [plain, secured] {
-        drop(served.clients);
-        runtime.block_on(served.server.stop())?;
     }
     Ok(())
 }

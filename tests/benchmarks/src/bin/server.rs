@@ -1,12 +1,16 @@
 //! The cost of a connection over loopback. 64 clients and the server share this machine, and writes are durable. Each
-//! result is printed next to that of the same work on the embedded database with the same number of threads.
+//! result is printed next to that of the same work on the embedded database with the same number of threads. The server
+//! is the command that users install (`command.rs`).
 //!
 //! ```console
 //! $ cargo run --release --manifest-path tests/benchmarks/Cargo.toml --features server --bin server [SECONDS [PART OF A NAME]]
 //! ```
 
-use std::io::{BufRead, BufReader, Read, Write};
-use std::net::TcpStream;
+#[path = "../command.rs"]
+mod command;
+#[path = "../http.rs"]
+mod http;
+
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
@@ -15,14 +19,15 @@ use blockdb::api::remote::wire;
 use blockdb::{ConnectOptions, Db, Document, Keyed, doc};
 use blockdb_proto::v1;
 use blockdb_proto::v1::block_db_client::BlockDbClient;
-use blockdb_server::{Config, Server};
+use command::Running;
+use http::Http;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::task::JoinHandle;
 use tonic::transport::Channel;
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_client::HealthClient;
 
-/// The allocator of the command, whose server this measures.
+/// The allocator of the command, so that the clients and the server have the same.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -159,36 +164,6 @@ fn is_whole(answer: &[u8]) -> bool {
     length.and_then(|length| length.parse().ok()) == Some(body.len())
 }
 
-/// A persistent HTTP connection with only the features that this measurement needs.
-struct Http(BufReader<TcpStream>);
-
-impl Http {
-    fn connect(address: &str) -> Result<Http> {
-        let stream = TcpStream::connect(address)?;
-        stream.set_nodelay(true)?;
-        Ok(Http(BufReader::new(stream)))
-    }
-
-    fn exchange(&mut self, request: &str, status: &str) -> Result<()> {
-        self.0.get_mut().write_all(request.as_bytes())?;
-        let mut line = String::new();
-        self.0.read_line(&mut line)?;
-        anyhow::ensure!(line.contains(status), "the server answered {line}");
-        let mut length = 0;
-        loop {
-            line.clear();
-            self.0.read_line(&mut line)?;
-            if line.trim().is_empty() {
-                break;
-            }
-            if let Some(value) = line.to_ascii_lowercase().strip_prefix("content-length:") {
-                length = value.trim().parse()?;
-            }
-        }
-        self.0.read_exact(&mut vec![0; length]).context("the body")
-    }
-}
-
 /// Like [`rate_of_connections`], with a thread for each client. The connections are new, because the server closes idle ones.
 fn rate_of_threads(
     seconds: f64,
@@ -205,12 +180,7 @@ fn rate_of_threads(
 }
 
 fn post(number: u64) -> String {
-    let body = format!("{{\"document\":{}}}", document(number).to_json());
-    format!(
-        "POST /v1/collections/written/records HTTP/1.1\r\nhost: localhost\r\n\
-         content-type: application/json\r\ncontent-length: {}\r\n\r\n{body}",
-        body.len()
-    )
+    http::post("written", &document(number))
 }
 
 fn get(client: u64, number: u64) -> String {
@@ -223,19 +193,19 @@ fn main() -> Result<()> {
     let only = std::env::args().nth(2).unwrap_or_default();
     let folder = tempfile::tempdir_in(".")?;
     let here = Db::open(folder.path().join("here"))?;
-    let there = Db::open(folder.path().join("there"))?;
+    let served = folder.path().join("there");
+    let there = Db::open(&served)?;
     fill(&here)?;
     fill(&there)?;
     let key = there.verifier_key()?;
+    there.close()?;
     let runtime = tokio::runtime::Runtime::new()?;
-    let mut config = Config::default();
-    config.server.listen = "127.0.0.1:0".to_owned();
-    config.limits.connections_per_address_max = 1000;
-    let server = runtime.block_on(Server::start(there, config))?;
-    let address = server.address().to_string();
+    let address = command::free_ports(1)?.remove(0);
+    let _server = Running(command::serve(&command::path()?, &served, &address).spawn()?);
     let url = format!("http://{address}");
-    let connect = || ConnectOptions::new().verifier_key(&key).connect(&url);
-    let remote = (0..CLIENTS / SHARING).map(|_| connect()).collect::<blockdb::Result<Vec<_>>>()?;
+    let options = ConnectOptions::new().verifier_key(&key);
+    let remote = (0..CLIENTS / SHARING).map(|_| command::connect(&options, &url));
+    let remote = remote.collect::<Result<Vec<_>>>()?;
     let of = |client: u64, name: &str| remote[(client / SHARING) as usize].collection(name);
     let written = here.collection("written");
     let records = here.collection("records");
@@ -309,7 +279,5 @@ fn main() -> Result<()> {
     show("point reads, HTTP, event loop", &tasks, &embedded)?;
     let verified = |c, n| Ok(of(c, "records").get_verified(&some_key(c, n)).map(|_| 1)?);
     show("verified point reads", &|| rate(seconds, CLIENTS, verified), &embedded)?;
-    drop(remote);
-    runtime.block_on(server.stop())?;
     Ok(())
 }

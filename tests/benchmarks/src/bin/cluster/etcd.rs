@@ -10,7 +10,8 @@ use tonic::client::Grpc;
 use tonic::transport::{Channel, Endpoint};
 use tonic_prost::ProstCodec;
 
-use crate::process::{Process, free_ports};
+use crate::command::free_ports;
+use crate::process::Process;
 
 #[derive(Clone, PartialEq, prost::Message)]
 struct PutRequest {

@@ -1,7 +1,8 @@
 //! Compares three nodes of BlockDB with three nodes of etcd and with a single BlockDB server. Clients and nodes share
 //! this machine. Every write has a value of 256 bytes and is durable on a majority, and every read returns the newest
-//! write. `ETCD` is the path of the etcd program. Without it, only BlockDB is measured. `OLDER` can be the path of
-//! this program from another commit. Its cluster and its single server then take part too.
+//! write. `ETCD` is the path of the etcd program. Without it, only BlockDB is measured. The nodes are the
+//! command that users install (`command.rs`). `OLDER` can be the path of another `blockdb`. Its cluster and its single server then take
+//! part too.
 //!
 //! After each workload, the last line calculates how three separate machines would compare with one server. It divides the
 //! processor time that a call needs on the single server by that on the busiest node.
@@ -15,16 +16,22 @@
 //!
 //! With the first argument `running`, the program measures servers that run on other machines (`running.rs`).
 //! With the first argument `groups`, the program measures clusters with several Raft groups instead (`groups/mod.rs`).
+//! With the first argument `syncs`, it measures many collections and a slow disk (`syncs.rs`).
 
+#[path = "../../command.rs"]
+mod command;
 mod etcd;
 mod groups;
+#[path = "../../http.rs"]
+mod http;
 mod process;
 mod running;
 mod separate;
+mod slow_disk;
+mod syncs;
 mod workload;
 
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
@@ -32,12 +39,12 @@ use anyhow::{Context, Result, anyhow};
 use blockdb::internals::cluster::Member;
 use blockdb::internals::cluster::membership::founding;
 use blockdb::{ConnectOptions, Db, Options, Reads, doc};
-use blockdb_server::{NodeFolder, Sources};
-use process::{Process, Used, free_ports};
+use command::free_ports;
+use process::{Process, Used};
 use tokio::runtime::Runtime;
 use workload::{Calls, Clients, WORKLOADS, Workload};
 
-/// The allocator of the command, whose server this measures.
+/// The allocator of the command, so that the clients and the server have the same.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -53,37 +60,31 @@ const SINGLE: usize = 1;
 const COLLECTION: &str = "values";
 /// Number of keys that are read.
 const READ: usize = 1000;
-/// The variable that gives a node the setting `read_leases`.
-const LEASES: &str = "BLOCKDB_CLUSTER_READ_LEASES";
 
-/// Runs a node in this process. Without a cluster it is a single server.
-fn serve(folder: &str, listen: &str) -> Result<()> {
-    let environment = vec![(LEASES.to_owned(), std::env::var(LEASES).context(LEASES)?)];
-    let sources = Sources { listen: Some(listen.to_owned()), environment, ..Sources::default() };
-    let mut config = sources.load()?;
-    config.limits.connections_per_address_max = 1000;
-    let (dir, options) = (PathBuf::from(folder), Options::new().memory_mb(256));
-    match founding::is_member(&options, &dir)? {
-        true => {
-            let folder = NodeFolder {
-                wants_administrator: false,
-                dir,
-                options,
-                seeds: Vec::new(),
-                request: Default::default(),
-                credentials: Default::default(),
-            };
-            Ok(blockdb_server::run_node(&folder, &sources, config)?)
-        }
-        false => Ok(blockdb_server::run(options.open(dir)?, &sources, config)?),
-    }
+/// How the nodes of BlockDB are started.
+struct Setup {
+    program: PathBuf,
+    /// The setting `read_leases`.
+    has_leases: bool,
+    /// The library that delays their syncs, if they have a slow disk.
+    slow_disk: Option<PathBuf>,
 }
 
-fn start(folder: &Path, listen: &str, program: &Path, has_leases: bool) -> Result<Process> {
-    let mut command = Command::new(program);
-    command.env(LEASES, has_leases.to_string());
-    command.arg("node").arg(folder).arg(listen).stdout(Stdio::null()).stderr(Stdio::null());
-    Process::start(&mut command, listen, "blockdb_log_sync_seconds_total ")
+impl Setup {
+    /// The command that users install, with its default settings.
+    fn new() -> Result<Setup> {
+        Ok(Setup { program: command::path()?, has_leases: false, slow_disk: None })
+    }
+
+    /// Starts a node. If its folder belongs to no cluster, it is a single server.
+    fn start(&self, folder: &Path, listen: &str) -> Result<Process> {
+        let mut command = command::serve(&self.program, folder, listen);
+        command.env("BLOCKDB_CLUSTER_READ_LEASES", self.has_leases.to_string());
+        if let Some(library) = &self.slow_disk {
+            command.env("LD_PRELOAD", library);
+        }
+        Process::start(&mut command, listen, "blockdb_log_sync_seconds_total ")
+    }
 }
 
 /// Lets the client with this number write a key and its value.
@@ -107,17 +108,7 @@ struct Peer {
 /// Opens the connections for `clients` clients.
 fn connections(urls: &str, clients: usize, reads: Reads) -> Result<Vec<Db>> {
     let options = ConnectOptions::new().reads(reads);
-    let begun = Instant::now();
-    // The nodes are still starting.
-    let connect = || loop {
-        match options.connect(urls) {
-            Err(error) if begun.elapsed() < Duration::from_secs(30) && error.retryable() => {
-                std::thread::sleep(Duration::from_millis(100));
-            }
-            connected => break Ok::<_, anyhow::Error>(connected?),
-        }
-    };
-    (0..clients.div_ceil(SHARING)).map(|_| connect()).collect()
+    (0..clients.div_ceil(SHARING)).map(|_| command::connect(&options, urls)).collect()
 }
 
 fn reading(readers: Vec<Db>) -> ReadCall {
@@ -155,8 +146,7 @@ fn create(dir: &Path) -> Result<()> {
 fn start_cluster(
     folder: &Path,
     ports: &[String],
-    program: &Path,
-    has_leases: bool,
+    setup: &Setup,
 ) -> Result<(Vec<Process>, Vec<String>)> {
     let dir = |node: usize| folder.join(format!("node-{node}"));
     let (clients, peers) = ports.split_at(ports.len() / 2);
@@ -164,23 +154,18 @@ fn start_cluster(
     let member = |node: usize| Ok((dir(node), Member::new(&peers[node], &clients[node])?));
     let members = (0..clients.len()).map(member).collect::<Result<Vec<_>>>()?;
     founding::found_together(&Options::new(), &members)?;
-    let nodes =
-        (0..clients.len()).map(|node| start(&dir(node), &clients[node], program, has_leases));
+    let nodes = (0..clients.len()).map(|node| setup.start(&dir(node), &clients[node]));
     let urls = clients.iter().map(|port| format!("http://{port}"));
     Ok((nodes.collect::<Result<_>>()?, urls.collect()))
 }
 
-/// Starts a cluster and a single server with `program`, which is a build of this one.
-fn cluster_and_single(
-    folder: &Path,
-    program: &Path,
-    names: [&'static str; 2],
-) -> Result<Vec<Peer>> {
+/// Starts a cluster and a single server.
+fn cluster_and_single(folder: &Path, setup: &Setup, names: [&'static str; 2]) -> Result<Vec<Peer>> {
     std::fs::create_dir(folder)?;
     let (ports, dir) = (free_ports(7)?, folder.join("single"));
-    let (nodes, urls) = start_cluster(folder, &ports[..6], program, false)?;
+    let (nodes, urls) = start_cluster(folder, &ports[..6], setup)?;
     create(&dir)?;
-    let single = vec![start(&dir, &ports[6], program, false)?];
+    let single = vec![setup.start(&dir, &ports[6])?];
     Ok(vec![
         connected(names[CLUSTER], nodes, &urls.join(","))?,
         connected(names[SINGLE], single, &format!("http://{}", ports[6]))?,
@@ -190,7 +175,8 @@ fn cluster_and_single(
 /// Starts a cluster whose nodes use leases.
 fn cluster_with_leases(folder: &Path) -> Result<Peer> {
     std::fs::create_dir(folder)?;
-    let (nodes, urls) = start_cluster(folder, &free_ports(6)?, &std::env::current_exe()?, true)?;
+    let setup = Setup { has_leases: true, ..Setup::new()? };
+    let (nodes, urls) = start_cluster(folder, &free_ports(6)?, &setup)?;
     connected("BlockDB", nodes, &urls.join(","))
 }
 
@@ -210,12 +196,12 @@ fn chosen(arguments: &[String], offered: &[Workload]) -> Result<(Duration, Vec<W
 }
 
 fn peers(folder: &Path, runtime: &'static Runtime) -> Result<Vec<Peer>> {
-    let own = std::env::current_exe()?;
+    let own = Setup::new()?;
     let mut peers = cluster_and_single(&folder.join("own"), &own, ["BlockDB", "one server"])?;
     if let Some(older) = std::env::var_os("OLDER") {
         peers.extend(cluster_and_single(
             &folder.join("older"),
-            older.as_ref(),
+            &Setup { program: older.into(), ..own },
             ["older", "older, one"],
         )?);
     }
@@ -282,6 +268,7 @@ fn rate(
         Ok(Used {
             processor_us: (after.processor_us - before.processor_us) / done as f64,
             disk_us: (after.disk_us - before.disk_us) / done as f64,
+            syncs: (after.syncs - before.syncs) / done as f64,
             disk_bytes: (after.disk_bytes - before.disk_bytes) / done as f64,
             requests: (after.requests - before.requests) / done as f64,
         })
@@ -307,6 +294,7 @@ fn rate_in_turn(
         for (mean, used) in mean.iter_mut().zip(used) {
             mean.processor_us += used.processor_us / turns;
             mean.disk_us += used.disk_us / turns;
+            mean.syncs += used.syncs / turns;
             mean.disk_bytes += used.disk_bytes / turns;
             mean.requests += used.requests / turns;
         }
@@ -355,10 +343,8 @@ fn row(name: &str, peers: &[&Peer], rates: &[Vec<f64>], separate: f64) -> String
 
 fn main() -> Result<()> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    if let [word, folder, listen] = &arguments[..]
-        && word == "node"
-    {
-        return serve(folder, listen);
+    if arguments.first().is_some_and(|word| word == "syncs") {
+        return syncs::run(&arguments[1..]);
     }
     if arguments.first().is_some_and(|word| word == "groups") {
         return groups::run(&arguments);

@@ -1,17 +1,19 @@
 //! Measured processes, which end together with the program.
 
 use std::io::{Read, Write};
-use std::net::{TcpListener, TcpStream};
-use std::process::{Child, Command};
+use std::net::TcpStream;
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
+
+use crate::command::Running;
 
 const PATIENCE: Duration = Duration::from_secs(30);
 
 /// A running server.
 pub struct Process {
-    child: Child,
+    running: Running,
     address: String,
     /// The metric that counts the seconds in which the server synced its log.
     sync_seconds: &'static str,
@@ -24,6 +26,8 @@ pub struct Used {
     pub processor_us: f64,
     /// Time of log syncs in microseconds.
     pub disk_us: f64,
+    /// Syncs of the log. 0 for etcd.
+    pub syncs: f64,
     /// Bytes written to the disk.
     pub disk_bytes: f64,
     /// Requests of clients. 0 for etcd.
@@ -37,7 +41,11 @@ impl Process {
         address: &str,
         sync_seconds: &'static str,
     ) -> Result<Process> {
-        Ok(Process { child: command.spawn()?, address: address.to_owned(), sync_seconds })
+        Ok(Process {
+            running: Running(command.spawn()?),
+            address: address.to_owned(),
+            sync_seconds,
+        })
     }
 
     /// Reads `/metrics`. The server may still be starting.
@@ -70,7 +78,7 @@ impl Process {
 
     /// Reads one of the files in which Linux describes the process.
     fn read(&self, name: &str) -> Result<String> {
-        Ok(std::fs::read_to_string(format!("/proc/{}/{name}", self.child.id()))?)
+        Ok(std::fs::read_to_string(format!("/proc/{}/{name}", self.running.0.id()))?)
     }
 
     /// Returns the size of the memory that the process occupies.
@@ -111,21 +119,7 @@ impl Process {
         );
         let disk_us = sync_seconds.iter().sum::<f64>() * 1e6;
         let requests = values("blockdb_requests_total")?.iter().sum::<f64>();
-        Ok(Used { processor_us, disk_us, disk_bytes, requests })
+        let syncs = values("blockdb_log_syncs_total")?.iter().sum::<f64>();
+        Ok(Used { processor_us, disk_us, syncs, disk_bytes, requests })
     }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        // The process may have ended already.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
-
-/// Returns addresses with ports that are free at present.
-pub fn free_ports(count: usize) -> Result<Vec<String>> {
-    let listeners: Result<Vec<_>, _> =
-        (0..count).map(|_| TcpListener::bind("127.0.0.1:0")).collect();
-    listeners?.iter().map(|listener| Ok(listener.local_addr()?.to_string())).collect()
 }

@@ -13,8 +13,9 @@ use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
-use crate::process::{Process, free_ports};
-use crate::{connections, start_cluster};
+use crate::command::free_ports;
+use crate::process::Process;
+use crate::{Setup, connections, start_cluster};
 
 /// How long an order is repeated, and how long new groups may take.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -46,12 +47,7 @@ impl Cluster {
     /// [`Cluster::start`] with `count` nodes.
     pub fn of_nodes(count: usize) -> Result<Cluster> {
         let (folder, runtime) = (tempfile::tempdir_in(".")?, Runtime::new()?);
-        let (nodes, urls) = start_cluster(
-            folder.path(),
-            &free_ports(2 * count)?,
-            &std::env::current_exe()?,
-            false,
-        )?;
+        let (nodes, urls) = start_cluster(folder.path(), &free_ports(2 * count)?, &Setup::new()?)?;
         let db = connections(&urls.join(","), 1, Reads::Linearizable)?.remove(0);
         let security = ConnectOptions::new().security()?;
         let channel = {

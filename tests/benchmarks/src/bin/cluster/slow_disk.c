@@ -1,0 +1,29 @@
+// A library for LD_PRELOAD that simulates a slow disk. Each sync reaches the real disk, and returns SYNC_NS after its
+// beginning at the earliest. The compiler gets SYNC_NS from slow_disk.rs.
+
+#define _GNU_SOURCE
+#include <errno.h>
+#include <sys/syscall.h>
+#include <time.h>
+#include <unistd.h>
+
+static int sync_slowly(long call, int file) {
+    struct timespec end;
+    clock_gettime(CLOCK_MONOTONIC, &end);
+    end.tv_nsec += SYNC_NS;
+    end.tv_sec += end.tv_nsec / 1000000000;
+    end.tv_nsec %= 1000000000;
+    int result = (int)syscall(call, file);
+    // This function returns its error, so errno stays that of the sync.
+    while (clock_nanosleep(CLOCK_MONOTONIC, TIMER_ABSTIME, &end, NULL) == EINTR) {
+    }
+    return result;
+}
+
+int fsync(int file) {
+    return sync_slowly(SYS_fsync, file);
+}
+
+int fdatasync(int file) {
+    return sync_slowly(SYS_fdatasync, file);
+}
