@@ -4,10 +4,13 @@
 
 #![allow(clippy::disallowed_methods)] // The tests measure the process from outside the engine.
 
-use std::path::Path;
-use std::time::{Duration, Instant};
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant, SystemTime};
 
 use blockdb::{CollectionOptions, Db, IndexOptions, Options, Value, VerifyOptions, doc};
+use blockdb_test_support::wait;
 
 /// The tests print the time that opening takes; `docs/internals/measuring.md` records it. It varies with the load of the
 /// machine. A longer time than this indicates a fault in the engine.
@@ -126,7 +129,7 @@ fn a_thousand_collections_share_one_log_few_files_and_one_budget() {
     assert!(log <= 64 << 20, "the log grew to {log} bytes");
 
     // A copy of the folder in use equals the state after a kill.
-    copy_dir(&path, &copy);
+    copy_at_one_moment(&path, &copy);
     let begun = Instant::now();
     let reopened = Options::new().create(false).open(&copy).expect("it opens unaided");
     let took = begun.elapsed();
@@ -218,16 +221,48 @@ fn of_thousands_of_collections_only_the_active_ones_cost_memory() {
     db.close().expect("it closes");
 }
 
-/// Copies a folder in use. Files that disappear meanwhile are obsolete.
-fn copy_dir(from: &Path, to: &Path) {
-    std::fs::create_dir_all(to).expect("a folder can be made");
-    for entry in std::fs::read_dir(from).expect("a folder can be listed").flatten() {
+/// Copies a folder in use while none of its files changes. Otherwise the copy could have an old restart point without the
+/// segments of its log, which no crash leaves behind.
+fn copy_at_one_moment(from: &Path, to: &Path) {
+    let try_copy = || -> io::Result<bool> {
+        if to.exists() {
+            std::fs::remove_dir_all(to)?;
+        }
+        let before = stamps(from)?;
+        copy_dir(from, to)?;
+        Ok(stamps(from)? == before)
+    };
+    wait::until("the folder does not change during a copy", || match try_copy() {
+        Err(error) if error.kind() == ErrorKind::NotFound => false,
+        copied => copied.expect("the folder can be copied"),
+    });
+}
+
+/// The length and the time of the last change of everything in a folder.
+fn stamps(folder: &Path) -> io::Result<BTreeMap<PathBuf, (u64, SystemTime)>> {
+    let mut all = BTreeMap::new();
+    for entry in std::fs::read_dir(folder)? {
+        let path = entry?.path();
+        let metadata = path.metadata()?;
+        if metadata.is_dir() {
+            all.extend(stamps(&path)?);
+        }
+        all.insert(path, (metadata.len(), metadata.modified()?));
+    }
+    Ok(all)
+}
+
+fn copy_dir(from: &Path, to: &Path) -> io::Result<()> {
+    std::fs::create_dir(to)?;
+    for entry in std::fs::read_dir(from)? {
+        let entry = entry?;
         let target = to.join(entry.file_name());
-        match entry.file_type().map(|kind| kind.is_dir()) {
-            Ok(true) => copy_dir(&entry.path(), &target),
-            // One that is signed during the copy would be newer than the copied log. A crash can lose it too.
-            _ if entry.file_name() == "checkpoint" => {}
-            _ => drop(std::fs::copy(entry.path(), target)),
+        let kind = entry.file_type()?;
+        if kind.is_dir() {
+            copy_dir(&entry.path(), &target)?;
+        } else if kind.is_file() {
+            std::fs::copy(entry.path(), target)?;
         }
     }
+    Ok(())
 }
