@@ -16,7 +16,7 @@ use std::time::Duration;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::Notify;
 use tokio::task::{JoinHandle, yield_now};
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
 use super::Act;
 use crate::api::remote::waiting::step;
@@ -32,9 +32,6 @@ const NAME: &str = "blockdb-client";
 const LONE_CALLS_MIN: u64 = 3;
 /// The own thread continues if no call has begun for this time.
 const REST: Duration = Duration::from_millis(20);
-/// A call does not look for closed connections if an operation has ended within this time. A server can close its
-/// connection just as well while the request is on its way.
-const CHECKED_WITHIN: Duration = Duration::from_micros(250);
 
 /// The runtime of a client, and its own thread. Dropping this ends both.
 #[derive(Debug)]
@@ -57,8 +54,6 @@ struct DriverState {
     operations: usize,
     /// Calls in a row that have begun without another operation.
     lone_calls: u64,
-    /// When the last operation has ended. Until then, some thread has handled the events of the sockets.
-    ended_at: Option<Instant>,
     is_resting: bool,
     /// Whether a caller has taken the runtime since the own thread last looked.
     was_taken: bool,
@@ -159,17 +154,14 @@ impl Driver {
         mut state: MutexGuard<'_, DriverState>,
         work: impl Future<Output = T>,
     ) -> T {
-        let is_checked = state.ended_at.is_some_and(|at| at.elapsed() < CHECKED_WITHIN);
         state.operations = 1;
         drop(state);
         let _need = Need(self.0.clone());
         let checked = async {
             // A request must not be sent over a connection that the server has closed since the last call. The first pause
             // collects the events of the sockets, and the second one lets the connections handle them.
-            if !is_checked {
-                yield_now().await;
-                yield_now().await;
-            }
+            yield_now().await;
+            yield_now().await;
             work.await
         };
         // Tasks of other callers can run here too. They are outside of the transactions of this thread.
@@ -222,9 +214,7 @@ impl Drivers {
 
 impl Drop for Need {
     fn drop(&mut self) {
-        let mut state = self.0.state.lock();
-        state.operations -= 1;
-        state.ended_at = Some(Instant::now());
+        self.0.state.lock().operations -= 1;
     }
 }
 
