@@ -55,7 +55,7 @@ pub struct Locked<'a> {
 pub struct Decided {
     /// Its index among the inserts of its caller.
     pub place: usize,
-    /// The record, or the reason why there is none.
+    /// The record, or the reason why it was not inserted.
     pub result: Result<Written>,
 }
 

@@ -1,4 +1,4 @@
-//! Commits single inserts of many clients together, whatever their collections. The thread of the connection decodes and
+//! Commits single inserts of many clients together, across all collections. The thread of the connection decodes and
 //! validates an insert. It then waits in a queue and blocks no thread. One thread commits all waiting inserts, together with the
 //! other writes that wait, so the cost of each falls as the number of clients grows. An insert that would have to wait for a
 //! lock or for background work returns to its caller. `docs/internals/decisions/server.md` gives the reasons.

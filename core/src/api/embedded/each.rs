@@ -1,4 +1,4 @@
-//! Inserts of independent callers, as a server receives them. One thread commits all of them together, whatever their
+//! Inserts of independent callers, as a server receives them. One thread commits all of them together, across all
 //! collections. It waits neither for locks, nor for background work, nor for the archive, so one collection cannot delay the
 //! others. Each insert has the same effect and result as if it were executed alone.
 

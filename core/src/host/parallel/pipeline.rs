@@ -178,7 +178,7 @@ impl<'t, I, T> Line<'t, I, T> {
         }
     }
 
-    /// Runs the oldest task that no worker has taken, without the lock. Returns false if there is none.
+    /// Runs the oldest task that no worker has taken, without the lock. Returns false if no task waits.
     fn run_next(&self, queues: &mut MutexGuard<'_, Queues<I, T>>) -> bool {
         let number = queues.first + queues.results.len() - queues.inputs.len();
         let Some(input) = queues.inputs.pop_front() else { return false };

@@ -65,7 +65,7 @@ fn a_caller_does_not_run_the_runtime_while_another_operation_needs_it() {
 #[test]
 fn an_event_loop_sends_a_lone_call_itself_and_the_own_thread_ends_it() {
     let driver = driven();
-    // Returns the thread that has run the task which stands for the connection.
+    // Returns the thread that has run the task which represents the connection.
     let sender = || {
         let (respond, response) = tokio::sync::oneshot::channel();
         let (give, take) = channel();

@@ -7,7 +7,7 @@
 //!                                                                           Sort::narrow       the first of them
 //! ```
 //!
-//! Each leaf is a row, and each row has a code. Codes have the order of their values. A code stands for a number on a scale
+//! Each leaf is a row, and each row has a code. Codes have the order of their values. A code represents a number on a scale
 //! (`numbers.rs`), or for an entry in a list of the different values. A value that fits neither has the code `OTHER`. Its
 //! record must be read, so a column never changes a result. The values in the objects of arrays have a column inside the column
 //! (`elements.rs`).
@@ -194,7 +194,7 @@ impl Column {
             || self.value(code).is_ok_and(|own| is_same(&own, value))
     }
 
-    /// Whether `code` stands for this text. It needs no memory, but can also return false for the right text.
+    /// Whether `code` represents this text. It needs no memory, but can also return false for the right text.
     fn is_plainly(&self, code: u64, value: &Value) -> bool {
         let Some(text) = value.as_str().filter(|_| code >= FIRST) else { return false };
         match (&self.values, self.entry(code)) {
