@@ -156,9 +156,10 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
+          # All volumes fill at the same time, so low space only raises an alert.
           readinessProbe:
             httpGet:
-              path: /health/ready
+              path: /health/ready?exclude=disk_space
               port: client
               scheme: HTTPS
             periodSeconds: 5

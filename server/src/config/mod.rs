@@ -7,9 +7,10 @@ pub mod hosts;
 mod level;
 pub mod places;
 mod sources;
+pub(crate) mod wildcard;
 
 use std::io::Read;
-use std::net::{Ipv4Addr, SocketAddr, ToSocketAddrs};
+use std::net::{SocketAddr, ToSocketAddrs};
 
 use blockdb::hosting::access::Pattern;
 use blockdb::{ArchiveSettings, Durability, Error, Result};
@@ -507,7 +508,7 @@ impl Config {
         let (address, listen) = (self.listen_address()?, &self.server.listen);
         let is_name = listen.parse::<SocketAddr>().is_err() && !listen.starts_with("localhost:");
         match is_name && self.may_be_public() {
-            true => Ok((Ipv4Addr::UNSPECIFIED, address.port()).into()),
+            true => Ok((wildcard::for_name(listen)?, address.port()).into()),
             false => Ok(address),
         }
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use axum::extract::State;
 use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE};
-use axum::http::{Extensions, StatusCode};
+use axum::http::{Extensions, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
@@ -43,9 +43,14 @@ async fn live() -> Response {
 }
 
 /// Reports whether the database can read and write, whether its log passed verification, and whether the disk has
-/// space.
-async fn ready(State(running): State<Arc<Running>>, extensions: Extensions) -> Response {
+/// space. With `?exclude=disk_space`, low space does not decide the status.
+async fn ready(State(running): State<Arc<Running>>, uri: Uri, extensions: Extensions) -> Response {
     let mut report = Report::clone(&running.health.load());
+    // The equal disks of a cluster fill at the same time. A probe that counts this would leave no node to send requests to.
+    let mut parameters = uri.query().unwrap_or_default().split('&');
+    if parameters.any(|parameter| parameter == "exclude=disk_space") {
+        report.checks.remove("disk_space");
+    }
     let age = report.at.elapsed();
     if age > ms(running.config.load().health.interval_ms) + ROUND_MAX {
         report.add("monitor", failed(format!("the checks are {} s old", age.as_secs())));

@@ -258,6 +258,9 @@ fn a_disk_without_room_makes_the_server_unready_and_raises_the_alert() {
         assert_eq!(body["checks"][check]["ok"], true, "{check}");
     }
     assert_eq!(body["alerts"][0]["alert"], "disk_space");
+    let probed = served.fetch("/health/ready?exclude=disk_space");
+    assert!(probed.starts_with("HTTP/1.1 200"), "{probed}");
+    assert!(probed.contains(r#""alert":"disk_space""#), "{probed}");
     assert!(served.fetch("/health/live").starts_with("HTTP/1.1 200"));
     let figures = served.fetch("/metrics");
     assert!(figures.contains(r#"blockdb_alert{alert="disk_space",severity="critical"} 1"#));

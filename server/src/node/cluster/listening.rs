@@ -22,6 +22,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tower::ServiceExt;
 
+use crate::config::wildcard;
 use crate::node::groups::Answering;
 use crate::requests::access::Access;
 use crate::transport::socket::Socket;
@@ -83,7 +84,7 @@ pub async fn listen(own: &Member, is_safe: bool) -> Result<TcpListener> {
             let ip: IpAddr = match found {
                 _ if address.starts_with("localhost:") => Ipv4Addr::LOCALHOST.into(),
                 Some(found) if !is_safe => found.ip(),
-                _ => Ipv4Addr::UNSPECIFIED.into(),
+                _ => wildcard::for_name(address)?,
             };
             (ip, port.unwrap_or_default()).into()
         }
