@@ -29,18 +29,14 @@ groups:
         labels: { severity: critical }
         annotations: { summary: "{{ $labels.instance }} has {{ $value | humanize1024 }}B of disk left" }
       - alert: BlockDBErrorRate
-        expr: >
-          sum by (instance) (rate(blockdb_requests_total{outcome="failed"}[5m]))
-          / sum by (instance) (rate(blockdb_requests_total[5m])) > 0.05
+        expr: blockdb_alert{alert="error_rate"} == 1
         labels: { severity: critical }
-        annotations: { summary: "{{ $value | humanizePercentage }} of requests to {{ $labels.instance }} fail" }
+        annotations: { summary: "many requests to {{ $labels.instance }} fail; /health/ready has their share" }
       - alert: BlockDBLatency
-        expr: >
-          histogram_quantile(0.99,
-          sum by (instance, le) (rate(blockdb_request_seconds_bucket[5m]))) > 1
+        expr: blockdb_alert{alert="latency"} == 1
         for: 1m
         labels: { severity: warning }
-        annotations: { summary: "one request in a hundred to {{ $labels.instance }} takes over {{ $value }} s" }
+        annotations: { summary: "many requests to {{ $labels.instance }} are slow; /health/ready has their share" }
       - alert: BlockDBMemoryPressure
         expr: >
           blockdb_memtable_bytes / (blockdb_memory_bytes_max / 4) > 0.9
@@ -83,6 +79,7 @@ groups:
         annotations: { summary: "{{ $labels.instance }} cannot copy its checkpoints to publish.place; /health/ready names the cause" }
       - alert: BlockDBBackup
         expr: max by (job) (blockdb_alert{alert="backup"}) == 1
+        labels: { severity: warning }
         annotations: { summary: "the next backup is late; /health/ready says why" }
       - alert: BlockDBArchive
         expr: blockdb_alert{alert="archive"} == 1
