@@ -307,11 +307,11 @@ pub(in crate::database) fn check_folder<T>(
     check(found)
 }
 
-/// Refuses a folder that contains anything except what an interrupted creation leaves.
+/// Refuses a folder that contains anything except what an interrupted creation leaves, or what a new file system has.
 fn refuse_others(vfs: &dyn Vfs, dir: &Path) -> Result<()> {
     let entries = list_found(vfs, dir)?;
     let own = |name: &str| {
-        ["LOCK", SETTINGS_FILE].contains(&name)
+        ["LOCK", SETTINGS_FILE, "lost+found"].contains(&name)
             || FOLDERS.contains(&name)
             || name.starts_with(KEY_FILES[0])
     };

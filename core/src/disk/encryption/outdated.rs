@@ -136,7 +136,10 @@ impl EncryptedVfs {
         while let Some(dir) = dirs.pop() {
             for entry in list_found(files, &dir)? {
                 let path = dir.join(&entry.name);
-                if entry.is_dir {
+                if entry.name == "lost+found" {
+                    // It belongs to the file system, and only root can list it.
+                    continue;
+                } else if entry.is_dir {
                     dirs.push(path);
                 } else if !holds_data(relative(&path, &folder.dir)) {
                     continue;
