@@ -65,6 +65,16 @@ pub struct Cli {
     #[cfg_attr(not(feature = "server"), allow(dead_code))]
     pub has_db_argument: bool,
 
+    /// The folder of `init` that has the database
+    #[arg(skip)]
+    #[cfg(feature = "server")]
+    pub server_folder: Option<blockdb_server::setup::ServerFolder>,
+
+    /// Whether the user has named that folder itself, and not the database in it
+    #[arg(skip)]
+    #[cfg(feature = "server")]
+    pub names_server_folder: bool,
+
     /// The beginning of the commands that messages advise: `blockdb`, and `--db` if this command has it
     #[arg(skip)]
     pub program: String,

@@ -21,6 +21,8 @@ mod interrupt;
 mod open;
 mod output;
 mod period;
+#[cfg(feature = "server")]
+mod server_folder;
 mod stopwatch;
 
 use std::process::ExitCode;
@@ -31,10 +33,15 @@ use std::process::ExitCode;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    let cli = match args::Cli::from_arguments() {
+    #[cfg_attr(not(feature = "server"), allow(unused_mut))]
+    let mut cli = match args::Cli::from_arguments() {
         Ok(cli) => cli,
         Err(error) => return exit::usage(&error),
     };
+    #[cfg(feature = "server")]
+    if let Err(error) = cli.find_server_folder() {
+        return exit::finish(Err(error.into()), &cli);
+    }
     // A short query can spend half of its time while Linux fills pages of 2 MiB with zeros. A refusal only costs this time.
     #[cfg(target_os = "linux")]
     {

@@ -15,6 +15,8 @@ use blockdb::{Code, Db, Error, KeySource, Options, Result};
 use crate::args::Cli;
 use crate::exit::Outcome;
 use crate::output::{Format, note};
+#[cfg(feature = "server")]
+use crate::server_folder;
 
 /// How long commands wait for the lock of the folder by default. Hooks often run several commands at once, and each holds
 /// the lock for less than a second.
@@ -74,7 +76,7 @@ impl Cli {
     pub fn open_to_read(&self) -> Result<Db> {
         #[cfg(feature = "server")]
         if self.own_keys().is_some() {
-            match self.sharing(self.writing()?)?.join(&self.db) {
+            match self.sharing(self.as_command(self.options()?)?)?.join(&self.db) {
                 Ok(Some(db)) => return Ok(db),
                 Ok(None) => {}
                 // A user who may only read cannot connect.
@@ -92,7 +94,7 @@ impl Cli {
     /// Like [`Cli::open_to_read`], but reads the files of a shared folder too. So the result does not depend on another process,
     /// and has [`Db::database`] unless `--db` is a URL.
     pub fn open_files(&self) -> Result<Db> {
-        let db = self.open(options().create(false).read_only(true))?;
+        let db = self.open(self.options()?.create(false).read_only(true))?;
         for warning in db.recovery().into_iter().flat_map(|found| &found.warnings) {
             note(self.output, warning);
         }
@@ -142,17 +144,16 @@ impl Cli {
     /// Options for opening the database with the settings of a server.
     #[cfg(feature = "server")]
     pub fn options_to_serve(&self, config: &blockdb_server::Config) -> Result<Options> {
-        let (server, encryption) = (&config.server, &config.encryption);
-        let options = self.writing()?.memory_mb(server.memory_mb.into());
+        let server = &config.server;
+        let options = match server_folder::has_master_key(config) {
+            true => server_folder::with_master_key(options(), config)?,
+            false => self.options()?,
+        };
+        let options = self.as_command(options)?.memory_mb(server.memory_mb.into());
         let options = options.durability(blockdb::Durability::parse(&server.durability)?);
-        let options = match config.archive.for_engine() {
+        Ok(match config.archive.for_engine() {
             Some(archive) => options.archive(archive),
             None => options,
-        };
-        Ok(match (&*encryption.master_key, &*encryption.master_key_command) {
-            ("", "") => options,
-            ("", command) => options.master_key(blockdb::MasterKey::command(command)?),
-            (file, _) => options.master_key(blockdb::MasterKey::file(file)),
         })
     }
 
@@ -172,6 +173,14 @@ impl Cli {
         if let Some(found) = already(&reader)? {
             return Ok(found);
         }
+        let explain = |error: &Error| {
+            let what = "nothing can be signed now, so this is the last signed state";
+            note(self.output, &format!("{}; {what}", error.detail_with_place()));
+        };
+        if let Err(error) = self.check_user() {
+            explain(&error);
+            return Ok(sign(&reader)?);
+        }
         // By default this does not wait: a program may hold the lock, and then the last signed state is the answer.
         let wait_ms = u64::from(self.wait.unwrap_or(0)) * 1000;
         let options = self.sharing(self.writing()?.create(false).wait_ms(wait_ms))?;
@@ -181,9 +190,7 @@ impl Cli {
                 self.act_on(&db, |db| self.while_sharing(&options, db, |db| Ok(sign(db)?)))
             }
             Err(error) if is_others(&error) => {
-                let why = error.detail_with_place();
-                let what = "nothing can be signed now, so this is the last signed state";
-                note(self.output, &format!("{why}; {what}"));
+                explain(&error);
                 Ok(sign(&reader)?)
             }
             Err(error) => Err(error.into()),
@@ -220,14 +227,43 @@ impl Cli {
         Some(folder.join("global_metadata").join("keys"))
     }
 
+    /// The default options, with the master key of the server's folder.
+    pub fn options(&self) -> Result<Options> {
+        #[cfg(feature = "server")]
+        if let Some(config) = self.settings_with_key()? {
+            return server_folder::with_master_key(options(), &config);
+        }
+        Ok(options())
+    }
+
+    /// Refuses a user whose files the server of the database could not use.
+    pub fn check_user(&self) -> Result<()> {
+        #[cfg(feature = "server")]
+        self.server_folder.iter().try_for_each(server_folder::check_user)?;
+        Ok(())
+    }
+
+    /// Refuses the folder of a server whose database is missing.
+    pub fn check_not_lost(&self) -> Result<()> {
+        #[cfg(feature = "server")]
+        self.server_folder.iter().try_for_each(|folder| folder.check_database())?;
+        Ok(())
+    }
+
     /// Options for opening the database for writing, with the signing keys given on the command line.
     pub fn writing(&self) -> Result<Options> {
+        self.check_user()?;
+        self.as_command(self.options()?)
+    }
+
+    /// Adds the signing keys and the waiting time of the command line to `options`.
+    fn as_command(&self, options: Options) -> Result<Options> {
         let keys = key_source(
             self.signing_key.as_deref(),
             self.cose_key.as_deref(),
             self.signing_command.as_deref(),
         )?;
-        let options = options().participant(Participant::Command);
+        let options = options.participant(Participant::Command);
         Ok(options.keys(keys.unwrap_or_default()).wait_ms(self.wait_ms()))
     }
 
@@ -340,6 +376,7 @@ impl Cli {
             return self.connect(url);
         }
         check_folder(&self.db)?;
+        self.check_not_lost()?;
         let shown = self.db.display();
         options.open(&self.db).map_err(|error| match error.code() {
             Code::NotFound if self.is_in_memory() => Error::invalid(

@@ -61,7 +61,8 @@ Example:
   blockdb --db ./shop --output json get orders o-1
   blockdb collections --db https://db.example.com:7420 --token-file app.token
 
-An encrypted database needs its master key in BLOCKDB_MASTER_KEY; see blockdb help encrypt.
+--db also takes the folder of blockdb init, and finds the master key there. Any other encrypted
+database needs its master key in BLOCKDB_MASTER_KEY; see blockdb help encrypt.
 blockdb --version prints the version.
 
 Exit status:

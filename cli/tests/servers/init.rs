@@ -20,7 +20,8 @@ fn a_new_server_is_encrypted_needs_tokens_and_names_its_console() {
         "shop/master.key shop/certs/*.key shop/*/*.token shop/recovery/*.key shop/recovery/keys/*";
     assert_eq!(shell.ok(&format!("find {secrets} shop/data -prune -perm /077")), "");
     assert_eq!(shell.ok("find shop/blockdb.toml -perm /022"), "");
-    assert_ne!(shell.run("blockdb --db shop/data collections").status, 0);
+    let stolen = shell.run("cp -r shop/data stolen && blockdb --db stolen collections");
+    assert!(stolen.stderr.contains("is encrypted"), "{stolen:?}");
 
     let serve = "--db shop/data serve --config shop/blockdb.toml --listen 127.0.0.1:0";
     let mut server = Server::of(shell.blockdb(serve));

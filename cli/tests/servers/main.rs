@@ -7,6 +7,7 @@ mod shell;
 
 mod alarms;
 mod answers;
+mod certs;
 mod crowd;
 mod direct_backups;
 mod follow;
@@ -19,6 +20,7 @@ mod older_copy;
 mod operator;
 mod restore;
 mod serve;
+mod server_folder;
 mod server_kill;
 mod storage_faults;
 mod ui;

@@ -13,7 +13,7 @@ use std::process::Stdio;
 
 use blockdb::internals::access::{AccessRequest, Answer, NewToken};
 use blockdb::{Code, ConnectOptions, Db, Result, Timestamp, doc};
-use blockdb_server::authority::{Authority, Holder};
+use blockdb_server::authority::{Authority, Holder, Identity};
 use blockdb_server::node::cluster::{Question, ask_as};
 use blockdb_test_support::server::Server;
 use blockdb_test_support::{clusters, ports, wait};
@@ -336,9 +336,10 @@ fn a_renewed_certificate_keeps_its_names() {
 /// Writes expired certificates, signed by the authority in `folder`, to the folder `expired`.
 fn expired(shell: &Shell, folder: &str) {
     shell.ok(&format!("cp -r {folder} expired"));
-    let key = String::from_utf8(shell.read(&format!("{folder}/ca.key"))).unwrap();
-    let authority = Authority::from_key(&key).unwrap();
+    let read = |name: &str| String::from_utf8(shell.read(&format!("{folder}/{name}"))).unwrap();
+    let identity = Identity { certificate: read("ca.crt"), key: read("ca.key") };
     let long_ago = Timestamp::parse("2001-01-02T00:00:00Z").unwrap();
+    let authority = Authority::load("ca.crt", &identity, long_ago).unwrap();
     let hosts = ["127.0.0.1".to_owned()];
     for (kind, holder) in
         [("server", Holder::Server(&hosts)), ("node", Holder::Node), ("client", Holder::Client)]

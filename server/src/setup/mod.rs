@@ -11,9 +11,9 @@
 //!
 //! The settings are written last, so a server never starts from the folder of an interrupted run.
 
+mod existing;
 mod folder;
 
-use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use blockdb::hosting::access::{AccessRequest, Answer, NewToken};
@@ -21,11 +21,17 @@ use blockdb::hosting::system::{Host, Readers};
 use blockdb::{Code, Db, Error, MasterKey, Options, Result, Timestamp};
 use serde::Serialize;
 
+pub use self::existing::ServerFolder;
 use self::folder::NewFolder;
 use crate::config::Config;
 use crate::config::places::{LOCAL_BACKUPS, is_next_to};
-use crate::transport::tls::authority::{Authority, CERTIFICATE_DAYS, Holder, with_local_names};
+use crate::transport::tls::authority::{
+    Authority, CERTIFICATE_DAYS, Holder, check_hosts, with_local_names,
+};
 
+/// The name of the database in the folder of a server.
+pub const DATABASE: &str = "data";
+const SETTINGS_FILE: &str = "blockdb.toml";
 /// The name, the role and the file of each token.
 const TOKENS: [(&str, &str, &str); 4] = [
     ("admin", "admin", "recovery/admin.token"),
@@ -38,7 +44,7 @@ const KEYS: &str = "data/global_metadata/keys";
 const PORT: u16 = 7420;
 
 const SETTINGS_HEAD: &str = "\
-# The settings that differ from the defaults. `blockdb serve --config FILE --print-config` describes all of them.
+# The settings that differ from the defaults. `blockdb serve FOLDER --print-config` describes all of them.
 # You can append a table again: its values replace the earlier ones.
 ";
 
@@ -82,14 +88,14 @@ pub fn prepare(dir: &Path, choices: &Choices, options: Options) -> Result<Prepar
         for (name, chosen) in [("backup", &choices.backup), ("checkpoints", &choices.publish)] {
             chosen.as_ref().map_or_else(|| folder.create_folder(name), |_| Ok(()))?;
         }
-        folder.write("blockdb.toml", &settings_of(&config), Readers::Owner)
+        folder.write(SETTINGS_FILE, &settings_of(&config), Readers::Owner)
     })?;
     let name = choices.hosts.first().map_or("localhost", String::as_str);
     let name = if name.contains(':') { format!("[{name}]") } else { name.to_owned() };
     Ok(Prepared {
         url: format!("https://{name}:{PORT}"),
-        db: dir.join("data"),
-        config: dir.join("blockdb.toml"),
+        db: dir.join(DATABASE),
+        config: dir.join(SETTINGS_FILE),
         local_risks: local_risks(dir, &config),
     })
 }
@@ -105,19 +111,12 @@ fn config_for(root: &Path, choices: &Choices) -> Result<Config> {
         None => text(root.join(default)),
         Some(address) if address.contains("://") => Ok(address.clone()),
         Some(path) => match std::path::absolute(path) {
-            Ok(path) if !path.starts_with(root.join("data")) => text(path),
+            Ok(path) if !path.starts_with(root.join(DATABASE)) => text(path),
             Ok(_) => Err(Error::invalid(format!("{path} is within the database; name another"))),
             Err(error) => Err(Error::invalid(format!("invalid folder {path:?}: {error}"))),
         },
     };
-    let is_name = |c: char| c.is_ascii_alphanumeric() || "-._*".contains(c);
-    let is_host = |host: &&String| {
-        host.parse::<IpAddr>().is_ok() || (!host.is_empty() && host.chars().all(is_name))
-    };
-    if let Some(wrong) = choices.hosts.iter().find(|host| !is_host(host)) {
-        let advice = "write a name or an IP address without a port, such as db.example.com";
-        return Err(Error::invalid(format!("invalid host {wrong:?}; {advice}")));
-    }
+    check_hosts(&choices.hosts)?;
     let mut config = Config::default();
     if choices.hosts.iter().any(|host| !with_local_names(&[]).contains(host)) {
         let has_ipv6 = choices.hosts.iter().any(|host| host.contains(':'));
@@ -126,6 +125,8 @@ fn config_for(root: &Path, choices: &Choices) -> Result<Config> {
     config.tls.certificate = text(root.join("certs").join("server.crt"))?;
     config.tls.key = text(root.join("certs").join("server.key"))?;
     config.tls.authority = text(root.join("certs").join("ca.crt"))?;
+    config.tls.node_certificate = text(root.join("certs").join("node.crt"))?;
+    config.tls.node_key = text(root.join("certs").join("node.key"))?;
     config.encryption.master_key = text(root.join("master.key"))?;
     config.auth.required = true;
     config.witness.witnesses.clone_from(&choices.witnesses);
@@ -148,9 +149,12 @@ fn settings_of(config: &Config) -> String {
 fn write_certificates(folder: &NewFolder<'_>, choices: &Choices, now: Timestamp) -> Result<()> {
     let (authority, own) = Authority::generate(now)?;
     let hosts = with_local_names(&choices.hosts);
-    let server = authority.sign(Holder::Server(&hosts), now, CERTIFICATE_DAYS)?;
-    folder.write("certs/server.key", &server.key, Readers::Owner)?;
-    folder.write("certs/server.crt", &server.certificate, Readers::All)?;
+    // With the second certificate, the server can become the first node of a cluster.
+    for (name, holder) in [("server", Holder::Server(&hosts)), ("node", Holder::Node)] {
+        let identity = authority.sign(holder, now, CERTIFICATE_DAYS)?;
+        folder.write(&format!("certs/{name}.key"), &identity.key, Readers::Owner)?;
+        folder.write(&format!("certs/{name}.crt"), &identity.certificate, Readers::All)?;
+    }
     folder.write("recovery/ca.key", &own.key, Readers::Owner)?;
     let copies = ["certs/ca.crt", "recovery/ca.crt", "auditor/ca.crt"];
     copies.iter().try_for_each(|name| folder.write(name, &own.certificate, Readers::All))
@@ -162,9 +166,9 @@ fn write_database(folder: &NewFolder<'_>, choices: &Choices, options: Options) -
     for name in ["master.key", "recovery/master.key"] {
         folder.write(name, &format!("{}\n", *master_key), Readers::Owner)?;
     }
-    folder.create_folder("data")?;
+    folder.create_folder(DATABASE)?;
     let options = options.master_key(MasterKey::file(folder.path("master.key")));
-    let db = options.create(true).open(folder.path("data"))?;
+    let db = options.create(true).open(folder.path(DATABASE))?;
     let written = write_access(folder, choices, &db);
     // The database must be closed before a failure removes its files.
     written.and(db.close())?;

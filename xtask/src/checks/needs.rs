@@ -38,11 +38,18 @@ pub enum Need {
     Faketime,
     Mounts,
     Namespaces,
+    Root,
 }
 
 impl Need {
-    const ALL: [Need; 5] =
-        [Need::Postgres, Need::Chromium, Need::Faketime, Need::Mounts, Need::Namespaces];
+    const ALL: [Need; 6] = [
+        Need::Postgres,
+        Need::Chromium,
+        Need::Faketime,
+        Need::Mounts,
+        Need::Namespaces,
+        Need::Root,
+    ];
 
     /// Its name in `#[ignore]`, the tests that need it, and how to get it.
     fn words(self) -> (&'static str, &'static str, &'static str) {
@@ -54,6 +61,7 @@ impl Need {
             Need::Faketime => ("libfaketime", "wrong clocks", "apt-get install libfaketime"),
             Need::Mounts => ("private mounts", "full disks", "allow `unshare --user --mount`"),
             Need::Namespaces => ("network namespaces", "cut links", "run as root, with iproute2"),
+            Need::Root => ("root", "folders of other users", "run as root"),
         }
     }
 
@@ -68,6 +76,9 @@ impl Need {
                 Command::new("unshare").args(options).output().is_ok_and(|ran| ran.status.success())
             }
             Need::Namespaces => network::has_namespaces(),
+            Need::Root => {
+                Command::new("id").arg("-u").output().is_ok_and(|ran| ran.stdout == b"0\n")
+            }
         }
     }
 

@@ -36,7 +36,7 @@ pub enum Part {
     Suites,
     /// The Rust tests that start servers or other processes
     Processes,
-    /// The Rust tests that need PostgreSQL, libfaketime or private mounts
+    /// The Rust tests that need PostgreSQL, libfaketime, private mounts or root
     Machine,
     /// Examples in the documentation
     Doctest,

@@ -7,12 +7,14 @@ use blockdb::{Error, Result, Timestamp};
 use blockdb_server::authority::{
     AUTHORITY_DAYS, Authority, CERTIFICATE_DAYS, Holder, Identity, with_local_names,
 };
+use blockdb_server::setup::ServerFolder;
 use clap::Args;
 
-use crate::args::Cli;
+use crate::args::{Cli, quoted};
 use crate::exit::Outcome;
 use crate::files;
 use crate::output::{Output, note};
+use crate::server_folder::check_user;
 
 const AUTHORITY: [&str; 2] = ["ca.crt", "ca.key"];
 
@@ -37,7 +39,7 @@ To replace certificates before they expire, for the same hosts:
 
 A running server loads new certificates within a few seconds.")]
 pub struct Certs {
-    /// Folder for the files
+    /// Folder for the files, or the folder of a server from `init`
     #[arg(value_name = "FOLDER")]
     folder: PathBuf,
 
@@ -46,7 +48,7 @@ pub struct Certs {
     #[arg(long, value_name = "NAME")]
     host: Vec<String>,
 
-    /// Folder with an existing CA to sign with
+    /// Folder with the files ca.crt and ca.key of an existing CA to sign with
     #[arg(long, value_name = "FOLDER")]
     authority: Option<PathBuf>,
 
@@ -60,21 +62,18 @@ pub struct Certs {
     renew: bool,
 }
 
-/// Loads the CA from `folder`. If there is none and `is_own` is true, creates it.
-fn authority(folder: &Path, is_own: bool, now: Timestamp) -> Result<Authority> {
+/// Loads the CA in `folder`. Returns it with the content of its files.
+fn load_authority(folder: &Path, now: Timestamp) -> Result<(Authority, Identity)> {
     let [certificate, key] = AUTHORITY.map(|name| folder.join(name));
-    if key.exists() {
-        return Authority::from_key(&files::read_text(&key)?);
-    }
-    if certificate.exists() || !is_own {
+    if !key.exists() {
         return Err(Error::invalid(format!(
             "the CA key {} is missing; name its folder with --authority (`init` stores it in `recovery`)",
             key.display()
         )));
     }
-    let (authority, identity) = Authority::generate(now)?;
-    store(folder, "ca", &identity)?;
-    Ok(authority)
+    let identity =
+        Identity { certificate: files::read_text(&certificate)?, key: files::read_text(&key)? };
+    Ok((Authority::load(&certificate.display().to_string(), &identity, now)?, identity))
 }
 
 /// Writes the files `name.key` and `name.crt`.
@@ -86,46 +85,77 @@ fn store(folder: &Path, name: &str, identity: &Identity) -> Result<()> {
 
 impl Certs {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
-        files::create_folder(&self.folder)?;
+        // A folder that has certificates of its own is meant itself.
+        let named =
+            ServerFolder::named_by(&self.folder).filter(|_| !self.folder.join("ca.crt").exists());
+        let folder = named.as_ref().map_or(self.folder.clone(), |named| named.root().join("certs"));
+        let server = named.or_else(|| ServerFolder::around(&folder, "certs"));
+        server.iter().try_for_each(check_user)?;
+        self.write(&folder)?;
+
+        let shown = folder.display();
+        output.line(&format!("{shown}/{}", AUTHORITY[0]))?;
+        let next_step = match &server {
+            _ if self.renew => {
+                "a running server loads the new certificates within a few seconds".to_owned()
+            }
+            Some(server) => format!(
+                "start the server with `blockdb serve {}`",
+                quoted(&server.root().to_string_lossy())
+            ),
+            None => {
+                format!("start the server with `blockdb --db FOLDER serve --certs {shown} --auth`")
+            }
+        };
+        note(cli.output, &format!("clients need this file (BLOCKDB_CA); {next_step}"));
+        Ok(())
+    }
+
+    /// Creates the certificates in `folder`. No file is written before all of them are signed and verified.
+    fn write(&self, folder: &Path) -> Result<()> {
         let kinds = ["server", "node", "client"];
-        let mut paths = kinds.iter().map(|kind| self.folder.join(format!("{kind}.crt")));
+        let mut paths = kinds.iter().map(|kind| folder.join(format!("{kind}.crt")));
         if let Some(path) = paths.find(|path| path.exists() && !self.renew) {
             return Err(Error::invalid(format!(
                 "{} already exists; replace it with --renew, or choose another folder",
                 path.display()
-            ))
-            .into());
+            )));
         }
-        let (place, is_own) = match &self.authority {
-            Some(other) => (other, false),
-            None => (&self.folder, true),
-        };
-        let hosts = self.hosts()?;
+        let hosts = self.hosts(folder)?;
+
+        // Clients trust the CA that the folder has, so only that one may sign.
         let now = Timestamp::from_micros(Host::real().clock.wall_us());
-        let authority = authority(place, is_own, now)?;
-        if !is_own {
-            let certificate = files::read_text(&place.join(AUTHORITY[0]))?;
-            files::replace(&self.folder.join(AUTHORITY[0]), certificate.as_bytes(), Readers::All)?;
+        let is_new =
+            self.authority.is_none() && !AUTHORITY.iter().any(|name| folder.join(name).exists());
+        let (authority, authority_files) = match is_new {
+            true => Authority::generate(now)?,
+            false => load_authority(self.authority.as_deref().unwrap_or(folder), now)?,
+        };
+        let trusted = folder.join(AUTHORITY[0]);
+        let shown = trusted.display().to_string();
+        if trusted.exists() && !authority.is_in(&shown, &files::read_text(&trusted)?)? {
+            return Err(Error::invalid(format!(
+                "--authority names another CA than {shown}, so clients would refuse the new certificates; name the folder \
+                 of that CA. To change the CA, first append its certificate to this file and to the clients' copies"
+            )));
         }
+
         let holders = [Holder::Server(&hosts), Holder::Node, Holder::Client];
-        for (kind, holder) in kinds.into_iter().zip(holders) {
-            store(&self.folder, kind, &authority.sign(holder, now, self.days)?)?;
+        let signed = holders.into_iter().map(|holder| authority.sign(holder, now, self.days));
+        let signed = signed.collect::<Result<Vec<_>>>()?;
+
+        files::create_folder(folder)?;
+        if is_new {
+            store(folder, "ca", &authority_files)?;
+        } else if !trusted.exists() {
+            files::replace(&trusted, authority_files.certificate.as_bytes(), Readers::All)?;
         }
-        let shown = self.folder.display();
-        output.line(&format!("{shown}/{}", AUTHORITY[0]))?;
-        note(
-            cli.output,
-            &format!(
-                "clients need this file (BLOCKDB_CA); start the server with `blockdb --db FOLDER serve --certs {shown} \
-                 --auth`"
-            ),
-        );
-        Ok(())
+        kinds.iter().zip(&signed).try_for_each(|(kind, identity)| store(folder, kind, identity))
     }
 
     /// The names of the server's certificate. Without `--host`, a renewed certificate keeps the names of the earlier one.
-    fn hosts(&self) -> Result<Vec<String>> {
-        let earlier = self.folder.join("server.crt");
+    fn hosts(&self, folder: &Path) -> Result<Vec<String>> {
+        let earlier = folder.join("server.crt");
         let hosts = match self.host.is_empty() && earlier.exists() {
             true => {
                 let path = earlier.display().to_string();

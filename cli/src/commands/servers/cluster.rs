@@ -13,7 +13,7 @@ use blockdb_server::node::cluster::{
 use clap::{Args, Subcommand};
 
 use super::{groups, recover_group, recover_node};
-use crate::args::{Cli, DB_DEFAULT};
+use crate::args::{Cli, DB_DEFAULT, quoted};
 use crate::exit::Outcome;
 use crate::output::{Output, note};
 
@@ -192,7 +192,8 @@ pub(super) fn urls_of(cli: &Cli) -> Result<String> {
     if let Some(urls) = cli.url() {
         return Ok(urls.to_owned());
     }
-    let (dir, options) = (cli.folder()?, cli.writing()?);
+    let dir = cli.folder()?;
+    let options = cli.options()?;
     let shown = dir.display();
     let other = "use the folder of a node, or its URL, such as `--db http://127.0.0.1:7420`";
     let address = match founding::is_member(&options, dir)? {
@@ -253,6 +254,7 @@ fn leave(cli: &Cli, output: &mut Output) -> Outcome {
 impl Init {
     fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
         let dir = cli.folder()?;
+        cli.check_not_lost()?;
         let options = cli.writing()?.create(true);
         if founding::is_member(&options, dir)? {
             let detail = format!("{} already belongs to a cluster", dir.display());
@@ -266,13 +268,19 @@ impl Init {
         let member = Member::new(&self.peer_listen, &self.listen)?;
         founding::found_together(&options, &[(dir.to_owned(), member)])?;
         let shown = dir.display();
+        let peer = &self.peer_listen;
+        let next_steps = match &cli.server_folder {
+            Some(folder) => format!(
+                "`blockdb serve {}`. Each other node needs the same settings and master key; see docs/operate/cluster.md",
+                quoted(&folder.root().to_string_lossy())
+            ),
+            None => format!(
+                "`blockdb --db {shown} serve`, and others with `blockdb --db FOLDER serve --join {peer}`"
+            ),
+        };
         note(
             output.format(),
-            &format!(
-                "{shown} is node 1 of a new cluster. Start it with `blockdb --db {shown} serve`, and others with \
-                 `blockdb --db FOLDER serve --join {}`",
-                self.peer_listen
-            ),
+            &format!("{shown} is node 1 of a new cluster. Start it with {next_steps}"),
         );
         Ok(())
     }

@@ -16,10 +16,11 @@ use crate::output::{Output, note};
 #[command(after_help = "\
 Example:
   blockdb --db https://db.example.com:7420 --ca ca.crt health
-  blockdb health --config /etc/blockdb/blockdb.toml
+  blockdb --db ./shop health
 
 Without a URL in --db or BLOCKDB_DB, the command asks the server of this machine. It finds the port
-and the certificates as the server does: in the environment, in --config and in --certs.
+and the certificates as the server does: in the folder of init, in the environment, in --config and
+in --certs.
 
 It needs no token. Exit status: 0 the server is ready, 1 it is not, or it does not respond.")]
 pub struct Health {
@@ -40,7 +41,7 @@ impl Health {
             None => {
                 // Otherwise another server would be asked.
                 check_folder(&cli.db)?;
-                let config = self.config()?;
+                let config = self.config(cli)?;
                 let has_authority = cli.ca.is_some()
                     || std::env::var_os("BLOCKDB_CA").is_some_and(|ca| !ca.is_empty());
                 if !has_authority && !config.tls.authority.is_empty() {
@@ -48,7 +49,7 @@ impl Health {
                 }
                 let url = url_of(&config)?;
                 // The server of this machine may have another folder.
-                if !cli.has_default_db {
+                if !cli.has_default_db && !cli.names_server_folder {
                     let folder = cli.db.display();
                     note(cli.output, &format!("asking {url}, because {folder} is not a URL"));
                 }
@@ -67,12 +68,13 @@ impl Health {
     }
 
     /// Reads the configuration of the server on this machine.
-    fn config(&self) -> Result<Config> {
+    fn config(&self, cli: &Cli) -> Result<Config> {
         let variables = std::env::vars_os();
         let variables = variables
             .filter_map(|(name, text)| Some((name.into_string().ok()?, text.into_string().ok()?)));
+        let folder = cli.server_folder.as_ref().filter(|_| cli.names_server_folder);
         Sources {
-            file: self.config.clone(),
+            file: self.config.clone().or_else(|| folder.map(|folder| folder.settings_file())),
             environment: variables.collect(),
             certs: self.certs.clone(),
             // The server has checked its address.

@@ -26,7 +26,7 @@ Example:
   blockdb init /srv/shop --host db.example.com \\
       --backup s3://backups/shop --publish s3://audit/shop \\
       --witness 'https://w1.example.com w1.example.com+20324abe+BCms...'
-  blockdb --db /srv/shop/data serve --config /srv/shop/blockdb.toml
+  blockdb serve /srv/shop
 
 It writes settings, TLS certificates, tokens, an encrypted database, and the files for witnesses and
 auditors. The server then makes backups and publishes checkpoints. Notes name the protections that
@@ -74,10 +74,9 @@ impl Init {
         if output.is_json() {
             return Ok(output.object(&prepared)?);
         }
-        let [db, config] =
-            [&prepared.db, &prepared.config].map(|path| quoted(&path.to_string_lossy()));
+        let folder = quoted(&self.folder.to_string_lossy());
         output.line(&format!("Start the server for {}:", prepared.url))?;
-        output.line(&printable(&format!("  blockdb --db {db} serve --config {config}")))?;
+        output.line(&printable(&format!("  blockdb serve {folder}")))?;
         output.line(&printable(&format!("In {}:", self.folder.display())))?;
         for (name, purpose) in PARTS {
             output.line(&format!("  {name:14}{purpose}"))?;

@@ -5,16 +5,17 @@ use std::path::PathBuf;
 
 use blockdb::api::remote::Credentials;
 use blockdb::hosting::node::founding;
-use blockdb::{Code, Error, Result};
+use blockdb::{Code, Error, MasterKey, Result};
 use blockdb_server::node::cluster::{
     JoinRequest, PEER_ADDRESS_DEFAULT, check_address, check_announced,
 };
 use blockdb_server::{Config, NodeFolder, Sources};
 use clap::Args;
 
-use crate::args::Cli;
+use crate::args::{Cli, quoted};
 use crate::exit::Outcome;
-use crate::output::Output;
+use crate::output::{Output, note};
+use crate::server_folder::has_master_key;
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -26,7 +27,7 @@ Example:
 
 For access from other machines, with TLS and tokens:
   blockdb init ./shop --host db.example.com
-  blockdb --db ./shop/data serve --config ./shop/blockdb.toml
+  blockdb serve ./shop
 
 --db must name the folder of a new database; the default folder is used only if it has a database.
 
@@ -34,6 +35,10 @@ Every setting can also be given as an environment variable: calls_max in [limits
 BLOCKDB_LIMITS_CALLS_MAX. SIGTERM shuts the server down cleanly. SIGHUP reloads the configuration.
 On Windows, Ctrl-C shuts it down, and so does the service manager.")]
 pub struct Serve {
+    /// Folder from `blockdb init`, with the settings and the database. Unlike --db, it never gets a new database
+    #[arg(value_name = "FOLDER")]
+    pub folder: Option<PathBuf>,
+
     /// Address and port to listen on; 127.0.0.1:7420 by default. Addresses reachable from other machines need --certs
     /// and --auth
     #[arg(long, value_name = "ADDR")]
@@ -86,7 +91,7 @@ pub struct Serve {
 
 impl Serve {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
-        let sources = Sources {
+        let mut sources = Sources {
             file: self.config.clone(),
             // Variables that are not valid UTF-8 cannot be settings.
             environment: std::env::vars_os()
@@ -99,6 +104,9 @@ impl Serve {
             auth: self.auth,
             insecure: self.insecure,
         };
+        if sources.file.is_none() {
+            sources.file = settings_of_folder(cli, &sources)?;
+        }
         let mut config = sources.load()?;
         if let Some(region) = &self.region {
             config.cluster.region.clone_from(region);
@@ -121,6 +129,13 @@ impl Serve {
             let detail = "a server with tokens needs a folder, where it stores the token of the administrator; name one \
                           with --db";
             return Err(Error::new(Code::Unsupported, detail).into());
+        }
+        if self.join.is_empty() {
+            cli.check_not_lost()?;
+        }
+        // A server that names only its database may always have run as root.
+        if cli.names_server_folder {
+            cli.check_user()?;
         }
         let options = cli.options_to_serve(&config)?.encrypts(self.encrypt);
         let has_files = cli.url().is_none() && !cli.is_in_memory();
@@ -181,6 +196,23 @@ impl Serve {
         }
         Ok(security.credentials())
     }
+}
+
+/// Returns the file of settings in the server's folder. A command line that names only the database, and has a master key of its
+/// own, is complete without this file. Its clients may use neither TLS nor tokens, so it runs as it is written.
+fn settings_of_folder(cli: &Cli, sources: &Sources) -> Result<Option<PathBuf>> {
+    let Some(folder) = &cli.server_folder else { return Ok(None) };
+    let has_own_key = MasterKey::of_environment().is_some() || has_master_key(&sources.read()?);
+    if cli.names_server_folder || !has_own_key {
+        return Ok(Some(folder.settings_file()));
+    }
+    let warning = format!(
+        "warning: the tokens, backups and witnesses that {} requires do not apply to this start; use `blockdb serve {}`",
+        folder.settings_file().display(),
+        quoted(&folder.root().to_string_lossy())
+    );
+    note(cli.output, &warning);
+    Ok(None)
 }
 
 /// Raises the soft limit of open files. It is often 1,024, which is less than the default limit of connections.

@@ -29,8 +29,8 @@ pub struct Repair {
 
 impl Repair {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
-        let options =
-            crate::open::options().participant(Participant::Command).wait_ms(cli.wait_ms());
+        cli.check_user()?;
+        let options = cli.options()?.participant(Participant::Command).wait_ms(cli.wait_ms());
         let report = options.repair(cli.folder()?, self.name.as_deref())?;
         output.list(&report.collections, &["collection", "records", "indexes"], |each| {
             vec![each.name.clone(), each.records.to_string(), each.indexes.to_string()]

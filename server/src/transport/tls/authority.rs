@@ -1,5 +1,11 @@
-//! A private certificate authority, and the certificates that it signs for servers, nodes and clients. The caller stores
-//! the files.
+//! A private certificate authority, and the certificates that it signs for servers, nodes and clients. Each certificate is read
+//! back and verified before it is returned. The caller stores the files.
+
+mod issuer;
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
 
 use blockdb::hosting::node::peers::NODE_NAME;
 use blockdb::{Error, Result, Timestamp};
@@ -9,17 +15,26 @@ use rcgen::{
     BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, KeyUsagePurpose,
     date_time_ymd,
 };
+use rustls::RootCertStore;
+use rustls::client::verify_server_cert_signed_by_trust_anchor;
+use rustls::pki_types::{CertificateDer, DnsName, UnixTime};
+use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
+
+use super::{certificates, provider, unusable, x509};
 
 /// Validity of the CA certificate: ten years.
 pub const AUTHORITY_DAYS: u32 = 3650;
-/// The default validity of other certificates. Apple's systems accept no longer one.
-pub const CERTIFICATE_DAYS: u32 = 825;
+/// The default validity of other certificates. They also begin a day early, and Apple's systems accept 825 days in all.
+pub const CERTIFICATE_DAYS: u32 = 824;
 /// The names of the machine itself.
 const LOCAL: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 const DAY_US: i64 = 24 * 3600 * 1_000_000;
 
 /// Signs certificates.
-pub struct Authority(Issuer<'static, KeyPair>);
+pub struct Authority {
+    issuer: Issuer<'static, KeyPair>,
+    certificate: CertificateDer<'static>,
+}
 
 /// A certificate and its private key.
 pub struct Identity {
@@ -43,17 +58,37 @@ pub enum Holder<'a> {
 impl Authority {
     /// Creates an authority that is valid for [`AUTHORITY_DAYS`] from `now`. Returns it with its certificate and key.
     pub fn generate(now: Timestamp) -> Result<(Authority, Identity)> {
-        let (mut params, key) = (authority_params()?, KeyPair::generate().map_err(failed)?);
+        let mut params = params("BlockDB private authority", Vec::new())?;
+        params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+        params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         set_validity(&mut params, now, AUTHORITY_DAYS)?;
+        let key = KeyPair::generate().map_err(failed)?;
         let certificate = params.self_signed(&key).map_err(failed)?.pem();
         let identity = Identity { certificate, key: key.serialize_pem() };
-        Ok((Authority(Issuer::new(params, key)), identity))
+        Ok((Authority::load("the new CA", &identity, now)?, identity))
     }
 
-    /// The authority for which [`Authority::generate`] has returned this key.
-    pub fn from_key(pem: &str) -> Result<Authority> {
-        let key = KeyPair::from_pem(pem).map_err(failed)?;
-        Ok(Authority(Issuer::new(authority_params()?, key)))
+    /// An existing authority, which another program may have created. Among several certificates, the last one for the key is
+    /// its own. `path` is their file, for errors.
+    pub fn load(path: &str, identity: &Identity, now: Timestamp) -> Result<Authority> {
+        let key = KeyPair::from_pem(&identity.key).map_err(|error| {
+            let advice = "it must be RSA, P-256, P-384 or Ed25519, without a password, as `openssl pkey -in FILE` prints it";
+            unusable(&format!("the key of {path}"), format!("{error}; {advice}"))
+        })?;
+        for certificate in certificates(path, identity.certificate.as_bytes())?.into_iter().rev() {
+            let fields = x509::parse(path, &certificate)?.tbs_certificate;
+            if fields.subject_public_key_info.subject_public_key.raw_bytes() == key.public_key_raw()
+            {
+                let issuer = issuer::read(path, &fields, key, now)?;
+                return Ok(Authority { issuer, certificate });
+            }
+        }
+        Err(unusable(path, "the key next to it belongs to another CA"))
+    }
+
+    /// Whether a client that trusts the certificates in `pem` trusts this authority. `path` is their file, for errors.
+    pub fn is_in(&self, path: &str, pem: &str) -> Result<bool> {
+        Ok(certificates(path, pem.as_bytes())?.contains(&self.certificate))
     }
 
     /// Creates a key, and signs a certificate for it that is valid for `days` from `now`.
@@ -63,15 +98,54 @@ impl Authority {
             Holder::Node => ("node", vec![NODE_NAME.to_owned()], vec![ServerAuth, ClientAuth]),
             Holder::Client => ("client", vec!["client.blockdb".to_owned()], vec![ClientAuth]),
         };
+        check_hosts(&hosts)?;
         let mut params = params(&format!("BlockDB {kind}"), hosts)?;
         set_validity(&mut params, now, days)?;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = usages;
         params.use_authority_key_identifier_extension = true;
         let key = KeyPair::generate().map_err(failed)?;
-        let certificate = params.signed_by(&key, &self.0).map_err(failed)?.pem();
+        let certificate = params.signed_by(&key, &self.issuer).map_err(failed)?.pem();
+        self.verify(&certificate, holder, now)?;
         Ok(Identity { certificate, key: key.serialize_pem() })
     }
+
+    /// Checks a new certificate as the other side of a connection will. The authority may be limited to certain names, for example.
+    fn verify(&self, pem: &str, holder: Holder<'_>, now: Timestamp) -> Result<()> {
+        let refused = |error: rustls::Error| {
+            failed(format!("clients that trust the CA would refuse it: {error}"))
+        };
+        let certificate = certificates("the new certificate", pem.as_bytes())?.remove(0);
+        let now = UnixTime::since_unix_epoch(since_epoch(now));
+        let mut roots = RootCertStore::empty();
+        roots.add(self.certificate.clone()).map_err(failed)?;
+        if matches!(holder, Holder::Server(_) | Holder::Node) {
+            let parsed = ParsedCertificate::try_from(&certificate).map_err(refused)?;
+            let algorithms = provider().signature_verification_algorithms.all;
+            verify_server_cert_signed_by_trust_anchor(&parsed, &roots, &[], now, algorithms)
+                .map_err(refused)?;
+        }
+        if matches!(holder, Holder::Client | Holder::Node) {
+            let builder = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider());
+            let verifier = builder.build().map_err(failed)?;
+            verifier.verify_client_cert(&certificate, &[], now).map_err(refused)?;
+        }
+        Ok(())
+    }
+}
+
+/// Refuses a text that a certificate cannot have as a name (RFC 5280 section 4.2.1.6). A name can begin with `*.`.
+pub fn check_hosts(hosts: &[String]) -> Result<()> {
+    for host in hosts {
+        let name = host.strip_prefix("*.").unwrap_or(host);
+        let is_name = DnsName::try_from(name).is_ok() && !name.ends_with('.');
+        if !is_name && host.parse::<IpAddr>().is_err() {
+            let advice =
+                "give --host one name or IP address without a port, such as db.example.com";
+            return Err(Error::invalid(format!("invalid host {host:?}; {advice}")));
+        }
+    }
+    Ok(())
 }
 
 /// The names for a server's certificate: `hosts`, and those of the machine itself.
@@ -91,12 +165,8 @@ fn params(name: &str, hosts: Vec<String>) -> Result<CertificateParams> {
     Ok(params)
 }
 
-/// Parameters of the CA certificate. They are constant, so that the CA key alone is enough to sign again.
-fn authority_params() -> Result<CertificateParams> {
-    let mut params = params("BlockDB private authority", Vec::new())?;
-    params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-    params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-    Ok(params)
+fn since_epoch(time: Timestamp) -> Duration {
+    Duration::from_micros(time.micros().max(0).unsigned_abs())
 }
 
 /// The validity begins on the day before `now`, because the clocks of other machines may be slow.

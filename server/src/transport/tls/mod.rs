@@ -4,8 +4,8 @@
 #[cfg(feature = "authority")]
 pub mod authority;
 mod expiry;
-mod names;
 mod port;
+mod x509;
 
 use std::fmt;
 use std::sync::Arc;
@@ -23,8 +23,8 @@ use rustls::{ClientConfig, RootCertStore, ServerConfig};
 
 use crate::config::{TlsSettings, read_file};
 use expiry::Expiry;
-pub use names::names_of;
 pub use port::{Judged, Peer, Port};
+pub use x509::names_of;
 
 /// HTTP/2 first: gRPC needs it.
 const PROTOCOLS: [&[u8]; 2] = [b"h2", b"http/1.1"];

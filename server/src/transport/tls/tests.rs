@@ -52,7 +52,7 @@ impl Authority {
 
 #[test]
 fn the_names_of_a_certificate_are_read() {
-    let names = [HOST, "*.example.com", "10.0.0.5", "::1"];
+    let names = [HOST, "*.example.com", "10.0.0.5", "::1", "fd00:0:0:1::5", "2001:db8::1:0:0:1"];
     let Identity([pem, _]) = Authority::new().sign(&names, 2999);
     assert_eq!(names_of("server.crt", pem.as_bytes()).unwrap(), names);
     let error = names_of("server.crt", b"nonsense").unwrap_err();

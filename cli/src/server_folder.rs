@@ -1,0 +1,95 @@
+//! Lets commands take the folder of `init`: `--db` then means its database, and its settings name the master key.
+
+use blockdb::{Error, MasterKey, Options, Result};
+use blockdb_server::Config;
+use blockdb_server::setup::{DATABASE, ServerFolder};
+
+use crate::args::{Cli, Command};
+
+impl Cli {
+    /// Sets [`Cli::server_folder`] if the command line names such a folder, or the database in it.
+    pub fn find_server_folder(&mut self) -> Result<()> {
+        let served = match &self.command {
+            Command::Serve(serve) => serve.folder.as_deref(),
+            // These make databases of their own.
+            Command::Init(_) | Command::Dev(_) => return Ok(()),
+            _ => None,
+        };
+        let named = match served {
+            Some(_) if self.has_db_argument => {
+                return Err(Error::invalid("`serve FOLDER` takes no --db: it serves FOLDER/data"));
+            }
+            Some(root) => Some(ServerFolder::at(root)?),
+            None if self.folder().is_err() => return Ok(()),
+            None => ServerFolder::named_by(&self.db),
+        };
+        if let Some(folder) = &named {
+            self.db = folder.database();
+            self.has_default_db = false;
+            self.names_server_folder = true;
+        }
+        self.server_folder = named.or_else(|| ServerFolder::around(&self.db, DATABASE));
+
+        // These commands connect to the node of the folder, so they need its CA.
+        let has_authority =
+            self.ca.is_some() || std::env::var_os("BLOCKDB_CA").is_some_and(|ca| !ca.is_empty());
+        if let (Command::Cluster(_), Some(folder)) = (&self.command, &self.server_folder)
+            && self.names_server_folder
+            && !has_authority
+        {
+            let authority = folder.settings()?.tls.authority;
+            self.ca = (!authority.is_empty()).then(|| authority.into());
+        }
+        Ok(())
+    }
+
+    /// The settings that name the master key. Returns `None` if the environment has a key, because that one applies.
+    pub fn settings_with_key(&self) -> Result<Option<Config>> {
+        let folder = self.server_folder.as_ref().filter(|_| MasterKey::of_environment().is_none());
+        folder.map(ServerFolder::settings).transpose()
+    }
+}
+
+/// Adds the master key that `config` names, if it names one.
+pub fn with_master_key(options: Options, config: &Config) -> Result<Options> {
+    Ok(match (&*config.encryption.master_key, &*config.encryption.master_key_command) {
+        ("", "") => options,
+        ("", command) => options.master_key(MasterKey::command(command)?),
+        (file, _) => options.master_key(MasterKey::file(file)),
+    })
+}
+
+/// Whether `config` names a master key.
+pub fn has_master_key(config: &Config) -> bool {
+    !config.encryption.master_key.is_empty() || !config.encryption.master_key_command.is_empty()
+}
+
+/// Refuses to let root write to the folder of another user's server, which could not use root's files. The permissions of the
+/// folder stop all other users.
+#[cfg(unix)]
+pub fn check_user(folder: &ServerFolder) -> Result<()> {
+    use std::os::unix::fs::MetadataExt;
+
+    if !rustix::process::geteuid().is_root() {
+        return Ok(());
+    }
+    // Before a restore, the folder of the database is missing, or is a new volume of root.
+    let path = match folder.check_database() {
+        Ok(()) => folder.database(),
+        Err(_) => folder.root().to_owned(),
+    };
+    match path.metadata().map_err(|error| Error::storage("read", &path, error))?.uid() {
+        0 => Ok(()),
+        owner => Err(Error::invalid(format!(
+            "{} belongs to the user {owner}, whose server could not use files that root writes; run this command with \
+             `sudo -u '#{owner}'`",
+            path.display()
+        ))),
+    }
+}
+
+/// New files inherit the permissions of their folder.
+#[cfg(not(unix))]
+pub fn check_user(_folder: &ServerFolder) -> Result<()> {
+    Ok(())
+}

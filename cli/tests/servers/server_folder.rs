@@ -1,0 +1,126 @@
+//! Commands take the folder of `init`, and find the settings and the master key there.
+#![cfg(unix)]
+
+use blockdb_test_support::server::Server;
+use blockdb_test_support::{clusters, ports, wait};
+
+use crate::shell::Shell;
+
+/// Runs `init` for the folder `shop`. Returns the address of its server.
+fn init(shell: &Shell) -> String {
+    let address = ports::reserve_address();
+    shell.write(
+        "more",
+        format!("[server]\nlisten = \"{address}\"\n[alerts]\ndisk_free_bytes_min = 1\n"),
+    );
+    shell.ok("blockdb init shop && cat more >> shop/blockdb.toml && mv shop/recovery safe");
+    address
+}
+
+#[test]
+fn commands_need_no_option_for_the_key_or_the_certificates() {
+    let shell = Shell::new();
+    init(&shell);
+    for command in [
+        "create orders",
+        "insert orders --key o-1 '{}'",
+        "prove orders o-1 -o receipt",
+        "repair",
+        "verify",
+        "backup copy",
+    ] {
+        shell.ok(&format!("blockdb --db shop {command}"));
+    }
+    shell.ok("mv shop/data old && mkdir -p shop/data/lost+found && blockdb --db shop restore copy");
+    for place in ["blockdb --db shop", "blockdb --db shop/data/", "cd shop && blockdb --db data"] {
+        assert_eq!(shell.ok(&format!("{place} count orders")), "1\n");
+    }
+    assert!(shell.run("blockdb --db old count orders").stderr.contains("is encrypted"));
+    let before = shell.read("shop/certs/node.crt");
+    shell.ok("blockdb certs shop --renew --authority safe");
+    assert_ne!(shell.read("shop/certs/node.crt"), before);
+}
+
+#[test]
+fn each_way_to_name_the_folder_starts_the_server_with_its_settings() {
+    let shell = Shell::new();
+    let address = init(&shell);
+    for start in ["serve shop", "--db shop serve", "--db shop/data serve"] {
+        let server = Server::of(shell.blockdb(start));
+        assert_eq!(shell.ok("blockdb --db shop health"), "ready\n");
+        let ran =
+            shell.run(&format!("blockdb --db https://{address} --ca safe/ca.crt collections"));
+        assert!(ran.stderr.contains("unauthenticated"), "{start}: {ran:?}");
+        assert!(server.terminate().success());
+    }
+}
+
+#[test]
+fn a_start_with_its_own_key_keeps_its_meaning_and_warns() {
+    let shell = Shell::new();
+    init(&shell);
+    let ran =
+        shell.run("BLOCKDB_MASTER_KEY=safe/master.key blockdb --db shop/data serve --print-config");
+    assert!(ran.stdout.contains("required = false"), "{ran:?}");
+    assert!(ran.stderr.contains("use `blockdb serve shop`"), "{ran:?}");
+}
+
+#[test]
+fn a_missing_volume_gets_no_new_database() {
+    let shell = Shell::new();
+    init(&shell);
+    shell.ok("mv shop/data unmounted && mkdir shop/data empty");
+    let before = shell.files("");
+    for command in [
+        "serve shop",
+        "serve empty",
+        "--db shop/data serve --config shop/blockdb.toml",
+        "--db shop create orders",
+        "--db shop cluster init",
+    ] {
+        let ran = shell.run(&format!("blockdb {command}"));
+        assert!(ran.status != 0 && ran.stderr.contains("mount its volume"), "{command}: {ran:?}");
+    }
+    assert!(shell.files("") == before);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn root_reads_the_folder_of_another_user_but_leaves_no_file_in_it() {
+    let shell = Shell::new();
+    init(&shell);
+    shell.ok(
+        "blockdb --db shop create orders && blockdb --db shop backup copy && chown -R 4711 shop",
+    );
+    let assert_refused = |command: &str| {
+        let ran = shell.run(&format!("blockdb {command}"));
+        assert!(ran.stderr.contains("sudo -u '#4711'"), "{command}: {ran:?}");
+    };
+    assert_refused("serve shop");
+    assert_refused("--db shop repair");
+    assert_refused("--db shop/data key rotate");
+    assert_refused("certs shop/certs --renew --authority safe");
+    assert_eq!(shell.ok("blockdb --db shop count orders"), "0\n");
+    shell.ok("blockdb --db shop verify && mv shop/data shop/old");
+    assert_refused("--db shop restore copy");
+    assert_eq!(shell.ok("find shop -user 0"), "");
+}
+
+#[test]
+fn the_server_becomes_a_node_that_another_one_joins() {
+    clusters::run_alone();
+    let shell = Shell::new();
+    let address = init(&shell);
+    let [peer, second, second_peer] = [(); 3].map(|()| ports::reserve_address());
+    shell.ok(&format!("blockdb --db shop cluster init --listen {address} --peer-listen {peer}"));
+    // On another machine, the folder would have the same path.
+    shell.ok("blockdb certs two/certs --authority safe && cp shop/master.key two && sed s,/shop/,/two/, shop/blockdb.toml > two/blockdb.toml");
+    let _first = Server::of(shell.blockdb("serve shop"));
+    let join =
+        format!("serve two --join {peer} --listen {second} --peer-listen {second_peer} --learner");
+    let _second = Server::of(shell.blockdb(&join));
+    wait::until("the second node is a member", || {
+        let status = "blockdb --db shop --token-file shop/tokens/operator.token cluster status";
+        shell.run(status).stdout.contains("learner")
+    });
+}

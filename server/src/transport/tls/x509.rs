@@ -1,0 +1,39 @@
+//! Reads the names in certificates. A peer's certificate is never judged here: rustls does that.
+
+use std::net::IpAddr;
+
+use blockdb::Result;
+use x509_cert::Certificate;
+use x509_cert::der::Decode;
+use x509_cert::ext::pkix::SubjectAltName;
+use x509_cert::ext::pkix::name::GeneralName;
+
+use super::{certificates, unusable};
+
+/// Parses a certificate. `path` is its file, for errors.
+pub(super) fn parse(path: &str, der: &[u8]) -> Result<Certificate> {
+    Certificate::from_der(der).map_err(|error| unusable(path, error))
+}
+
+/// Returns the host names and IP addresses of the first certificate in `pem`. `path` is its file, for errors.
+pub fn names_of(path: &str, pem: &[u8]) -> Result<Vec<String>> {
+    let certificate = parse(path, &certificates(path, pem)?[0])?;
+    let extension = certificate.tbs_certificate.get::<SubjectAltName>();
+    match extension.map_err(|error| unusable(path, error))? {
+        Some((_is_critical, names)) => Ok(names.0.iter().filter_map(host).collect()),
+        None => Ok(Vec::new()),
+    }
+}
+
+/// Returns `None` for other kinds of names, such as mail addresses.
+fn host(name: &GeneralName) -> Option<String> {
+    match name {
+        GeneralName::DnsName(name) => Some(name.as_str().to_owned()),
+        GeneralName::IpAddress(bytes) => {
+            let version_4 = <[u8; 4]>::try_from(bytes.as_bytes()).map(IpAddr::from);
+            let version_6 = <[u8; 16]>::try_from(bytes.as_bytes()).map(IpAddr::from);
+            version_4.or(version_6).ok().map(|address| address.to_string())
+        }
+        _ => None,
+    }
+}
