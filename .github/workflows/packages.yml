@@ -123,7 +123,7 @@ jobs:
         with: { name: phone-ios, path: blockdb-swift.tar.gz, if-no-files-found: error }
 
   release:
-    needs: platform
+    needs: [platform, android, ios]
     runs-on: ubuntu-24.04
     timeout-minutes: 60
     steps:
@@ -135,7 +135,7 @@ jobs:
         with: { node-version: "24" }
       - run: rustup toolchain install stable --profile minimal --no-self-update && rustup default stable
       - uses: actions/download-artifact@v8
-        with: { path: packages, pattern: "!phone-*", merge-multiple: true }
+        with: { path: packages, merge-multiple: true }
       # This also adds the checker, blockdb-checker-VERSION.html.
       - run: cargo xtask release packages
       - uses: actions/upload-artifact@v7

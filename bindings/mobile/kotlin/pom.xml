@@ -20,9 +20,10 @@
   <properties>
     <blockdb.build>${project.basedir}/../../../target/sdk</blockdb.build>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
-    <maven.compiler.release>17</maven.compiler.release>
+    <!-- An app cannot inline functions that were compiled for a later Java than its own. New Android projects use 11. -->
+    <maven.compiler.release>11</maven.compiler.release>
     <kotlin.version>2.4.21</kotlin.version>
-    <kotlin.compiler.jvmTarget>17</kotlin.compiler.jvmTarget>
+    <kotlin.compiler.jvmTarget>11</kotlin.compiler.jvmTarget>
   </properties>
 
   <dependencies>
@@ -106,6 +107,8 @@
               <goal>test-compile</goal>
             </goals>
             <configuration>
+              <jvmTarget>17</jvmTarget>
+              <jdkRelease>17</jdkRelease>
               <sourceDirs>
                 <sourceDir>src/test/kotlin</sourceDir>
                 <sourceDir>example/src/main/kotlin</sourceDir>
@@ -120,6 +123,27 @@
             <version>${kotlin.version}</version>
           </dependency>
         </dependencies>
+      </plugin>
+      <!-- Fails if a class uses something that Android 8 (API 26) lacks. It runs with the tests, and not for the AAR. -->
+      <plugin>
+        <groupId>org.codehaus.mojo</groupId>
+        <artifactId>animal-sniffer-maven-plugin</artifactId>
+        <version>1.24</version>
+        <configuration>
+          <signature>
+            <groupId>net.sf.androidscents.signature</groupId>
+            <artifactId>android-api-level-26</artifactId>
+            <version>8.0.0_r2</version>
+          </signature>
+        </configuration>
+        <executions>
+          <execution>
+            <phase>process-classes</phase>
+            <goals>
+              <goal>check</goal>
+            </goals>
+          </execution>
+        </executions>
       </plugin>
       <plugin>
         <groupId>org.apache.maven.plugins</groupId>

@@ -8,7 +8,11 @@ package=$(cd "$(dirname "$0")" && pwd)
 cd "$package/../../.."
 build=$PWD/target/sdk/apple
 rm -rf "$build"
-mkdir -p "$build/headers/blockdbFFI"
+mkdir -p "$build/headers/blockdbFFI" "$build/simulator" "$build/mac"
+
+# The versions of Package.swift. Without them, C code would be compiled for the newest system that Xcode knows.
+export IPHONEOS_DEPLOYMENT_TARGET=16.0
+export MACOSX_DEPLOYMENT_TARGET=13.0
 
 library() { echo "target/$1/mobile/libblockdb_mobile.a"; }
 for target in aarch64-apple-ios aarch64-apple-ios-sim x86_64-apple-ios aarch64-apple-darwin x86_64-apple-darwin; do
@@ -20,12 +24,11 @@ for target in aarch64-apple-ios aarch64-apple-ios-sim x86_64-apple-ios aarch64-a
     cargo rustc -p blockdb-mobile --no-default-features --features $features --lib --crate-type staticlib \
         --profile mobile --locked --target "$target"
 done
-lipo -create "$(library aarch64-apple-ios-sim)" "$(library x86_64-apple-ios)" -output "$build/simulator.a"
-lipo -create "$(library aarch64-apple-darwin)" "$(library x86_64-apple-darwin)" -output "$build/mac.a"
+# SwiftPM links a library only if its name begins with "lib".
+lipo -create "$(library aarch64-apple-ios-sim)" "$(library x86_64-apple-ios)" -output "$build/simulator/libblockdb_mobile.a"
+lipo -create "$(library aarch64-apple-darwin)" "$(library x86_64-apple-darwin)" -output "$build/mac/libblockdb_mobile.a"
 
-cargo build -p blockdb-mobile --features bindgen --locked
-target/debug/uniffi-bindgen generate --no-format --language swift --out-dir "$build/generated" \
-    target/debug/libblockdb_mobile.dylib
+sh bindings/mobile/generate.sh swift "$build/generated"
 cp "$build/generated/blockdbFFI.h" "$build/headers/blockdbFFI"
 cp "$build/generated/blockdbFFI.modulemap" "$build/headers/blockdbFFI/module.modulemap"
 mkdir -p "$package/Sources/BlockDBNative"
@@ -34,6 +37,6 @@ cp "$build/generated/BlockDBNative.swift" "$package/Sources/BlockDBNative"
 rm -rf "$package/blockdbFFI.xcframework"
 xcodebuild -create-xcframework \
     -library "$(library aarch64-apple-ios)" -headers "$build/headers" \
-    -library "$build/simulator.a" -headers "$build/headers" \
-    -library "$build/mac.a" -headers "$build/headers" \
+    -library "$build/simulator/libblockdb_mobile.a" -headers "$build/headers" \
+    -library "$build/mac/libblockdb_mobile.a" -headers "$build/headers" \
     -output "$package/blockdbFFI.xcframework"
