@@ -145,10 +145,7 @@ impl Cli {
     #[cfg(feature = "server")]
     pub fn options_to_serve(&self, config: &blockdb_server::Config) -> Result<Options> {
         let server = &config.server;
-        let options = match server_folder::has_master_key(config) {
-            true => server_folder::with_master_key(options(), config)?,
-            false => self.options()?,
-        };
+        let options = server_folder::with_master_key(options(), config)?;
         let options = self.as_command(options)?.memory_mb(server.memory_mb.into());
         let options = options.durability(blockdb::Durability::parse(&server.durability)?);
         Ok(match config.archive.for_engine() {

@@ -1,10 +1,12 @@
 //! Lets commands take the folder of `init`: `--db` then means its database, and its settings name the master key.
 
+use blockdb::hosting::node::founding;
 use blockdb::{Error, MasterKey, Options, Result};
 use blockdb_server::Config;
 use blockdb_server::setup::{DATABASE, ServerFolder};
 
 use crate::args::{Cli, Command};
+use crate::output::note;
 
 impl Cli {
     /// Sets [`Cli::server_folder`] if the command line names such a folder, or the database in it.
@@ -27,6 +29,13 @@ impl Cli {
             self.db = folder.database();
             self.has_default_db = false;
             self.names_server_folder = true;
+        } else if ServerFolder::around(&self.db.join(DATABASE), DATABASE).is_some() {
+            // Earlier versions have created such a database when a command named the folder of a server.
+            let shown = self.db.display();
+            let warning = format!(
+                "warning: this uses a second database in {shown}; that of the server is {shown}/{DATABASE}"
+            );
+            note(self.output, &warning);
         }
         self.server_folder = named.or_else(|| ServerFolder::around(&self.db, DATABASE));
 
@@ -39,6 +48,15 @@ impl Cli {
         {
             let authority = folder.settings()?.tls.authority;
             self.ca = (!authority.is_empty()).then(|| authority.into());
+        }
+        Ok(())
+    }
+
+    /// If the user has named the folder of a node, sets the address on which this node listens for clients.
+    pub fn listen_as_node(&self, config: &mut Config, options: &Options) -> Result<()> {
+        if self.names_server_folder && founding::is_member(options, &self.db)? {
+            let announced = founding::client_address(options, &self.db)?;
+            config.server.listen = ServerFolder::listen_of_node(config, &announced)?;
         }
         Ok(())
     }

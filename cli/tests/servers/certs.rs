@@ -99,3 +99,12 @@ fn the_default_validity_is_the_longest_that_apple_accepts() {
         assert_eq!(time_us("-enddate") - time_us("-startdate"), 825 * 24 * 3600 * 1_000_000);
     }
 }
+
+#[test]
+fn a_certificate_of_an_intermediate_authority_leads_to_the_root() {
+    let shell = Shell::new();
+    company(&shell, "root", P256, "-subj /CN=Root");
+    company(&shell, "team", P256, "-subj /CN=Team -CA root/ca.crt -CAkey root/ca.key");
+    shell.ok("blockdb certs certs --authority team");
+    shell.ok("openssl verify -CAfile root/ca.crt -untrusted certs/server.crt certs/server.crt");
+}

@@ -66,6 +66,26 @@ fn a_start_with_its_own_key_keeps_its_meaning_and_warns() {
 }
 
 #[test]
+fn a_folder_is_served_only_with_its_own_settings() {
+    let shell = Shell::new();
+    init(&shell);
+    for (line, cause) in [
+        ("blockdb serve shop --config more", "would replace all settings"),
+        ("blockdb --db shop/data serve --config more", "is encrypted"),
+        ("cp -a shop copy && blockdb serve copy", "has the paths of the folder"),
+        ("mv shop moved && blockdb --db moved collections", "has the paths of the folder"),
+        (
+            "rm moved/blockdb.toml && blockdb --db moved create orders",
+            "blockdb.toml cannot be read",
+        ),
+    ] {
+        let ran = shell.run(line);
+        assert!(ran.status != 0 && ran.stderr.contains(cause), "{line}: {ran:?}");
+    }
+    shell.ok("sed s,/shop/,/moved/, copy/blockdb.toml > moved/blockdb.toml && blockdb --db moved create orders");
+}
+
+#[test]
 fn a_missing_volume_gets_no_new_database() {
     let shell = Shell::new();
     init(&shell);

@@ -508,7 +508,7 @@ impl Config {
         let (address, listen) = (self.listen_address()?, &self.server.listen);
         let is_name = listen.parse::<SocketAddr>().is_err() && !listen.starts_with("localhost:");
         match is_name && self.may_be_public() {
-            true => Ok((wildcard::for_name(listen)?, address.port()).into()),
+            true => wildcard::with_port_of(listen),
             false => Ok(address),
         }
     }

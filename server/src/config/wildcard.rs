@@ -12,6 +12,14 @@ pub fn for_name(address: &str) -> Result<IpAddr> {
     Ok(for_addresses(resolved))
 }
 
+/// [`for_name`] with the port of `address`.
+pub fn with_port_of(address: &str) -> Result<SocketAddr> {
+    let port = address.rsplit(':').next().and_then(|port| port.parse().ok());
+    let port =
+        port.ok_or_else(|| Error::invalid(format!("the address {address:?} has no port")))?;
+    Ok(SocketAddr::new(for_name(address)?, port))
+}
+
 /// A name with both kinds of address gets IPv4, because clients try each address, and some machines have IPv6 turned off.
 fn for_addresses(mut resolved: impl Iterator<Item = SocketAddr>) -> IpAddr {
     match resolved.any(|address| address.is_ipv4()) {
@@ -30,5 +38,6 @@ mod tests {
         assert_eq!(of("[fd00::5]:1 [fd00::6]:1").to_string(), "::");
         assert_eq!(of("[fd00::5]:1 10.0.0.5:1").to_string(), "0.0.0.0");
         assert_eq!(of("10.0.0.5:1").to_string(), "0.0.0.0");
+        assert_eq!(with_port_of("[fd00::5]:7000").unwrap().to_string(), "[::]:7000");
     }
 }

@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 
 use blockdb::{Code, Error, Result};
 
-use super::{DATABASE, SETTINGS_FILE};
-use crate::config::{Config, Sources};
+use super::{DATABASE, PORT, SETTINGS_FILE};
+use crate::config::{Config, Sources, wildcard};
 
 /// Entries that show that `init` has made a folder. Operators move some of them away, so one is enough.
 const MARKS: [&str; 3] = ["auditor/auditor.token", "tokens/operator.token", "recovery/ca.key"];
@@ -61,9 +61,33 @@ impl ServerFolder {
         self.root.join(SETTINGS_FILE)
     }
 
-    /// Reads its settings.
+    /// Reads its settings. Their paths are absolute, so a folder that was copied or moved is refused until they are changed. A
+    /// copy would otherwise write into the backup of the original.
     pub fn settings(&self) -> Result<Config> {
-        Sources { file: Some(self.settings_file()), ..Sources::default() }.read()
+        let config = Sources { file: Some(self.settings_file()), ..Sources::default() }.read()?;
+        match self.other_root_in(&config) {
+            None => Ok(config),
+            Some(other) => Err(Error::invalid(format!(
+                "{} has the paths of the folder {}; replace them by those of this folder. If this is a copy, also give it its \
+                 own backup.place and publish.place, and no witnesses",
+                self.settings_file().display(),
+                other.display()
+            ))),
+        }
+    }
+
+    /// The folder for which `init` has written `config`, unless it is this one.
+    fn other_root_in<'c>(&self, config: &'c Config) -> Option<&'c Path> {
+        let certificate = Path::new(&config.tls.certificate);
+        let other = certificate.parent()?.parent()?;
+        if !certificate.is_absolute() || !certificate.ends_with("certs/server.crt") {
+            return None;
+        }
+        // An operator may also keep only the certificates elsewhere.
+        let is_moved = matches!(other.try_exists(), Ok(false));
+        let is_copied = other.join(DATABASE).is_dir()
+            && other.canonicalize().ok() != self.root.canonicalize().ok();
+        (is_moved || is_copied).then_some(other)
     }
 
     /// Returns `not_found` if the database is missing. A new one in its place would have other keys and no tokens.
@@ -72,20 +96,54 @@ impl ServerFolder {
             return Ok(());
         }
         let detail = format!(
-            "the database of this server is missing in {}; mount its volume, or restore a backup",
+            "the database of this server is missing in {}; mount its volume. If it is lost, restore a backup, or let a node \
+             join its cluster again",
             self.database().display()
         );
         Err(Error::new(Code::NotFound, detail))
     }
 
+    /// The address on which its node listens, if it has announced another one to its cluster than `init` could know. The wildcard
+    /// address of `init` gets the port and the IP version of the `announced` one.
+    pub fn listen_of_node(config: &Config, announced: &str) -> Result<String> {
+        let listen = &config.server.listen;
+        if *listen == Config::default().server.listen {
+            return Ok(announced.to_owned());
+        }
+        match *listen == format!("0.0.0.0:{PORT}") {
+            true => Ok(wildcard::with_port_of(announced)?.to_string()),
+            false => Ok(listen.clone()),
+        }
+    }
+
     fn is_from_init(&self) -> bool {
         let has = |name: &&str| self.root.join(name).exists();
         let has_own_files = ["logs.txt", "certs/ca.crt"].iter().all(has);
-        self.settings_file().is_file() && (has_own_files || MARKS.iter().any(has))
+        let is_server = self.settings_file().is_file() || has_database(&self.database());
+        is_server && (has_own_files || MARKS.iter().any(has))
     }
 }
 
 /// A folder that this user cannot read counts too, so that opening it reports the real cause.
 fn has_database(dir: &Path) -> bool {
     dir.join("global_metadata").try_exists().unwrap_or(true)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_listens_where_it_has_announced_unless_its_operator_has_chosen_an_address() {
+        for (setting, announced, expected) in [
+            ("0.0.0.0:7420", "[fd00::5]:7420", "[::]:7420"),
+            ("0.0.0.0:7420", "10.0.0.5:7000", "0.0.0.0:7000"),
+            ("127.0.0.1:7420", "127.0.0.1:7000", "127.0.0.1:7000"),
+            ("10.0.0.6:8000", "10.0.0.5:7000", "10.0.0.6:8000"),
+        ] {
+            let mut config = Config::default();
+            config.server.listen = setting.to_owned();
+            assert_eq!(ServerFolder::listen_of_node(&config, announced).unwrap(), expected);
+        }
+    }
 }

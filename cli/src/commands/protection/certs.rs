@@ -65,7 +65,7 @@ pub struct Certs {
 /// Loads the CA in `folder`. Returns it with the content of its files.
 fn load_authority(folder: &Path, now: Timestamp) -> Result<(Authority, Identity)> {
     let [certificate, key] = AUTHORITY.map(|name| folder.join(name));
-    if !key.exists() {
+    if !key.try_exists().map_err(|error| Error::storage("read", &key, error))? {
         return Err(Error::invalid(format!(
             "the CA key {} is missing; name its folder with --authority (`init` stores it in `recovery`)",
             key.display()
@@ -91,12 +91,19 @@ impl Certs {
         let folder = named.as_ref().map_or(self.folder.clone(), |named| named.root().join("certs"));
         let server = named.or_else(|| ServerFolder::around(&folder, "certs"));
         server.iter().try_for_each(check_user)?;
+        let had_certificates = folder.join("server.crt").exists();
         self.write(&folder)?;
+        if self.renew && !had_certificates {
+            note(
+                cli.output,
+                "warning: nothing was renewed, because this folder had no certificates; it has new ones now",
+            );
+        }
 
         let shown = folder.display();
         output.line(&format!("{shown}/{}", AUTHORITY[0]))?;
         let next_step = match &server {
-            _ if self.renew => {
+            _ if had_certificates => {
                 "a running server loads the new certificates within a few seconds".to_owned()
             }
             Some(server) => format!(

@@ -41,7 +41,10 @@ impl Health {
             None => {
                 // Otherwise another server would be asked.
                 check_folder(&cli.db)?;
-                let config = self.config(cli)?;
+                let mut config = self.config(cli)?;
+                if cli.names_server_folder {
+                    cli.listen_as_node(&mut config, &cli.options()?)?;
+                }
                 let has_authority = cli.ca.is_some()
                     || std::env::var_os("BLOCKDB_CA").is_some_and(|ca| !ca.is_empty());
                 if !has_authority && !config.tls.authority.is_empty() {

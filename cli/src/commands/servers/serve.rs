@@ -106,6 +106,10 @@ impl Serve {
         };
         if sources.file.is_none() {
             sources.file = settings_of_folder(cli, &sources)?;
+        } else if cli.names_server_folder {
+            let detail = "--config would replace all settings of this folder, with its tokens and backups; leave it \
+                          out, and put your settings into its blockdb.toml";
+            return Err(Error::invalid(detail).into());
         }
         let mut config = sources.load()?;
         if let Some(region) = &self.region {
@@ -152,6 +156,9 @@ impl Serve {
         allow_more_files();
         if is_member || !self.join.is_empty() {
             let dir = cli.folder()?.to_owned();
+            if self.listen.is_none() {
+                cli.listen_as_node(&mut config, &options)?;
+            }
             if is_member && config.server.listen == Config::default().server.listen {
                 // Use the client address that the node announced to the cluster.
                 config.server.listen = founding::client_address(&options, &dir)?;
@@ -204,6 +211,8 @@ fn settings_of_folder(cli: &Cli, sources: &Sources) -> Result<Option<PathBuf>> {
     let Some(folder) = &cli.server_folder else { return Ok(None) };
     let has_own_key = MasterKey::of_environment().is_some() || has_master_key(&sources.read()?);
     if cli.names_server_folder || !has_own_key {
+        // This refuses the settings of another folder.
+        folder.settings()?;
         return Ok(Some(folder.settings_file()));
     }
     let warning = format!(

@@ -34,6 +34,8 @@ const DAY_US: i64 = 24 * 3600 * 1_000_000;
 pub struct Authority {
     issuer: Issuer<'static, KeyPair>,
     certificate: CertificateDer<'static>,
+    /// The certificates of an intermediate CA, in PEM. They follow each new one, for clients that trust only the root.
+    chain: String,
 }
 
 /// A certificate and its private key.
@@ -80,7 +82,9 @@ impl Authority {
             if fields.subject_public_key_info.subject_public_key.raw_bytes() == key.public_key_raw()
             {
                 let issuer = issuer::read(path, &fields, key, now)?;
-                return Ok(Authority { issuer, certificate });
+                let is_root = fields.subject == fields.issuer;
+                let chain = if is_root { String::new() } else { identity.certificate.clone() };
+                return Ok(Authority { issuer, certificate, chain });
             }
         }
         Err(unusable(path, "the key next to it belongs to another CA"))
@@ -105,7 +109,7 @@ impl Authority {
         params.extended_key_usages = usages;
         params.use_authority_key_identifier_extension = true;
         let key = KeyPair::generate().map_err(failed)?;
-        let certificate = params.signed_by(&key, &self.issuer).map_err(failed)?.pem();
+        let certificate = params.signed_by(&key, &self.issuer).map_err(failed)?.pem() + &self.chain;
         self.verify(&certificate, holder, now)?;
         Ok(Identity { certificate, key: key.serialize_pem() })
     }
@@ -114,6 +118,7 @@ impl Authority {
     fn verify(&self, pem: &str, holder: Holder<'_>, now: Timestamp) -> Result<()> {
         let refused = |error: rustls::Error| {
             failed(format!("clients that trust the CA would refuse it: {error}"))
+.note(format!("a CA with name constraints must also permit localhost, client.blockdb and {NODE_NAME}"))
         };
         let certificate = certificates("the new certificate", pem.as_bytes())?.remove(0);
         let now = UnixTime::since_unix_epoch(since_epoch(now));
