@@ -17,7 +17,7 @@ const PAGE: &str = "docs/reference/benchmarks.md";
 const COMPARISON: &str = "blockdb-benchmarks";
 
 /// The programs that print the tables of the page, with their arguments.
-const PROGRAMS: [&str; 11] = [
+const PROGRAMS: [&str; 12] = [
     "blockdb-benchmarks --engines blockdb,rocksdb,fjall,sqlite --seconds 1",
     "transactions 2",
     "encryption 1000000 0.2",
@@ -28,6 +28,7 @@ const PROGRAMS: [&str; 11] = [
     "secured 1",
     "watched.py --clients 64 --rounds 3",
     "cluster 1",
+    "cluster syncs 1",
     "cluster groups writes idle transactions move coordinator cut",
 ];
 
