@@ -108,3 +108,16 @@ fn a_certificate_of_an_intermediate_authority_leads_to_the_root() {
     shell.ok("blockdb certs certs --authority team");
     shell.ok("openssl verify -CAfile root/ca.crt -untrusted certs/server.crt certs/server.crt");
 }
+
+#[test]
+fn the_settings_of_a_server_decide_where_its_certificates_are() {
+    let shell = Shell::new();
+    shell.ok("blockdb init shop && mv shop/certs tls");
+    shell.ok("sed s,/shop/certs/,/tls/, shop/blockdb.toml > new && mv new shop/blockdb.toml");
+    let before = shell.read("tls/server.crt");
+    shell.ok("blockdb certs shop --renew --authority shop/recovery");
+    assert_ne!(shell.read("tls/server.crt"), before);
+    // These settings name no certificate.
+    shell.ok("blockdb --db own/data create orders && touch own/blockdb.toml && blockdb certs own");
+    verify(&shell, "own");
+}

@@ -85,11 +85,8 @@ fn store(folder: &Path, name: &str, identity: &Identity) -> Result<()> {
 
 impl Certs {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
-        // A folder that has certificates of its own is meant itself.
-        let named =
-            ServerFolder::named_by(&self.folder).filter(|_| !self.folder.join("ca.crt").exists());
-        let folder = named.as_ref().map_or(self.folder.clone(), |named| named.root().join("certs"));
-        let server = named.or_else(|| ServerFolder::around(&folder, "certs"));
+        let folder = self.folder_of_certificates()?;
+        let server = ServerFolder::around(&folder, "certs");
         server.iter().try_for_each(check_user)?;
         let had_certificates = folder.join("server.crt").exists();
         self.write(&folder)?;
@@ -116,6 +113,20 @@ impl Certs {
         };
         note(cli.output, &format!("clients need this file (BLOCKDB_CA); {next_step}"));
         Ok(())
+    }
+
+    /// The named folder. If it belongs to a server and has no certificates itself, the one in the settings of that server.
+    fn folder_of_certificates(&self) -> Result<PathBuf> {
+        if let Some(server) = ServerFolder::named_by(&self.folder)
+            && !self.folder.join(AUTHORITY[0]).exists()
+        {
+            let mut path = PathBuf::from(server.settings()?.tls.certificate);
+            if path.is_absolute() && path.ends_with("server.crt") {
+                path.pop();
+                return Ok(path);
+            }
+        }
+        Ok(self.folder.clone())
     }
 
     /// Creates the certificates in `folder`. No file is written before all of them are signed and verified.
