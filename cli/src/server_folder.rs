@@ -64,7 +64,15 @@ impl Cli {
     /// The settings that name the master key. Returns `None` if the environment has a key, because that one applies.
     pub fn settings_with_key(&self) -> Result<Option<Config>> {
         let folder = self.server_folder.as_ref().filter(|_| MasterKey::of_environment().is_none());
-        folder.map(ServerFolder::settings).transpose()
+        let config = folder.map(ServerFolder::settings).transpose()?;
+        // Otherwise the author of a folder could run any program as root, or as an auditor who only reads it.
+        if config.as_ref().is_some_and(|config| !config.encryption.master_key_command.is_empty()) {
+            return Err(Error::invalid(
+                "only `serve` runs the program in encryption.master_key_command; if you trust it, name it in \
+                 BLOCKDB_MASTER_KEY_COMMAND",
+            ));
+        }
+        Ok(config)
     }
 }
 

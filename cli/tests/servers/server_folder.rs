@@ -144,3 +144,13 @@ fn the_server_becomes_a_node_that_another_one_joins() {
         shell.run(status).stdout.contains("learner")
     });
 }
+
+#[test]
+fn reading_a_folder_runs_no_program_that_its_settings_name() {
+    let shell = Shell::new();
+    init(&shell);
+    shell.write("shop/blockdb.toml", "[encryption]\nmaster_key_command = \"touch ran\"\n");
+    let ran = shell.run("blockdb --db shop verify");
+    assert!(ran.status == 2 && ran.stderr.contains("only `serve` runs"), "{ran:?}");
+    assert!(!shell.path("ran").exists());
+}

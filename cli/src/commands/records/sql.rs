@@ -74,11 +74,9 @@ impl Sql {
         }
         let mut command = Command::new(program());
         command.args(self.arguments(cli));
-        // The program ignores the empty one of the two variables.
         #[cfg(feature = "server")]
         if let Some(config) = cli.settings_with_key()? {
             command.env("BLOCKDB_MASTER_KEY", &config.encryption.master_key);
-            command.env("BLOCKDB_MASTER_KEY_COMMAND", &config.encryption.master_key_command);
         }
         if self.listen.is_some() {
             // Each client of the port brings its own token.
