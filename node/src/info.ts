@@ -79,8 +79,10 @@ export interface PublishedReport {
 
 /** The result of a restore. */
 export interface RestoreReport {
-  /** The time of the state in the backup that was used. */
+  /** The time of the restored state. */
   time: Timestamp
+  /** Sentences about what is left out, and what was erased, purged or revoked since. */
+  since: string[]
   collections: { name: string; records: number; blocks: number; leaves: number; root: string }[]
   /** With the option `erasures`: how many records were erased again, and sentences about what was not applied. */
   erasures?: { records: number; notApplied: string[] }

@@ -115,7 +115,7 @@ export function connectOn(
 
 /** Which state of a backup is restored. By default it is the newest one. */
 export interface RestoreOptions {
-  /** Restore the whole database as the last backup until this time found it (RFC 3339 or a `Date`). */
+  /** Restore the whole database as it was at this time (RFC 3339 or a `Date`). */
   at?: Date | string
   /** The last block to restore, by collection. */
   blocks?: { [collection: string]: number }

@@ -21,7 +21,7 @@ use download::{Download, missing_folders, remove_empty};
 pub struct RestoreOptions<'a> {
     /// Collections with the last block to restore. Others are restored completely.
     pub blocks: &'a [(&'a str, u64)],
-    /// Restores the whole database as the last backup until this time found it. It cannot be combined with `blocks`.
+    /// Restores the whole database as it was at this time. It cannot be combined with `blocks`.
     pub at: Option<Timestamp>,
     /// How to reach a bucket. By default, the variables of AWS in the environment decide.
     pub place: PlaceOptions,

@@ -110,7 +110,7 @@ def restore(
     """Creates a database in the folder `path` from a backup: a folder, or `"s3://bucket/prefix"`.
 
     `blocks` maps collections to the last block to restore. With `at`, the whole database is
-    restored as the last backup until this time found it. `erasures` is a text that
+    restored as it was at this time. `erasures` is a text that
     `Database.erasures` has returned: these records are erased again.
 
     If records in the backup are damaged, it creates the database with all that is intact. Then it

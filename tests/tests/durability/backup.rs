@@ -624,7 +624,11 @@ fn the_whole_database_is_restored_as_an_earlier_backup_found_it() {
     };
     let open = |path: &str| machine.options().create(false).open(path).expect("opens");
 
-    restore("/first", times[1].micros() - 1).expect("restores");
+    let report = restore("/first", times[0].micros()).expect("restores");
+    let since = report.since.join("\n");
+    for fact in ["\"purged\" was purged since", "stay erased: 1\n", "later records of \"things\""] {
+        assert!(since.contains(fact), "{fact}: {since}");
+    }
     let first = open("/first");
     let expected = [
         ("both", "dropped", 0),
@@ -647,8 +651,41 @@ fn the_whole_database_is_restored_as_an_earlier_backup_found_it() {
     let restored = open("/second");
     assert_eq!(records(&restored, "things"), second);
     assert!(summary(&restored).contains(&("purged".into(), "live".into(), 1)));
-    let error = restore("/none", times[0].micros() - 1).expect_err("too early");
+    let error = restore("/none", 0).expect_err("too early");
     assert_eq!(error.code(), Code::NotFound, "{error}");
+}
+
+#[test]
+fn each_moment_within_a_block_is_restored_with_whole_transactions() {
+    let machine = machine(9);
+    let db = filled(&machine, 0);
+    let mut times = Vec::new();
+    for number in 0..12 {
+        let key = format!("t{number}");
+        let written = db.transaction(|txn| {
+            txn.collection("things").insert((key.as_str(), doc! { "n": number }))?;
+            txn.collection("others").insert((key.as_str(), doc! { "n": number })).map(drop)
+        });
+        written.expect("commits");
+        times.push(db.collection("things").get(&key).expect("reads").expect("exists").time);
+        if number % 5 == 4 {
+            db.collection("things").seal().expect("seals");
+        }
+    }
+    // This leaf directly follows the last moment.
+    let options = blockdb::EraseOptions { reason: "a request".into(), ..Default::default() };
+    db.collection("others").erase(&["t0"], &options).expect("erased");
+    db.backup(BACKUP).expect("a backup");
+
+    for (count, time) in (1..).zip(times) {
+        let path = format!("/at-{count}");
+        let report = machine.options().restore_at(BACKUP, &path, time).expect("restores");
+        let counts: Vec<u64> = report.collections.iter().map(|each| each.records).collect();
+        assert_eq!(counts, [count - 1, count]);
+        let expected = [("others", count - 1), ("things", count)];
+        let expected = expected.map(|(name, count)| (name.into(), "live".into(), count));
+        assert_eq!(summary(&machine.options().open(&path).expect("opens")), expected);
+    }
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Restore: creates a new database from a backup, in its newest state or an earlier one. Single
+//! Restore: creates a new database from a backup, in its newest state or at an earlier moment. Single
 //! collections can be restored up to an earlier block.
 //!
 //! The ledgers are copied in the same way as for a backup. Then the restart point marks the copy as
@@ -8,9 +8,12 @@
 //! complete copy, but does not log the postponed erasures of a file. So messages advise to delete the
 //! folder of an interrupted restore, which is right at every step.
 
+mod account;
 mod ledgers;
 mod losses;
+mod moment;
 mod one;
+mod revocations;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -18,9 +21,10 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 
 use self::ledgers::{check_name, check_new};
+pub(crate) use self::revocations::{PROTECTIONS_KEY, TOKEN_PREFIX};
 use crate::collection::{CollectionId, Descriptor};
 use crate::database::Options;
-use crate::database::backup::copy::check_folder;
+use crate::database::backup::copy::{Copy, check_folder};
 use crate::database::backup::original::Original;
 use crate::database::backup::{partial, states};
 use crate::database::erasure::file::AppliedErasures;
@@ -37,7 +41,7 @@ use crate::shard::placement::directory::Awaited;
 /// The result of a restore.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestoreReport {
-    /// The time of the state in the backup that was used, RFC 3339.
+    /// The time of the restored state, RFC 3339.
     #[serde(default)]
     pub time: String,
     /// The live collections, sorted by name.
@@ -48,6 +52,13 @@ pub struct RestoreReport {
     /// The groups, collections and documents that the state lacks, after [`Options::accept_partial`]. `None` if it is complete.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lacks: Option<String>,
+    /// Sentences about what the backup knows of the time after the restored state: what is left out, and what was erased, purged
+    /// or revoked since.
+    #[serde(default)]
+    pub since: Vec<String>,
+    /// Whether the backup has later leaves. The restored database cannot continue it then.
+    #[serde(skip)]
+    pub is_earlier: bool,
     /// Whether a collection is so large that the original can have objects of it in an archive. Erasures here do not reach them.
     #[serde(skip)]
     pub can_have_objects: bool,
@@ -83,13 +94,13 @@ pub(super) enum Scope {
 pub struct RestoredCollection {
     /// Its name.
     pub name: String,
-    /// Records, all revisions.
+    /// Records that can be read, all revisions. Erased ones do not count.
     pub records: u64,
     /// Blocks.
     pub blocks: u64,
     /// Leaves, block headers included.
     pub leaves: u64,
-    /// The Merkle root over the leaves, hexadecimal. It equals the root in the backup.
+    /// The Merkle root over the leaves, hexadecimal. It equals the root in the backup, unless the restore ends within a block.
     pub root: String,
 }
 
@@ -126,20 +137,19 @@ pub fn restore(
     Options::new().restore(backup, dir, blocks)
 }
 
-/// Restores the whole database as the last backup until `time` found it. See [`Options::restore_at`].
+/// Restores the whole database as it was at `time`. See [`Options::restore_at`].
 ///
 /// ```
 /// # let dir = tempfile::tempdir().unwrap();
 /// # let (copy, again) = (dir.path().join("a"), dir.path().join("b"));
-/// use blockdb::{Code, Db, Options, Timestamp};
+/// use blockdb::{Db, doc};
 /// let db = Db::open(":memory:")?;
-/// db.create_collection("events", Default::default())?;
+/// let events = db.create_collection("events", Default::default())?;
+/// let good = events.insert(("e-1", doc! {}))?;
+/// events.insert(("a mistake", doc! {}))?;
 /// db.backup(&copy)?;
-/// let time = Options::new().backup_times(&copy)?[0];
-/// blockdb::restore_at(&copy, &again, time)?;
-/// let earlier = Timestamp::from_micros(time.micros() - 1);
-/// let error = blockdb::restore_at(&copy, dir.path().join("c"), earlier).unwrap_err();
-/// assert_eq!(error.code(), Code::NotFound);
+/// blockdb::restore_at(&copy, &again, good.time)?;
+/// assert_eq!(Db::open(&again)?.collection("events").count()?, 1);
 /// # Ok::<(), blockdb::Error>(())
 /// ```
 pub fn restore_at(
@@ -168,12 +178,11 @@ impl Options {
         self.restore_state(backup.as_ref(), dir.as_ref(), blocks, None)
     }
 
-    /// Restores the whole database as the last backup until `time` found it. [`Options::backup_times`]
-    /// returns the states that the backup has. All transactions are complete.
+    /// Restores all transactions in the backup that were committed until `time`. A cluster with several groups is restored as the
+    /// last backup until then found it, and [`Options::backup_times`] returns these states.
     ///
-    /// Documents that were erased since are missing, and collections that were purged since are
-    /// purged. The errors are those of [`restore`]; `not_found` if the backup has no state of `time`
-    /// or before.
+    /// What was erased, purged or revoked since stays so, and [`RestoreReport::since`] names it. The errors are those of
+    /// [`restore`]; `not_found` if the database did not exist at `time`, or if such a cluster has no state until then.
     pub fn restore_at(
         &self,
         backup: impl AsRef<Path>,
@@ -240,10 +249,27 @@ impl Options {
         let vfs = &*self.host.vfs;
         let (database_id, whole) =
             load_backup(vfs, backup).map_err(|error| explain_encrypted(vfs, backup, error))?;
-        let promised = partial::without_earlier(match time {
-            None => whole.clone(),
-            Some(time) => states::at(vfs, backup, database_id, &whole, time)?,
-        });
+        let mut source = StoredState {
+            dir: backup,
+            database_id,
+            promised: whole.clone(),
+            whole,
+            elsewhere: Vec::new(),
+            shortened: BTreeMap::new(),
+        };
+        if let Some(time) = time.filter(|time| time.micros() < source.whole.last_time_us) {
+            // A monitor names a stored state by its time. Its logs end at different moments.
+            let moment = match self.backup_times(backup)?.contains(&time) {
+                true => None,
+                false => source.at_moment(&self.ledgers_of(backup, dir)?, time)?,
+            };
+            source.promised = match moment {
+                Some(moment) => moment,
+                None => states::at(vfs, backup, database_id, &source.whole, time)?,
+            };
+        }
+        source.promised = partial::without_earlier(source.promised);
+        let promised = &source.promised;
         if let Some(partial) = &promised.partial {
             let time_us = promised.last_time_us;
             self.check_partial(
@@ -252,10 +278,13 @@ impl Options {
                 states::complete_until(vfs, backup, time_us)?,
             )?;
         }
-        let (elsewhere, shortened) = (Vec::new(), BTreeMap::new());
-        let source =
-            StoredState { dir: backup, database_id, whole, promised, elsewhere, shortened };
         self.restore_source(source, dir, blocks, &Scope::Whole)
+    }
+
+    /// The ledgers in the folder `backup`, with the archive of the new database in `dir`.
+    pub(super) fn ledgers_of(&self, backup: &Path, dir: &Path) -> Result<Copy> {
+        let ledgers = Copy::new(&self.host, backup, self.tuning.ledger_segment_bytes);
+        Ok(ledgers.with_archive(&self.archive_of(dir)?))
     }
 }
 
@@ -289,8 +318,8 @@ fn explain_encrypted(vfs: &dyn Vfs, backup: &Path, error: Error) -> Error {
         return error;
     }
     Error::invalid(format!(
-        "the backup in {} is encrypted; set the environment variable BLOCKDB_MASTER_KEY to its master key, or to the \
-         path of a file with this key",
+        "the backup in {} is encrypted; name the recovery folder with --recovery, or set the environment variable \
+         BLOCKDB_MASTER_KEY to its master key, or to the path of a file with this key",
         backup.display()
     ))
 }

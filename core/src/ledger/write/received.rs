@@ -1,5 +1,6 @@
 //! Appends blocks whose leaves were read from the log of another machine. All hashes are computed again, so a block is only
-//! added if it equals the original. Documents that were erased there are missing here too.
+//! added if it equals the original. Documents that were erased there are missing here too. A restore to a moment also appends
+//! the beginning of a block, under a new header.
 
 use super::seal::{SealedBlock, add_header, load_frontier};
 use crate::error::{Code, Error, Result};
@@ -16,6 +17,30 @@ impl Ledger {
     ///
     /// Returns `integrity_violation` if the block does not continue this ledger.
     pub fn append_received(&self, leaves: &[StoredLeaf], closing: &Leaf) -> Result<u64> {
+        let block = self.next_block(leaves, closing.time_us)?;
+        if block.hash != hash_leaf(&closing.encode()) {
+            return Err(not_continuing(block.header.id));
+        }
+        let stored_bytes = block.stored_bytes() as u64;
+        self.append(block)?;
+        Ok(stored_bytes)
+    }
+
+    /// Appends those leaves of the next block of `source` that are before `end_seq`, without a sync. They keep their hashes.
+    pub fn append_beginning(&self, source: &Ledger, end_seq: u64) -> Result<()> {
+        let first_seq = self.position().end_seq;
+        let mut leaves = source.checked_blocks(first_seq..source.position().end_seq, 0)?;
+        assert!(end_seq < first_seq + leaves.len() as u64, "the end is before the block's header");
+        leaves.truncate((end_seq - first_seq) as usize);
+        let time_us = leaves.iter().map(|leaf| leaf.time_us).max().unwrap_or_default();
+        self.append(self.next_block(&leaves, time_us)?)
+    }
+
+    /// The block with `leaves` that continues this ledger, with a header of the time `timestamp`.
+    fn next_block(&self, leaves: &[StoredLeaf], timestamp: i64) -> Result<SealedBlock> {
+        if leaves.is_empty() {
+            return Err(not_continuing(self.position().blocks));
+        }
         let (store, end, collection) = (&*self.store, self.position(), self.collection());
         let (options, has_leaf_level) = (store.options(), store.tree().has_leaf_level()?);
         let mut frontier = load_frontier(store, &end)?;
@@ -48,13 +73,9 @@ impl Ledger {
             first_seq,
             count,
             merkle_root: frontier.root(),
-            timestamp: closing.time_us,
+            timestamp,
         };
         let hash = header.hash(collection, block.end);
-        if count == 0 || hash != hash_leaf(&closing.encode()) {
-            let detail = format!("block {} does not continue the copy of its log", end.blocks);
-            return Err(Error::new(Code::IntegrityViolation, detail));
-        }
         extend(&mut frontier, &[hash], &mut levels);
         if has_leaf_level {
             hashes.push(hash);
@@ -62,8 +83,11 @@ impl Ledger {
         }
         add_header(&mut tally, &header, collection);
         let bytes = builder.finish(&header, &hash, tally.raw_bytes, options.compression)?;
-        let stored_bytes = bytes.len() as u64;
-        self.append(SealedBlock { header, hash, first_seq, count, bytes, tiles: levels, tally })?;
-        Ok(stored_bytes)
+        Ok(SealedBlock { header, hash, first_seq, count, bytes, tiles: levels, tally })
     }
+}
+
+fn not_continuing(block: u64) -> Error {
+    let detail = format!("block {block} does not continue the copy of its log");
+    Error::new(Code::IntegrityViolation, detail)
 }

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Literal
 
@@ -173,8 +173,10 @@ class RestoreReport:
 
     collections: list[RestoredCollection]
     time: datetime
-    """The time of the state in the backup that was used."""
+    """The time of the restored state."""
     erasures: AppliedErasures | None = None
+    since: list[str] = field(default_factory=list)
+    """Sentences about what is left out, and what was erased, purged or revoked since."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -398,7 +398,7 @@ public final class Database: Sendable {
     }
 
     /// Creates a database in the folder `to` from a backup. `blocks` maps collections to the last block to restore. With
-    /// `at`, the whole database is restored as the last backup until this time found it. `erasures` is a text that
+    /// `at`, the whole database is restored as it was at this time. `erasures` is a text that
     /// ``erasures()`` has returned: these records are erased again.
     ///
     /// If records in the backup are damaged, it creates the database with all that is intact. Then it fails with

@@ -52,6 +52,8 @@ public struct WitnessFailure: Codable, Hashable, Sendable {
 /// The result of a restore.
 public struct RestoreReport: Codable, Hashable, Sendable {
     public let collections: [RestoredCollection]
+    /// Sentences about what is left out, and what was erased, purged or revoked since.
+    public let since: [String]
 }
 
 /// A restored collection.

@@ -4,6 +4,7 @@
 //! If the bucket fails for some time, or if the next backup deletes a piece, the fetch continues with the newest catalog. Logs only
 //! grow, so it keeps its state and all blocks that it has.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
@@ -74,6 +75,11 @@ impl Options {
     ) -> Result<RestoreReport> {
         self.check_restore(dir, blocks, time)?;
         let address = bucket.address();
+        if let Some(time) = time.filter(|_| self.restored_nodes.is_none())
+            && let Some(source) = self.fetch_moment(bucket, folder, dir, time)?
+        {
+            return self.restore_source(source, dir, blocks, &Scope::Whole);
+        }
         let choose = |catalog: &Catalog| {
             let at = time.unwrap_or(Timestamp::from_micros(i64::MAX));
             let chosen = catalog.states.range(..=at.micros()).next_back();
@@ -107,6 +113,49 @@ impl Options {
             })
         });
         self.restore_source(source, dir, blocks, &scope)
+    }
+
+    /// Fetches the logs of the first state after `time`, and returns their state at this time. Returns `None` if a stored state has
+    /// to be restored instead. A later fetch into `folder` continues this one.
+    fn fetch_moment<'a>(
+        &self,
+        bucket: &dyn Bucket,
+        folder: &'a Path,
+        dir: &Path,
+        time: Timestamp,
+    ) -> Result<Option<StoredState<'a>>> {
+        let needs_stored_state = Cell::new(false);
+        let give_up = || {
+            needs_stored_state.set(true);
+            Error::new(Code::NotFound, "no later state has this moment")
+        };
+        let choose = |catalog: &Catalog| match catalog.states.range(time.micros()..).next() {
+            Some((time_us, state)) if *time_us > time.micros() && !state.is_partial => Ok(*time_us),
+            _ => Err(give_up()),
+        };
+        let fetch = Fetch {
+            options: self,
+            bucket,
+            folder,
+            group: None,
+            choose: &choose,
+            check: &|_, _| Ok(()),
+            cancel: &|| Ok(()),
+        };
+        let source = match fetch.complete() {
+            Err(_) if needs_stored_state.get() => return Ok(None),
+            fetched => fetched?.0,
+        };
+        let moment = source.at_moment(&self.ledgers_of(folder, dir)?, time)?;
+        let StoredState { database_id, whole, elsewhere, shortened, .. } = source;
+        Ok(moment.map(|promised| StoredState {
+            dir: folder,
+            database_id,
+            whole,
+            promised,
+            elsewhere,
+            shortened,
+        }))
     }
 
     /// Restores the further group of these options into `dir`, as the incarnation `incarnation`. The backup is fetched into the new

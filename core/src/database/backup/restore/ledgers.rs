@@ -5,14 +5,17 @@ use std::path::Path;
 
 use super::losses::Losses;
 use super::one::{OneLedger, Restored, count_records, explain_outage};
+use super::revocations::Revocations;
 use super::{
     RestoreReport, RestoredCollection, Scope, StoredState, descriptors, erasures_from, unfinished,
 };
+use crate::collection::name::is_reserved;
 use crate::collection::{CollectionId, Descriptor, SYSTEM_NAME, Status};
 use crate::database::backup::copy::{Copy, take_folder};
 use crate::database::backup::{partial, spread};
 use crate::database::erasure::file::ErasureFile;
 use crate::database::folder_lock::{is_url, refuse_no_folder};
+use crate::database::proofs::keyring::KeySource;
 use crate::database::recovery::{FOLDERS, make_folders, take_lock};
 use crate::database::{Database, Options};
 use crate::disk::archive::Identity;
@@ -79,6 +82,10 @@ impl Options {
             descriptors.get(id).is_some_and(|each| each.status == Status::Purged)
         };
         let ends = ends(&descriptors, blocks, ledger)?;
+        let revocations = match scope {
+            Scope::Group { .. } => Revocations::default(),
+            Scope::Whole | Scope::Root(_) => Revocations::after(&ledger(&database_id), system_seq)?,
+        };
 
         let vfs = &*self.host.vfs;
         let mut next = RestartPoint { copied: Some(Copied::Unfinished), ..RestartPoint::default() };
@@ -178,7 +185,9 @@ impl Options {
             if let Some(descriptor) = descriptor.filter(|_| matches!(scope, Scope::Whole)) {
                 losses.note_erased(&descriptor.name, unexplained.iter().count() as u64);
             }
-            let end_seq = copied_end.end_seq;
+            // A log that ends within a block gets a header of its own, in the place of a later leaf.
+            let end_seq = copied_end.end_seq.min(end_seq);
+            report.is_earlier |= copied_end.head != from.position().head;
             if end_seq < promised.end_seq && cut.is_some() {
                 // Its last checkpoint is for more leaves.
                 unsigned.push(*id);
@@ -232,6 +241,13 @@ impl Options {
                 next.lost_erasures.entry(*id).or_default().add(&listed);
             }
             if let Some(descriptor) = descriptor.filter(|_| status == Some(Status::Live)) {
+                let name = &descriptor.name;
+                let later = from.position().records.saturating_sub(copied_end.records);
+                if later > 0 && !is_reserved(name) {
+                    report
+                        .since
+                        .push(format!("later records of {name:?} that are left out: {later}"));
+                }
                 report.collections.push(RestoredCollection {
                     name: descriptor.name.clone(),
                     records: copied_end.records,
@@ -264,10 +280,11 @@ impl Options {
         drop((lock, target));
 
         let repair = losses.has_holes().then_some(RepairScope::All);
-        let database = Database::open(
-            dir,
-            &Options { create: false, read_only: false, repair, ..self.clone() },
-        )?;
+        // A revoked key must sign nothing, and the database does not know its replacement yet. The new folder has no keys.
+        let keys = if revocations.has_keys { KeySource::Folder } else { self.keys.clone() };
+        let options = Options { create: false, read_only: false, repair, keys, ..self.clone() };
+        let database = Database::open(dir, &options)?;
+        revocations.repeat(&database)?;
         database.shard.opening.take_repaired().iter().for_each(|it| losses.note_unreadable(it));
         for descriptor in &abandoned {
             Act::begin(&database.shard)?.record(descriptor, None)?;
@@ -287,6 +304,15 @@ impl Options {
             let others = elsewhere.iter().map(|it| (it.descriptor.id, u64::MAX));
             file.note_later(&blocks.chain(others).collect(), applied);
         }
+        // With holes, an erasure can be unreadable, and the result is an error.
+        if !losses.has_holes() {
+            report.count_readable(&database)?;
+        }
+        if matches!(scope, Scope::Whole) {
+            report.note_collections(&descriptors, &newest);
+        }
+        report.since.cold_sort();
+        report.since.extend(revocations.notes);
         database.close()?;
         let lacks =
             report.lacks.take().into_iter().chain(losses.finish(dir, self.accepts_partial)?);

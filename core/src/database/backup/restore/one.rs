@@ -5,6 +5,7 @@ use super::losses::Losses;
 use crate::collection::CollectionId;
 use crate::database::backup::copy::{Archived, Copy};
 use crate::disk::archive::Archive;
+use crate::disk::damage::unless_corrupt;
 use crate::error::{Code, Error, Reason, Result};
 use crate::ledger::{Destination, Ledger, LedgerPosition, OldestLocal, Slot};
 use crate::proof::{LeafKind, Positions};
@@ -19,6 +20,7 @@ pub(super) struct OneLedger<'a> {
     /// The name of its collection.
     pub name: &'a str,
     pub from: &'a Ledger,
+    /// The number of leaves to restore. The last one can be within a block.
     pub end_seq: u64,
     /// The time by which its segments are due to move there. `None` if they stay local.
     pub now_us: Option<i64>,
@@ -85,9 +87,12 @@ impl OneLedger<'_> {
         self.from.drop_lost_tail()?;
         let end = self.from.position();
         let ledger = self.target.begin(self.id, LedgerPosition::default())?;
-        match ledger
-            .copy_blocks(self.from, if was_purged { 0 } else { self.end_seq.min(end.end_seq) })
-        {
+        let end_seq = if was_purged { 0 } else { self.end_seq.min(end.end_seq) };
+        let copied = self.end_of_whole_blocks(end_seq).and_then(|blocks_end| {
+            ledger.copy_blocks(self.from, blocks_end)?;
+            if blocks_end < end_seq { ledger.append_beginning(self.from, end_seq) } else { Ok(()) }
+        });
+        match copied {
             Err(error) if !is_lost(&error) => return Err(error),
             _ => {}
         }
@@ -132,10 +137,32 @@ impl OneLedger<'_> {
         let is_due =
             |oldest: &OldestLocal| is_due(settings, oldest, self.now_us.unwrap_or_default());
         let archived = to.as_ref().map_or(Archived::Copied, |to| Archived::Sent(to, &is_due));
-        Ok(self
-            .target
-            .grow(self.id, LedgerPosition::default(), self.from, self.end_seq, archived)?
-            .end)
+        let blocks_end = self.end_of_whole_blocks(self.end_seq)?;
+        let start = LedgerPosition::default();
+        let end = self.target.grow(self.id, start, self.from, blocks_end, archived)?.end;
+        if blocks_end >= self.end_seq {
+            return Ok(end);
+        }
+        let ledger = self.target.begin(self.id, end)?;
+        ledger.append_beginning(self.from, self.end_seq)?;
+        let end = ledger.sync()?;
+        if ledger.root_read_back(blocks_end)? != ledger.root()? {
+            let what = "the last block differs when it is read back";
+            return Err(Error::corrupt(&self.target.folder(self.id), 0, what));
+        }
+        Ok(end)
+    }
+
+    /// The end of the blocks of which at most the header is not before `end_seq`.
+    fn end_of_whole_blocks(&self, end_seq: u64) -> Result<u64> {
+        if end_seq == 0 || end_seq >= self.from.position().end_seq {
+            return Ok(end_seq);
+        }
+        // The copy reports a damaged header.
+        let found = unless_corrupt(self.from.header_of_seq(end_seq - 1))?.flatten();
+        let Some((header, _)) = found else { return Ok(end_seq) };
+        let header_seq = header.first_seq + header.count;
+        Ok(if header_seq <= end_seq { header_seq + 1 } else { header.first_seq })
     }
 }
 

@@ -379,7 +379,7 @@ class Database internal constructor(val blocking: blockdb.sync.Database) {
 
         /**
          * Creates a database in the folder [to] from a backup. [blocks] maps collections to the last block to
-         * restore. With [at], the whole database is restored as the last backup until this time found it.
+         * restore. With [at], the whole database is restored as it was at this time.
          * [erasures] is a text that [Database.erasures] has returned: these records are erased again.
          * [masterKey] is that of an encrypted backup. With [signingKeys], a text that [Database.signingKeys] has returned,
          * the new database can make proofs.

@@ -57,9 +57,9 @@ data class PublishedReport(val checkpoints: Long, val logs: Long, val notChecked
 @Serializable
 data class WitnessFailure(val witness: String, val code: String, val detail: String)
 
-/** The result of a restore. */
+/** The result of a restore. [since] names what is left out, and what was erased, purged or revoked since. */
 @Serializable
-data class RestoreReport(val collections: List<RestoredCollection>)
+data class RestoreReport(val collections: List<RestoredCollection>, val since: List<String> = emptyList())
 
 /** A restored collection. */
 @Serializable

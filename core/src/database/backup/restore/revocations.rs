@@ -1,0 +1,145 @@
+//! The records of the system collection that stay in force although they are later than the restored state. A token or a signing
+//! key is revoked because others may have it, and a restore does not change that.
+
+use std::collections::BTreeMap;
+
+use serde::Deserialize;
+
+use crate::database::Database;
+use crate::database::proofs::keyring::{KeyPair, RECORD_PREFIX, record_key};
+use crate::document::{Document, Timestamp};
+use crate::error::Result;
+use crate::ledger::{Ledger, Slot};
+use crate::shard::commit::acts::Act;
+
+/// The key of the record in which a server stores the protections that the database requires.
+pub const PROTECTIONS_KEY: &str = "protections";
+/// The keys of the records of tokens begin with this.
+pub const TOKEN_PREFIX: &str = "token/";
+
+/// The fields of a token's record that a restore compares.
+#[derive(Debug, Deserialize)]
+struct TokenRights {
+    name: String,
+    roles: Vec<String>,
+    on: Vec<String>,
+    tenant: Option<String>,
+    revoked_at: Option<Timestamp>,
+}
+
+/// The newest revisions of records, by their keys.
+type Records = BTreeMap<String, Document>;
+
+/// The revocations after a state, with the tokens and keys that have replaced the revoked ones.
+#[derive(Debug, Default)]
+pub(super) struct Revocations {
+    /// The records to repeat in the restored database, in this order.
+    records: Vec<(String, Document)>,
+    /// Sentences for the report.
+    pub notes: Vec<String>,
+    /// Whether a signing key is among them.
+    pub has_keys: bool,
+}
+
+impl Revocations {
+    /// Reads those that follow the first `end_seq` leaves of the `system` collection.
+    pub fn after(system: &Ledger, end_seq: u64) -> Result<Revocations> {
+        let mut found = Revocations::default();
+        if end_seq >= system.position().end_seq {
+            return Ok(found);
+        }
+        let mut restored = Records::new();
+        let mut later = Records::new();
+        let mut revoked_tokens = Vec::new();
+        for leaf in system.iter(0, true) {
+            let leaf = leaf?;
+            let (Some(key), Slot::Live { body, .. }) = (&leaf.key, leaf.slot) else { continue };
+            let key = String::from_utf8_lossy(key).into_owned();
+            if ![TOKEN_PREFIX, RECORD_PREFIX, PROTECTIONS_KEY]
+                .iter()
+                .any(|start| key.starts_with(start))
+            {
+                continue;
+            }
+            let document = Document::from_canonical(body)?;
+            if leaf.seq < end_seq {
+                restored.insert(key, document);
+                continue;
+            }
+            if key.starts_with(TOKEN_PREFIX) && restored.contains_key(&key) {
+                let token: TokenRights = document.deserialize()?;
+                revoked_tokens.extend(token.revoked_at.is_some().then_some(token));
+            }
+            later.insert(key, document);
+        }
+        found.add_tokens(&revoked_tokens, &later)?;
+        found.add_keys(&restored, &later)?;
+        // Witnesses and destinations are outside of the database, so their newest addresses apply.
+        found.records.extend(later.remove_entry(PROTECTIONS_KEY));
+        Ok(found)
+    }
+
+    /// A later token replaces a `revoked` one if it has its name, or exactly its rights. Other later tokens are left out, because
+    /// they may belong to the accident that the restore undoes.
+    fn add_tokens(&mut self, revoked: &[TokenRights], later: &Records) -> Result<()> {
+        for (key, document) in later.iter().filter(|(key, _)| key.starts_with(TOKEN_PREFIX)) {
+            let token: TokenRights = document.deserialize()?;
+            let name = &token.name;
+            let was_revoked = revoked.iter().any(|other| other.name == *name);
+            let replaced = revoked.iter().find(|other| {
+                other.roles == token.roles && other.on == token.on && other.tenant == token.tenant
+            });
+            let outcome = match (token.revoked_at, was_revoked, replaced) {
+                (Some(_), false, _) => continue,
+                (Some(_), true, _) => "was revoked since, and stays revoked".to_owned(),
+                (None, true, _) => {
+                    "was revoked and created again since; only the new one is valid".to_owned()
+                }
+                (None, false, Some(other)) => format!(
+                    "was created since with the rights of the revoked token {:?}, and stays valid",
+                    other.name
+                ),
+                (None, false, None) => "was created since, and is not valid here".to_owned(),
+            };
+            self.notes.push(format!("the token {name:?} {outcome}"));
+            if was_revoked || replaced.is_some() {
+                self.records.push((key.clone(), document.clone()));
+            }
+        }
+        Ok(())
+    }
+
+    /// A revocation is signed by a later key, and each key by the one before it. So all later keys come with it.
+    fn add_keys(&mut self, restored: &Records, later: &Records) -> Result<()> {
+        // A state from before the first key gets keys of its own.
+        if !restored.contains_key(&record_key(1)) {
+            return Ok(());
+        }
+        let mut pairs = BTreeMap::new();
+        for (_, document) in later.iter().filter(|(key, _)| key.starts_with(RECORD_PREFIX)) {
+            let pair = KeyPair::from_document(document)?;
+            pairs.insert(pair.number, (pair, document));
+        }
+        self.has_keys = pairs.values().any(|(pair, _)| pair.revocation.is_some());
+        for (number, (pair, document)) in pairs {
+            let outcome = match (&pair.revocation, self.has_keys) {
+                (Some(_), _) => "was revoked since, and stays revoked",
+                (None, true) => "was created since, and replaces the revoked one here too",
+                (None, false) => "was created since, and is not used here",
+            };
+            self.notes.push(format!("the signing key {:08x} {outcome}", pair.log.id()));
+            if self.has_keys {
+                self.records.push((record_key(number), document.clone()));
+            }
+        }
+        Ok(())
+    }
+
+    /// Logs them in the restored `database`.
+    pub fn repeat(&self, database: &Database) -> Result<()> {
+        for (key, document) in &self.records {
+            Act::begin(&database.shard)?.record_system(key, document)?;
+        }
+        Ok(())
+    }
+}
