@@ -95,6 +95,10 @@ through a server, which has its own file. The earlier keys in this file open ear
         /// External program that holds the new keys
         #[arg(long, value_name = "CMD")]
         new_signing_command: Option<String>,
+        /// The current signing key is lost: let an earlier one that is not revoked sign the rotation. Auditors then need this
+        /// version of `verify`
+        #[arg(long, conflicts_with_all = ["master", "overlap_days"])]
+        lost: bool,
     },
     /// Print a new master key for an encrypted database
     #[command(after_help = "\
@@ -174,6 +178,7 @@ impl Key {
                 new_signing_key,
                 new_cose_key,
                 new_signing_command,
+                lost,
                 ..
             } => {
                 let source = key_source(
@@ -191,19 +196,33 @@ impl Key {
                 }
                 let overlap = Duration::from_secs(overlap_days * 24 * 3600);
                 let keys = cli.write_alone(|db| {
-                    db.rotate_key_with(&source.unwrap_or_default(), overlap)?;
+                    let source = source.unwrap_or_default();
+                    if *lost && cli.url().is_none() {
+                        db.database().keys().replace_lost(&source)?;
+                    } else {
+                        db.rotate_key_with(&source, overlap)?;
+                    }
                     Ok(verifier_key::all(db)?)
                 })?;
                 verifier_key::print(output, &keys)?;
                 let what = "send these lines to everyone who checks receipts";
-                note(
-                    cli.output,
-                    &format!("{what}; the old keys also sign for {overlap_days} days"),
-                );
-                note(
-                    cli.output,
-                    "each witness must add them to its logs.txt before this time ends",
-                );
+                if *lost {
+                    note(
+                        cli.output,
+                        &format!(
+                            "{what}, and to each witness for its logs.txt; only the new key signs"
+                        ),
+                    );
+                } else {
+                    note(
+                        cli.output,
+                        &format!("{what}; the old keys also sign for {overlap_days} days"),
+                    );
+                    note(
+                        cli.output,
+                        "each witness must add them to its logs.txt before this time ends",
+                    );
+                }
                 if new_signing_command.is_none() {
                     note(cli.output, RENEW_COPY);
                 }
@@ -219,7 +238,7 @@ impl Key {
                 note(cli.output, &format!("{what}; without them, {id} is still trusted"));
                 note(
                     cli.output,
-                    "make a backup now, because the restore of an earlier one does not know of this revocation",
+                    "make a backup now, because a restore keeps only the revocations that its backup has",
                 );
                 Ok(())
             }

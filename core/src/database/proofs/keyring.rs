@@ -201,14 +201,46 @@ impl Keyring {
         source: &KeySource,
         overlap: Duration,
     ) -> Result<Keyring> {
+        let current = self.newest_secrets().ok_or_else(|| {
+            Error::invalid("rotation needs the current signing key, which is not available").note(
+                "if it is lost, `blockdb key rotate --lost` lets an earlier key sign the new one",
+            )
+        })?;
+        self.add_pair(shard, act, source, overlap, current)
+    }
+
+    /// Creates a new pair after the secret of the newest one was lost. The newest available key signs the rotation instead.
+    pub fn replace_lost(
+        &self,
+        shard: &Shard,
+        act: &Act<'_>,
+        source: &KeySource,
+    ) -> Result<Keyring> {
+        if self.can_sign() {
+            return Err(Error::invalid("the current signing key is not lost; leave out --lost"));
+        }
+        let (_, earlier) = self.secrets.last().ok_or_else(|| {
+            Error::invalid(
+                "no earlier signing key is available, or all are revoked; put one back into global_metadata/keys. Without \
+                 any, export the records into a new database",
+            )
+        })?;
+        self.add_pair(shard, act, source, Duration::ZERO, earlier)
+    }
+
+    fn add_pair(
+        &self,
+        shard: &Shard,
+        act: &Act<'_>,
+        source: &KeySource,
+        overlap: Duration,
+        old_secrets: &Secrets,
+    ) -> Result<Keyring> {
         let host = &shard.env.host;
         let old = self.newest();
         let number = old.number + 1;
-        let old_secrets = self.newest_secrets().ok_or_else(|| {
-            Error::invalid("rotation needs the current signing key, which is not available")
-        })?;
         let secrets = made(host, &shard.env.dir, &self.name, number, source)?;
-        if secrets.log.verifier() == old.log {
+        if [&old.log, &old_secrets.log.verifier()].contains(&&secrets.log.verifier()) {
             return Err(Error::invalid("the new signing key is the old one"));
         }
         let now_us = host.clock.wall_us();

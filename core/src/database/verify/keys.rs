@@ -66,12 +66,9 @@ impl KnownKeys {
             return Ok(());
         }
         let Some(trusted) = &mut self.deciding else { return Ok(()) };
-        for neighbours in self.pairs.windows(2) {
-            let [before, pair] = neighbours else { continue };
+        for (place, pair) in self.pairs.iter().enumerate() {
             // `verify_key_records` reports an invalid rotation.
-            if check_rotation(pair, Some(before)).is_err() {
-                continue;
-            }
+            let Ok(Some(before)) = check_rotation(pair, &self.pairs[..place]) else { continue };
             let added = successors(trusted, &before.log, &pair.log)?;
             if added.is_empty() {
                 continue;
@@ -133,7 +130,7 @@ impl Verification<'_> {
         for (place, pair) in pairs.iter().enumerate() {
             let (before, after) = (&pairs[..place], &pairs[place + 1..]);
             let judged = check_number(pair, place, &pairs[0])
-                .and_then(|()| check_rotation(pair, before.last()))
+                .and_then(|()| check_rotation(pair, before).map(drop))
                 .and_then(|()| check_revocation(pair, after))
                 .and_then(|()| check_revisions(system, pair));
             let Err(error) = judged else { continue };
@@ -242,21 +239,27 @@ fn check_number(pair: &KeyPair, place: usize, first: &KeyPair) -> Result<()> {
     }
 }
 
-/// Checks that a key pair after the first is signed by its predecessor and by itself.
-fn check_rotation(pair: &KeyPair, before: Option<&KeyPair>) -> Result<()> {
-    let (before, note) = match (before, &pair.rotation) {
-        (None, None) => return Ok(()),
-        (Some(before), Some(note)) => (before, Note::parse(note)?),
-        (None, Some(_)) => return Err(wrong("the first key must not have a rotation statement")),
-        (Some(_), None) => return Err(wrong("its rotation statement is missing")),
+/// Checks that a key pair after the first is signed by itself and by one of the `earlier` ones, and returns that one. It is the
+/// last one, unless that was lost.
+fn check_rotation<'p>(pair: &KeyPair, earlier: &'p [KeyPair]) -> Result<Option<&'p KeyPair>> {
+    let note = match (earlier.is_empty(), &pair.rotation) {
+        (true, None) => return Ok(None),
+        (false, Some(note)) => Note::parse(note)?,
+        (true, Some(_)) => return Err(wrong("the first key must not have a rotation statement")),
+        (false, None) => return Err(wrong("its rotation statement is missing")),
     };
     if note.text() != pair.rotation_text() {
         return Err(wrong("its rotation statement does not match the record"));
     }
-    match note.signers(&[before.log.clone(), pair.log.clone()])?.len() {
-        2 => Ok(()),
-        _ => Err(wrong("its rotation is not signed by the key before and by itself")),
+    for (place, signer) in earlier.iter().enumerate().rev() {
+        // The newest key signs a revocation. So one by a key in between is from before this rotation.
+        let was_revoked =
+            signer.revocation.is_some() && check_revocation(signer, &earlier[place + 1..]).is_ok();
+        if !was_revoked && note.signers(&[signer.log.clone(), pair.log.clone()])?.len() == 2 {
+            return Ok(Some(signer));
+        }
     }
+    Err(wrong("its rotation is not signed by the key before and by itself"))
 }
 
 /// Checks that the revocations are signed by later keys.
@@ -296,10 +299,40 @@ fn check_revisions(system: &View, pair: &KeyPair) -> Result<()> {
 #[cfg(not(explored))]
 mod tests {
     use super::*;
+    use crate::proof::keys::sign_statement;
     use crate::proof::{KeyKind, SigningKey};
 
     fn key(seed: u8) -> VerifierKey {
         SigningKey::from_seed("n/d", KeyKind::Log, &[seed; 32]).unwrap().verifier()
+    }
+
+    #[test]
+    fn an_earlier_key_signs_a_rotation_in_the_place_of_a_lost_one_unless_it_was_revoked() {
+        let secret = |seed| SigningKey::from_seed("n/d", KeyKind::Log, &[seed; 32]).unwrap();
+        let pair = |seed: u8| KeyPair {
+            number: seed.into(),
+            log: key(seed),
+            cose: None,
+            created_us: 0,
+            overlap_until_us: 0,
+            rotation: None,
+            revocation: None,
+            more_revocations: Vec::new(),
+        };
+        let signer_of = |signer: u8, revoker: Option<u8>| {
+            let mut third = pair(3);
+            let rotation = sign_statement(&third.rotation_text(), &[&secret(signer), &secret(3)]);
+            third.rotation = Some(rotation.unwrap().to_string());
+            let text = format!("{REVOCATION}\nn/d\n{}\n", key(1));
+            let revoke = |seed| sign_statement(&text, &[&secret(seed)]).unwrap().to_string();
+            let earlier = [KeyPair { revocation: revoker.map(revoke), ..pair(1) }, pair(2)];
+            check_rotation(&third, &earlier).ok().flatten().map(|signer| signer.number)
+        };
+        assert_eq!(signer_of(2, None), Some(2));
+        assert_eq!(signer_of(1, None), Some(1));
+        assert_eq!(signer_of(1, Some(3)), Some(1));
+        assert_eq!(signer_of(1, Some(2)), None);
+        assert_eq!(signer_of(9, None), None);
     }
 
     #[test]

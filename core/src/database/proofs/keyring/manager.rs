@@ -92,6 +92,31 @@ impl KeyManager<'_> {
 
     /// Creates a new pair of keys. The old pair continues to sign for `overlap`.
     pub fn rotate(&self, source: &KeySource, overlap: Duration) -> Result<VerifierKey> {
+        self.add_pair(&|keyring, act| keyring.rotate(self.shard, act, source, overlap))
+    }
+
+    /// Creates a new pair of keys after the newest one was lost. An earlier key that is not revoked signs the rotation.
+    pub fn replace_lost(&self, source: &KeySource) -> Result<VerifierKey> {
+        self.add_pair(&|keyring, act| keyring.replace_lost(self.shard, act, source))
+    }
+
+    /// If the newest key is missing, looks for it in the key folder again. Returns its id while it stays missing.
+    pub fn load_missing(&self) -> Result<Option<u32>> {
+        let Some(keyring) = self.keyring.get().filter(|keyring| !keyring.can_sign()) else {
+            return Ok(None);
+        };
+        self.scope.check_open()?;
+        let newest = keyring.newest();
+        let found = Keyring::open(self.shard, None, &KeySource::Folder)?;
+        // The two files of a pair appear one after the other.
+        if !found.can_sign() || found.cose_signer().is_some() != newest.cose.is_some() {
+            return Ok(Some(newest.log.id()));
+        }
+        self.adopt(found);
+        Ok(None)
+    }
+
+    fn add_pair(&self, add: &dyn Fn(&Keyring, &Act<'_>) -> Result<Keyring>) -> Result<VerifierKey> {
         self.scope.check_writable()?;
         if self.shard.is_replica() {
             // The new secret would exist only on this node, so the next leader could not sign.
@@ -101,7 +126,7 @@ impl KeyManager<'_> {
         self.scope.check_has_keys()?;
         let act = Act::begin(self.shard)?;
         let keyring = self.own_keyring()?;
-        let next = self.adopt(keyring.rotate(self.shard, &act, source, overlap)?);
+        let next = self.adopt(add(&keyring, &act)?);
         let newest = next.pairs().last().expect("a pair was added");
         Ok(newest.log.clone())
     }
