@@ -1,5 +1,7 @@
 //! Lets commands take the folder of `init`: `--db` then means its database, and its settings name the master key.
 
+use std::path::Path;
+
 use blockdb::hosting::node::founding;
 use blockdb::{Error, MasterKey, Options, Result};
 use blockdb_server::Config;
@@ -12,7 +14,16 @@ impl Cli {
     /// Sets [`Cli::server_folder`] if the command line names such a folder, or the database in it.
     pub fn find_server_folder(&mut self) -> Result<()> {
         let served = match &self.command {
-            Command::Serve(serve) => serve.folder.as_deref(),
+            Command::Serve(serve) => {
+                let root = serve.folder.as_deref();
+                if let Some((invitation, root)) =
+                    serve.invitation()?.zip(root).filter(|_| !self.has_db_argument)
+                {
+                    root.exists().then(|| check_owner(root)).transpose()?;
+                    invitation.unpack(root)?;
+                }
+                root
+            }
             // These make databases of their own.
             Command::Init(_) | Command::Dev(_) => return Ok(()),
             _ => None,
@@ -39,17 +50,24 @@ impl Cli {
         }
         self.server_folder = named.or_else(|| ServerFolder::around(&self.db, DATABASE));
 
-        // These commands connect to the node of the folder, so they need its CA.
-        let has_authority =
-            self.ca.is_some() || std::env::var_os("BLOCKDB_CA").is_some_and(|ca| !ca.is_empty());
+        // These commands connect to the node of the folder, so they need its CA and its operator's token.
         if let (Command::Cluster(_), Some(folder)) = (&self.command, &self.server_folder)
             && self.names_server_folder
-            && !has_authority
         {
-            let authority = folder.settings()?.tls.authority;
-            self.ca = (!authority.is_empty()).then(|| authority.into());
+            if !self.has_authority() {
+                let authority = folder.settings()?.tls.authority;
+                self.ca = (!authority.is_empty()).then(|| authority.into());
+            }
+            if self.token_file.is_none() && !has_variable("BLOCKDB_TOKEN") {
+                self.token_file = folder.operator_token();
+            }
         }
         Ok(())
+    }
+
+    /// Whether the command line or the environment names the CA of a server.
+    pub fn has_authority(&self) -> bool {
+        self.ca.is_some() || has_variable("BLOCKDB_CA")
     }
 
     /// If the user has named the folder of a node, sets the address on which this node listens for clients.
@@ -76,6 +94,10 @@ impl Cli {
     }
 }
 
+fn has_variable(name: &str) -> bool {
+    std::env::var_os(name).is_some_and(|value| !value.is_empty())
+}
+
 /// Adds the master key that `config` names, if it names one.
 pub fn with_master_key(options: Options, config: &Config) -> Result<Options> {
     Ok(match (&*config.encryption.master_key, &*config.encryption.master_key_command) {
@@ -92,19 +114,23 @@ pub fn has_master_key(config: &Config) -> bool {
 
 /// Refuses to let root write to the folder of another user's server, which could not use root's files. The permissions of the
 /// folder stop all other users.
-#[cfg(unix)]
 pub fn check_user(folder: &ServerFolder) -> Result<()> {
+    // Before a restore, the folder of the database is missing, or is a new volume of root.
+    match folder.check_database() {
+        Ok(()) => check_owner(&folder.database()),
+        Err(_) => check_owner(folder.root()),
+    }
+}
+
+/// [`check_user`] for an existing folder that is to become that of a server.
+#[cfg(unix)]
+pub fn check_owner(path: &Path) -> Result<()> {
     use std::os::unix::fs::MetadataExt;
 
     if !rustix::process::geteuid().is_root() {
         return Ok(());
     }
-    // Before a restore, the folder of the database is missing, or is a new volume of root.
-    let path = match folder.check_database() {
-        Ok(()) => folder.database(),
-        Err(_) => folder.root().to_owned(),
-    };
-    match path.metadata().map_err(|error| Error::storage("read", &path, error))?.uid() {
+    match path.metadata().map_err(|error| Error::storage("read", path, error))?.uid() {
         0 => Ok(()),
         owner => Err(Error::invalid(format!(
             "{} belongs to the user {owner}, whose server could not use files that root writes; run this command with \
@@ -116,6 +142,6 @@ pub fn check_user(folder: &ServerFolder) -> Result<()> {
 
 /// New files inherit the permissions of their folder.
 #[cfg(not(unix))]
-pub fn check_user(_folder: &ServerFolder) -> Result<()> {
+pub fn check_owner(_path: &Path) -> Result<()> {
     Ok(())
 }

@@ -77,6 +77,14 @@ groups:
         expr: blockdb_alert{alert="publish"} == 1
         labels: { severity: warning }
         annotations: { summary: "{{ $labels.instance }} cannot copy its checkpoints to publish.place; /health/ready names the cause" }
+      - alert: BlockDBProtection
+        expr: max by (job) (blockdb_alert{alert="protection"}) == 1
+        labels: { severity: critical }
+        annotations: { summary: "a protection that the database requires does not work; /health/ready names it" }
+      - alert: BlockDBSettings
+        expr: blockdb_alert{alert="settings"} == 1
+        labels: { severity: warning }
+        annotations: { summary: "the configuration file of {{ $labels.instance }} is invalid, so its next start would fail" }
       - alert: BlockDBBackup
         expr: max by (job) (blockdb_alert{alert="backup"}) == 1
         labels: { severity: warning }

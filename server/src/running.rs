@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use blockdb::Db;
 use blockdb::hosting::{Database, Hosted};
 use blockdb_proto::v1::block_db_server::BlockDbServer;
@@ -20,6 +20,7 @@ use crate::health::metrics::Metrics;
 use crate::health::monitor::Report;
 use crate::jobs::attesting::Attesting;
 use crate::jobs::following::Followed;
+use crate::jobs::protections::Protections;
 use crate::jobs::unusual::Unusual;
 use crate::node::cluster::Cluster;
 use crate::node::groups::{self, Replicas};
@@ -43,6 +44,10 @@ pub struct Running {
     pub app: App,
     /// The configuration in force.
     pub config: Arc<ArcSwap<Config>>,
+    /// Why the configuration file was refused when it was last read.
+    pub(crate) invalid_settings: ArcSwapOption<String>,
+    /// What the configuration takes from the database, and the required protections that do not work.
+    pub(crate) protections: Protections,
     /// Counters of the server itself.
     pub metrics: Metrics,
     /// The results of the last health checks.
@@ -82,6 +87,8 @@ impl Running {
                 &replicas,
                 &followed,
             ),
+            invalid_settings: ArcSwapOption::empty(),
+            protections: Protections::new(config.load_full()),
             followed,
             unusual: Unusual::default(),
             attesting,

@@ -16,7 +16,9 @@ fn a_fatal_storage_failure_ends_the_process_with_status_1() {
     let address = ports::reserve_address();
     let sources = Sources { listen: Some(address.clone()), ..Sources::default() };
     let config = sources.load().unwrap();
-    let server = std::thread::spawn(move || blockdb_server::run(db, &sources, config));
+    let server = std::thread::spawn(move || {
+        blockdb_server::run(db, blockdb::Options::new(), &sources, config)
+    });
     let mut stream = wait::until_ok("the server listens", || TcpStream::connect(&address));
     write!(stream, "GET /health/live HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n")
         .unwrap();

@@ -21,6 +21,7 @@ mod dev;
 mod erasing;
 mod faults;
 mod groups;
+mod invitations;
 mod leader;
 mod members;
 mod pauses;

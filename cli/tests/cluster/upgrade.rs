@@ -3,6 +3,7 @@
 mod answers;
 mod archive;
 mod columns;
+mod protections;
 
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};

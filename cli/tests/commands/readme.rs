@@ -1,4 +1,4 @@
-//! Runs the shell commands of README.md, the tutorial and the page on production as printed, each page in one folder and one shell,
+//! Runs the shell commands of README.md, the tutorial and the pages on production and three nodes as printed, each page in one folder and one shell,
 //! as a new user does. Output that a page shows is compared. A command must succeed, unless its comment ends with `exit status N`. The
 //! commands of the other pages are only parsed.
 //!
@@ -14,15 +14,15 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use blockdb_test_support::{ports, wait};
+use blockdb_test_support::{clusters, ports, wait};
 
 use crate::shell::Shell;
 
 /// The default address of a server.
 const ADDRESS: &str = "127.0.0.1:7420";
 
-/// The comment of a command that fails with status 1 until a background job has run.
-const REPEAT: &str = "# repeat it until the witness has signed";
+/// The comment of a command that fails until a background job has run. It must never report a forgery, which has status 3.
+const REPEAT: &str = "# repeat it until";
 
 /// The commands of README.md that do not run here, in the order of the page and without comments. All others run.
 const NOT_RUN: &[&str] = &[
@@ -124,10 +124,10 @@ fn run(steps: &[Step], bash: Command, address: &str) {
         }}\n"
     );
     for step in steps {
-        script += &match step.command.ends_with(REPEAT) {
+        script += &match step.command.contains(REPEAT) {
             true => {
                 let attempt = format!("attempt() {{ {} > tried 2>&1; }}", step.plain());
-                let repeat = "wait_until 'attempt; status=$?; [ $status != 1 ]'";
+                let repeat = "wait_until 'attempt; status=$?; [ $status = 0 ] || [ $status = 3 ]'";
                 format!("{attempt}\n{repeat}\ncat tried; (exit $status)\n")
             }
             false => format!("{}\n", step.command),
@@ -192,12 +192,37 @@ fn the_ten_steps_to_production_run_as_printed() {
     let page = read("docs/start/production.md")
         .replace("https://db.example.com:7420", &format!("https://{server}"));
     let page = page.replace("witness.example.com:7440", &witness).replace("0.0.0.0:7440", &witness);
+    // A reader copies this line from the output of `restore`.
+    let page = page.replace("--replace\n", "--replace > printed && cat printed\n");
+    let page = page.replace("echo 'accept blockdb.local/…'", "grep '^ *accept ' printed");
     let steps = steps(&page);
     assert!(steps.iter().all(|step| !step.command.contains("example.com:")));
     let mut bash = Command::new("bash");
     // The server signs new blocks before it publishes them, so this shortens the wait for the witness.
     bash.arg("steps.sh").env("BLOCKDB_PUBLISH_INTERVAL_MS", "500");
     run(&steps, bash, &server);
+}
+
+/// Here, each machine of the page is a pair of ports, and the invitations stay where they were written.
+#[test]
+fn eight_commands_start_three_guarded_nodes() {
+    clusters::run_alone();
+    let witness = ports::reserve_address();
+    let first = format!("127.0.0.1:{}", ports::reserve_with_offsets(&[0, 1]));
+    let mut page = read("docs/start/three-nodes.md").replace("db1.example.com:7420", &first);
+    page = page.replace("witness.example.com:7440", &witness).replace("0.0.0.0:7440", &witness);
+    for host in ["db2.example.com", "db3.example.com"] {
+        let port = ports::reserve_with_offsets(&[0, 1]);
+        let address = format!("127.0.0.1:{port}");
+        let join = format!("shop/127.0.0.1-{port}.invitation --listen {address}");
+        page = page.replace(&format!("{host}.invitation"), &join);
+        page = page.replace(&format!("{host}:7420"), &address).replace(host, &address);
+    }
+    let steps = steps(&page);
+    assert_eq!(steps.iter().rposition(|step| step.command.contains("--join")), Some(7));
+    let mut bash = Command::new("bash");
+    bash.arg("steps.sh").env("BLOCKDB_PUBLISH_INTERVAL_MS", "500");
+    run(&steps, bash, &first);
 }
 
 /// Adds `--help` to each command, so that only its arguments are parsed.
@@ -216,8 +241,7 @@ fn the_commands_of_all_pages_have_valid_options() {
     assert!(script.lines().count() > 40, "{script}");
     let shell = Shell::new();
     shell.write("pages.sh", script);
-    // A command of the page on production appends to a file in this folder.
-    shell.ok("mkdir shop && bash -ex -o pipefail pages.sh");
+    shell.ok("bash -ex -o pipefail pages.sh");
 }
 
 #[test]

@@ -18,6 +18,8 @@ mod monitor;
 mod network;
 mod older_copy;
 mod operator;
+mod protections;
+mod replacement;
 mod restore;
 mod serve;
 mod server_folder;

@@ -32,6 +32,19 @@ pub fn unpack_archived(kind: &str) -> Vec<Shell> {
     shells
 }
 
+/// Unpacks the server `shop` with its recovery folder `safe`.
+pub fn unpack_init() -> Vec<Shell> {
+    let shells = unpack("init", "");
+    for shell in &shells {
+        let folder = shell.path("").canonicalize().unwrap();
+        let settings = String::from_utf8(shell.read("shop/blockdb.toml")).unwrap();
+        shell.write("shop/blockdb.toml", settings.replace("FOLDER", folder.to_str().unwrap()));
+        // The certificate of the server expires long before its CA.
+        shell.ok("blockdb certs renewed --authority safe && mv renewed/server.* shop/certs");
+    }
+    shells
+}
+
 fn unpack_one(path: &Path, prefix: &str) -> Shell {
     let shell = Shell::new();
     let mut archive = ZipArchive::new(Cursor::new(fs::read(path).unwrap())).unwrap();

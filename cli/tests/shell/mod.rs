@@ -14,6 +14,7 @@ mod ctrl_c;
 mod filters;
 #[cfg(unix)]
 pub mod golden;
+pub mod guarded;
 #[cfg(windows)]
 mod portable;
 

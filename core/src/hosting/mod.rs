@@ -10,6 +10,7 @@ mod hosted;
 mod metrics;
 #[cfg(all(feature = "cluster", feature = "client"))]
 pub mod node;
+mod protections;
 mod removals;
 #[cfg(all(feature = "cluster", feature = "client"))]
 mod replica;
@@ -19,6 +20,7 @@ mod snapshot;
 pub use blockdb_verifier::text;
 pub use hosted::{CommitSignal, FolderVersion, Hosted, HostedStatus};
 pub use metrics::largest_collections;
+pub use protections::record_protections;
 pub use removals::removals_of;
 pub use sampling::{OldestCheck, Passes, Sample, Sampling};
 pub use snapshot::CollectionSnapshot;

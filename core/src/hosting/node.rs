@@ -5,7 +5,7 @@ pub use super::replica::LocalReplica;
 /// Making the folder of a node, and reading it before the node starts.
 pub mod founding {
     pub use crate::cluster::membership::founding::{
-        client_address, found_together, is_continued, is_member, open_log, others,
+        client_address, found_together, is_continued, is_member, members, open_log, others,
     };
 }
 

@@ -156,6 +156,9 @@ pub struct NodeReport {
     /// Problems that the node has found in its own health checks, such as a full disk.
     #[prost(string, repeated, tag = "4")]
     pub problems: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The protections in the settings of the node, and those that fail on it, as JSON. Nodes of earlier versions do not send it.
+    #[prost(string, tag = "5")]
+    pub protections: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WantLeadRequest {
@@ -314,6 +317,9 @@ pub struct JoinRequest {
     /// See `RecallRequest.level`.
     #[prost(uint64, tag = "5")]
     pub level: u64,
+    /// True if the node has no master key. An encrypted cluster refuses it. Nodes of earlier versions do not send it.
+    #[prost(bool, tag = "6")]
+    pub unencrypted: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct JoinResponse {

@@ -6,6 +6,7 @@ mod file;
 pub mod hosts;
 mod level;
 pub mod places;
+pub mod protection;
 mod sources;
 pub(crate) mod wildcard;
 
@@ -18,6 +19,7 @@ use serde::{Deserialize, Serialize};
 use toml::Value;
 use tracing_subscriber::EnvFilter;
 
+use self::protection::Protection;
 use crate::jobs::{backups, cosigning, following, publishing, timestamping};
 
 pub use sources::Sources;
@@ -104,6 +106,9 @@ settings! {
         start durability: String = "sync".to_owned();
         /// How long running calls may continue after a signal to stop.
         live shutdown_ms: u32 = 10_000;
+        /// Protections that the database no longer requires: `tokens`, `encryption`, `witnesses`, `publishing`, `backups` or
+        /// `timestamps`. The audit log records this. See `docs/operate/protections.md`.
+        live give_up: Vec<Protection> = Vec::new();
     }
     /// Encryption of connections. `blockdb certs` creates the files, and the flag `--certs FOLDER` sets all of them.
     tls: TlsSettings {
@@ -121,7 +126,7 @@ settings! {
         /// PEM file with the private key of `node_certificate`.
         live node_key: String = String::new();
     }
-    /// Encryption of the database's files. See `docs/operate/encryption.md`. Every node of a cluster has its own settings.
+    /// Encryption of the database's files. See `docs/operate/encryption.md`. All nodes of a cluster need the same master key.
     encryption: EncryptionSettings {
         /// File with the master key. It replaces the one in `BLOCKDB_MASTER_KEY`.
         start master_key: String = String::new();
@@ -183,7 +188,7 @@ settings! {
     }
     /// Copies of signed checkpoints outside of the server. See `docs/audit/published.md`.
     publish: PublishSettings {
-        /// Folder or bucket for the copies, as `/mnt/audit` or `s3://audit/checkpoints`. Empty to publish none. The
+        /// Folder or bucket for the copies, as `/mnt/audit` or `s3://audit/checkpoints`. The
         /// credentials of a bucket are in `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`.
         live place: String = String::new();
         /// URL of an S3-compatible service. It replaces the one in `AWS_ENDPOINT_URL`.
@@ -199,7 +204,7 @@ settings! {
     }
     /// Scheduled backups. See `docs/operate/backup.md`.
     backup: BackupSettings {
-        /// Where to store them: the absolute path of a folder, or `s3://bucket/prefix`. Empty to make none.
+        /// Where to store them: the absolute path of a folder, or `s3://bucket/prefix`.
         live place: String = String::new();
         /// When to make them: an interval, as `6h` or `30m`, or a time of day, as `03:30` (UTC) or `03:30 Europe/Berlin`.
         live schedule: String = "6h".to_owned();
@@ -438,6 +443,7 @@ impl Config {
         self.archive.for_engine().iter().try_for_each(blockdb_storage::check_archive)?;
         timestamping::check(&self.timestamp)?;
         following::check(&self.follow)?;
+        protection::check(self)?;
         let TlsSettings { certificate, key, authority, node_certificate, node_key, .. } = &self.tls;
         let needs_authority = self.tls.client_certificates || !node_certificate.is_empty();
         for (is_wrong, detail) in [

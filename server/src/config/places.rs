@@ -1,6 +1,13 @@
-//! Decides whether a destination of backups or checkpoints is lost together with the database.
+//! Relates the paths in the settings to the database: the folder of its server, and destinations that are lost together with it.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
+
+use super::Config;
+
+/// The name of the database in the folder of a server.
+pub const DATABASE: &str = "data";
+/// The name of the settings there.
+pub const SETTINGS_FILE: &str = "blockdb.toml";
 
 /// The warning for backups that are next to their database.
 pub const LOCAL_BACKUPS: &str = "backups: they are on the disk of the database, and are lost with it. Set backup.place to a bucket or to another machine";
@@ -8,6 +15,26 @@ pub const LOCAL_BACKUPS: &str = "backups: they are on the disk of the database, 
 /// Whether `place` is a folder on the file system of the database in `dir`. The folder need not exist yet.
 pub fn is_next_to(place: &str, dir: &Path) -> bool {
     !place.is_empty() && !place.contains("://") && device_of(Path::new(place)) == device_of(dir)
+}
+
+/// The folder for which `init` has written `config`, as its paths spell it.
+pub fn folder_of_certificates(config: &Config) -> Option<&Path> {
+    let certificate = Path::new(&config.tls.certificate);
+    let is_from_init = certificate.is_absolute() && certificate.ends_with("certs/server.crt");
+    certificate.parent()?.parent().filter(|_| is_from_init)
+}
+
+/// The absolute path of the server's folder around the database in `dir`, if there is one. A folder can have several paths, and
+/// that in `config` is preferred.
+pub fn server_folder_of(dir: &Path, config: &Config) -> Option<PathBuf> {
+    let real = dir.canonicalize().ok()?;
+    let given = std::path::absolute(dir).ok()?;
+    let mut candidates = folder_of_certificates(config).into_iter().chain(given.parent());
+    let is_around = |root: &&Path| {
+        root.join(SETTINGS_FILE).is_file()
+            && root.join(DATABASE).canonicalize().is_ok_and(|data| data == real)
+    };
+    candidates.find(is_around).map(Path::to_owned)
 }
 
 /// The device of the innermost existing folder of `path`.

@@ -8,7 +8,7 @@ use blockdb::Db;
 use blockdb::hosting::Hosted;
 use tokio::time::Instant;
 
-use super::cosigning::{Cosigning, Roster};
+use super::cosigning::{Cosigning, Roster, settings};
 use super::driver::drive;
 use super::publishing::{self, Publishing};
 use super::standing::Standing;
@@ -54,6 +54,21 @@ impl Attesting {
     /// The witnesses that have cosigned another history of a log, with the reasons.
     pub fn other_histories(&self) -> Vec<String> {
         self.witnesses.load().iter().filter_map(|witness| witness.other_history()).collect()
+    }
+
+    /// What is wrong with the witnesses, if those that work are too few for `witness.policy`.
+    pub fn too_few_witnesses(&self, now: Instant) -> Option<String> {
+        let witnesses = self.witnesses.load();
+        let failing = witnesses
+            .iter()
+            .filter_map(|witness| witness.other_history().or_else(|| witness.complaint(now)));
+        let failing: Vec<String> = failing.collect();
+        if failing.is_empty() {
+            return None;
+        }
+        let needed = settings::read(&self.config.load().witness)
+            .map_or(witnesses.len(), |(_, needed)| needed);
+        (witnesses.len() - failing.len() < needed).then(|| failing.join("; "))
     }
 
     /// What is wrong with the witnesses and the time-stamping authority.

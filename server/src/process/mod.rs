@@ -1,6 +1,7 @@
 //! Runs the server as a process: logging, signals, and reloading the configuration. SIGTERM and SIGINT stop the server
 //! after its running calls; a second signal closes their connections at once.
 
+pub mod first_node;
 pub(crate) mod guests;
 mod routing;
 pub mod serve;
@@ -23,6 +24,7 @@ use blockdb_proto::cluster::{JoinRequest, Target};
 use tokio::runtime;
 use tokio::time::{MissedTickBehavior, interval};
 
+use self::first_node::NodeAddresses;
 use self::serve::Server;
 use self::signals::{Asked, Signals};
 use crate::config::{Config, LogSettings, Sources};
@@ -43,6 +45,8 @@ enum Ended {
     /// The node must copy the data of another one: it lacks log entries that the leader has deleted, or it is a light node
     /// that is to vote.
     CopyWanted(Option<MissingEntries>),
+    /// The single server is to become the first node of a cluster.
+    FirstNode(NodeAddresses),
 }
 
 /// The folder of a node of a cluster.
@@ -62,77 +66,106 @@ pub struct NodeFolder {
     pub wants_administrator: bool,
 }
 
-/// Serves `db` until a signal or a failure ends the process. `config` must come from `sources`.
-pub fn run(db: Db, sources: &Sources, config: Config) -> Result<()> {
+/// Serves `db` until a signal or a failure ends the process. `config` must come from `sources`. If the server becomes a node of
+/// a cluster, `options` open its folder again.
+pub fn run(db: Db, options: Options, sources: &Sources, config: Config) -> Result<()> {
     on_runtime(&config.log.clone(), async |logs| {
         let mut signals = Signals::new()?;
-        serve(db, sources, config, &mut signals, logs, |_| {}).await.map(drop)
+        let dir = Hosted(db.database()).dir().to_owned();
+        let ended = serve(db, sources, config, &mut signals, logs, |_| {}).await?;
+        let Ended::FirstNode(addresses) = ended else { return Ok(()) };
+        tokio::task::block_in_place(|| addresses.found_cluster(&options, &dir))?;
+        tracing::info!("the server starts again as node 1 of a new cluster");
+        let request = JoinRequest {
+            peer_address: addresses.peer,
+            client_address: addresses.client,
+            ..JoinRequest::default()
+        };
+        let credentials = Credentials::default();
+        let folder = NodeFolder {
+            dir,
+            options,
+            seeds: Vec::new(),
+            request,
+            credentials,
+            wants_administrator: false,
+        };
+        serve_node(&folder, sources, sources.load()?, signals, logs).await
     })
 }
 
 /// Serves the node in `folder`. A new node joins its cluster first.
 pub fn run_node(folder: &NodeFolder, sources: &Sources, config: Config) -> Result<()> {
     on_runtime(&config.log.clone(), async |logs| {
-        let NodeFolder { dir, options, seeds, .. } = folder;
         // From now on, signals end the process only where it waits for them.
-        let mut signals = Signals::new()?;
-        if !founding::is_member(options, dir)? {
-            let (new, certificate) = (folder.clone(), Tls::new(&config.tls)?.node.load_full());
-            let joining = spawn(async move {
-                let NodeFolder { dir, options, seeds, request, credentials, .. } = &new;
-                let certificate = certificate.as_deref();
-                cluster::join(dir, options, seeds, request, certificate, credentials).await
-            });
-            if unless_asked_to_end(&mut signals, joining).await?.is_none() {
-                tracing::warn!("the new node has not joined; run the same command again");
-                return Ok(());
-            }
-        }
-        if let Some((target, mut addresses)) = recovering::interrupted(options, dir)? {
-            tracing::warn!("the process ended while it copied the ledgers; copying them again");
-            let folder = ReceivingFolder::without_data(dir, options)?;
-            addresses.extend_from_slice(seeds);
-            if copy(folder, addresses, target, &config, &mut signals).await?.is_none() {
-                return Ok(());
-            }
-        }
-        let mut wants_administrator = folder.wants_administrator;
-        loop {
-            let (opening, place) = (options.clone().share_resources().as_member(), dir.clone());
-            let opening = spawn_blocking(move || opening.open(place));
-            let Some(db) = unless_asked_to_end(&mut signals, opening).await? else { return Ok(()) };
-            let database = db.database().clone();
-            // A node that was removed fails to start, and reports this itself.
-            if let Ok((_, own)) = members::own(&database) {
-                let differing = differing_addresses(&own, &folder.request);
-                differing.iter().for_each(|warning| tracing::warn!("{warning}"));
-            }
-            let when_ready = |server: &Server| {
-                if std::mem::take(&mut wants_administrator) {
-                    server.create_administrator();
-                }
-            };
-            let ended = serve(db, sources, config.clone(), &mut signals, logs, when_ready).await?;
-            let Ended::CopyWanted(missing) = ended else { return Ok(()) };
-            let (target, mut addresses) = members::sources(&database, missing.as_ref())?;
-            drop(database);
-            let Some(folder) = ReceivingFolder::of_node(dir, options, missing.as_ref())? else {
-                tracing::warn!(
-                    "the request to copy all data is outdated: this node keeps its data and starts again"
-                );
-                continue;
-            };
-            let reason = match missing {
-                Some(_) => "the other nodes cannot send all log entries that this one lacks",
-                None => "this light node replaces a voter",
-            };
-            tracing::warn!("{reason}; copying the ledgers of another node");
-            addresses.extend_from_slice(seeds);
-            if copy(folder, addresses, target, &config, &mut signals).await?.is_none() {
-                return Ok(());
-            }
-        }
+        serve_node(folder, sources, config, Signals::new()?, logs).await
     })
+}
+
+async fn serve_node(
+    folder: &NodeFolder,
+    sources: &Sources,
+    config: Config,
+    mut signals: Signals,
+    logs: &Logs,
+) -> Result<()> {
+    let NodeFolder { dir, options, seeds, .. } = folder;
+    if !founding::is_member(options, dir)? {
+        let (new, certificate) = (folder.clone(), Tls::new(&config.tls)?.node.load_full());
+        let joining = spawn(async move {
+            let NodeFolder { dir, options, seeds, request, credentials, .. } = &new;
+            let certificate = certificate.as_deref();
+            cluster::join(dir, options, seeds, request, certificate, credentials).await
+        });
+        if unless_asked_to_end(&mut signals, joining).await?.is_none() {
+            tracing::warn!("the new node has not joined; run the same command again");
+            return Ok(());
+        }
+    }
+    if let Some((target, mut addresses)) = recovering::interrupted(options, dir)? {
+        tracing::warn!("the process ended while it copied the ledgers; copying them again");
+        let folder = ReceivingFolder::without_data(dir, options)?;
+        addresses.extend_from_slice(seeds);
+        if copy(folder, addresses, target, &config, &mut signals).await?.is_none() {
+            return Ok(());
+        }
+    }
+    let mut wants_administrator = folder.wants_administrator;
+    loop {
+        let (opening, place) = (options.clone().share_resources().as_member(), dir.clone());
+        let opening = spawn_blocking(move || opening.open(place));
+        let Some(db) = unless_asked_to_end(&mut signals, opening).await? else { return Ok(()) };
+        let database = db.database().clone();
+        // A node that was removed fails to start, and reports this itself.
+        if let Ok((_, own)) = members::own(&database) {
+            let differing = differing_addresses(&own, &folder.request);
+            differing.iter().for_each(|warning| tracing::warn!("{warning}"));
+        }
+        let when_ready = |server: &Server| {
+            if std::mem::take(&mut wants_administrator) {
+                server.create_administrator();
+            }
+        };
+        let ended = serve(db, sources, config.clone(), &mut signals, logs, when_ready).await?;
+        let Ended::CopyWanted(missing) = ended else { return Ok(()) };
+        let (target, mut addresses) = members::sources(&database, missing.as_ref())?;
+        drop(database);
+        let Some(folder) = ReceivingFolder::of_node(dir, options, missing.as_ref())? else {
+            tracing::warn!(
+                "the request to copy all data is outdated: this node keeps its data and starts again"
+            );
+            continue;
+        };
+        let reason = match missing {
+            Some(_) => "the other nodes cannot send all log entries that this one lacks",
+            None => "this light node replaces a voter",
+        };
+        tracing::warn!("{reason}; copying the ledgers of another node");
+        addresses.extend_from_slice(seeds);
+        if copy(folder, addresses, target, &config, &mut signals).await?.is_none() {
+            return Ok(());
+        }
+    }
 }
 
 /// Returns a warning for each address in `request` that differs from the one that the cluster knows. A node keeps the
@@ -271,6 +304,13 @@ async fn serve(
             _ = look.tick() => {
                 reload_if_changed();
                 server.renew_certificates();
+                if server.running().cluster.is_none() {
+                    match first_node::take_request(sources, server.address().port()) {
+                        Ok(None) => {}
+                        Ok(Some(addresses)) => break Ended::FirstNode(addresses),
+                        Err(error) => tracing::error!(%error, "the server cannot become a node"),
+                    }
+                }
             }
         }
     };
@@ -335,7 +375,10 @@ fn tell_warnings(config: &Config) {
 /// Loads and applies the configuration. An invalid one is logged and changes nothing.
 fn reload(server: &Server, sources: &Sources, logs: &Logs) {
     let loaded = sources.load().and_then(|config| logs.set_level(&config.log).map(|()| config));
-    match loaded.and_then(|config| server.reconfigure(config)) {
+    let applied = loaded.and_then(|config| server.reconfigure(config));
+    let refusal = applied.as_ref().err().map(|error| error.detail().to_owned().into());
+    server.running().invalid_settings.store(refusal);
+    match applied {
         Err(error) => {
             tracing::error!(%error, "invalid configuration; the configuration stays as it was")
         }

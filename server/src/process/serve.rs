@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use blockdb::hosting::backups::BackupSchedule;
 use blockdb::hosting::node::peers::Wanted;
@@ -12,9 +13,9 @@ use tokio::net::TcpListener;
 use tokio::time::timeout;
 
 use crate::app::App;
-use crate::config::Config;
+use crate::config::{AuthSettings, Config};
 use crate::health::monitor::{self, Monitor};
-use crate::jobs::{backups, following, unusual};
+use crate::jobs::{backups, following, protections, unusual};
 use crate::node::cluster::Cluster;
 use crate::node::groups::Groups;
 use crate::process::routing::Routing;
@@ -26,6 +27,9 @@ use crate::transport::connections;
 use crate::transport::socket::Listener;
 use crate::transport::tls::Tls;
 
+/// How long the start waits for the first check of the protections.
+const PROTECTIONS_WITHIN: Duration = Duration::from_secs(10);
+
 /// A running server.
 #[derive(Debug)]
 pub struct Server {
@@ -33,7 +37,7 @@ pub struct Server {
     running: Arc<Running>,
     connections: Task<()>,
     /// Background tasks that run as long as the server.
-    watching: [Task<()>; 6],
+    watching: [Task<()>; 7],
     /// The further groups of a node of a cluster.
     groups: Option<Arc<Groups>>,
 }
@@ -56,7 +60,13 @@ impl Server {
         config: Config,
     ) -> Result<Result<Server, MissingEntries>> {
         let tls = Arc::new(Tls::new(&config.tls)?);
-        let access = Arc::new(Access::new(&db, &config.auth)?);
+        let required = protections::demands_tokens(db.database(), &config)?;
+        if required && !config.auth.required {
+            tracing::warn!(
+                "the database requires tokens, so clients need one although auth.required is not set"
+            );
+        }
+        let access = Arc::new(Access::new(&db, &AuthSettings { required, ..config.auth.clone() })?);
         let is_node = Hosted(db.database()).is_replica();
         let listen =
             if is_node { config.node_listen_address()? } else { config.listen_address()? };
@@ -95,6 +105,12 @@ impl Server {
             let creating = running.app.access.clone().ensure_administrator();
             if running.cluster.is_some() { drop(spawn(creating)) } else { creating.await }
         }
+        // A mounted folder can hang, and the next round completes this one.
+        if timeout(PROTECTIONS_WITHIN, protections::round(&running)).await.is_err() {
+            tracing::warn!(
+                "the required protections are not checked yet; a disk or a mounted folder is slow"
+            );
+        }
         let mut monitor = Monitor::default();
         monitor.round(&running).await;
         let further = groups.clone();
@@ -105,6 +121,7 @@ impl Server {
             spawn(running.attesting.clone().run()),
             spawn(backups::run(running.clone())),
             spawn(following::run(running.clone(), whole)),
+            spawn(protections::run(running.clone())),
             spawn(unusual::run(running.clone())),
         ];
         let front = Arc::new(Front::new(Routing::new(&running, groups.clone()), running.clone()));
@@ -143,7 +160,7 @@ impl Server {
     /// Applies the settings that can change at run time. Returns those that need a restart. `invalid_argument` if
     /// `config` names files that cannot be used; then nothing changes.
     pub fn reconfigure(&self, config: Config) -> Result<Vec<String>> {
-        let before = self.running.config.load_full();
+        let before = self.running.protections.own_settings();
         self.running.tls.renew(&config.tls)?;
         self.running.app.access.reconfigure(&config.auth)?;
         let memory_mb = config.server.memory_mb;
@@ -156,9 +173,7 @@ impl Server {
         let waiting = differing.into_iter().filter(|setting| setting.changes != "live");
         let waiting = waiting.map(|setting| format!("{}.{}", setting.section, setting.name));
         let waiting = waiting.collect();
-        let now_us = Hosted(self.running.database()).wall_us();
-        self.running.app.backups.configure(&config.backup, now_us);
-        self.running.config.store(Arc::new(config));
+        protections::set_own_settings(&self.running, config)?;
         Ok(waiting)
     }
 

@@ -4,11 +4,12 @@ use std::path::{Path, PathBuf};
 
 use blockdb::{Code, Error, Result};
 
-use super::{DATABASE, PORT, SETTINGS_FILE};
+use super::{DATABASE, OPERATOR_TOKEN, PORT, SETTINGS_FILE, files};
+use crate::config::places::folder_of_certificates;
 use crate::config::{Config, Sources, wildcard};
 
 /// Entries that show that `init` has made a folder. Operators move some of them away, so one is enough.
-const MARKS: [&str; 3] = ["auditor/auditor.token", "tokens/operator.token", "recovery/ca.key"];
+const MARKS: [&str; 3] = ["auditor/auditor.token", OPERATOR_TOKEN, "recovery/ca.key"];
 
 /// A folder with the settings of a server in `blockdb.toml`, and its database in `data`.
 #[derive(Clone, Debug)]
@@ -61,6 +62,11 @@ impl ServerFolder {
         self.root.join(SETTINGS_FILE)
     }
 
+    /// The file with the token of its operator, unless this was moved away.
+    pub fn operator_token(&self) -> Option<PathBuf> {
+        Some(self.root.join(OPERATOR_TOKEN)).filter(|path| path.is_file())
+    }
+
     /// Reads its settings. Their paths are absolute, so a folder that was copied or moved is refused until they are changed. A
     /// copy would otherwise write into the backup of the original.
     pub fn settings(&self) -> Result<Config> {
@@ -76,13 +82,16 @@ impl ServerFolder {
         }
     }
 
+    /// Appends those of the settings `config` that differ from the file. Its comments and its order stay.
+    pub(super) fn append_settings(&self, config: &Config) -> Result<()> {
+        let path = files::absolute(&self.settings_file())?;
+        let added = config.to_toml(self.settings()?.differing(config));
+        files::write(&path, &format!("{}\n{added}", files::read("the settings", &path)?))
+    }
+
     /// The folder for which `init` has written `config`, unless it is this one.
     fn other_root_in<'c>(&self, config: &'c Config) -> Option<&'c Path> {
-        let certificate = Path::new(&config.tls.certificate);
-        let other = certificate.parent()?.parent()?;
-        if !certificate.is_absolute() || !certificate.ends_with("certs/server.crt") {
-            return None;
-        }
+        let other = folder_of_certificates(config)?;
         // An operator may also keep only the certificates elsewhere.
         let is_moved = matches!(other.try_exists(), Ok(false));
         let is_copied = other.join(DATABASE).is_dir()
@@ -96,7 +105,7 @@ impl ServerFolder {
             return Ok(());
         }
         let detail = format!(
-            "the database of this server is missing in {}; mount its volume. If it is lost, restore a backup, or let a node \
+            "the database of this server is missing in {}; mount its volume. If it is lost, use `blockdb restore --replace`, or let a node \
              join its cluster again",
             self.database().display()
         );
@@ -125,7 +134,7 @@ impl ServerFolder {
 }
 
 /// A folder that this user cannot read counts too, so that opening it reports the real cause.
-fn has_database(dir: &Path) -> bool {
+pub(super) fn has_database(dir: &Path) -> bool {
     dir.join("global_metadata").try_exists().unwrap_or(true)
 }
 

@@ -3,15 +3,15 @@
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use blockdb::hosting::system::{Readers, Replacement, Vfs, list_found, read_found};
+use blockdb::hosting::system::{Vfs, list_found};
 use blockdb::{Code, Error, Result};
+
+use super::files;
 
 /// The file that exists while a run fills the folder. Only one run can create it.
 const CLAIM: &str = "init-unfinished";
 /// The root of a new file system has this folder.
 const LOST_AND_FOUND: &str = "lost+found";
-/// A signing key has some hundred bytes.
-const SECRET_BYTES_MAX: usize = 1 << 16;
 
 /// A folder that this process is filling.
 pub struct NewFolder<'a> {
@@ -69,6 +69,11 @@ impl<'a> NewFolder<'a> {
         })
     }
 
+    /// The folder itself.
+    pub fn root(&self) -> &Path {
+        self.root
+    }
+
     /// The path of a file or folder in it.
     pub fn path(&self, name: &str) -> PathBuf {
         self.root.join(name)
@@ -76,33 +81,12 @@ impl<'a> NewFolder<'a> {
 
     /// Creates a folder for its owner only, unless it exists.
     pub fn create_folder(&self, name: &str) -> Result<()> {
-        let path = self.path(name);
-        let created = match self.vfs.create_private_dir(&path) {
-            Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(()),
-            created => created.and_then(|()| self.vfs.sync_dir(path.parent().unwrap_or(self.root))),
-        };
-        created.map_err(|error| Error::storage("create the folder", &path, error))
+        files::create_folder(&self.path(name))
     }
 
     /// Writes a file durably, and creates its folder.
-    pub fn write(&self, name: &str, text: &str, readers: Readers) -> Result<()> {
-        self.write_bytes(name, text.as_bytes(), readers)
-    }
-
-    /// Copies the files of the folder `from`, if it exists.
-    pub fn copy_secrets(&self, from: &str, to: &str) -> Result<()> {
-        let from = self.path(from);
-        for entry in list_found(self.vfs, &from)? {
-            if let Some(bytes) = read_found(self.vfs, &from.join(&entry.name), SECRET_BYTES_MAX)? {
-                self.write_bytes(&format!("{to}/{}", entry.name), &bytes, Readers::Owner)?;
-            }
-        }
-        Ok(())
-    }
-
-    fn write_bytes(&self, name: &str, bytes: &[u8], readers: Readers) -> Result<()> {
-        name.rsplit_once('/').map(|(folder, _)| self.create_folder(folder)).transpose()?;
-        Replacement::of(&self.path(name)).readers(readers).write(self.vfs, bytes)
+    pub fn write(&self, name: &str, text: &str) -> Result<()> {
+        files::write(&self.path(name), text)
     }
 
     /// Removes the claim, and makes this and the name of the folder durable.

@@ -1,46 +1,56 @@
-//! Makes the folder of a guarded server: `blockdb init`.
+//! Makes the folder of a guarded server: `blockdb init`. `inviting.rs` and `invitation.rs` make those of further nodes, and
+//! `replacement.rs` rebuilds one around a restored database.
 //!
 //! | in the folder | content | for |
 //! |---|---|---|
 //! | `blockdb.toml`, `data`, `master.key`, `certs` | settings, the encrypted database, its key, TLS | the server |
 //! | `backup`, `checkpoints` | the default destinations | the server |
 //! | `tokens` | a writer and an operator | the team |
-//! | `recovery` | the administrator's token, the authority, and copies of the master key and the signing keys | another machine |
+//! | `recovery` | the administrator's token, the authority, and copies of the keys, the tokens and the settings | another machine |
 //! | `logs.txt` | the verifier keys | witnesses |
 //! | `auditor` | the auditor's file, a token and the authority's certificate | the auditor |
 //!
 //! The settings are written last, so a server never starts from the folder of an interrupted run.
 
 mod existing;
+mod files;
 mod folder;
+mod invitation;
+mod inviting;
+mod recovery;
+mod replacement;
 
 use std::path::{Path, PathBuf};
 
 use blockdb::hosting::access::{AccessRequest, Answer, NewToken};
-use blockdb::hosting::system::{Host, Readers};
+use blockdb::hosting::system::Host;
 use blockdb::{Code, Db, Error, MasterKey, Options, Result, Timestamp};
 use serde::Serialize;
 
 pub use self::existing::ServerFolder;
 use self::folder::NewFolder;
+pub use self::invitation::Invitation;
+pub use self::inviting::{Invited, invite};
+pub use self::recovery::RecoveryFolder;
+pub use self::replacement::Replacement;
 use crate::config::Config;
-use crate::config::places::{LOCAL_BACKUPS, is_next_to};
+pub use crate::config::places::DATABASE;
+use crate::config::places::{LOCAL_BACKUPS, SETTINGS_FILE, is_next_to};
+use crate::jobs::protections::require_from_start;
 use crate::transport::tls::authority::{
     Authority, CERTIFICATE_DAYS, Holder, check_hosts, with_local_names,
 };
 
-/// The name of the database in the folder of a server.
-pub const DATABASE: &str = "data";
-const SETTINGS_FILE: &str = "blockdb.toml";
 /// The name, the role and the file of each token.
 const TOKENS: [(&str, &str, &str); 4] = [
     ("admin", "admin", "recovery/admin.token"),
     ("app", "writer", "tokens/app.token"),
-    ("operator", "operator", "tokens/operator.token"),
+    ("operator", "operator", OPERATOR_TOKEN),
     ("auditor", "auditor", "auditor/auditor.token"),
 ];
 /// Where a database stores its signing keys.
 const KEYS: &str = "data/global_metadata/keys";
+const OPERATOR_TOKEN: &str = "tokens/operator.token";
 const PORT: u16 = 7420;
 
 const SETTINGS_HEAD: &str = "\
@@ -76,19 +86,22 @@ pub struct Prepared {
 
 /// Fills `dir`, which must be empty or missing. After an error it is as before. `options` open the new database.
 pub fn prepare(dir: &Path, choices: &Choices, options: Options) -> Result<Prepared> {
-    let root = std::path::absolute(dir);
-    let root = root.map_err(|error| Error::storage("find the absolute path of", dir, error))?;
+    let root = files::absolute(dir)?;
     let config = config_for(&root, choices)?;
     let host = Host::real();
     let folder = NewFolder::claim(&*host.vfs, &root)?;
     let now = Timestamp::from_micros(host.clock.wall_us());
     folder.finish(|folder| {
         write_certificates(folder, choices, now)?;
-        write_database(folder, choices, options)?;
+        write_database(folder, choices, &config, options)?;
         for (name, chosen) in [("backup", &choices.backup), ("checkpoints", &choices.publish)] {
             chosen.as_ref().map_or_else(|| folder.create_folder(name), |_| Ok(()))?;
         }
-        folder.write(SETTINGS_FILE, &settings_of(&config), Readers::Owner)
+        for (from, to) in [(KEYS, "keys"), ("tokens", "tokens"), ("auditor", "auditor")] {
+            files::copy_missing(&folder.path(from), &folder.path("recovery").join(to))?;
+        }
+        folder.write(&format!("recovery/{SETTINGS_FILE}"), &settings_of(&config))?;
+        folder.write(SETTINGS_FILE, &settings_of(&config))
     })?;
     let name = choices.hosts.first().map_or("localhost", String::as_str);
     let name = if name.contains(':') { format!("[{name}]") } else { name.to_owned() };
@@ -102,36 +115,25 @@ pub fn prepare(dir: &Path, choices: &Choices, options: Options) -> Result<Prepar
 
 /// The checked settings. Their paths are absolute, so that the server can start in any directory.
 fn config_for(root: &Path, choices: &Choices) -> Result<Config> {
-    let text = |path: PathBuf| {
-        path.into_os_string().into_string().map_err(|path| {
-            Error::invalid(format!("the path {path:?} is not UTF-8, so no setting can name it"))
-        })
-    };
-    let place = |chosen: &Option<String>, default: &str| match chosen {
-        None => text(root.join(default)),
-        Some(address) if address.contains("://") => Ok(address.clone()),
-        Some(path) => match std::path::absolute(path) {
-            Ok(path) if !path.starts_with(root.join(DATABASE)) => text(path),
-            Ok(_) => Err(Error::invalid(format!("{path} is within the database; name another"))),
-            Err(error) => Err(Error::invalid(format!("invalid folder {path:?}: {error}"))),
-        },
+    let place = |chosen: &str| match std::path::absolute(chosen) {
+        _ if chosen.contains("://") => Ok(chosen.to_owned()),
+        Ok(path) if !path.starts_with(root.join(DATABASE)) => files::setting_for(path),
+        Ok(_) => Err(Error::invalid(format!("{chosen} is within the database; name another"))),
+        Err(error) => Err(Error::invalid(format!("invalid folder {chosen:?}: {error}"))),
     };
     check_hosts(&choices.hosts)?;
-    let mut config = Config::default();
+    let mut config = guarded_config(root)?;
     if choices.hosts.iter().any(|host| !with_local_names(&[]).contains(host)) {
         let has_ipv6 = choices.hosts.iter().any(|host| host.contains(':'));
         config.server.listen = format!("{}:{PORT}", if has_ipv6 { "[::]" } else { "0.0.0.0" });
     }
-    config.tls.certificate = text(root.join("certs").join("server.crt"))?;
-    config.tls.key = text(root.join("certs").join("server.key"))?;
-    config.tls.authority = text(root.join("certs").join("ca.crt"))?;
-    config.tls.node_certificate = text(root.join("certs").join("node.crt"))?;
-    config.tls.node_key = text(root.join("certs").join("node.key"))?;
-    config.encryption.master_key = text(root.join("master.key"))?;
-    config.auth.required = true;
     config.witness.witnesses.clone_from(&choices.witnesses);
-    config.publish.place = place(&choices.publish, "checkpoints")?;
-    config.backup.place = place(&choices.backup, "backup")?;
+    if let Some(chosen) = &choices.publish {
+        config.publish.place = place(chosen)?;
+    }
+    if let Some(chosen) = &choices.backup {
+        config.backup.place = place(chosen)?;
+    }
     if config.backup.place == config.publish.place {
         let place = &config.backup.place;
         let detail = format!("backups and checkpoints would share {place}; name two destinations");
@@ -139,6 +141,27 @@ fn config_for(root: &Path, choices: &Choices) -> Result<Config> {
     }
     config.check()?;
     Ok(config)
+}
+
+/// The settings of a server that has all its parts in `root`.
+fn guarded_config(root: &Path) -> Result<Config> {
+    let mut config = Config::default();
+    set_certificates(&mut config, root)?;
+    config.encryption.master_key = files::setting_for(root.join("master.key"))?;
+    config.auth.required = true;
+    config.publish.place = files::setting_for(root.join("checkpoints"))?;
+    config.backup.place = files::setting_for(root.join("backup"))?;
+    Ok(config)
+}
+
+fn set_certificates(config: &mut Config, root: &Path) -> Result<()> {
+    let path = |name: &str| files::setting_for(root.join("certs").join(name));
+    config.tls.certificate = path("server.crt")?;
+    config.tls.key = path("server.key")?;
+    config.tls.authority = path("ca.crt")?;
+    config.tls.node_certificate = path("node.crt")?;
+    config.tls.node_key = path("node.key")?;
+    Ok(())
 }
 
 /// The configuration file. It has no defaults, so that those of later versions apply.
@@ -152,27 +175,35 @@ fn write_certificates(folder: &NewFolder<'_>, choices: &Choices, now: Timestamp)
     // With the second certificate, the server can become the first node of a cluster.
     for (name, holder) in [("server", Holder::Server(&hosts)), ("node", Holder::Node)] {
         let identity = authority.sign(holder, now, CERTIFICATE_DAYS)?;
-        folder.write(&format!("certs/{name}.key"), &identity.key, Readers::Owner)?;
-        folder.write(&format!("certs/{name}.crt"), &identity.certificate, Readers::All)?;
+        folder.write(&format!("certs/{name}.key"), &identity.key)?;
+        folder.write(&format!("certs/{name}.crt"), &identity.certificate)?;
     }
-    folder.write("recovery/ca.key", &own.key, Readers::Owner)?;
+    // A restore on a new machine takes the names of the server from this copy.
+    folder
+        .write("recovery/server.crt", &files::read("a copy", folder.path("certs/server.crt"))?)?;
+    folder.write("recovery/ca.key", &own.key)?;
     let copies = ["certs/ca.crt", "recovery/ca.crt", "auditor/ca.crt"];
-    copies.iter().try_for_each(|name| folder.write(name, &own.certificate, Readers::All))
+    copies.iter().try_for_each(|name| folder.write(name, &own.certificate))
 }
 
 /// Creates the encrypted database, and writes its keys and tokens.
-fn write_database(folder: &NewFolder<'_>, choices: &Choices, options: Options) -> Result<()> {
+fn write_database(
+    folder: &NewFolder<'_>,
+    choices: &Choices,
+    config: &Config,
+    options: Options,
+) -> Result<()> {
     let master_key = MasterKey::generate();
     for name in ["master.key", "recovery/master.key"] {
-        folder.write(name, &format!("{}\n", *master_key), Readers::Owner)?;
+        folder.write(name, &format!("{}\n", *master_key))?;
     }
     folder.create_folder(DATABASE)?;
     let options = options.master_key(MasterKey::file(folder.path("master.key")));
     let db = options.create(true).open(folder.path(DATABASE))?;
-    let written = write_access(folder, choices, &db);
+    let written = write_access(folder, choices, &db)
+        .and_then(|()| require_from_start(db.database(), folder.root(), config));
     // The database must be closed before a failure removes its files.
-    written.and(db.close())?;
-    folder.copy_secrets(KEYS, "recovery/keys")
+    written.and(db.close())
 }
 
 fn write_access(folder: &NewFolder<'_>, choices: &Choices, db: &Db) -> Result<()> {
@@ -182,12 +213,12 @@ fn write_access(folder: &NewFolder<'_>, choices: &Choices, db: &Db) -> Result<()
         let Answer::Issued(issued) = db.manage_access(&request)? else {
             return Err(Error::new(Code::Internal, "the database has issued no token"));
         };
-        folder.write(file, &format!("{}\n", issued.token), Readers::Owner)?;
+        folder.write(file, &format!("{}\n", issued.token))?;
     }
     // Checkpoints of the reserved collections would lock out earlier checkers, and auditors of a part of the database.
     let keys = format!("{}\n", db.verifier_key()?.trim_end());
-    folder.write("logs.txt", &keys, Readers::All)?;
-    folder.write("auditor/auditor.key", &auditors_file(&keys, choices), Readers::All)
+    folder.write("logs.txt", &keys)?;
+    folder.write("auditor/auditor.key", &auditors_file(&keys, choices))
 }
 
 /// The file requires the witnesses, but lacks their keys: an operator could hand out the key of a witness of their own. So

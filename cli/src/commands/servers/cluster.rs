@@ -12,7 +12,7 @@ use blockdb_server::node::cluster::{
 };
 use clap::{Args, Subcommand};
 
-use super::{groups, recover_group, recover_node};
+use super::{groups, invite, recover_group, recover_node};
 use crate::args::{Cli, DB_DEFAULT, quoted};
 use crate::exit::Outcome;
 use crate::output::{Output, note};
@@ -26,11 +26,8 @@ Example:
   blockdb --db http://127.0.0.1:7420 cluster transfer-leader 2
 
 Each node is a process with its own folder. `blockdb dev` starts a cluster to try these commands. To
-turn an existing database into a cluster:
-  blockdb --db ./data cluster init
-  blockdb --db ./data serve
-  blockdb --db ./second serve --join 127.0.0.1:7421 \\
-      --listen 127.0.0.1:7430 --peer-listen 127.0.0.1:7431")]
+grow the server of `init` into a cluster:
+  blockdb --db ./shop cluster invite db2.example.com db3.example.com --recovery ./safe")]
 pub struct Cluster {
     #[command(subcommand)]
     action: Action,
@@ -38,6 +35,8 @@ pub struct Cluster {
 
 #[derive(Subcommand, Debug)]
 enum Action {
+    /// Let new machines join the server of `init`, or its cluster
+    Invite(invite::Invite),
     /// Make a database the first node of a new cluster, without copying it
     Init(Init),
     /// Show the nodes, their progress, and problems
@@ -116,7 +115,8 @@ Example:
   blockdb --db ./data cluster init
   blockdb --db ./data serve
 
-The database is created if it does not exist. Further nodes join with serve --join.")]
+The database is created if it does not exist. Further nodes join with serve --join. For the folder
+of `blockdb init`, use `cluster invite` instead.")]
 struct Init {
     /// Address at which clients reach this node
     #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:7420")]
@@ -130,6 +130,7 @@ impl Cluster {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
         let question = match &self.action {
             Action::Init(init) => return init.run(cli, output),
+            Action::Invite(invite) => return invite.run(cli, output),
             Action::Status => Question::Status,
             Action::TransferLeader { node } => Question::TransferLead(*node),
             Action::Drain => Question::Drain,
@@ -214,10 +215,7 @@ pub(super) fn urls_of(cli: &Cli) -> Result<String> {
 
 /// Returns the URL of the server at `address`. It uses TLS if an authority was given.
 pub(super) fn url_of(cli: &Cli, address: &str) -> String {
-    let has_authority =
-        std::env::var_os("BLOCKDB_CA").is_some_and(|authority| !authority.is_empty());
-    let has_tls = cli.ca.is_some() || has_authority;
-    format!("{}://{address}", if has_tls { "https" } else { "http" })
+    format!("{}://{address}", if cli.has_authority() { "https" } else { "http" })
 }
 
 /// Removes a node, after its replicas of further groups have moved to other nodes.
@@ -271,7 +269,7 @@ impl Init {
         let peer = &self.peer_listen;
         let next_steps = match &cli.server_folder {
             Some(folder) => format!(
-                "`blockdb serve {}`. Each other node needs the same settings and master key; see docs/operate/cluster.md",
+                "`blockdb serve {}`, and add others with `blockdb cluster invite`",
                 quoted(&folder.root().to_string_lossy())
             ),
             None => format!(

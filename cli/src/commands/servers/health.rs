@@ -45,9 +45,7 @@ impl Health {
                 if cli.names_server_folder {
                     cli.listen_as_node(&mut config, &cli.options()?)?;
                 }
-                let has_authority = cli.ca.is_some()
-                    || std::env::var_os("BLOCKDB_CA").is_some_and(|ca| !ca.is_empty());
-                if !has_authority && !config.tls.authority.is_empty() {
+                if !cli.has_authority() && !config.tls.authority.is_empty() {
                     options = options.ca(&config.tls.authority);
                 }
                 let url = url_of(&config)?;

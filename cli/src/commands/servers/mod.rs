@@ -5,6 +5,7 @@ pub mod dev;
 pub mod groups;
 pub mod health;
 pub mod init;
+mod invite;
 mod recover_group;
 mod recover_node;
 pub mod serve;

@@ -9,6 +9,7 @@ use blockdb::{Code, Error, MasterKey, Result};
 use blockdb_server::node::cluster::{
     JoinRequest, PEER_ADDRESS_DEFAULT, check_address, check_announced,
 };
+use blockdb_server::setup::Invitation;
 use blockdb_server::{Config, NodeFolder, Sources};
 use clap::Args;
 
@@ -72,8 +73,8 @@ pub struct Serve {
     #[arg(long)]
     print_config: bool,
 
-    /// Join the cluster of the nodes with these peer addresses, and copy its data
-    #[arg(long, value_name = "ADDR,...", value_delimiter = ',')]
+    /// Join a cluster, and copy its data: with a file from `cluster invite`, or at the peer addresses of its nodes
+    #[arg(long, value_name = "INVITATION|ADDR,...", value_delimiter = ',')]
     join: Vec<String>,
 
     /// With --join: address at which the other nodes reach this node
@@ -90,15 +91,29 @@ pub struct Serve {
 }
 
 impl Serve {
+    /// Reads the invitation that `--join` names, if it names one.
+    pub fn invitation(&self) -> Result<Option<Invitation>> {
+        let value = self.join.join(",");
+        if !Invitation::is_named_by(&value) {
+            return Ok(None);
+        }
+        if self.folder.is_none() {
+            return Err(Error::invalid(
+                "an invitation makes the folder of a server; use `blockdb serve FOLDER --join FILE` without --db",
+            ));
+        }
+        if self.peer_listen != PEER_ADDRESS_DEFAULT {
+            return Err(Error::invalid(
+                "the invitation has the addresses of this node; leave out --peer-listen",
+            ));
+        }
+        Invitation::read(value.as_ref()).map(Some)
+    }
+
     pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
         let mut sources = Sources {
             file: self.config.clone(),
-            // Variables that are not valid UTF-8 cannot be settings.
-            environment: std::env::vars_os()
-                .filter_map(|(name, text)| {
-                    Some((name.into_string().ok()?, text.into_string().ok()?))
-                })
-                .collect(),
+            environment: environment(),
             listen: self.listen.clone(),
             certs: self.certs.clone(),
             auth: self.auth,
@@ -163,30 +178,36 @@ impl Serve {
                 // Use the client address that the node announced to the cluster.
                 config.server.listen = founding::client_address(&options, &dir)?;
             }
-            let is_safe = config.insecure || !config.tls.node_certificate.is_empty();
-            check_address(&self.peer_listen, is_safe)?;
-            if !is_member {
-                check_announced(&self.peer_listen)?;
-                check_announced(&config.server.listen)?;
-            }
-            let request = JoinRequest {
+            let mut seeds = self.join.clone();
+            let mut request = JoinRequest {
                 peer_address: self.peer_listen.clone(),
                 client_address: config.server.listen.clone(),
                 learner: self.learner,
                 ..JoinRequest::default()
             };
+            if let Some(invitation) = self.invitation()? {
+                seeds = invitation.seeds;
+                request.peer_address = invitation.addresses.peer;
+                request.client_address = invitation.addresses.client;
+            }
+            let is_safe = config.insecure || !config.tls.node_certificate.is_empty();
+            check_address(&request.peer_address, is_safe)?;
+            if !is_member {
+                check_announced(&request.peer_address)?;
+                check_announced(&request.client_address)?;
+            }
             let credentials = match is_member || !config.tls.node_certificate.is_empty() {
                 // The certificate proves that the node may join.
                 true => Credentials::default(),
                 false => self.credentials(cli, config.insecure)?,
             };
-            let (seeds, wants_administrator) = (self.join.clone(), self.new_admin);
+            let wants_administrator = self.new_admin;
             let folder =
                 NodeFolder { dir, options, seeds, request, credentials, wants_administrator };
             return Ok(blockdb_server::run_node(&folder, &sources, config)?);
         }
-        let db = cli.open_to_serve(options, config.auth.required)?;
-        Ok(blockdb_server::run(db, &sources, config)?)
+        let db = cli.open_to_serve(options.clone(), config.auth.required)?;
+        Ok(blockdb_server::run(db, options, &sources, config)?)
     }
 
     /// Returns the token with which the new node joins. It is sent unencrypted, so only to this machine, unless the node is
@@ -205,6 +226,13 @@ impl Serve {
     }
 }
 
+/// The variables of this process. Those that are not valid UTF-8 cannot be settings.
+pub(super) fn environment() -> Vec<(String, String)> {
+    let all = std::env::vars_os();
+    all.filter_map(|(name, text)| Some((name.into_string().ok()?, text.into_string().ok()?)))
+        .collect()
+}
+
 /// Returns the file of settings in the server's folder. A command line that names only the database, and has a master key of its
 /// own, is complete without this file. Its clients may use neither TLS nor tokens, so it runs as it is written.
 fn settings_of_folder(cli: &Cli, sources: &Sources) -> Result<Option<PathBuf>> {
@@ -216,7 +244,7 @@ fn settings_of_folder(cli: &Cli, sources: &Sources) -> Result<Option<PathBuf>> {
         return Ok(Some(folder.settings_file()));
     }
     let warning = format!(
-        "warning: the tokens, backups and witnesses that {} requires do not apply to this start; use `blockdb serve {}`",
+        "warning: this start ignores {}, with its settings for TLS and tokens; use `blockdb serve {}`",
         folder.settings_file().display(),
         quoted(&folder.root().to_string_lossy())
     );

@@ -1,35 +1,56 @@
 //! `restore`: creates a database from a backup, in a folder or in a bucket.
 
+#[cfg(feature = "server")]
+mod recovery;
+
 use std::path::{Path, PathBuf};
 
-use blockdb::{Options, RestoreReport, Timestamp};
+use blockdb::{Options, RestoreReport, Result};
+#[cfg(feature = "server")]
+use blockdb_server::{Config, setup::RecoveryFolder};
+use blockdb_transfer::When;
 use blockdb_transfer::files::check_output;
+use blockdb_transfer::period::Period;
 use clap::Args;
 
-use crate::args::Cli;
+use crate::args::{Cli, parsed};
 use crate::exit::Outcome;
 use crate::output::{Output, note};
+
+/// A build without the server has no settings.
+#[cfg(not(feature = "server"))]
+type Config = std::convert::Infallible;
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Example:
   blockdb --db shop-again restore /mnt/backup/shop
-  blockdb --db shop-again restore /mnt/backup/shop --block orders=1200
-  blockdb --db shop-again restore s3://backups/shop --at 2026-11-24T05:00:00Z
+  blockdb --db trial restore s3://backups/shop --recovery safe --at 2026-11-24T05:00:00Z
+  blockdb --db shop restore s3://backups/shop --recovery safe --replace
   blockdb --db first-node restore s3://backups/shop --nodes 5
 
---db names a new or empty folder. Every block is hashed again and compared with the
-hashes recorded in the backup. Existing receipts remain valid. The logs continue under new origins:
-a client that has seen the restored database rejects the old one from then on. A backup does not
-contain the signing keys. Nothing is signed until you have put them back.
+--db names a new or empty folder, or with --replace the folder of the server. Every block is hashed
+again and compared with the hashes recorded in the backup. Existing receipts remain valid. The logs
+continue under new origins: a client that has seen the restored database rejects the old one from
+then on. So only --replace puts the signing keys back, and a trial signs nothing.
 
-If parts of the backup are lost, the rest is restored. The command then lists what is missing, and fails.")]
+What was erased or revoked after --at stays so. If parts of the backup are lost, the rest is
+restored. The command then lists what is missing, and fails.")]
 pub struct Restore {
     /// Backup folder, or s3://bucket/prefix
     dir: PathBuf,
-    /// Restore the newest state in the backup whose last write is not after this time
-    #[arg(long, value_name = "TIME", conflicts_with = "blocks")]
-    at: Option<String>,
+    /// Restore all transactions up to this time: 2026-03-03T13:59:00Z, 2h for two hours ago, or 2026-03-03 for the end of
+    /// this day. Times without an offset are in UTC
+    #[arg(long, value_name = "TIME", conflicts_with = "blocks", value_parser = parsed(When::parse))]
+    at: Option<When>,
+    /// The folder `recovery` of `init`, with the master key of the backup
+    #[cfg(feature = "server")]
+    #[arg(long, value_name = "FOLDER")]
+    recovery: Option<PathBuf>,
+    /// The original is gone for good: rebuild its server in --db, with its keys, witnesses and backups
+    #[cfg(feature = "server")]
+    #[arg(long, requires = "recovery")]
+    replace: bool,
     /// Last block to restore of a collection; can be repeated
     #[arg(long = "block", value_name = "NAME=ID", value_parser = parse_block)]
     blocks: Vec<(String, u64)>,
@@ -54,16 +75,68 @@ impl Restore {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
         let to = cli.folder()?;
         check_output(to)?;
-        let at = self.at.as_deref().map(Timestamp::parse).transpose()?;
+        #[cfg(feature = "server")]
+        if let Some(recovery) = &self.recovery {
+            let recovery = RecoveryFolder::at(recovery)?;
+            return match self.replace {
+                true => self.replace(recovery, cli, output),
+                false => self.trial(&recovery, cli, output),
+            };
+        }
+
+        #[cfg(feature = "server")]
+        let settings = cli.settings_with_key()?;
+        #[cfg(not(feature = "server"))]
+        let settings = None;
+        let report = self.restore(&cli.writing()?, settings.as_ref(), to)?;
+        self.print(&report, cli, output)?;
+        if let Some(keys) = cli.own_keys() {
+            let keys = keys.display();
+            note(
+                cli.output,
+                &format!("nothing is signed until the signing keys are back in {keys}"),
+            );
+        }
+        Ok(())
+    }
+
+    /// Restores into the folder `to`. The `settings` of the server describe its bucket.
+    fn restore(
+        &self,
+        options: &Options,
+        settings: Option<&Config>,
+        to: &Path,
+    ) -> Result<RestoreReport> {
+        let (_, at) = Period::new(None, self.at, None).times()?;
         let read = |file: &PathBuf| crate::input::read_text(file, "file of erasures");
         let erasures = self.erasures.as_ref().map(read).transpose()?;
-        let options = cli.writing()?.apply_erasures(erasures.as_deref());
+        let options = options.clone().apply_erasures(erasures.as_deref());
         let options = options.accept_partial(self.partial).keep_groups(self.nodes);
         let blocks: Vec<(&str, u64)> =
             self.blocks.iter().map(|(name, id)| (name.as_str(), *id)).collect();
-        let report = restore(&options, &self.dir, to, &blocks, at)?;
+
+        #[cfg(feature = "server")]
+        {
+            let place = settings.map(|_config| Default::default()).unwrap_or_default();
+            let chosen = blockdb_storage::RestoreOptions { blocks: &blocks, at, place };
+            blockdb_storage::restore(&options, &self.dir, to, &chosen)
+        }
+
+        #[cfg(not(feature = "server"))]
+        {
+            let _ = settings;
+            if self.dir.to_str().is_some_and(|address| address.contains("://")) {
+                let detail = "this build of blockdb restores only from folders";
+                return Err(blockdb::Error::new(blockdb::Code::Unsupported, detail));
+            }
+            options.restore_given(&self.dir, to, &blocks, at)
+        }
+    }
+
+    fn print(&self, report: &RestoreReport, cli: &Cli, output: &mut Output) -> Outcome {
         let (time, place) = (&report.time, self.dir.display());
         note(cli.output, &format!("restored the state of {time} from {place}"));
+        report.since.iter().for_each(|sentence| note(cli.output, sentence));
         if let Some(lacks) = &report.lacks {
             note(cli.output, &format!("this state is partial: it lacks {lacks}"));
         }
@@ -76,16 +149,9 @@ impl Restore {
             let text = format!(
                 "this is only group 0. Run `blockdb --db {} cluster init`, start this node, and let others join. The other \
                  groups are restored when {nodes} nodes run",
-                to.display()
+                cli.db.display()
             );
             note(cli.output, &text);
-        }
-        if let Some(keys) = cli.own_keys() {
-            let keys = keys.display();
-            note(
-                cli.output,
-                &format!("nothing is signed until the signing keys are back in {keys}"),
-            );
         }
         if let Some(applied) = &report.erasures {
             let records = applied.records;
@@ -112,28 +178,5 @@ impl Restore {
             let [records, blocks, leaves] = counts;
             vec![each.name.clone(), records, blocks, leaves, each.root.clone()]
         })?)
-    }
-}
-
-fn restore(
-    options: &Options,
-    backup: &Path,
-    to: &Path,
-    blocks: &[(&str, u64)],
-    at: Option<Timestamp>,
-) -> blockdb::Result<RestoreReport> {
-    #[cfg(feature = "server")]
-    {
-        let chosen = blockdb_storage::RestoreOptions { blocks, at, ..Default::default() };
-        blockdb_storage::restore(options, backup, to, &chosen)
-    }
-
-    #[cfg(not(feature = "server"))]
-    {
-        if backup.to_str().is_some_and(|address| address.contains("://")) {
-            let detail = "this build of blockdb restores only from folders";
-            return Err(blockdb::Error::new(blockdb::Code::Unsupported, detail));
-        }
-        options.restore_given(backup, to, blocks, at)
     }
 }

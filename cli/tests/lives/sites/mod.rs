@@ -28,6 +28,7 @@ use blockdb_tests::simulation::{mixed, tiny};
 use crate::outcome::Outcome;
 
 pub use bucket::{Bucket, Content, OBJECTS, PLACES, folder_of};
+pub use single::Single;
 
 /// The folder of the database on each machine.
 pub const FOLDER: &str = "/db";
@@ -73,7 +74,7 @@ pub type Change<'a> = &'a mut dyn FnMut(&mut Machine) -> Outcome;
 /// Runs the database in [`FOLDER`] of a machine, or a new one. The nodes of a cluster get copies of it.
 pub fn start(way: Way, machine: Machine) -> Outcome<Box<dyn Site>> {
     Ok(match way {
-        Way::Embedded | Way::Server => Box::new(single::Single::start(machine, way)?),
+        Way::Embedded | Way::Server => Box::new(Single::start(machine, way)?),
         Way::Cluster => Box::new(cluster::Cluster::found(&machine)?),
     })
 }

@@ -28,14 +28,23 @@ impl Single {
         let engine = machine.options().open(FOLDER)?;
         let mut single = Single { machine, way, engine, served: None };
         if way == Way::Server {
-            let mut config = Config::default();
-            config.server.listen = "127.0.0.1:0".to_owned();
-            config.server.shutdown_ms = 50;
-            let server = RUNTIME.block_on(Server::start(single.engine.clone(), config))?;
+            let server = serve(&single.engine, Config::default())?;
             let client = ConnectOptions::new().connect(&format!("http://{}", server.address()))?;
             single.served = Some((server, client));
         }
         Ok(single)
+    }
+
+    /// Starts a server with `config`, and ends it again. Returns its health.
+    pub fn serve_once(machine: &mut Machine, config: Config, ending: Ending) -> Outcome<String> {
+        let server = serve(&machine.options().open(FOLDER)?, config)?;
+        let health = health_of(&server);
+        let is_cut = machine.cut(ending);
+        let closed = RUNTIME.block_on(server.stop());
+        if !is_cut {
+            closed?;
+        }
+        health
     }
 
     fn close(&mut self) -> blockdb::Result<()> {
@@ -98,14 +107,24 @@ impl Site for Single {
 
     fn check_alarms(&mut self) -> Outcome {
         let Some((server, _)) = &self.served else { return Ok(()) };
-        let mut stream = TcpStream::connect(server.address())?;
-        stream.write_all(
-            b"GET /health/ready HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n",
-        )?;
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer)?;
+        let answer = health_of(server)?;
         require!(answer.contains("\"alerts\""), "the server does not report its alerts: {answer}");
         require!(!answer.contains("integrity_failure"), "a false alarm of the server: {answer}");
         Ok(())
     }
+}
+
+fn serve(engine: &Db, mut config: Config) -> blockdb::Result<Server> {
+    config.server.listen = "127.0.0.1:0".to_owned();
+    config.server.shutdown_ms = 50;
+    RUNTIME.block_on(Server::start(engine.clone(), config))
+}
+
+fn health_of(server: &Server) -> Outcome<String> {
+    let mut stream = TcpStream::connect(server.address())?;
+    stream
+        .write_all(b"GET /health/ready HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n")?;
+    let mut answer = String::new();
+    stream.read_to_string(&mut answer)?;
+    Ok(answer)
 }

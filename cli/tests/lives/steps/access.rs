@@ -58,7 +58,7 @@ fn check_revoked(life: &Life, token: &Token) -> Outcome {
 }
 
 /// The database with the rights of a token.
-fn log_in(engine: &Db, token: &Token) -> blockdb::Result<Db> {
+pub fn log_in(engine: &Db, token: &Token) -> blockdb::Result<Db> {
     let registry = Arc::new(Registry::new(engine.database()));
     Ok(engine.guarded(&Arc::new(Guard {
         principal: registry.authenticate(&token.secret)?,

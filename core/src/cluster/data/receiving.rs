@@ -75,13 +75,24 @@ impl ReceivingFolder {
                 dir.display()
             )));
         }
+        let encryption = vfs.encryption().filter(|_| options.parent.is_none());
         let before = match replaced(vfs, dir)? {
-            Some(found) => found,
+            Some(found) => {
+                // The last attempt to join may have been refused because it had no master key.
+                if let Some(encryption) = encryption
+                    && found.1.member.is_none()
+                    && !is_encrypted_folder(vfs, dir)?
+                {
+                    encryption.begin(dir, false)?;
+                    mark(vfs, dir, &found)?;
+                }
+                found
+            }
             None => {
                 // A damaged database must not be taken for an empty folder.
                 refuse_remains(vfs, dir)?;
                 refuse_files(vfs, dir)?;
-                if let Some(encryption) = vfs.encryption().filter(|_| options.parent.is_none()) {
+                if let Some(encryption) = encryption {
                     encryption.begin(dir, false)?;
                 }
                 let new = (CollectionId::random(&*options.host.random), RestartPoint::default());

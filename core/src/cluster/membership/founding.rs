@@ -69,6 +69,14 @@ pub fn others(options: &Options, dir: &Path) -> Result<(Identity, Vec<String>)> 
     Ok((member.identity, addresses.filter(|address| !address.is_empty()).collect()))
 }
 
+/// Returns the members of the cluster that the node in `dir` knows, in the order of their numbers.
+pub fn members(options: &Options, dir: &Path) -> Result<Vec<Member>> {
+    let member = node_in(options, dir)?;
+    let member = member.ok_or_else(|| Error::invalid("the database belongs to no cluster"))?;
+    let members = membership_of(&member.members.bytes)?;
+    Ok(members.nodes().map(|(_, member)| member.clone()).collect())
+}
+
 /// Whether the stopped node in `dir` knows that a newer cluster continues its database.
 pub fn is_continued(options: &Options, dir: &Path) -> Result<bool> {
     Ok(Ended::load(&*options.host.vfs, dir)? == Some(Ended::Continued))

@@ -9,6 +9,10 @@ pub struct Notes {
     receivers: Mutex<Vec<NodeId>>,
     transfers: Mutex<Transfers>,
     problems: Mutex<Vec<String>>,
+    /// The field `protections` of its reports.
+    protections: Mutex<String>,
+    /// Whether the database requires encryption. `None` until the server has read this.
+    requires_encryption: Mutex<Option<bool>>,
 }
 
 /// Planned changes of the leader.
@@ -57,6 +61,21 @@ impl Notes {
     /// Replaces the problems.
     pub fn set_problems(&self, problems: Vec<String>) {
         *self.problems.lock() = problems;
+    }
+
+    /// Returns what the node reports about its protections.
+    pub fn protections(&self) -> String {
+        self.protections.lock().clone()
+    }
+
+    /// Replaces the report about protections, and sets whether new nodes need a master key.
+    pub fn set_protections(&self, report: String, requires_encryption: bool) {
+        *self.protections.lock() = report;
+        *self.requires_encryption.lock() = Some(requires_encryption);
+    }
+
+    pub(super) fn requires_encryption(&self) -> Option<bool> {
+        *self.requires_encryption.lock()
     }
 }
 

@@ -309,6 +309,7 @@ impl PeerService {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             drained: self.is_drained.load(Ordering::Relaxed),
             problems: self.notes.problems(),
+            protections: self.notes.protections(),
         };
         Ok(Response::new(wire::CompareResponse { differing, report: Some(report) }))
     }
@@ -359,6 +360,14 @@ impl PeerService {
         request: Request<wire::JoinRequest>,
     ) -> Answer<wire::JoinResponse> {
         let request = request.into_inner();
+        let env = &self.database.shard.env;
+        let is_encrypted = is_encrypted_folder(&*env.host.vfs, &env.dir).map_err(status)?;
+        if request.unencrypted && self.notes.requires_encryption().unwrap_or(is_encrypted) {
+            return Err(Status::invalid_argument(
+                "the cluster is encrypted, but this node has no master key and would store plain text; join with a file from \
+                 `blockdb cluster invite`, or set BLOCKDB_MASTER_KEY to the key of the other nodes",
+            ));
+        }
         let _joining = self.joining.lock().await;
         let joined = joining::join(&self.node, &self.database, self.identity, &request).await;
         let joined = joined.map_err(|error| match error.code() {
@@ -366,8 +375,8 @@ impl PeerService {
             Code::Unsupported => too_early(error),
             _ => status(error),
         })?;
-        let (mut answer, env) = (Response::new(joined), &self.database.shard.env);
-        if is_encrypted_folder(&*env.host.vfs, &env.dir).map_err(status)? {
+        let mut answer = Response::new(joined);
+        if is_encrypted {
             answer.metadata_mut().insert(ENCRYPTED, MetadataValue::from_static("yes"));
         }
         Ok(answer)

@@ -69,6 +69,10 @@ pub enum Alert {
     Clock,
     /// The server runs with `--insecure`, so every client that reaches it can read and write.
     Insecure,
+    /// A protection that the database requires does not work, on this node or another one.
+    Protection,
+    /// The configuration file is invalid, so the next start would fail.
+    Settings,
     /// A certificate expires soon, or a new one cannot be used.
     Certificate,
     /// A witness or the time-stamping authority refuses a log, or does not answer.
@@ -121,6 +125,8 @@ impl Alert {
         Alert::Network,
         Alert::Clock,
         Alert::Insecure,
+        Alert::Protection,
+        Alert::Settings,
         Alert::Certificate,
         Alert::Witness,
         Alert::OtherHistory,
@@ -150,6 +156,8 @@ impl Alert {
             Alert::Network => "network",
             Alert::Clock => "clock",
             Alert::Insecure => "insecure",
+            Alert::Protection => "protection",
+            Alert::Settings => "settings",
             Alert::Certificate => "certificate",
             Alert::Witness => "witness",
             Alert::OtherHistory => "other_history",
@@ -174,6 +182,7 @@ impl Alert {
             | Alert::DiskSpace
             | Alert::ErrorRate
             | Alert::Insecure
+            | Alert::Protection
             | Alert::NoLeader
             | Alert::NodeLost => Severity::Critical,
             _ => Severity::Warning,
@@ -205,6 +214,10 @@ pub struct Figures {
     clock_doubt_ms: u64,
     /// Whether the server was started with `--insecure`.
     is_insecure: bool,
+    /// The required protections that do not work.
+    shortfalls: Vec<String>,
+    /// Why the configuration file is invalid.
+    invalid_settings: Option<String>,
     /// A problem with certificates.
     certificate: Option<String>,
     /// Problems with witnesses.
@@ -258,6 +271,8 @@ impl Figures {
             unverified: oldest.and_then(|it| it.complaint(config.health.verified_days_max)),
             disk: complaint("disk_space"),
             is_insecure: config.insecure,
+            shortfalls: shortfalls(running),
+            invalid_settings: running.invalid_settings.load().as_deref().cloned(),
             certificate: running.tls.warning(now_s.unsigned_abs(), limits.certificate_days_min),
             witnesses: running.attesting.complaints(),
             other_histories: running.other_histories(),
@@ -293,6 +308,18 @@ impl Figures {
         }
         figures
     }
+}
+
+/// The required protections that do not work, on any node.
+fn shortfalls(running: &Running) -> Vec<String> {
+    let own = running.protections.shortfalls();
+    let Some(cluster) = &running.cluster else { return own };
+    let mut all = cluster.shortfalls();
+    all.insert(cluster.identity().node, own);
+    let each = all
+        .iter()
+        .flat_map(|(node, causes)| causes.iter().map(move |cause| format!("node {node}: {cause}")));
+    each.collect()
 }
 
 /// The number of elections that no leader has planned. A node of a new cluster, or one that has just joined, is in term 0
@@ -352,6 +379,13 @@ pub fn judge(figures: &Figures, limits: &Thresholds) -> Vec<Raised> {
             "started with --insecure: every client that reaches this server can read and write"
                 .to_owned(),
         ),
+        Alert::Protection => when(
+            !figures.shortfalls.is_empty(),
+            format!("required protections do not work: {}", figures.shortfalls.join(" | ")),
+        ),
+        Alert::Settings => figures.invalid_settings.as_ref().map(|cause| {
+            format!("the earlier settings stay in force, and the next start would fail: {cause}")
+        }),
         Alert::Certificate => figures.certificate.clone(),
         Alert::Witness => when(!figures.witnesses.is_empty(), figures.witnesses.join("; ")),
         Alert::OtherHistory => {
@@ -393,102 +427,4 @@ pub fn judge(figures: &Figures, limits: &Thresholds) -> Vec<Raised> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn raised(figures: &Figures) -> Vec<Alert> {
-        judge(figures, &Thresholds::default()).into_iter().map(|raised| raised.alert).collect()
-    }
-
-    #[test]
-    fn each_alert_is_raised_by_its_own_metric_above_its_limit_and_not_at_it() {
-        let recent = Counts {
-            requests: 1000,
-            failed: 50,
-            slow: 10,
-            connections_lost: 100,
-            terms: 5,
-            ..Counts::default()
-        };
-        let at_the_limits = Figures {
-            recent,
-            leaderless: LEADERLESS_MAX,
-            memory_share: 0.9,
-            level0_tables: 16,
-            times_ahead_ms: 60_000,
-            ..Figures::default()
-        };
-        assert_eq!(raised(&at_the_limits), []);
-        let with = |change: fn(&mut Figures)| {
-            let mut figures = at_the_limits.clone();
-            change(&mut figures);
-            raised(&figures)
-        };
-        assert_eq!(with(|f| f.node = Some("write: ".into())), [Alert::NodeFailure]);
-        assert_eq!(with(|f| f.integrity = Some("a fault".into())), [Alert::IntegrityFailure]);
-        assert_eq!(with(|f| f.repaired = Some("a table".into())), [Alert::RepairedDamage]);
-        assert_eq!(with(|f| f.unverified = Some("aaa".into())), [Alert::VerificationDelay]);
-        assert_eq!(with(|f| f.disk = Some("full".into())), [Alert::DiskSpace]);
-        assert_eq!(with(|f| f.recent.failed += 1), [Alert::ErrorRate]);
-        assert_eq!(with(|f| f.recent.slow += 1), [Alert::Latency]);
-        assert_eq!(with(|f| f.memory_share = 0.91), [Alert::MemoryPressure]);
-        assert_eq!(with(|f| f.level0_tables += 1), [Alert::CompactionDelay]);
-        assert_eq!(with(|f| f.recent.connections_lost += 1), [Alert::Network]);
-        assert_eq!(with(|f| f.times_ahead_ms = 60_001), [Alert::Clock]);
-        assert_eq!(with(|f| f.times_ahead_ms = -60_001), [Alert::Clock]);
-        assert_eq!(with(|f| f.clock_doubt_ms = 31 * 86_400_000), [Alert::Clock]);
-        assert_eq!(with(|f| f.is_insecure = true), [Alert::Insecure]);
-        assert_eq!(with(|f| f.certificate = Some("expires".into())), [Alert::Certificate]);
-        assert_eq!(with(|f| f.witnesses = vec!["w1 refuses".into()]), [Alert::Witness]);
-        assert_eq!(with(|f| f.other_histories = vec!["w1".into()]), [Alert::OtherHistory]);
-        assert_eq!(with(|f| f.unpublished = Some("s3://audit".into())), [Alert::Publish]);
-        assert_eq!(with(|f| f.backup = Some("late".into())), [Alert::Backup]);
-        assert_eq!(with(|f| f.source = Some("stopped".into())), [Alert::Source]);
-        assert_eq!(with(|f| f.leaderless += Duration::from_secs(1)), [Alert::NoLeader]);
-        assert_eq!(with(|f| f.lost = vec!["3".into()]), [Alert::NodeLost]);
-        assert_eq!(with(|f| f.recent.terms += 1), [Alert::Elections]);
-        assert_eq!(with(|f| f.unusual = Some("0 writes".into())), [Alert::Unusual]);
-        let late = |f: &mut Figures| {
-            (f.leaderless, f.cluster) = (Duration::ZERO, vec!["node 2 is late".into()]);
-        };
-        assert_eq!(with(late), [Alert::Cluster]);
-    }
-
-    #[test]
-    fn an_election_raises_no_alert_about_the_cluster() {
-        let problems = vec!["no node leads".to_owned()];
-        let node = |node| NodeStatus { node, ..NodeStatus::default() };
-        let status = |leader, nodes: &[u64]| StatusResponse {
-            node: 2,
-            leader,
-            nodes: nodes.iter().copied().map(node).collect(),
-            problems: problems.clone(),
-            ..StatusResponse::default()
-        };
-        assert!(lasting_problems(status(0, &[1, 2])).is_empty());
-        assert_eq!(lasting_problems(status(1, &[1, 2])), problems);
-        // This node was removed.
-        assert_eq!(lasting_problems(status(0, &[1])), problems);
-    }
-
-    #[test]
-    fn the_term_that_a_new_node_learns_does_not_count_as_elections() {
-        let terms = |terms, planned_terms| Counts { terms, planned_terms, ..Counts::default() };
-        assert_eq!(elections(&terms(0, 0), &terms(40, 0)), 0);
-        assert_eq!(elections(&terms(40, 0), &terms(42, 0)), 2);
-    }
-
-    #[test]
-    fn planned_changes_of_the_leader_do_not_count_as_elections() {
-        let terms = |terms, planned_terms| Counts { terms, planned_terms, ..Counts::default() };
-        assert_eq!(elections(&terms(40, 3), &terms(48, 10)), 1);
-        // A transfer has begun, and its vote is not stored yet.
-        assert_eq!(elections(&terms(40, 3), &terms(40, 4)), 0);
-    }
-
-    #[test]
-    fn a_handful_of_requests_raises_no_alert_about_shares() {
-        let recent = Counts { requests: 19, failed: 19, slow: 19, ..Counts::default() };
-        assert_eq!(raised(&Figures { recent, ..Figures::default() }), []);
-    }
-}
+mod tests;

@@ -30,13 +30,15 @@ pub struct Condition {
     version: String,
     /// Problems that the node has found in its own health checks.
     problems: Vec<String>,
+    /// What it reports about its protections. Empty for an earlier version, and before its first check.
+    pub protections: String,
 }
 
 impl Condition {
     /// The condition of this node.
     pub fn own(is_drained: bool, problems: Vec<String>) -> Self {
         let version = env!("CARGO_PKG_VERSION").to_owned();
-        Condition { ahead_ms: Some(0), is_drained, version, problems }
+        Condition { ahead_ms: Some(0), is_drained, version, problems, protections: String::new() }
     }
 
     /// The condition that another node has reported. The request was sent at `sent_us` and answered at `received_us`,
@@ -47,8 +49,8 @@ impl Condition {
         // The other node has read its clock between the two times, so the middle has the smallest possible error.
         let ahead_us = report.time_us.saturating_sub(sent_us + took_us / 2);
         let ahead_ms = (is_exact && report.time_us != 0).then_some(ahead_us / 1_000);
-        let NodeReport { drained: is_drained, version, problems, .. } = report;
-        Condition { ahead_ms, is_drained, version, problems }
+        let NodeReport { drained: is_drained, version, problems, protections, .. } = report;
+        Condition { ahead_ms, is_drained, version, problems, protections }
     }
 }
 

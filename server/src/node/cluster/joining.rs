@@ -64,7 +64,8 @@ pub async fn join(
     // Check the folder first, because node numbers are never reused.
     let folder = ReceivingFolder::without_data(dir, options)?;
     let (id, level) = (folder.id().to_vec().into(), Level::OWN.number());
-    let request = JoinRequest { folder: id, level, ..request.clone() };
+    let unencrypted = !folder.is_encrypted()?;
+    let request = JoinRequest { folder: id, level, unencrypted, ..request.clone() };
     let deadline = Instant::now() + SEEDS_WITHIN;
     let mut last = Error::invalid("no address of a node was given");
     let mut next: Vec<String> = seeds.to_vec();
@@ -87,7 +88,8 @@ pub async fn join(
                         next = vec![answer.leader_peer_address];
                         break;
                     };
-                    if is_encrypted && !folder.is_encrypted()? {
+                    // A leader admits such a node if encryption was given up, or if it has an earlier version.
+                    if is_encrypted && unencrypted {
                         tracing::warn!(
                             "the data of the cluster is encrypted, but this node has no master key and stores its copy \
                              unencrypted; to encrypt it, set BLOCKDB_MASTER_KEY and start the node again with --encrypt"

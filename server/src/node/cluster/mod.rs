@@ -48,6 +48,7 @@ use tokio::sync::{Mutex, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::jobs::protections::NodeProtections;
 use crate::node::groups::Answering;
 use crate::tasks::spawn_blocking;
 use crate::transport::tls::Tls;
@@ -138,10 +139,35 @@ impl Cluster {
 
     /// Nodes and problems of the cluster.
     pub fn status(&self) -> StatusResponse {
-        self.with_problems(members::status(&self.node, self.identity, &BTreeSet::new()))
+        let mut status =
+            self.with_problems(members::status(&self.node, self.identity, &BTreeSet::new()));
+        // As with other problems, only the leader lists those of other nodes.
+        for (node, causes) in self.shortfalls() {
+            if node == status.node || status.leader == status.node {
+                let problem = |cause| format!("node {node} lacks a required protection: {cause}");
+                status.problems.extend(causes.iter().map(problem));
+            }
+        }
+        status
     }
 
-    /// [`Cluster::status`] without the problems that a node causes while it joins.
+    /// What each node that responds has last reported about its protections, by its number.
+    pub(crate) fn protections(&self) -> BTreeMap<u64, NodeProtections> {
+        let own = self.notes.protections();
+        let conditions = self.conditions.load();
+        let others = conditions.iter().map(|(node, condition)| (*node, &condition.protections));
+        // The report of an earlier version is empty.
+        let parse =
+            |(node, report): (u64, &String)| Some((node, serde_json::from_str(report).ok()?));
+        others.chain([(self.identity.node, &own)]).filter_map(parse).collect()
+    }
+
+    /// The required protections that do not work on each node.
+    pub(crate) fn shortfalls(&self) -> BTreeMap<u64, Vec<String>> {
+        self.protections().into_iter().map(|(node, report)| (node, report.shortfalls)).collect()
+    }
+
+    /// [`Cluster::status`] without the problems that a node causes while it joins, and without protections, which have their own alert.
     pub fn lasting_status(&self) -> StatusResponse {
         self.with_problems(self.joiners.status(&self.node, self.identity))
     }

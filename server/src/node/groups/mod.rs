@@ -51,6 +51,11 @@ pub struct Replica {
 }
 
 impl Replica {
+    /// How outsiders attest the logs of its group.
+    pub(crate) fn attesting(&self) -> &Attesting {
+        &self.attesting
+    }
+
     /// The witnesses that have cosigned another history of a log of this group.
     pub(crate) fn other_histories(&self) -> Vec<String> {
         self.attesting.other_histories()

@@ -90,6 +90,7 @@ fn a_new_node_does_not_replace_a_running_one_with_the_same_address() {
         learner: true,
         folder: vec![1; 16].into(),
         level: Level::OWN.number(),
+        unencrypted: false,
     };
     let (dir, seeds) = (node.folder.path().join("learner"), [node.peer_address.clone()]);
     let (options, credentials) = (Options::new(), Credentials::default());

@@ -1,0 +1,73 @@
+//! `cluster invite`: writes the files with which new machines join. The work is done by [`blockdb_server::setup`].
+
+use std::path::PathBuf;
+
+use blockdb::Error;
+use blockdb_server::Sources;
+use blockdb_server::setup::{self, RecoveryFolder};
+use clap::Args;
+
+use super::serve::environment;
+use crate::args::{Cli, quoted};
+use crate::exit::Outcome;
+use crate::output::{Output, printable};
+
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Example:
+  blockdb --db ./shop cluster invite db2.example.com db3.example.com --recovery ./safe
+  blockdb serve ./shop --join db2.example.com.invitation
+
+Run the first command on the machine of a server from `blockdb init`, and the second one on each new
+machine. A single server becomes node 1; if it runs, it pauses for a few seconds. An invitation has
+certificates and the master key, so copy it over a safe connection, and delete it after use.")]
+pub struct Invite {
+    /// Name or IP address of a new machine. Clients use port 7420 or PORT, and the other nodes the port after it
+    #[arg(value_name = "HOST[:PORT]", required = true)]
+    hosts: Vec<String>,
+    /// The folder `recovery` of `init`, if it was moved. Its CA signs the certificates of the new machines
+    #[arg(long, value_name = "FOLDER")]
+    recovery: Option<PathBuf>,
+}
+
+impl Invite {
+    pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
+        let folder = cli.server_folder.as_ref().ok_or_else(|| {
+            Error::invalid(
+                "`cluster invite` needs the folder of `blockdb init` in --db; for another database, use `cluster init` and \
+                 `serve --join`",
+            )
+        })?;
+        let options = cli.writing()?;
+        let recovery = self.recovery.clone().unwrap_or_else(|| folder.root().join("recovery"));
+        let mut config = folder.settings()?;
+        let sources = Sources {
+            file: Some(folder.settings_file()),
+            environment: environment(),
+            ..Sources::default()
+        };
+        config.server.listen = sources.read()?.server.listen;
+        let invited =
+            setup::invite(folder, &config, &RecoveryFolder::at(&recovery)?, &self.hosts, &options)?;
+        if output.is_json() {
+            return Ok(output.object(&invited)?);
+        }
+
+        let root = quoted(&folder.root().to_string_lossy());
+        let mut lines = Vec::new();
+        if invited.is_new_cluster {
+            lines.push(format!("This server is node 1 now. If it does not run, start it with `blockdb serve {root}`."));
+        }
+        lines.push(format!(
+            "Move each invitation from {root} to its machine. It has secret keys. Then run there:"
+        ));
+        for name in invited.invitations.iter().filter_map(|path| path.file_name()) {
+            lines.push(format!("  blockdb serve FOLDER --join {}", name.display()));
+        }
+        lines.push(
+            "Give clients all addresses, so that they continue when a node fails:".to_owned(),
+        );
+        lines.push(format!("  {}", invited.urls));
+        Ok(lines.iter().try_for_each(|line| output.line(&printable(line)))?)
+    }
+}

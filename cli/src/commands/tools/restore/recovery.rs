@@ -1,0 +1,95 @@
+//! `restore --recovery`: a trial, or with `--replace` a new server, which [`blockdb_server::setup`] builds.
+
+use std::path::Path;
+
+use blockdb::{Code, Error, MasterKey};
+use blockdb_server::setup::{DATABASE, RecoveryFolder, Replacement};
+
+use super::Restore;
+use crate::args::{Cli, quoted};
+use crate::exit::Outcome;
+use crate::output::{Output, note, printable};
+use crate::server_folder::check_owner;
+
+impl Restore {
+    pub(super) fn trial(
+        &self,
+        recovery: &RecoveryFolder,
+        cli: &Cli,
+        output: &mut Output,
+    ) -> Outcome {
+        if cli.server_folder.is_some() {
+            let detail = "--db names a server; add --replace if its database is gone for good, or name a new folder for a trial";
+            return Err(Error::invalid(detail).into());
+        }
+        // A trial gets no signing keys, also if the environment names some.
+        let options = crate::open::options().master_key(recovery.master_key());
+        let report = self.restore(&options, recovery.settings()?.as_ref(), cli.folder()?)?;
+        self.print(&report, cli, output)?;
+        let key = recovery.path("master.key");
+        let text = format!(
+            "this is a trial, which signs, publishes and backs up nothing; to read it, set BLOCKDB_MASTER_KEY={}",
+            quoted(&key.to_string_lossy())
+        );
+        note(cli.output, &text);
+        Ok(())
+    }
+
+    pub(super) fn replace(
+        &self,
+        recovery: RecoveryFolder,
+        cli: &Cli,
+        output: &mut Output,
+    ) -> Outcome {
+        let root = match &cli.server_folder {
+            Some(folder) => folder.root(),
+            None => cli.folder()?,
+        };
+        if root.exists() {
+            check_owner(root)?;
+        }
+        let spare_key = recovery.master_key();
+        let replacement = Replacement::begin(root, recovery)?;
+
+        // The server's own key comes first, because its copy can be from before a rotation.
+        let config = replacement.settings();
+        let own_key = Some(Path::new(&config.encryption.master_key)).filter(|path| path.is_file());
+        let key =
+            own_key.map(MasterKey::file).or_else(MasterKey::of_environment).unwrap_or(spare_key);
+        let options = cli.options_to_serve(config)?.master_key(key);
+        let dir = replacement.database()?;
+        let restored = self.restore(&options, Some(config), &dir);
+
+        // A damaged backup can still give a database with all that is intact.
+        let is_whole = match &restored {
+            Ok(report) => !report.is_earlier && report.lacks.is_none(),
+            Err(error)
+                if matches!(error.code(), Code::Corrupt | Code::PreconditionFailed)
+                    && options.clone().read_only(true).open(&dir).is_ok() =>
+            {
+                false
+            }
+            Err(_) => return Ok(restored.map(drop)?),
+        };
+        let mut steps = replacement.finish(&options, is_whole).map_err(|error| {
+            error.note(format!(
+                "the server is incomplete; delete {}, and repeat the restore",
+                root.join(DATABASE).display()
+            ))
+        })?;
+        steps.push(format!(
+            "Start the server with `blockdb serve {}`.",
+            quoted(&root.to_string_lossy())
+        ));
+
+        restored.iter().try_for_each(|report| self.print(report, cli, output))?;
+        for step in &steps {
+            match output.is_json() {
+                true => note(cli.output, step),
+                false => step.lines().try_for_each(|line| output.line(&printable(line)))?,
+            }
+        }
+        output.flush()?;
+        Ok(restored.map(drop)?)
+    }
+}

@@ -1,0 +1,100 @@
+//! A single server that starts with fewer settings than its database requires.
+#![cfg(unix)]
+
+use blockdb_test_support::server::Server;
+use blockdb_test_support::{ports, wait};
+
+use crate::shell::Shell;
+use crate::shell::guarded::Guarded;
+
+/// The text of an alert of the server without TLS on `port`. Empty if it is not raised.
+fn alert(shell: &Shell, port: u16, name: &str) -> String {
+    let health = shell.ok(&format!("curl -s --noproxy '*' http://127.0.0.1:{port}/health/ready"));
+    let health: serde_json::Value = serde_json::from_str(&health).unwrap();
+    let found = health["alerts"].as_array().unwrap().iter().find(|alert| alert["alert"] == name);
+    found.map_or(String::new(), |alert| alert["detail"].as_str().unwrap().to_owned())
+}
+
+fn serve(shell: &Shell, port: u16, settings: &str) -> Server {
+    configure(shell, settings);
+    Server::of(
+        shell.blockdb(&format!("--db data serve --config own.toml --listen 127.0.0.1:{port}")),
+    )
+}
+
+fn configure(shell: &Shell, settings: &str) {
+    shell.write("next.toml", format!("[health]\ninterval_ms = 100\n{settings}"));
+    shell.ok("mv next.toml own.toml");
+}
+
+#[test]
+fn the_database_of_init_keeps_its_tokens_and_jobs_without_its_settings() {
+    let Guarded { shell, port } = &Guarded::init(Shell::new(), "");
+    let mut command = shell.blockdb(&format!("--db shop/data serve --listen 127.0.0.1:{port}"));
+    command.env("BLOCKDB_MASTER_KEY", "safe/master.key");
+    let _server = Server::of(command);
+    let client = format!("blockdb --db http://127.0.0.1:{port}");
+    assert!(shell.run(&format!("{client} create orders")).stderr.contains("unauthenticated"));
+    let ran = shell.run(&format!("{client} --token-file safe/tokens/operator.token backup --now"));
+    assert!(ran.status == 0 && ran.stderr.contains("shop/backup"), "{ran:?}");
+    wait::until("a checkpoint is published", || !shell.ok("ls shop/checkpoints").is_empty());
+}
+
+#[test]
+fn another_database_adopts_its_settings_and_raises_the_alert_until_they_are_given_up() {
+    let shell = Shell::new();
+    let port = ports::reserve();
+    let all = format!("[auth]\nrequired = true\n[backup]\nplace = {:?}\n", shell.path("backup"));
+    assert!(serve(&shell, port, &all).terminate().success());
+
+    let server = serve(&shell, port, "");
+    shell.ok(&format!("blockdb --db {} create orders", server.url));
+    let text = alert(&shell, port, "protection");
+    assert!(
+        text.contains("tokens: clients need no token")
+            && text.contains("backups: backup.place is missing"),
+        "{text}"
+    );
+
+    configure(&shell, "[server]\ngive_up = [\"tokens\", \"backup\"]\n");
+    wait::until("the mistake is reported", || alert(&shell, port, "settings").contains("backups"));
+    configure(&shell, "[server]\ngive_up = [\"tokens\", \"backups\"]\n");
+    wait::until("both alerts end", || {
+        ["protection", "settings"].iter().all(|name| alert(&shell, port, name).is_empty())
+    });
+    assert!(server.terminate().success());
+    let events = r#"blockdb --db data count _audit '{"operation": "give_up_protection", "outcome": "done"}'"#;
+    assert_eq!(shell.ok(events), "2\n");
+
+    let _server = serve(&shell, port, "");
+    assert_eq!(alert(&shell, port, "protection"), "");
+}
+
+#[test]
+fn a_missing_signing_key_raises_the_alert_and_is_used_when_it_returns() {
+    let shell = Shell::new();
+    let port = ports::reserve();
+    shell.ok("blockdb --db data create orders && mv data/global_metadata/keys .");
+    let server = serve(&shell, port, "");
+    assert!(alert(&shell, port, "protection").contains("nothing is signed"));
+    shell.ok(&format!(
+        "blockdb --db {} insert orders '{{}}' && mv keys data/global_metadata",
+        server.url
+    ));
+    wait::until("the alert ends", || alert(&shell, port, "protection").is_empty());
+    shell.ok(&format!("blockdb --db {} checkpoint orders", server.url));
+}
+
+#[test]
+fn an_earlier_key_replaces_a_lost_one_only_on_request() {
+    let shell = Shell::new();
+    shell.ok("blockdb create orders && blockdb verifier-key > first.key && blockdb key rotate");
+    assert!(shell.run("blockdb key rotate --lost").stderr.contains("is not lost"));
+    shell.ok("blockdb insert orders '{}' && rm data/global_metadata/keys/*-2.key");
+    assert!(shell.run("blockdb key rotate").stderr.contains("key rotate --lost"));
+    shell.ok("blockdb key rotate --lost > third.key && blockdb insert orders --key o-2 '{}'");
+    shell.ok(
+        "blockdb prove orders o-2 -o receipt && blockdb check receipt --verifier-key third.key",
+    );
+    shell.ok("blockdb verify --verifier-key first.key");
+}

@@ -1,0 +1,143 @@
+//! The protections that a database can require, and the settings of each.
+
+use blockdb::{Error, Result};
+use serde::{Deserialize, Serialize};
+use toml::Table;
+
+use super::Config;
+
+/// The settings of one protection that differ from their defaults, by their names.
+pub type Values = Table;
+
+/// Something that guards a database, and that its servers must not lose by accident.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Protection {
+    /// Each client needs a token.
+    Tokens,
+    /// The files of each node are encrypted.
+    Encryption,
+    /// Witnesses cosign the checkpoints.
+    Witnesses,
+    /// Checkpoints are copied to a folder or bucket.
+    Publishing,
+    /// Backups are made on a schedule.
+    Backups,
+    /// An authority confirms when checkpoints existed.
+    Timestamps,
+}
+
+/// The table of the configuration file that describes a protection.
+#[derive(Clone, Copy, Debug)]
+pub struct Section {
+    /// Its name.
+    pub name: &'static str,
+    /// The settings that must be the same on all nodes. The first one turns the protection on.
+    pub essential: &'static [&'static str],
+}
+
+impl Protection {
+    /// All of them, in the order of reports.
+    pub const ALL: [Protection; 6] = [
+        Protection::Tokens,
+        Protection::Encryption,
+        Protection::Witnesses,
+        Protection::Publishing,
+        Protection::Backups,
+        Protection::Timestamps,
+    ];
+
+    /// The name in settings, records and messages.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Protection::Tokens => "tokens",
+            Protection::Encryption => "encryption",
+            Protection::Witnesses => "witnesses",
+            Protection::Publishing => "publishing",
+            Protection::Backups => "backups",
+            Protection::Timestamps => "timestamps",
+        }
+    }
+
+    /// Its table, if it is a job that one node can take over from another.
+    pub fn section(self) -> Option<Section> {
+        match self {
+            Protection::Tokens | Protection::Encryption => None,
+            Protection::Witnesses => {
+                Some(Section { name: "witness", essential: &["witnesses", "policy"] })
+            }
+            Protection::Publishing => {
+                Some(Section { name: "publish", essential: &["place", "retain_days"] })
+            }
+            Protection::Backups => Some(Section { name: "backup", essential: &["place"] }),
+            Protection::Timestamps => Some(Section { name: "timestamp", essential: &["url"] }),
+        }
+    }
+}
+
+impl Section {
+    /// The full name of the setting that turns the protection on.
+    pub fn switch(self) -> String {
+        format!("{}.{}", self.name, self.essential[0])
+    }
+
+    /// Its values in `config`. Returns `None` if the protection is turned off.
+    pub fn values_in(self, config: &Config) -> Option<Values> {
+        let defaults = to_table(&Config::default());
+        let mut values = to_table(config)[self.name].as_table()?.clone();
+        values.retain(|name, value| defaults[self.name][name] != *value);
+        values.contains_key(self.essential[0]).then_some(values)
+    }
+
+    /// Returns `config` with `values` for those settings of this table that have their defaults.
+    pub fn fill(self, config: &Config, values: &Values) -> Result<Config> {
+        let defaults = to_table(&Config::default());
+        let mut filled = to_table(config);
+        for (name, value) in values {
+            // A later version can have recorded a setting that this one lacks.
+            if let Some(own) = filled[self.name].get_mut(name)
+                && *own == defaults[self.name][name]
+            {
+                own.clone_from(value);
+            }
+        }
+        let filled = filled.try_into().map_err(|error: toml::de::Error| {
+            Error::invalid(format!(
+                "the recorded table [{}] is invalid: {}",
+                self.name,
+                error.message()
+            ))
+        })?;
+        Ok(Config { insecure: config.insecure, ..filled })
+    }
+
+    /// Returns `config` without this table.
+    pub fn clear(self, config: &Config) -> Config {
+        let mut cleared = to_table(config);
+        cleared.remove(self.name);
+        let cleared = cleared.try_into().expect("missing settings get their defaults");
+        Config { insecure: config.insecure, ..cleared }
+    }
+}
+
+/// Refuses settings that give up a protection and also ask for it.
+pub(super) fn check(config: &Config) -> Result<()> {
+    for protection in &config.server.give_up {
+        let setting = match protection.section() {
+            Some(section) if section.values_in(config).is_some() => section.switch(),
+            _ if *protection == Protection::Tokens && config.auth.required => {
+                "auth.required".to_owned()
+            }
+            _ => continue,
+        };
+        let name = protection.as_str();
+        return Err(Error::invalid(format!(
+            "server.give_up has {name:?}, but {setting} is set; delete one of them"
+        )));
+    }
+    Ok(())
+}
+
+fn to_table(config: &Config) -> Table {
+    Table::try_from(config).expect("every setting has a form in TOML")
+}

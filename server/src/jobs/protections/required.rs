@@ -1,0 +1,194 @@
+//! The record of the protections that a database requires, and the rules by which the settings of its servers change it.
+//!
+//! A setting changes the record when an operator adds or edits it. A missing setting changes nothing, and neither does one that a
+//! node has had all along. So nodes with different files do not overwrite each other.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use serde::{Deserialize, Serialize};
+use toml::Value;
+
+use crate::config::Config;
+use crate::config::protection::{Protection, Values};
+
+/// The copy of the database that a server runs.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Site {
+    /// The folder of the server, if it is one like that of `init`.
+    pub folder: Option<String>,
+    /// A restore changes this number.
+    pub lineage: u64,
+    pub is_cluster: bool,
+}
+
+/// What the settings of one server say. Protections have their names as text, because a later version can have more.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Declaration {
+    pub site: Site,
+    pub wanted: BTreeMap<String, Values>,
+    pub given_up: BTreeSet<String>,
+}
+
+/// One required protection.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Requirement {
+    /// Empty if it has none, or if they may contain a secret.
+    pub settings: Values,
+    /// Where they are from.
+    pub site: Site,
+}
+
+/// The record in the system collection.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Required {
+    pub protections: BTreeMap<String, Requirement>,
+    /// Whether a server demands tokens also without the setting. Only `init` sets this, because other databases can have clients
+    /// that use a second command line without tokens.
+    pub enforces_tokens: bool,
+    /// The last declaration of each node, by its number. A single server has 0.
+    nodes: BTreeMap<String, Declaration>,
+}
+
+/// A required protection that has changed or ended.
+#[derive(Debug, PartialEq)]
+pub struct Change {
+    /// The operation in the audit log.
+    pub operation: &'static str,
+    pub protection: String,
+    pub detail: String,
+}
+
+impl Declaration {
+    /// The declaration of a server with the settings `config`.
+    pub fn new(site: Site, config: &Config, is_encrypted: bool) -> Declaration {
+        let mut declared = Declaration { site, ..Declaration::default() };
+        for protection in Protection::ALL {
+            let name = protection.as_str().to_owned();
+            let values = match (protection, protection.section()) {
+                (_, Some(section)) => section.values_in(config),
+                (Protection::Tokens, None) => config.auth.required.then(Values::new),
+                (_, None) => is_encrypted.then(Values::new),
+            };
+            if config.server.give_up.contains(&protection) {
+                declared.given_up.insert(name);
+            } else if let Some(values) = values {
+                let is_public = !values.values().any(may_be_secret);
+                declared.wanted.insert(name, if is_public { values } else { Values::new() });
+            }
+        }
+        declared
+    }
+}
+
+/// Whether `value` has a URL with a user or a query. Auditors read the record, and it is never erased.
+fn may_be_secret(value: &Value) -> bool {
+    match value {
+        Value::Array(items) => items.iter().any(may_be_secret),
+        Value::String(text) => {
+            text.split(' ').any(|word| word.contains("://") && word.contains(['@', '?']))
+        }
+        _ => false,
+    }
+}
+
+impl Requirement {
+    /// Whether the server at `site` may use the settings. A restored or copied database must not: it would show a second history
+    /// to the witnesses, and write into the backup of its original.
+    pub fn is_for(&self, site: &Site) -> bool {
+        let is_same_cluster = self.site.is_cluster && site.is_cluster;
+        let is_same_folder = site.folder.is_some() && self.site.folder == site.folder;
+        self.site.lineage == site.lineage && (is_same_cluster || is_same_folder)
+    }
+
+    /// The settings for the server in `folder`. A path within the folder of one server means the same path within that of another.
+    pub fn settings_for(&self, folder: Option<&str>) -> Values {
+        let mut settings = self.settings.clone();
+        if let Some((from, to)) = self.site.folder.as_ref().zip(folder) {
+            move_paths(&mut settings, Path::new(from), Path::new(to));
+        }
+        settings
+    }
+}
+
+/// Replaces the folder `from` by `to` in all paths of `table`.
+pub fn move_paths(table: &mut Values, from: &Path, to: &Path) {
+    for (_, value) in table.iter_mut() {
+        match value {
+            Value::Table(inner) => move_paths(inner, from, to),
+            Value::String(text) => {
+                if let Ok(within) = Path::new(text).strip_prefix(from) {
+                    *text = to.join(within).to_string_lossy().into_owned();
+                }
+            }
+            _ => {}
+        }
+    }
+}
+
+impl Required {
+    /// The requirement of `protection`, if there is one.
+    pub fn get(&self, protection: Protection) -> Option<&Requirement> {
+        self.protections.get(protection.as_str())
+    }
+
+    /// Applies what is new in the declaration of `node`. Returns the changes of protections that were required before.
+    pub fn adopt(&mut self, node: u64, declared: &Declaration) -> Vec<Change> {
+        let Declaration { site, wanted, given_up } = declared;
+        if self.nodes.is_empty() && wanted.is_empty() {
+            return Vec::new();
+        }
+        let before = self.nodes.insert(node.to_string(), declared.clone());
+        let before = before.filter(|before| before.site == *site);
+        let source = match node {
+            0 => "the settings of the server".to_owned(),
+            _ => format!("the settings of node {node}"),
+        };
+        let mut changes = Vec::new();
+
+        for name in given_up {
+            let is_new = before.as_ref().is_none_or(|before| !before.given_up.contains(name));
+            if is_new && self.protections.remove(name).is_some() {
+                let detail = format!("by server.give_up in {source}");
+                changes.push(Change {
+                    operation: "give_up_protection",
+                    protection: name.clone(),
+                    detail,
+                });
+            }
+        }
+        self.enforces_tokens &= self.get(Protection::Tokens).is_some();
+
+        for (name, settings) in wanted {
+            let current = self.protections.get(name);
+            let applies = match &before {
+                Some(before) => before.wanted.get(name) != Some(settings),
+                // The file of a new node does not replace what its cluster has agreed on.
+                None => current.is_none_or(|current| {
+                    !(current.site.is_cluster && site.is_cluster && current.is_for(site))
+                }),
+            };
+            if !applies {
+                continue;
+            }
+            if current.is_some_and(|current| current.settings != *settings) {
+                let lines = settings.iter().map(|(name, value)| format!(", {name} = {value}"));
+                let detail = format!("by {source}{}", lines.collect::<String>());
+                changes.push(Change {
+                    operation: "change_protection",
+                    protection: name.clone(),
+                    detail,
+                });
+            }
+            let requirement = Requirement { settings: settings.clone(), site: site.clone() };
+            self.protections.insert(name.clone(), requirement);
+        }
+
+        // A server that has become a node passes on also what it has only from the record.
+        for requirement in self.protections.values_mut().filter(|each| each.is_for(site)) {
+            requirement.site.is_cluster |= site.is_cluster;
+        }
+        changes
+    }
+}

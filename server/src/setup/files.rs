@@ -1,0 +1,63 @@
+//! Reads and writes single files in the folders of servers.
+
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+use blockdb::hosting::system::{Readers, RealVfs, Replacement, Vfs, list_found};
+use blockdb::{Error, Result};
+
+use crate::config::read_file;
+
+/// The text in the file at `path`. `purpose` names it in errors.
+pub fn read(purpose: &str, path: impl AsRef<Path>) -> Result<String> {
+    let bytes = read_file(purpose, &path.as_ref().to_string_lossy())?;
+    Ok(blockdb::hosting::text::decode(&bytes).map_err(|error| error.within(purpose))?.into())
+}
+
+/// Who may read the file `path`. Only certificates and verifier keys are public.
+fn readers_of(path: &Path) -> Readers {
+    let is_certificate = path.extension().is_some_and(|extension| extension == "crt");
+    let is_public = is_certificate || path.ends_with("logs.txt") || path.ends_with("auditor.key");
+    if is_public { Readers::All } else { Readers::Owner }
+}
+
+/// Replaces a file durably, and creates its folder.
+pub fn write(path: &Path, text: &str) -> Result<()> {
+    path.parent().into_iter().try_for_each(create_folder)?;
+    Replacement::of(path).readers(readers_of(path)).write(&RealVfs, text.as_bytes())
+}
+
+/// Creates a folder for its owner only, unless it exists. Its path must be absolute.
+pub fn create_folder(path: &Path) -> Result<()> {
+    let created = match RealVfs.create_private_dir(path) {
+        Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(()),
+        created => created.and_then(|()| RealVfs.sync_dir(path.parent().unwrap_or(path))),
+    };
+    created.map_err(|error| Error::storage("create the folder", path, error))
+}
+
+/// Copies those files of the folder `from` that `to` lacks.
+pub fn copy_missing(from: &Path, to: &Path) -> Result<()> {
+    for entry in list_found(&RealVfs, from)?.iter().filter(|entry| !entry.is_dir) {
+        let target = to.join(&entry.name);
+        if !target.exists() {
+            write(&target, &read("a copy", from.join(&entry.name))?)?;
+        }
+    }
+    Ok(())
+}
+
+/// The absolute form of `path`.
+pub fn absolute(path: &Path) -> Result<PathBuf> {
+    let found = std::path::absolute(path)
+        .map_err(|error| Error::storage("find the absolute path of", path, error))?;
+    // This drops a slash at the end.
+    Ok(found.components().collect())
+}
+
+/// `path` as the value of a setting.
+pub fn setting_for(path: PathBuf) -> Result<String> {
+    path.into_os_string().into_string().map_err(|path| {
+        Error::invalid(format!("the path {path:?} is not UTF-8, so no setting can name it"))
+    })
+}

@@ -1,0 +1,161 @@
+//! The file from which a new machine makes the folder of its node. It has the secrets and the addresses. Witnesses, publishing and
+//! backups are not in it, because the node takes them from the database.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use blockdb::hosting::system::RealVfs;
+use blockdb::{Code, Error, Result};
+use serde::{Deserialize, Serialize};
+
+use super::folder::NewFolder;
+use super::{
+    OPERATOR_TOKEN, RecoveryFolder, SETTINGS_FILE, ServerFolder, files, set_certificates,
+    settings_of,
+};
+use crate::config::Config;
+use crate::config::protection::Protection;
+use crate::process::first_node::NodeAddresses;
+use crate::transport::tls::authority::{Holder, with_local_names};
+
+/// The end of the name of an invitation.
+pub const EXTENSION: &str = "invitation";
+
+const AUTHORITY: &str = "certs/ca.crt";
+const MASTER_KEY: &str = "master.key";
+const JWT_KEY: &str = "certs/identity-provider.pem";
+/// The only files that an invitation can create.
+const FILES: [&str; 8] = [
+    AUTHORITY,
+    "certs/server.crt",
+    "certs/server.key",
+    "certs/node.crt",
+    "certs/node.key",
+    MASTER_KEY,
+    JWT_KEY,
+    OPERATOR_TOKEN,
+];
+
+const HEAD: &str = "# An invitation to a cluster of BlockDB, for `blockdb serve FOLDER --join FILE`. It has secret keys: delete it after use.\n";
+
+/// All that a new node needs to join.
+#[derive(Serialize, Deserialize)]
+pub struct Invitation {
+    /// The addresses of the present nodes for other nodes.
+    pub seeds: Vec<String>,
+    /// Those of the new node.
+    pub addresses: NodeAddresses,
+    /// Its settings, without paths.
+    settings: String,
+    /// The content of its [`FILES`].
+    files: BTreeMap<String, String>,
+}
+
+impl Invitation {
+    /// An invitation for `host` from the server in `folder`, which has the settings `config`.
+    pub(super) fn new(
+        folder: &ServerFolder,
+        config: &Config,
+        recovery: &RecoveryFolder,
+        host: &str,
+        addresses: NodeAddresses,
+        seeds: Vec<String>,
+    ) -> Result<Invitation> {
+        let mut contents = BTreeMap::new();
+        let hosts = with_local_names(&[host.to_owned()]);
+        for (name, holder) in [("server", Holder::Server(&hosts)), ("node", Holder::Node)] {
+            let identity = recovery.sign(holder)?;
+            contents.insert(format!("certs/{name}.crt"), identity.certificate);
+            contents.insert(format!("certs/{name}.key"), identity.key);
+        }
+        if let Some(token) = folder.operator_token() {
+            contents.insert(OPERATOR_TOKEN.to_owned(), files::read(OPERATOR_TOKEN, token)?);
+        }
+
+        // The new node gets the settings of this one, except for those of the database and those of this machine.
+        let sections = Protection::ALL.into_iter().filter_map(Protection::section);
+        let mut shared = sections.fold(config.clone(), |config, section| section.clear(&config));
+        shared.server.listen.clone_from(&addresses.client);
+        shared.server.give_up.clear();
+        shared.cluster.prefers_lead = false;
+        shared.cluster.region.clear();
+        for (name, path) in [
+            (AUTHORITY, &mut shared.tls.authority),
+            (MASTER_KEY, &mut shared.encryption.master_key),
+            (JWT_KEY, &mut shared.auth.jwt_key),
+        ] {
+            if !path.is_empty() {
+                contents.insert(name.to_owned(), files::read(name, std::mem::take(path))?);
+            }
+        }
+        set_certificates(&mut shared, Path::new(""))?;
+        Ok(Invitation { seeds, addresses, settings: settings_of(&shared), files: contents })
+    }
+
+    pub(super) fn write(&self, path: &Path) -> Result<()> {
+        let text = toml::to_string(self).expect("texts have a form in TOML");
+        files::write(path, &format!("{HEAD}{text}"))
+    }
+
+    /// Whether a value of `--join` names an invitation, and not the address of a node.
+    pub fn is_named_by(value: &str) -> bool {
+        let path = Path::new(value);
+        path.extension().is_some_and(|extension| extension == EXTENSION) || path.is_file()
+    }
+
+    /// Reads the file at `path`.
+    pub fn read(path: &Path) -> Result<Invitation> {
+        let text = files::read("--join", path)
+            .map_err(|error| error.note("a node that has joined needs no --join"))?;
+        // The error of the parser can quote a secret.
+        let read = toml::from_str::<Invitation>(&text).ok();
+        let is_complete =
+            |read: &Invitation| FILES[..5].iter().all(|name| read.files.contains_key(*name));
+        read.filter(is_complete).ok_or_else(|| {
+            Error::invalid(format!(
+                "{} is not a complete file from `blockdb cluster invite`; copy it again",
+                path.display()
+            ))
+        })
+    }
+
+    /// Makes the folder of the new node in `root`, which must be empty or missing. A folder of the same cluster stays as it is, so
+    /// that a node can repeat an interrupted join, or replace its lost data.
+    pub fn unpack(&self, root: &Path) -> Result<()> {
+        let root = &files::absolute(root)?;
+        if root.join(SETTINGS_FILE).exists() {
+            let trusted =
+                files::read("tls.authority", ServerFolder::at(root)?.settings()?.tls.authority)?;
+            if trusted.contains(self.files[AUTHORITY].trim()) {
+                return Ok(());
+            }
+            let detail = format!(
+                "{} belongs to another server; name a new folder, which needs no `init`",
+                root.display()
+            );
+            return Err(Error::new(Code::PreconditionFailed, detail));
+        }
+
+        let mut config: Config = toml::from_str(&self.settings).map_err(|error| {
+            Error::invalid(format!(
+                "the settings in the invitation are invalid: {}",
+                error.message()
+            ))
+        })?;
+        set_certificates(&mut config, root)?;
+        for (name, path) in
+            [(MASTER_KEY, &mut config.encryption.master_key), (JWT_KEY, &mut config.auth.jwt_key)]
+        {
+            if self.files.contains_key(name) {
+                *path = files::setting_for(root.join(name))?;
+            }
+        }
+        NewFolder::claim(&RealVfs, root)?.finish(|folder| {
+            for (name, text) in self.files.iter().filter(|(name, _)| FILES.contains(&name.as_str()))
+            {
+                folder.write(name, text)?;
+            }
+            folder.write(SETTINGS_FILE, &settings_of(&config))
+        })
+    }
+}

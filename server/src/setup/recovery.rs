@@ -1,0 +1,88 @@
+//! The folder `recovery` of `init`: what is needed to restore a backup, to rebuild the server, and to admit further nodes.
+
+use std::path::{Path, PathBuf};
+
+use blockdb::hosting::system::Host;
+use blockdb::{Code, Error, MasterKey, Result, Timestamp};
+
+use super::{SETTINGS_FILE, files};
+use crate::config::{Config, Sources};
+use crate::transport::tls::authority::{Authority, CERTIFICATE_DAYS, Holder, Identity};
+
+/// A recovery folder, wherever its operator has moved it.
+#[derive(Clone, Debug)]
+pub struct RecoveryFolder {
+    root: PathBuf,
+}
+
+impl RecoveryFolder {
+    /// The folder `root`. Returns `not_found` if it has no keys.
+    pub fn at(root: &Path) -> Result<RecoveryFolder> {
+        if ["master.key", "ca.key"].iter().any(|name| root.join(name).is_file()) {
+            return Ok(RecoveryFolder { root: root.to_owned() });
+        }
+        let detail = format!(
+            "{} has no keys that this user can read; give --recovery the folder `recovery` that `blockdb init` has made",
+            root.display()
+        );
+        Err(Error::new(Code::NotFound, detail))
+    }
+
+    /// Its copy of the master key.
+    pub fn master_key(&self) -> MasterKey {
+        MasterKey::file(self.path("master.key"))
+    }
+
+    /// Its copy of the settings. An earlier `init` has put none there.
+    pub fn settings(&self) -> Result<Option<Config>> {
+        let file = Some(self.path(SETTINGS_FILE)).filter(|file| file.exists());
+        file.is_some().then(|| Sources { file, ..Sources::default() }.read()).transpose()
+    }
+
+    /// The path of one of its files.
+    pub fn path(&self, name: &str) -> PathBuf {
+        self.root.join(name)
+    }
+
+    pub(super) fn read(&self, name: &str) -> Result<String> {
+        files::read("--recovery", self.path(name))
+    }
+
+    /// Refuses this folder if the server with the settings `config` trusts another authority.
+    pub(super) fn check_authority(&self, config: &Config) -> Result<()> {
+        let trusted = &config.tls.authority;
+        if self.authority()?.is_in(trusted, &files::read("tls.authority", trusted)?)? {
+            return Ok(());
+        }
+        Err(Error::invalid(format!(
+            "{} belongs to another server, because its CA is not in {trusted}; name the recovery folder of this one",
+            self.root.display()
+        )))
+    }
+
+    /// Creates a key, and a certificate for it.
+    pub(super) fn sign(&self, holder: Holder<'_>) -> Result<Identity> {
+        self.authority()?.sign(holder, now(), CERTIFICATE_DAYS)
+    }
+
+    /// Writes a new certificate to `certificate`, and its key to `key`.
+    pub(super) fn write_certificate(
+        &self,
+        holder: Holder<'_>,
+        certificate: &str,
+        key: &str,
+    ) -> Result<()> {
+        let identity = self.sign(holder)?;
+        files::write(Path::new(key), &identity.key)?;
+        files::write(Path::new(certificate), &identity.certificate)
+    }
+
+    fn authority(&self) -> Result<Authority> {
+        let identity = Identity { certificate: self.read("ca.crt")?, key: self.read("ca.key")? };
+        Authority::load(&self.path("ca.crt").to_string_lossy(), &identity, now())
+    }
+}
+
+fn now() -> Timestamp {
+    Timestamp::from_micros(Host::real().clock.wall_us())
+}

@@ -1,0 +1,230 @@
+//! Makes a restored database the successor of its original: `blockdb restore --replace`. The folder of the server keeps what it still
+//! has, and gets the rest from the recovery folder and from the protections that the database requires.
+
+use std::path::{Path, PathBuf};
+
+use blockdb::hosting::Hosted;
+use blockdb::{Code, Db, Error, Options, Result};
+
+use super::existing::has_database;
+use super::{
+    DATABASE, KEYS, RecoveryFolder, SETTINGS_FILE, ServerFolder, files, guarded_config, settings_of,
+};
+use crate::config::Config;
+use crate::config::places::{folder_of_certificates, is_next_to};
+use crate::config::protection::Protection;
+use crate::jobs::protections::{move_paths, required_by};
+use crate::transport::tls::authority::{Holder, with_local_names};
+use crate::transport::tls::names_of;
+
+/// The folder of a server whose database is being restored.
+#[derive(Debug)]
+pub struct Replacement {
+    root: PathBuf,
+    recovery: RecoveryFolder,
+    config: Config,
+    /// Whether the folder still has its settings. Otherwise `config` is from a copy, which can be older than the database.
+    has_settings: bool,
+    /// What people still have to do.
+    steps: Vec<String>,
+}
+
+impl Replacement {
+    /// Prepares the restore into the server's folder `root`, which may be missing.
+    pub fn begin(root: &Path, recovery: RecoveryFolder) -> Result<Replacement> {
+        if let Some(found) =
+            [root.to_owned(), root.join(DATABASE)].iter().find(|dir| has_database(dir))
+        {
+            let detail = format!(
+                "{} still has a database; stop its server, and move this folder away",
+                found.display()
+            );
+            return Err(Error::new(Code::PreconditionFailed, detail));
+        }
+        let root = files::absolute(root)?;
+        let has_settings = root.join(SETTINGS_FILE).exists();
+        let config = match has_settings {
+            true => ServerFolder::at(&root)?.settings()?,
+            false => settings_in(&recovery, &root)?,
+        };
+        Ok(Replacement { root, recovery, config, has_settings, steps: Vec::new() })
+    }
+
+    /// The settings of the server.
+    pub fn settings(&self) -> &Config {
+        &self.config
+    }
+
+    /// Creates the folder for the new database, and returns it.
+    pub fn database(&self) -> Result<PathBuf> {
+        let dir = self.root.join(DATABASE);
+        files::create_folder(&self.root).and_then(|()| files::create_folder(&dir))?;
+        Ok(dir)
+    }
+
+    /// Completes the folder around the restored database, which `options` open. It continues the backups of its original if it has
+    /// restored all of them (`is_whole`). Returns what people still have to do.
+    pub fn finish(mut self, options: &Options, is_whole: bool) -> Result<Vec<String>> {
+        files::copy_missing(&self.recovery.path("keys"), &self.root.join(KEYS))?;
+        let db = options.clone().create(false).open(self.root.join(DATABASE));
+        let db = db
+            .map_err(|error| error.note("check that the recovery folder belongs to this backup"))?;
+        let taken = self.take_over(&db, is_whole);
+        taken.and(db.close())?;
+        self.add_missing_files()?;
+
+        // The settings come last, so that no server starts from an incomplete folder.
+        match self.has_settings {
+            true => ServerFolder::at(&self.root)?.append_settings(&self.config)?,
+            false => files::write(&self.root.join(SETTINGS_FILE), &settings_of(&self.config))?,
+        }
+        Ok(self.steps)
+    }
+
+    /// Gives the settings all protections of the original.
+    fn take_over(&mut self, db: &Db, is_whole: bool) -> Result<()> {
+        let required = required_by(db.database())?;
+        for protection in Protection::ALL {
+            let Some((section, requirement)) = protection.section().zip(required.get(protection))
+            else {
+                continue;
+            };
+            let has_own = self.has_settings && section.values_in(&self.config).is_some();
+            if has_own
+                || requirement.settings.is_empty()
+                || self.config.server.give_up.contains(&protection)
+            {
+                continue;
+            }
+            if !self.has_settings {
+                self.config = section.clear(&self.config);
+            }
+            self.config =
+                section.fill(&self.config, &requirement.settings_for(self.root.to_str()))?;
+        }
+
+        let number = Hosted(db.database()).lineage();
+        self.continue_backups(&format!("restore-{number}"), is_whole);
+        if let Some(id) = db.database().keys().load_missing()? {
+            self.steps.push(format!(
+                "Nothing is signed yet, because the recovery folder lacks the signing key {id:08x}. Put its files into {}. If it \
+                 is lost, run `blockdb --db {} key rotate --lost` before the server starts.",
+                self.root.join(KEYS).display(),
+                self.root.display()
+            ));
+        }
+        if let Some(pair) = db.key_pairs()?.first() {
+            self.steps.push(format!(
+                "Witnesses, monitors and auditors who have seen later records refuse the restored logs. Tell their owners what was \
+                 lost. Each then adds this line to the witness's logs.txt, or to the file of verifier keys:\n  accept {}/*~{number}",
+                pair.log.name()
+            ));
+            let logs = self.root.join("logs.txt");
+            if !logs.exists() {
+                files::write(&logs, &format!("{}\n", db.verifier_key()?.trim_end()))?;
+            }
+        }
+        if required.protections.values().any(|requirement| requirement.site.is_cluster) {
+            let step = "This is a single server. Stop the nodes of the original, and use `blockdb cluster invite` for new ones.";
+            self.steps.push(step.to_owned());
+        }
+        Ok(())
+    }
+
+    /// A backup has one history. If it has more than was restored, it stays as it is, and a new one begins.
+    fn continue_backups(&mut self, name: &str, is_whole: bool) {
+        let backup = &mut self.config.backup;
+        let old = backup.place.trim_end_matches('/').to_owned();
+        if old.is_empty() {
+            return;
+        }
+        backup.take_over = name.to_owned();
+        let is_lost = Path::new(&old).starts_with(&self.root) && !Path::new(&old).exists();
+        if is_whole || is_lost {
+            return;
+        }
+        backup.place = place_after(&old, name);
+        if !backup.copy.is_empty() {
+            backup.copy = place_after(&backup.copy, name);
+        }
+        self.steps.push(format!(
+            "New backups go to {}, because {old} has records that were not restored. Erasures no longer reach the old backup, so \
+             delete it when you do not need these records.",
+            backup.place
+        ));
+    }
+
+    fn add_missing_files(&mut self) -> Result<()> {
+        let Replacement { root, recovery, config, steps, .. } = self;
+        let is_missing = |path: &str| !path.is_empty() && !Path::new(path).exists();
+        let tls = &config.tls;
+        for (name, path) in
+            [("master.key", &config.encryption.master_key), ("ca.crt", &tls.authority)]
+        {
+            if is_missing(path) {
+                files::write(Path::new(path), &recovery.read(name)?)?;
+            }
+        }
+        if is_missing(&tls.certificate) {
+            let mut hosts = Vec::new();
+            if recovery.path("server.crt").exists() {
+                hosts = names_of("server.crt", recovery.read("server.crt")?.as_bytes())?;
+            }
+            let hosts = with_local_names(&hosts);
+            recovery.write_certificate(Holder::Server(&hosts), &tls.certificate, &tls.key)?;
+            steps.push(format!(
+                "The new certificate is for {}. If clients use another name, run `blockdb certs {} --renew --authority {} --host NAME`.",
+                hosts[0],
+                root.display(),
+                recovery.path("").display()
+            ));
+        }
+        if is_missing(&tls.node_certificate) {
+            recovery.write_certificate(Holder::Node, &tls.node_certificate, &tls.node_key)?;
+        }
+        if !self.has_settings {
+            for name in ["tokens", "auditor"] {
+                files::copy_missing(&recovery.path(name), &root.join(name))?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The settings in the `recovery` folder, for a server in `root`.
+fn settings_in(recovery: &RecoveryFolder, root: &Path) -> Result<Config> {
+    let Some(config) = recovery.settings()? else { return guarded_config(root) };
+    let Some(original) = folder_of_certificates(&config) else { return Ok(config) };
+    let mut table = toml::Table::try_from(&config).expect("every setting has a form in TOML");
+    move_paths(&mut table, original, root);
+    Ok(table.try_into().expect("only texts have changed"))
+}
+
+/// The destination for the backups of the restore `name`: next to the `old` one, or within it if that is a whole bucket or volume.
+fn place_after(old: &str, name: &str) -> String {
+    let is_number = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
+    if let Some((start, _)) = old.rsplit_once("restore-").filter(|(_, number)| is_number(number)) {
+        return format!("{start}{name}");
+    }
+    let has_siblings = match old.strip_prefix("s3://") {
+        Some(bucket) => bucket.contains('/'),
+        None => Path::new(old).parent().is_some_and(|parent| is_next_to(old, parent)),
+    };
+    format!("{old}{}{name}", if has_siblings { "-" } else { "/" })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_destination_stays_in_the_bucket_of_the_old_one() {
+        for (old, new) in [
+            ("s3://backups/shop", "s3://backups/shop-restore-7"),
+            ("s3://backups", "s3://backups/restore-7"),
+            ("s3://backups/shop-restore-5", "s3://backups/shop-restore-7"),
+        ] {
+            assert_eq!(place_after(old, "restore-7"), new);
+        }
+    }
+}
