@@ -4,7 +4,7 @@
 set -euo pipefail
 program=$(realpath "$1") archive=$(realpath -m "$2") work=$(realpath "$(mktemp -d)") server=
 [ ! -e "$archive" ] || { echo "$archive exists, and golden data must not change; choose another name"; exit 2; }
-trap '[ -z "$server" ] || kill "$server"; rm -rf "$work"' EXIT
+trap '[ -z "$server" ] || { kill "$server"; wait; }; rm -rf "$work"' EXIT
 cd "$work"
 
 # client TOKEN ARGUMENTS...
@@ -23,7 +23,7 @@ for day in 1 2 3; do
   client tokens/app insert orders "{\"id\": \"o-$day\", \"at\": \"2026-03-0${day}T12:00:00Z\"}"
 done
 client tokens/app export orders > orders.jsonl
-client auditor/auditor prove orders --since 2026-01-01 -o month.answer
+client auditor/auditor evidence orders --since 2026-01-01 -o period.html
 client auditor/auditor verifier-key > auditor.key
 client tokens/operator backup --now
 kill "$server"

@@ -126,7 +126,7 @@ fn the_folder_of_an_earlier_init_is_served_checked_and_replaced() {
         let shell = &guarded.shell;
         let export = "blockdb --db shop export orders | cmp - orders.jsonl";
         shell.ok(export);
-        shell.ok("blockdb check month.answer --verifier-key auditor.key && blockdb --db shop verify --verifier-key auditor.key");
+        shell.ok("blockdb check period.html --verifier-key auditor.key && blockdb --db shop verify --verifier-key auditor.key");
         assert_eq!(
             shell.ok("blockdb --db shop count orders --since 2026-03-02 --until 2026-03-02"),
             "1\n"
