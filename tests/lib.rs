@@ -1,6 +1,6 @@
 //! Test suites that span several crates, and the modules they share. Each integration test of this package checks one
 //! claim about the whole engine. [`simulation`] drives most of them. [`history`] checks what concurrent transactions
-//! observed.
+//! observed. [`runtime`] runs Raft on virtual time.
 //!
 //! | suite | claim |
 //! |---|---|
@@ -56,6 +56,7 @@ pub mod foreign;
 pub mod forger;
 pub mod history;
 pub mod packages;
+pub mod runtime;
 pub mod simulation;
 pub mod vectors;
 

@@ -17,7 +17,6 @@ pub mod membership;
 pub mod peer;
 mod piggyback;
 mod replica;
-pub mod ticks;
 mod types;
 
 pub use data::missing::MissingEntries;

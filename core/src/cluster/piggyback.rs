@@ -18,8 +18,8 @@
 //! the node has everything that the snapshot contains. If it has, the snapshot counts as sent. Otherwise the node would
 //! copy the ledgers again and again.
 //!
-//! **Time limits** of requests with entries are those of openraft's heartbeats. In a slow network, the answers would
-//! arrive later, and no entry could be committed. So these requests have a longer limit.
+//! **Time limits** of heartbeats and of requests with entries are one heartbeat interval in openraft. In a slow network, the
+//! answers would arrive later, and no entry could be committed. So these requests have a longer limit.
 //!
 //! **Answers** wait until every node with a lease has the entries, too (`leading/leases`).
 
@@ -36,8 +36,8 @@ use openraft::network::{
     RPCOption,
 };
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
-    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::type_config::TypeConfigExt;
 use openraft::type_config::alias::{SnapshotOf, VoteOf};
@@ -102,7 +102,7 @@ where
 }
 
 /// The answers of another node to requests with entries.
-type Answers<'s, C> = BoxStream<'s, Result<StreamAppendResult<C>, RPCError<C>>>;
+type Answers<'s, C> = BoxStream<'s, Result<AppendResult<C>, RPCError<C>>>;
 
 /// Delays each answer of the node `target` until `leases` release it.
 fn released<C: GroupTypes>(
@@ -124,7 +124,7 @@ fn released<C: GroupTypes>(
 /// Creates the connections of a node, which make these changes.
 pub(super) struct Piggybacking<C: GroupTypes, N> {
     pub network: N,
-    /// Time limit for the answer to a request with entries.
+    /// Time limit for the answer to a heartbeat or to a request with entries.
     pub answer_within: Duration,
     pub announced: Announced,
     pub leases: Option<Arc<Leases<C>>>,
@@ -186,7 +186,7 @@ where
         &mut self,
         request: AppendEntriesRequest<C>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<C>, RPCError<C>> {
+    ) -> Result<AppendResult<C>, RPCError<C>> {
         self.announced.note(&request);
         NetAppend::append_entries(&mut self.peer, request, option).await
     }
@@ -245,9 +245,11 @@ where
             leader_commit: None,
         };
         match NetAppend::append_entries(&mut self.peer, question, option.clone()).await? {
-            AppendEntriesResponse::Success => return Ok(SnapshotResponse::new(vote)),
-            AppendEntriesResponse::HigherVote(higher) => return Ok(SnapshotResponse::new(higher)),
-            AppendEntriesResponse::PartialSuccess(_) | AppendEntriesResponse::Conflict => {}
+            Ok(matched) if matched == snapshot.meta.last_log_id => {
+                return Ok(SnapshotResponse::new(vote));
+            }
+            Err(AppendError::HigherVote(higher)) => return Ok(SnapshotResponse::new(higher)),
+            Ok(_) | Err(AppendError::Conflict { .. }) => {}
         }
         NetSnapshot::full_snapshot(&mut self.peer, vote, snapshot, cancel, option).await
     }

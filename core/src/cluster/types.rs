@@ -5,8 +5,8 @@
 use std::fmt;
 
 use bytes::Bytes;
-use openraft::RaftTypeConfig;
 use openraft::vote::leader_id_std;
+use openraft::{ChangeMembers, RaftTypeConfig};
 
 use crate::error::{Code, Error, Result, check_limit};
 use crate::limits::MEMBER_ADDRESS_BYTES_MAX;
@@ -39,7 +39,7 @@ pub type Vote = openraft::Vote<LeaderId>;
 /// The members of a group.
 pub type Membership = openraft::Membership<NodeId, Member>;
 /// The content of an entry.
-pub type Payload = openraft::EntryPayload<Command, NodeId, Member>;
+pub type Payload = openraft::EntryPayload<Command, Membership>;
 /// An entry of a group's log.
 pub type Entry = openraft::Entry<CommittedLeaderId, Payload>;
 
@@ -53,6 +53,8 @@ pub trait GroupTypes:
         Term = u64,
         LeaderId = LeaderId,
         Vote = Vote,
+        Membership = Membership,
+        MembershipEdit = ChangeMembers<NodeId, Member>,
         Payload = Payload,
         Entry = Entry,
     >
@@ -68,6 +70,8 @@ impl<C> GroupTypes for C where
             Term = u64,
             LeaderId = LeaderId,
             Vote = Vote,
+            Membership = Membership,
+            MembershipEdit = ChangeMembers<NodeId, Member>,
             Payload = Payload,
             Entry = Entry,
         >

@@ -51,7 +51,6 @@ pub mod raft {
     pub use crate::cluster::leading::leases::Leases;
     pub use crate::cluster::leading::rounds::{Rounds, Support};
     pub use crate::cluster::leading::shared_round::SharedRound;
-    pub use crate::cluster::ticks::pause_while_led;
     pub use crate::cluster::{Announced, RaftLog, TypeConfig};
     pub use crate::database::leader::{CommonEnd, Leader};
     pub use crate::shard::commit::logged::during;

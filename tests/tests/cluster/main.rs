@@ -13,6 +13,7 @@ use std::time::Duration;
 use blockdb::internals::cluster::membership::joining::{self, NewNode};
 use blockdb::internals::cluster::{Member, NodeId};
 use blockdb::{Code, Db};
+use blockdb_tests::runtime::SimRuntime;
 use blockdb_tests::simulation::campaign::{Campaign, Name};
 use blockdb_tests::simulation::mixed;
 use world::faults::{DELAYS_MS, Direction, Trouble};
@@ -126,6 +127,36 @@ fn an_erased_text_is_in_no_file_of_any_node() {
 #[test]
 fn each_node_deletes_the_tables_of_a_dropped_index() {
     World::new(4).unwrap().drop_index_everywhere().unwrap();
+}
+
+#[test]
+fn the_simulated_runtime_passes_the_suite_of_openraft() {
+    openraft::rt::testing::Suite::<SimRuntime>::test_all();
+}
+
+#[test]
+fn a_seed_always_gives_the_same_walk() {
+    let walk = |seed: u64| {
+        let begin = if seed % 3 == 2 { World::with_leases } else { World::new };
+        let mut world = begin(mixed(seed, 0)).unwrap();
+        let mut states = Vec::new();
+        for _ in 0..STEPS {
+            world.step().unwrap();
+            states.push(world.describe());
+        }
+        world.finish().unwrap();
+        states.push(world.describe());
+        states
+    };
+    let mut previous = Vec::new();
+    for seed in 0..6 {
+        let first = walk(seed);
+        for (step, state) in walk(seed).iter().enumerate() {
+            assert_eq!(*state, first[step], "walk {seed}, step {step}");
+        }
+        assert!(first != previous, "walk {seed} equals the one before");
+        previous = first;
+    }
 }
 
 #[test]

@@ -15,17 +15,17 @@ use blockdb::internals::cluster::{
     Command, Entry, LeaderId, Member, MissingEntries, NodeId, Payload, RaftLog, Vote,
 };
 use blockdb::internals::host::simulated::Dice;
+use blockdb_tests::runtime::SimRuntime;
 use openraft::async_runtime::{OneshotSender, WatchReceiver};
 use openraft::errors::{RPCError, RaftError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::RPCOption;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::type_config::TypeConfigExt;
 use openraft::type_config::alias::{OneshotReceiverOf, SnapshotOf};
 use openraft::{AnyError, OptionalSend, RaftNetworkFactory, RaftNetworkV2};
-use openraft_rt_sim::SimRuntime;
 
 openraft::declare_raft_types!(
     /// The types of a BlockDB group with a simulated runtime.
@@ -272,6 +272,14 @@ impl Wire {
     }
 }
 
+/// Removes the hint of a conflict, because the protocol between real nodes does not carry it.
+fn without_hint(mut answer: AppendResult<Types>) -> AppendResult<Types> {
+    if let Err(AppendError::Conflict { hint, .. }) = &mut answer {
+        *hint = None;
+    }
+    answer
+}
+
 fn unreachable(what: &str) -> RPCError<Types> {
     RPCError::Unreachable(Unreachable::new(&AnyError::error(what)))
 }
@@ -283,7 +291,7 @@ impl RaftNetworkV2<Types> for Wire {
         &mut self,
         request: AppendEntriesRequest<Types>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
+    ) -> Result<AppendResult<Types>, RPCError<Types>> {
         let leader = request.vote.leader_id.voted_for;
         let admits = move |it: &Probation| it.follows(leader);
         let (network, to) = (self.network.clone(), self.link.1);
@@ -291,7 +299,7 @@ impl RaftNetworkV2<Types> for Wire {
             let log = network.weather().started.get(&to).map(|(log, _)| log.clone());
             match log.and_then(|log| confirming::answer(&request, &log)) {
                 Some(answer) => Ok(answer),
-                None => node.append_entries(request).await,
+                None => node.append_entries(request).await.map(without_hint),
             }
         };
         self.call(&option, admits, append).await

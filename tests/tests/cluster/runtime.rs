@@ -5,9 +5,9 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use blockdb::internals::cluster::consensus::Waiting;
+use blockdb_tests::runtime::SimRuntime;
 use openraft::AsyncRuntime;
 use openraft::type_config::TypeConfigExt;
-use openraft_rt_sim::SimRuntime;
 
 use super::network::Types;
 

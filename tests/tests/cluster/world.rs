@@ -18,6 +18,7 @@ use blockdb::internals::shard::Shard;
 use blockdb::{Code, CollectionOptions, Db, Error, IndexOptions, Options, Result, Tuning};
 use blockdb_tests::simulation::claims::Claims;
 use blockdb_tests::simulation::{mixed, tiny};
+use openraft::async_runtime::WatchReceiver;
 
 use self::clients::Doubt;
 use super::network::{Network, Types, Wires};
@@ -189,6 +190,13 @@ impl World {
             world.start(node)?;
         }
         Ok(world)
+    }
+
+    /// Describes the time, the events so far, and the Raft state of each node, which includes the times of its last messages.
+    pub fn describe(&self) -> String {
+        let running = self.seats.values().filter_map(|seat| seat.running.as_ref());
+        let nodes: Vec<_> = running.map(|it| it.node.metrics().borrow_watched().clone()).collect();
+        format!("{} µs, {:?}, {nodes:?}", self.now_us, self.seen)
     }
 
     fn count(&mut self, what: &'static str) {

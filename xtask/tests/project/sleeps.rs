@@ -21,6 +21,7 @@ const EXEMPT: &[&str] = &[
     // Their clock is simulated or paused.
     "server/src/grpc/feed.rs",
     "server/src/http/progress.rs",
+    "tests/runtime/",
     "tests/tests/cluster/",
     "tests/tests/groups/",
     // An asynchronous mock needs time for its responses.

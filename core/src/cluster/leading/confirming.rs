@@ -7,7 +7,7 @@
 //! A node notes its vote in memory before it stores it, and stores it before it answers a candidate. So if the answer is
 //! that the node has not voted for a later leader, no candidate has its vote yet.
 
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
 
 use crate::cluster::log::raft_log::RaftLog;
 use crate::cluster::types::{GroupTypes, LogId, Vote};
@@ -40,15 +40,15 @@ pub(in crate::cluster) fn is_question<C: GroupTypes>(request: &AppendEntriesRequ
 pub fn answer<C: GroupTypes>(
     request: &AppendEntriesRequest<C>,
     log: &RaftLog,
-) -> Option<AppendEntriesResponse<C>> {
+) -> Option<AppendResult<C>> {
     if !is_question(request) {
         return None;
     }
     let (own, ..) = log.newest();
     let (own, leader) = (own?, request.vote.leader_id);
     match own.leader_id == leader {
-        true => Some(AppendEntriesResponse::Success),
-        false if own.leader_id.term > leader.term => Some(AppendEntriesResponse::HigherVote(own)),
+        true => Some(Ok(None)),
+        false if own.leader_id.term > leader.term => Some(Err(AppendError::HigherVote(own))),
         false => None,
     }
 }

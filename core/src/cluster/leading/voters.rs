@@ -10,7 +10,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use openraft::RaftNetworkFactory;
 use openraft::network::{NetAppend, RPCOption};
-use openraft::raft::AppendEntriesResponse;
+use openraft::raft::AppendError;
 use openraft::type_config::TypeConfigExt;
 
 use super::confirming;
@@ -187,7 +187,7 @@ where
             }
             let question = confirming::question::<C>(leader);
             let reply = match NetAppend::append_entries(&mut line, question, option).await {
-                Ok(AppendEntriesResponse::HigherVote(vote)) => Reply::Voted(vote.leader_id.term),
+                Ok(Err(AppendError::HigherVote(vote))) => Reply::Voted(vote.leader_id.term),
                 Ok(_) => Reply::Follows,
                 Err(_) => Reply::Silent,
             };

@@ -335,17 +335,18 @@ impl<C: GroupTypes> Returning<C> {
         let Some(newest) = votes.map(|vote| vote.leader_id).max_by_key(|it| it.term) else {
             return;
         };
-        let (own, ..) = self.log.newest();
-        if own.is_some_and(|own| own.leader_id.term >= newest.term) {
-            return;
-        }
         let end = LogId::new_term_index(u64::MAX, u64::MAX);
         let vote = Vote::new(newest.term, newest.voted_for);
-        let mut request = VoteRequest::<C>::new(vote, Some(end));
-        // The node votes although it may have heard from a leader recently.
-        request.leadership_transfer = true;
-        // This fails only if the node has stopped, which the caller checks.
-        let _ = self.node.vote(request).await;
+        let (mut own, ..) = self.log.newest();
+        while own.is_none_or(|own| own.leader_id.term < newest.term) {
+            let mut request = VoteRequest::<C>::new(vote, Some(end));
+            // After a start or a message of a leader, Raft refuses to vote for some time, unless that leader transfers the lead.
+            // If the node follows another leader meanwhile, the answer names it.
+            request.leadership_transfer_from = own;
+            // This fails only if the node has stopped, which the caller checks.
+            let Ok(answer) = self.node.vote(request).await else { return };
+            own = Some(answer.vote);
+        }
     }
 
     /// Lets the node take part in its group. `newest` is the entry that it needs for the end of its probation.

@@ -8,7 +8,7 @@ use blockdb_proto::cluster::peer_client::PeerClient;
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::RPCOption;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::type_config::alias::SnapshotOf;
@@ -146,7 +146,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         &mut self,
         request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
+    ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
         let mut asked = convert::append(self.to, &request).map_err(|error| failed(&error))?;
         if let Some(only) = self.only.take() {
             asked = convert::reduced(asked, only).map_err(|error| failed(&error))?;
@@ -157,7 +157,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         let answer = self.sending.send(client, certificate, asked, within).await;
         let answer = answer.map_err(|status| refused(&status))?;
         self.only = <[u8; 16]>::try_from(&answer.only[..]).ok().map(CollectionId);
-        convert::read_appended(&answer).map_err(|error| failed(&error))
+        convert::read_appended(&answer, &request).map_err(|error| failed(&error))
     }
 
     async fn vote(

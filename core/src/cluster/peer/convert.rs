@@ -2,7 +2,8 @@
 
 use blockdb_proto::cluster as wire;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, TransferLeaderRequest, VoteRequest,
+    VoteResponse,
 };
 
 use super::super::consensus::GROUP;
@@ -115,32 +116,33 @@ fn read_entry(entry: &wire::Entry) -> Result<Entry> {
     Ok(Entry { log_id: read_log_id(id), payload })
 }
 
-pub fn appended(answer: &AppendEntriesResponse<TypeConfig>) -> wire::AppendResponse {
+/// Converts the answer to a request that ends with the entry `sent`. The protocol has no field for the hint of a conflict, so the
+/// leader finds the last common entry by binary search.
+pub fn appended(answer: &AppendResult<TypeConfig>, sent: Option<LogId>) -> wire::AppendResponse {
     use wire::append_response::Outcome;
     let (outcome, last, higher) = match answer {
-        AppendEntriesResponse::Success => (Outcome::Success, None, None),
-        AppendEntriesResponse::PartialSuccess(last) => {
-            (Outcome::PartialSuccess, last.as_ref().map(log_id), None)
-        }
-        AppendEntriesResponse::Conflict => (Outcome::Conflict, None, None),
-        AppendEntriesResponse::HigherVote(higher) => {
-            (Outcome::HigherVote, None, Some(vote(higher)))
-        }
+        Ok(last) if *last == sent => (Outcome::Success, None, None),
+        Ok(last) => (Outcome::PartialSuccess, last.as_ref().map(log_id), None),
+        Err(AppendError::Conflict { .. }) => (Outcome::Conflict, None, None),
+        Err(AppendError::HigherVote(higher)) => (Outcome::HigherVote, None, Some(vote(higher))),
     };
     wire::AppendResponse { outcome: outcome.into(), last, vote: higher, only: Default::default() }
 }
 
-pub fn read_appended(answer: &wire::AppendResponse) -> Result<AppendEntriesResponse<TypeConfig>> {
+pub fn read_appended(
+    answer: &wire::AppendResponse,
+    request: &AppendEntriesRequest<TypeConfig>,
+) -> Result<AppendResult<TypeConfig>> {
     use wire::append_response::Outcome;
     Ok(match Outcome::try_from(answer.outcome) {
-        Ok(Outcome::Success) => AppendEntriesResponse::Success,
-        Ok(Outcome::PartialSuccess) => {
-            AppendEntriesResponse::PartialSuccess(answer.last.as_ref().map(read_log_id))
+        Ok(Outcome::Success) => Ok(request.last_log_id()),
+        Ok(Outcome::PartialSuccess) => Ok(answer.last.as_ref().map(read_log_id)),
+        Ok(Outcome::Conflict) => {
+            let detail = "another node reports a conflict for a request without a previous entry";
+            let log_id = request.prev_log_id.ok_or_else(|| Error::invalid(detail))?;
+            Err(AppendError::Conflict { log_id, hint: None })
         }
-        Ok(Outcome::Conflict) => AppendEntriesResponse::Conflict,
-        Ok(Outcome::HigherVote) => {
-            AppendEntriesResponse::HigherVote(read_vote(answer.vote.as_ref())?)
-        }
+        Ok(Outcome::HigherVote) => Err(AppendError::HigherVote(read_vote(answer.vote.as_ref())?)),
         Err(_) => {
             return Err(Error::new(Code::Unsupported, "unknown response from a newer node"));
         }
@@ -156,15 +158,24 @@ pub fn ask_vote(
         target: Some(target(to)),
         vote: Some(vote(&request.vote)),
         last: request.last_log_id.as_ref().map(log_id),
-        transfers_lead: request.leadership_transfer,
+        transfers_lead: request.leadership_transfer_from.is_some(),
         is_trial,
     }
 }
 
-pub fn read_ask_vote(request: &wire::VoteRequest) -> Result<VoteRequest<TypeConfig>> {
+/// Reads a request to a node whose newest vote is `own`.
+///
+/// Raft honours a transfer of the lead only if it comes from the leader that the node follows. The protocol does not name this
+/// leader. But a term has only one, and its successor is a candidate in the next term.
+pub fn read_ask_vote(
+    request: &wire::VoteRequest,
+    own: Option<Vote>,
+) -> Result<VoteRequest<TypeConfig>> {
     let vote = read_vote(request.vote.as_ref())?;
     let mut read = VoteRequest::new(vote, request.last.as_ref().map(read_log_id));
-    read.leadership_transfer = request.transfers_lead;
+    let previous_term = vote.leader_id.term.checked_sub(1);
+    let predecessor = own.filter(|own| Some(own.leader_id.term) == previous_term);
+    read.leadership_transfer_from = predecessor.filter(|_| request.transfers_lead);
     Ok(read)
 }
 
@@ -223,6 +234,7 @@ pub fn read_copy_needed(request: &wire::CopyNeededRequest) -> Result<MissingEntr
 
 #[cfg(test)]
 mod tests {
+    use blockdb_proto::cluster::append_response::Outcome;
     use bytes::Bytes;
 
     use super::*;
@@ -246,17 +258,22 @@ mod tests {
         };
         let read = read_append(&append(to, &request).unwrap()).unwrap();
         assert_eq!(format!("{read:?}"), format!("{request:?}"));
-        for answer in [
-            AppendEntriesResponse::Success,
-            AppendEntriesResponse::PartialSuccess(Some(LogId::new_term_index(2, 7))),
-            AppendEntriesResponse::Conflict,
-            AppendEntriesResponse::HigherVote(Vote::new(5, 3)),
+        let conflict = AppendError::Conflict { log_id: LogId::new_term_index(1, 6), hint: None };
+        for (answer, outcome) in [
+            (Ok(Some(LogId::new_term_index(2, 8))), Outcome::Success),
+            (Ok(Some(LogId::new_term_index(2, 7))), Outcome::PartialSuccess),
+            (Err(conflict), Outcome::Conflict),
+            (Err(AppendError::HigherVote(Vote::new(5, 3))), Outcome::HigherVote),
         ] {
-            assert_eq!(read_appended(&appended(&answer)).unwrap(), answer);
+            let written = appended(&answer, request.last_log_id());
+            assert_eq!(written.outcome, i32::from(outcome));
+            assert_eq!(read_appended(&written, &request).unwrap(), answer);
         }
         let mut request = VoteRequest::<TypeConfig>::new(Vote::new(4, 2), None);
-        request.leadership_transfer = true;
-        assert_eq!(read_ask_vote(&ask_vote(to, &request, true)).unwrap(), request);
+        let own = Some(Vote::new_committed(3, 1));
+        assert_eq!(read_ask_vote(&ask_vote(to, &request, true), own).unwrap(), request);
+        request.leadership_transfer_from = own;
+        assert_eq!(read_ask_vote(&ask_vote(to, &request, true), own).unwrap(), request);
         let answer = VoteResponse::new(Vote::new(4, 2), Some(LogId::new_term_index(3, 9)), true);
         assert_eq!(read_voted(&voted(&answer)).unwrap(), answer);
         let request = TransferLeaderRequest::<TypeConfig>::new(Vote::new_committed(4, 2), 3, None);
@@ -267,9 +284,20 @@ mod tests {
     }
 
     #[test]
+    fn a_transfer_counts_only_for_followers_of_the_leader_that_made_it() {
+        let vote = Some(wire::Vote { term: 4, node: 2, committed: false });
+        let request = wire::VoteRequest { vote, transfers_lead: true, ..Default::default() };
+        let counts = |term| {
+            let read = read_ask_vote(&request, Some(Vote::new_committed(term, 1))).unwrap();
+            read.leadership_transfer_from.is_some()
+        };
+        assert_eq!([2, 3, 4].map(counts), [false, true, false]);
+    }
+
+    #[test]
     fn messages_that_lack_something_are_refused() {
         assert!(read_append(&wire::AppendRequest::default()).is_err());
-        assert!(read_ask_vote(&wire::VoteRequest::default()).is_err());
+        assert!(read_ask_vote(&wire::VoteRequest::default(), None).is_err());
         let vote = Some(wire::Vote { term: 1, node: 1, committed: true });
         let entries = vec![wire::Entry { id: None, payload: Bytes::from_static(b"\x81\x00") }];
         let request = wire::AppendRequest { vote, entries, ..Default::default() };

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use blockdb_proto::cluster as wire;
-use openraft::raft::AppendEntriesResponse;
 use tonic::Status;
 
 use super::convert::{self, Recipient};
@@ -12,7 +11,6 @@ use crate::cluster::consensus::Node;
 use crate::cluster::leading::confirming;
 use crate::cluster::log::raft_log::RaftLog;
 use crate::cluster::membership::returning::Probation;
-use crate::cluster::ticks::LeaderSeen;
 use crate::cluster::types::{NodeId, TypeConfig};
 use crate::collection::CollectionId;
 use crate::database::Database;
@@ -28,7 +26,6 @@ pub(super) struct Follower {
     database: Arc<Database>,
     /// The only collection that this node stores, if it is a light one.
     only: Option<CollectionId>,
-    pub heard: LeaderSeen,
 }
 
 impl Follower {
@@ -40,7 +37,7 @@ impl Follower {
     ) -> Self {
         let only =
             database.shard.current().light.is_some().then_some(database.shard.env.database_id);
-        Follower { own, node, probation, log, database, only, heard: LeaderSeen::default() }
+        Follower { own, node, probation, log, database, only }
     }
 
     /// Appends the entries of a request.
@@ -77,14 +74,12 @@ impl Follower {
         if !can_answer || !self.probation.follows(read.vote.leader_id.voted_for) {
             return Err(Status::unavailable(ON_PROBATION));
         }
+        let last = read.last_log_id();
         if let Some(answer) = confirming::answer(&read, &self.log) {
-            return Ok(convert::appended(&answer));
+            return Ok(convert::appended(&answer, last));
         }
         let answer = self.node.append_entries(read).await.map_err(status)?;
-        if !matches!(answer, AppendEntriesResponse::HigherVote(_)) {
-            self.heard.note();
-        }
-        Ok(convert::appended(&answer))
+        Ok(convert::appended(&answer, last))
     }
 
     /// Stops the database, because its folder is from before the other nodes have joined, and `leader` leads them.

@@ -27,7 +27,6 @@ use crate::cluster::log::raft_log::RaftLog;
 use crate::cluster::membership::joining;
 use crate::cluster::membership::members;
 use crate::cluster::membership::returning::Probation;
-use crate::cluster::ticks::LeaderSeen;
 use crate::cluster::types::TypeConfig;
 use crate::database::Database;
 use crate::disk::encryption::is_encrypted_folder;
@@ -122,11 +121,6 @@ impl PeerService {
         self
     }
 
-    /// Reports the messages of leaders that this service passes to Raft.
-    pub fn heard(&self) -> LeaderSeen {
-        self.follower.heard.clone()
-    }
-
     /// Runs `act` on a thread that may block.
     async fn act<T: Send + 'static>(
         &self,
@@ -211,11 +205,12 @@ impl PeerService {
     ) -> Answer<wire::VoteResponse> {
         let request = request.into_inner();
         self.check(request.target.as_ref())?;
-        let read = convert::read_ask_vote(&request).map_err(malformed)?;
+        let (own, ..) = self.log.newest();
+        let read = convert::read_ask_vote(&request, own).map_err(malformed)?;
         if !self.probation.may_elect(read.last_log_id.as_ref()) {
             return Err(Status::unavailable(ON_PROBATION));
         }
-        if read.leadership_transfer && !request.is_trial {
+        if request.transfers_lead && !request.is_trial {
             self.notes.note_transfer(read.vote.leader_id.term);
         }
         let answer = match request.is_trial {

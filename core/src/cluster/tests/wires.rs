@@ -7,7 +7,7 @@ use std::sync::Arc;
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::RPCOption;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, VoteRequest, VoteResponse,
 };
 use openraft::storage::RaftStateMachine;
 use openraft::type_config::alias::SnapshotOf;
@@ -73,7 +73,7 @@ impl<M: RaftStateMachine<TypeConfig>> RaftNetworkV2<TypeConfig> for Wire<M> {
         &mut self,
         request: AppendEntriesRequest<TypeConfig>,
         _: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
+    ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
         let answer = self.target()?.append_entries(request).await.map_err(remote)?;
         // The nodes may have been disconnected before the response arrives.
         self.target().map(|_| answer).map_err(RPCError::Unreachable)

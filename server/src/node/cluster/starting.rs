@@ -197,7 +197,6 @@ impl Cluster {
             give.clone(),
             settings.prefers_lead,
         );
-        let heard = service.heard();
         common
             .services
             .add(service.with_drained(common.is_drained.clone()).with_notes(notes.clone()));
@@ -215,8 +214,6 @@ impl Cluster {
         let standing =
             Standing::new(identity, node.clone(), database.clone(), peers.clone(), contact.clone());
         let mut tasks = JoinSet::new();
-        let pausing = raft::pause_while_led(node.clone(), heard, common.raft.clone());
-        common.raft.spawn(&mut tasks, pausing);
         if Hosted(&database).status().is_light {
             tasks.spawn(
                 light::fill_when_chosen(database.clone(), identity.node, give.clone()).boxed(),

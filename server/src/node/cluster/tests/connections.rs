@@ -10,7 +10,7 @@ use futures_util::FutureExt;
 use openraft::RaftNetworkV2;
 use openraft::errors::RPCError;
 use openraft::network::RPCOption;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
 use tokio::time::timeout;
 
 use super::{Alone, peer};
@@ -19,7 +19,7 @@ use super::{Alone, peer};
 async fn append(
     peer: &mut Peer,
     term: u64,
-) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
+) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
     let request = AppendEntriesRequest::<TypeConfig> {
         vote: Vote::new_committed(term, 9),
         prev_log_id: None,
@@ -83,7 +83,7 @@ fn the_first_request_after_the_restart_of_a_node_reaches_it() {
         let connected = || peer(cluster.identity(), &node.peer_address);
         let connection = connection.get_or_insert_with(connected);
         let response = node.runtime.block_on(append(connection, 0)).unwrap();
-        assert!(matches!(response, AppendEntriesResponse::HigherVote(_)), "{response:?}");
+        assert!(matches!(response, Err(AppendError::HigherVote(_))), "{response:?}");
         node.runtime.block_on(server.stop()).unwrap();
     }
 }
