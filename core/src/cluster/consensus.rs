@@ -14,11 +14,11 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, RaftError};
 use openraft::network::{NetAppend, NetSnapshot};
 use openraft::type_config::TypeConfigExt;
-use openraft::{Config, Raft, RaftMetrics, RaftNetworkFactory, ServerState, SnapshotPolicy};
+use openraft::{Config, Raft, RaftMetrics, RaftNetworkFactory, SnapshotPolicy};
 use tokio::sync::Notify;
 
-use super::leading::heartbeats;
 use super::leading::leases::Leases;
+use super::leading::{heartbeats, roles};
 use super::log::flushes::{Background, Syncing};
 use super::log::raft_log::RaftLog;
 use super::log::store::LogStore;
@@ -71,7 +71,7 @@ pub struct Settings {
     raft: Arc<Config>,
     /// Interval of the heartbeats that the leader sends.
     heartbeat: Duration,
-    /// Time limit for the answer to a request with entries.
+    /// Time limit for the answer to a heartbeat or to a request with entries.
     answer_within: Duration,
 }
 
@@ -82,8 +82,8 @@ pub fn config(timing: &Timing) -> Result<Settings> {
     // no answers, the followers elect another one before it sends the entries again.
     let answer_ms = 5 * election_ms;
     let config = Config {
-        // The time limit for the answer to a heartbeat. `leading/heartbeats.rs` sends them more often. The lease of the leader ends
-        // after twice `election_ms`, and an answer must arrive in time to extend it.
+        // `leading/heartbeats.rs` sends the heartbeats, and does so more often. This is the time that a removed leader gives its
+        // successor, and after which openraft logs a heartbeat as late.
         heartbeat_interval: (election_ms * 4 / 5).max(heartbeat_ms),
         enable_heartbeat: false,
         // A follower that gets no message waits for the maximum, and then for a random time between the two.
@@ -95,7 +95,7 @@ pub fn config(timing: &Timing) -> Result<Settings> {
         enable_pre_vote: Some(true),
         // A restarted leader has lost its locks and transactions, so it must be elected again.
         enable_leader_restore: Some(false),
-        // An isolated leader detects by this that it has lost its quorum.
+        // A leader that has lost its quorum sends nothing for this time, so that the nodes that hear it can elect another one.
         quorum_loss_probe_interval: Some(8 * election_ms),
         // The restart points of the shard are the snapshots, and `Consensus::covered` decides what the log keeps.
         snapshot_policy: SnapshotPolicy::Never,
@@ -359,12 +359,10 @@ async fn follow_lead<C: GroupTypes>(
     suspended: Arc<Notify>,
     waiting: impl Waiting,
 ) {
-    // These metrics change only with the vote and the members. The others change several times during each write, and
-    // would wake this task every time.
-    let mut metrics = node.server_metrics();
     loop {
-        let (state, mut pause) = (metrics.borrow_watched().state, waiting.until_next(LOOK_AGAIN));
-        match (state == ServerState::Leader, shard.leads()) {
+        let leads = roles::leads(&node);
+        let mut pause = waiting.until_next(LOOK_AGAIN);
+        match (leads, shard.leads()) {
             (true, false) => {
                 // This fails if the leader has not heard from the other nodes for a moment. Retry as long as the node
                 // leads.
@@ -379,8 +377,9 @@ async fn follow_lead<C: GroupTypes>(
             (false, true) => shard.close_epoch(),
             _ => {}
         }
-        let (changed, suspended) = (pin!(metrics.changed()), pin!(suspended.notified()));
-        // Waiting for the metrics fails when the node has stopped.
+        let changed = pin!(roles::changed(&node, leads));
+        let suspended = pin!(suspended.notified());
+        // Waiting for a change fails when the node has stopped.
         if let Ok(Either::Left((Err(_), _))) = C::timeout(pause, select(changed, suspended)).await {
             shard.close_epoch();
             return;

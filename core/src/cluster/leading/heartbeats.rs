@@ -1,17 +1,16 @@
 //! Sends the heartbeats of the leader.
 //!
-//! openraft uses one setting as the interval of heartbeats, and also as the time limit for their answers. It ignores later
-//! answers, and a leader without answers cannot write. So this setting is long, because networks can be slow, and openraft
-//! sends no heartbeats by itself. This task requests them at the interval that the user has set.
+//! The timer of openraft would wake each group at a time of its own. This task requests the heartbeats of all groups of a node
+//! at the same moments, so that they share wake-ups and system calls.
 //!
 //! An answered request with entries proves the same as a heartbeat, so a leader that writes sends no heartbeats.
 
 use std::time::Duration;
 
-use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
 use openraft::type_config::TypeConfigExt;
 
+use super::roles;
 use crate::cluster::consensus::{Node, Waiting};
 use crate::cluster::types::GroupTypes;
 
@@ -21,13 +20,9 @@ pub(in crate::cluster) async fn send<C: GroupTypes>(
     interval: Duration,
     waiting: impl Waiting,
 ) {
-    let mut metrics = node.server_metrics();
     loop {
-        if metrics.borrow_watched().state != ServerState::Leader {
-            match metrics.changed().await {
-                Ok(()) => continue,
-                Err(_) => return,
-            }
+        if !roles::leads(&node) && roles::changed(&node, false).await.is_err() {
+            return;
         }
         if !all_have_answered(&node, interval / 2) && node.trigger().heartbeat().await.is_err() {
             return;

@@ -4,6 +4,7 @@
 pub mod confirming;
 pub(super) mod heartbeats;
 pub mod leases;
+pub(super) mod roles;
 pub mod rounds;
 pub mod shared_round;
 pub(super) mod voters;
