@@ -24,7 +24,7 @@ use openraft::raft::{
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::type_config::TypeConfigExt;
-use openraft::type_config::alias::{OneshotReceiverOf, SnapshotOf};
+use openraft::type_config::alias::SnapshotOf;
 use openraft::{AnyError, OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 
 openraft::declare_raft_types!(
@@ -212,7 +212,7 @@ impl RaftNetworkFactory<Types> for Wires {
     type Network = Wire;
 
     async fn new_client(&mut self, target: NodeId, _: &Member) -> Wire {
-        Wire { network: self.network.clone(), link: (self.from, target), running: None }
+        Wire { network: self.network.clone(), link: (self.from, target) }
     }
 }
 
@@ -220,13 +220,11 @@ impl RaftNetworkFactory<Types> for Wires {
 pub struct Wire {
     network: Network,
     link: Link,
-    /// Ends with the last request, whose caller may have stopped waiting.
-    running: Option<OneshotReceiverOf<Types, ()>>,
 }
 
 impl Wire {
-    /// Sends a request, and returns the answer of the other node. Like a real connection, this waits for the end of the
-    /// last request, and a request goes on if its caller stops waiting.
+    /// Sends a request, and returns the answer of the other node. As in a real network,
+    /// a request goes on if its caller stops waiting.
     async fn call<
         T: Send + 'static,
         F: Future<Output = Result<T, RaftError<Types>>> + Send + 'static,
@@ -238,15 +236,8 @@ impl Wire {
     ) -> Result<T, RPCError<Types>> {
         let (network, (from, to)) = (self.network.clone(), self.link);
         let answered = Types::timeout(option.hard_ttl(), async {
-            if let Some(running) = &mut self.running {
-                // The sender is dropped at the end of the request.
-                let _ = running.await;
-            }
-            let (ended, running) = Types::oneshot();
-            self.running = Some(running);
             let (give, answer) = Types::oneshot();
             drop(Types::spawn(async move {
-                let _ended = ended;
                 if !network.carry((from, to)).await {
                     return;
                 }
@@ -264,10 +255,7 @@ impl Wire {
                 answer.map_err(|error| RPCError::Unreachable(Unreachable::new(&error)))
             }
             Ok(Err(_)) => Err(unreachable("the connection broke")),
-            Err(_) => {
-                self.running = None;
-                Err(unreachable("no answer"))
-            }
+            Err(_) => Err(unreachable("no answer")),
         }
     }
 }
