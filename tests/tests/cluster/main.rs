@@ -106,6 +106,14 @@ fn a_node_with_an_older_copy_of_its_folder_elects_no_leader_that_lacks_a_write()
 }
 
 #[test]
+fn a_node_that_starts_again_adopts_the_newest_vote() {
+    for seed in [0, 4, 8, 12] {
+        let mut world = World::with_patient_clients(seed).unwrap();
+        world.miss_election().unwrap_or_else(|what| panic!("walk {seed}: {what}"));
+    }
+}
+
+#[test]
 fn a_node_that_starts_again_shows_no_older_state_than_its_ledgers_have() {
     for seed in [0, 4, 8, 12] {
         let mut world = World::with_patient_clients(seed).unwrap();

@@ -2,6 +2,7 @@
 
 use blockdb::doc;
 use blockdb::internals::cluster::NodeId;
+use blockdb::internals::cluster::consensus::Waiting;
 
 use super::{HEALED_MS, NODES, World, is_of_group, text};
 
@@ -84,13 +85,50 @@ impl World {
         self.cut_off(leader);
         self.pass(RESTART_MS)?;
         self.start(forgets).map_err(text)?;
+        let candidate = self.seats[&lacks].running.as_ref().ok_or("it runs")?.node.clone();
         for _ in 0..SILENCE_MS / RESTART_MS {
+            // Raft votes again one second after a start, but its own timers begin no election before the silence ends.
+            self.runtime.handle().wait(candidate.trigger().elect(true)).map_err(text)?;
             self.pass(RESTART_MS)?;
             if let Some(node) = followers.iter().find(|node| self.leads(**node)) {
                 return Err(format!("node {node} leads, although it lacks an acknowledged write"));
             }
         }
         Ok(())
+    }
+
+    /// Lets a follower miss an election and start again. As soon as it states anything about its votes, it must be in the new term.
+    pub fn miss_election(&mut self) -> Result<(), String> {
+        let leader = self.first_leader()?;
+        self.wait_until_equal()?;
+        let followers: Vec<NodeId> = NODES.into_iter().filter(|node| *node != leader).collect();
+        let absent = followers[0];
+        let successor = followers[1];
+        let old_term = self.stated_term(absent);
+        self.crash(absent, None);
+        let node = self.seats[&leader].running.as_ref().ok_or("it runs")?.node.clone();
+        self.runtime.handle().wait(node.trigger().transfer_leader(successor)).map_err(text)?;
+        self.pass(SILENCE_MS)?;
+        let new_term = self.stated_term(successor);
+        assert!(new_term > old_term, "no election took place");
+        self.start(absent).map_err(text)?;
+        for _ in 0..HEALED_MS {
+            match self.stated_term(absent) {
+                None => self.pass(1)?,
+                term if term == new_term => return Ok(()),
+                term => {
+                    return Err(format!("node {absent} states term {term:?}, not {new_term:?}"));
+                }
+            }
+        }
+        Err(format!("node {absent} stays on probation"))
+    }
+
+    /// Returns the term of the newest vote of `node`, unless it may have forgotten one.
+    fn stated_term(&self, node: NodeId) -> Option<u64> {
+        let weather = self.network.weather();
+        let (log, probation) = weather.started.get(&node)?;
+        Some(probation.support(node, log)?.term)
     }
 
     /// Writes until all nodes have applied the same entries. Returns the longest time without a successful write, in
