@@ -15,17 +15,17 @@ use blockdb::internals::cluster::{
     Command, Entry, LeaderId, Member, MissingEntries, NodeId, Payload, RaftLog, Vote,
 };
 use blockdb::internals::host::simulated::Dice;
+use blockdb_tests::runtime::SimRuntime;
 use openraft::async_runtime::{OneshotSender, WatchReceiver};
 use openraft::errors::{RPCError, RaftError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::RPCOption;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::type_config::TypeConfigExt;
-use openraft::type_config::alias::{OneshotReceiverOf, SnapshotOf};
+use openraft::type_config::alias::SnapshotOf;
 use openraft::{AnyError, OptionalSend, RaftNetworkFactory, RaftNetworkV2};
-use openraft_rt_sim::SimRuntime;
 
 openraft::declare_raft_types!(
     /// The types of a BlockDB group with a simulated runtime.
@@ -212,7 +212,7 @@ impl RaftNetworkFactory<Types> for Wires {
     type Network = Wire;
 
     async fn new_client(&mut self, target: NodeId, _: &Member) -> Wire {
-        Wire { network: self.network.clone(), link: (self.from, target), running: None }
+        Wire { network: self.network.clone(), link: (self.from, target) }
     }
 }
 
@@ -220,13 +220,11 @@ impl RaftNetworkFactory<Types> for Wires {
 pub struct Wire {
     network: Network,
     link: Link,
-    /// Ends with the last request, whose caller may have stopped waiting.
-    running: Option<OneshotReceiverOf<Types, ()>>,
 }
 
 impl Wire {
-    /// Sends a request, and returns the answer of the other node. Like a real connection, this waits for the end of the
-    /// last request, and a request goes on if its caller stops waiting.
+    /// Sends a request, and returns the answer of the other node. As in a real network,
+    /// a request goes on if its caller stops waiting.
     async fn call<
         T: Send + 'static,
         F: Future<Output = Result<T, RaftError<Types>>> + Send + 'static,
@@ -238,15 +236,8 @@ impl Wire {
     ) -> Result<T, RPCError<Types>> {
         let (network, (from, to)) = (self.network.clone(), self.link);
         let answered = Types::timeout(option.hard_ttl(), async {
-            if let Some(running) = &mut self.running {
-                // The sender is dropped at the end of the request.
-                let _ = running.await;
-            }
-            let (ended, running) = Types::oneshot();
-            self.running = Some(running);
             let (give, answer) = Types::oneshot();
             drop(Types::spawn(async move {
-                let _ended = ended;
                 if !network.carry((from, to)).await {
                     return;
                 }
@@ -264,12 +255,17 @@ impl Wire {
                 answer.map_err(|error| RPCError::Unreachable(Unreachable::new(&error)))
             }
             Ok(Err(_)) => Err(unreachable("the connection broke")),
-            Err(_) => {
-                self.running = None;
-                Err(unreachable("no answer"))
-            }
+            Err(_) => Err(unreachable("no answer")),
         }
     }
+}
+
+/// Removes the hint of a conflict, because the protocol between real nodes does not carry it.
+fn without_hint(mut answer: AppendResult<Types>) -> AppendResult<Types> {
+    if let Err(AppendError::Conflict { hint, .. }) = &mut answer {
+        *hint = None;
+    }
+    answer
 }
 
 fn unreachable(what: &str) -> RPCError<Types> {
@@ -283,7 +279,7 @@ impl RaftNetworkV2<Types> for Wire {
         &mut self,
         request: AppendEntriesRequest<Types>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
+    ) -> Result<AppendResult<Types>, RPCError<Types>> {
         let leader = request.vote.leader_id.voted_for;
         let admits = move |it: &Probation| it.follows(leader);
         let (network, to) = (self.network.clone(), self.link.1);
@@ -291,7 +287,7 @@ impl RaftNetworkV2<Types> for Wire {
             let log = network.weather().started.get(&to).map(|(log, _)| log.clone());
             match log.and_then(|log| confirming::answer(&request, &log)) {
                 Some(answer) => Ok(answer),
-                None => node.append_entries(request).await,
+                None => node.append_entries(request).await.map(without_hint),
             }
         };
         self.call(&option, admits, append).await
