@@ -114,6 +114,7 @@ pub use database::backup::BackupReport;
 pub use database::backup::keep::Keep;
 pub use database::backup::restore::{RestoreReport, RestoredCollection, restore, restore_at};
 pub use database::backup::schedule::ScheduledBackups;
+pub use database::backup::scrub::{BackupState, VerifiedBackup};
 pub use database::encrypt::EncryptionStatus;
 pub use database::erasure::expire::ExpiryReport;
 pub use database::erasure::file::AppliedErasures;

@@ -15,6 +15,7 @@
 //!   database contains a readable document, and no token can do more than its role.
 //! - Each backup that reports success is restored with everything else taken away, and has all records. Only one that reports
 //!   references gets the archive, as it is at that moment.
+//! - A scrub finds the damage of a backup and nothing else. The next backup repairs it, and keeps the earlier states.
 //! - No object of the archive, and no remains of one, has an erased document after its removal was reported. No copy of a
 //!   database changes the objects of its original.
 //!
@@ -62,7 +63,7 @@ use sites::Way;
 const STEPS: u64 = 30;
 /// How many of the steps and [`EVENTS`] may never happen in at least this many lives. Otherwise a run proves little.
 const MISSING_MAX: [(usize, usize); 2] = [(50, 3), (500, 0)];
-const EVENTS: [&str; 14] = [
+const EVENTS: [&str; 15] = [
     "gone by a rule",
     "refused by a rule",
     "second history noticed",
@@ -74,6 +75,7 @@ const EVENTS: [&str; 14] = [
     "restored with references",
     "restored without the archive",
     "a document has left the archive",
+    "a backup is repaired",
     "a copy is refused",
     "a lost object is named",
     "a lost object stops a backup",
@@ -233,4 +235,20 @@ fn erasures_reach_the_archive_of_a_cluster_and_those_of_copies_do_not() {
         "the cluster is recovered",
     ];
     play_referring(STORY, &[(Way::Cluster, 3)]);
+}
+
+/// Few random lives repair a backup several times, with erased records and references.
+#[test]
+fn a_damaged_backup_is_repaired_after_erasures_and_with_references() {
+    const STORY: &[&str] = &[
+        "create a collection",
+        "segments move to the archive",
+        "a backup is damaged and repaired",
+        "segments move to the archive",
+        "erase a key",
+        "a backup is damaged and repaired",
+        "the master key is replaced",
+        "a backup is damaged and repaired",
+    ];
+    play_referring(STORY, &[(Way::Embedded, 6), (Way::Cluster, 1)]);
 }

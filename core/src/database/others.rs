@@ -14,6 +14,7 @@ use crate::database::backup::keep::Keep;
 use crate::database::proofs::timestamps::KeptStamp;
 use crate::error::Result;
 use crate::shard::commit::entry::Actor;
+use crate::shard::placement::carried::CarriedLeaf;
 
 /// The amount of data of a tenant.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -44,6 +45,9 @@ pub trait OtherGroups: Debug + Send + Sync {
 
     /// Lets the leaders of the groups send a direct backup.
     fn send_backup(&self, attempt: &Attempt<'_>) -> Result<Sent>;
+
+    /// Returns some leaves of the collection `id` of a further group. Empty if no such group has the leaf `first_seq`.
+    fn leaves(&self, id: CollectionId, first_seq: u64) -> Result<Vec<CarriedLeaf>>;
 
     /// Purges the dropped collections with this name in all groups. Returns the last one of each group.
     fn purge_dropped(&self, name: &str, actor: &Actor) -> Result<Vec<Tombstone>>;

@@ -48,7 +48,8 @@ pub mod backups {
     pub use crate::database::backup::mirror::{CopiedLog, Kept, Mirror};
     pub use crate::database::backup::partial::group_names;
     pub use crate::database::backup::schedule::BackupSchedule;
-    pub use crate::database::backup::succession::taken_over;
+    pub use crate::database::backup::scrub::{ScrubCursor, ScrubSlice, Scrubbed, Scrubber};
+    pub use crate::database::backup::succession::{behind_original, taken_over};
     pub use crate::disk::archive::{
         ObjectStore, Place, SETTINGS_FILE, Stores, is_object, test_store,
     };

@@ -73,6 +73,7 @@ pub use read::row::CachedRecord;
 pub(crate) use tree::hashing::{encode_leaves, hash_leaves};
 pub use tree::tiles::LedgerTiles;
 pub use verify::{Fault, FaultKind, VerifyScope, VerifySummary, verify};
+pub use write::received::ReceivedBlock;
 pub use write::seal::{PreparedBlock, SealedBlock};
 
 use format::footer::Wanted;

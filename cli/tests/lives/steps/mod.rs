@@ -29,6 +29,7 @@ features!(
     keys,
     restarts,
     rules,
+    scrubs,
 );
 
 /// One event in a life. It acts on the database, and changes the model in the same way.

@@ -207,7 +207,12 @@ impl Copy {
 
     /// Stores the last signed checkpoint of a collection.
     pub fn put_note(&self, id: CollectionId, note: &[u8]) -> Result<()> {
-        replace_file(&*self.vfs, &self.folder(id).join("checkpoint"), note)
+        replace_file(&*self.vfs, &self.note_path(id), note)
+    }
+
+    /// The file with the last signed checkpoint of a collection.
+    pub(super) fn note_path(&self, id: CollectionId) -> PathBuf {
+        self.folder(id).join("checkpoint")
     }
 
     /// Stores the restart point, which makes all copied blocks valid at once.

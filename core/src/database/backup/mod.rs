@@ -14,7 +14,7 @@
 //!
 //! This folder also has the restore (`restore.rs`, `spread.rs`), the earlier states in a backup (`states.rs`, `keep.rs`,
 //! `partial.rs`), backups that are made from the leaves of a server (`mirror.rs`), and those that go to a bucket without a
-//! folder (`direct/`).
+//! folder (`direct/`). `scrub/` finds and repairs their damage.
 
 pub(crate) mod copy;
 pub mod direct;
@@ -27,6 +27,7 @@ pub mod partial;
 pub(crate) mod references;
 pub mod restore;
 pub mod schedule;
+pub mod scrub;
 pub(crate) mod spread;
 pub mod states;
 pub mod succession;
@@ -136,6 +137,7 @@ impl BackupManager<'_> {
     /// copied blocks are read back and their roots are compared with those of the ledgers before
     /// the restart point names them. The earlier states that `keep` includes stay. `without` are
     /// further groups of a cluster to leave out. If there are any, the new state is partial.
+    /// Marked damage is [repaired](BackupManager::repair) first.
     ///
     /// - `invalid_argument`: the folder holds other files, or the backup of another database, or it
     ///   is within the folder of this database;
@@ -150,7 +152,8 @@ impl BackupManager<'_> {
             |error: &Error| error.place().is_some_and(|(path, _)| path.starts_with(dir));
         self.update(dir, keep, without).map_err(|error| match error.code() {
             Code::Corrupt if is_in_backup(&error) => error.note(
-                "this backup cannot be restored completely, and may keep erased documents; back up to a new destination, and then delete this one",
+                "this backup cannot be restored completely, and may keep erased documents; run `blockdb backup --verify` on it, so that the \
+                 next backup repairs it. If this fails, back up to a new destination, and then delete this one",
             ),
             _ => self.explain_mismatch(dir, error),
         })
@@ -159,6 +162,17 @@ impl BackupManager<'_> {
     fn update(&self, dir: &Path, keep: &Keep, without: &[u32]) -> Result<BackupReport> {
         self.scope.check_writable()?;
         self.check_outside(dir)?;
+        // Damage that cannot be repaired must not keep new records out of the backup.
+        let repaired = self.repair(dir);
+        let added = self.add_state(dir, keep, without);
+        match (repaired, added) {
+            (Err(unrepaired), Err(error)) if error.code() == Code::Corrupt => Err(unrepaired),
+            (Err(unrepaired), Ok(_)) => Err(unrepaired.note("the new state is stored")),
+            (_, added) => added,
+        }
+    }
+
+    fn add_state(&self, dir: &Path, keep: &Keep, without: &[u32]) -> Result<BackupReport> {
         if self.shard.current().groups().is_some()
             && let Some(others) = self.scope.other_groups()
         {
@@ -166,15 +180,17 @@ impl BackupManager<'_> {
         }
         without.first().map_or(Ok(()), |group| Err(partial::not_further(*group)))?;
         self.scope.check_one_group("backed up")?;
-        // A backup continues when its caller is cancelled, and the caller may try again at once.
-        let folder = {
-            let mut folders = self.activity.folders.lock();
-            folders.retain(|_, folder| Arc::strong_count(folder) > 1);
-            folders.entry(dir.to_owned()).or_default().clone()
-        };
+        let folder = self.folder_mutex(dir);
         let _turn = folder.lock();
         let leader = self.leader.other(self.shard);
         in_passes(|| FolderBackup::begin(self.shard, leader.as_deref(), dir)?.run(keep))
+    }
+
+    /// The mutex for changes of the folder `dir`. A backup continues when its caller is cancelled, and the caller may try again at once.
+    fn folder_mutex(&self, dir: &Path) -> Arc<Mutex<()>> {
+        let mut folders = self.activity.folders.lock();
+        folders.retain(|_, folder| Arc::strong_count(folder) > 1);
+        folders.entry(dir.to_owned()).or_default().clone()
     }
 
     /// The newest state of the backup in `dir`, or an empty one for a new folder.

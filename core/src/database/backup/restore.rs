@@ -283,7 +283,7 @@ pub(in crate::database) fn load_backup(
 }
 
 /// Replaces the error for an encrypted file. Its advice is for `open`, which has other options.
-fn explain_encrypted(vfs: &dyn Vfs, backup: &Path, error: Error) -> Error {
+pub(super) fn explain_encrypted(vfs: &dyn Vfs, backup: &Path, error: Error) -> Error {
     let lacks_key = error.code() == Code::InvalidArgument && vfs.encryption().is_none();
     if !lacks_key || !matches!(id_in(vfs, backup), Ok(Some(_))) {
         return error;

@@ -20,9 +20,9 @@ use crate::error::{Code, Error, Result};
 use crate::shard::background::restart::RestartPoint;
 
 /// The copies are stored next to the restart point. Their names end with the time.
-const COMPLETE: &str = "restart-";
+pub(super) const COMPLETE: &str = "restart-";
 /// The same for the states that lack some groups.
-const PARTIAL: &str = "partial-";
+pub(super) const PARTIAL: &str = "partial-";
 
 impl BackupManager<'_> {
     /// Returns the times of the states in the backup `dir`, oldest first. Empty if there is no backup. `invalid_argument` if
@@ -52,13 +52,13 @@ fn times(vfs: &dyn Vfs, dir: &Path, newest: &RestartPoint) -> Result<Vec<Timesta
     Ok(all.into_iter().map(Timestamp::from_micros).collect())
 }
 
-fn path(dir: &Path, prefix: &str, time_us: i64) -> PathBuf {
+pub(super) fn path(dir: &Path, prefix: &str, time_us: i64) -> PathBuf {
     let name = format!("{prefix}{time_us}");
     RestartPoint::path(dir, SHARD).with_file_name(name)
 }
 
 /// The times of the stored states of one kind.
-fn stored(vfs: &dyn Vfs, dir: &Path, prefix: &str) -> Result<BTreeSet<i64>> {
+pub(super) fn stored(vfs: &dyn Vfs, dir: &Path, prefix: &str) -> Result<BTreeSet<i64>> {
     let restart = RestartPoint::path(dir, SHARD);
     let entries = list_found(vfs, restart.parent().unwrap_or(dir))?;
     let time = |name: &str| name.strip_prefix(prefix)?.parse().ok();

@@ -3,10 +3,16 @@
 
 use std::path::Path;
 
+use crate::collection::CollectionId;
 use crate::database::Database;
 use crate::database::backup::BackupManager;
 use crate::database::backup::copy::Copy;
+use crate::database::backup::direct::Bucket;
+use crate::database::backup::direct::catalog::Catalog;
+use crate::database::backup::direct::objects::Unpacker;
 use crate::database::backup::restore;
+use crate::disk::Vfs;
+use crate::disk::encryption::EncryptedVfs;
 use crate::error::{Code, Error, Result};
 use crate::proof;
 use crate::shard::Shard;
@@ -42,6 +48,44 @@ impl BackupManager<'_> {
         Ok(Some(descriptors.get(&env.database_id).map_or(1, |system| system.incarnation())))
     }
 
+    /// Whether the backup in `dir` has blocks that this database lacks, so that it cannot continue this backup.
+    pub fn is_behind_folder(&self, dir: &Path) -> Result<bool> {
+        // `dir` can be temporary, and the file system of the database would keep its keys for ever.
+        let host = &self.shard.env.host;
+        let own = host.vfs.encryption();
+        let own =
+            own.map(|it| EncryptedVfs::new(it.files().clone(), host.random.clone(), it.master()));
+        let vfs: &dyn Vfs = own.as_ref().map_or(&*host.vfs, |own| own);
+        let (_, newest) = restore::load_backup(vfs, dir)?;
+        for (id, end) in newest.collections {
+            if self.lacks_block(id, end.end_seq, &end.head)? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// [`BackupManager::is_behind_folder`] for a direct backup.
+    pub fn is_behind_bucket(&self, bucket: &dyn Bucket) -> Result<bool> {
+        let head = bucket.head()?;
+        let unpacker = Unpacker::new(&self.shard.env.host, bucket, &head, true)?;
+        for (id, log) in unpacker.read::<Catalog>(&head.catalog)?.logs {
+            if self.lacks_block(id, log.original.end_seq, &log.original.head)? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// False for the collections of other groups, which this node may not have.
+    fn lacks_block(&self, id: CollectionId, end_seq: u64, head: &proof::Hash) -> Result<bool> {
+        let state = self.shard.snapshot();
+        match state.collections.get(&id).filter(|view| view.descriptor.status.is_own()) {
+            Some(view) => Ok(!view.collection.ledger.has_block(end_seq, head)?),
+            None => Ok(state.groups().is_none()),
+        }
+    }
+
     /// Names the cause if a backup into `dir` has failed because another copy of the database has continued it.
     pub(super) fn explain_mismatch(&self, dir: &Path, error: Error) -> Error {
         if error.code() != Code::IntegrityViolation {
@@ -51,13 +95,9 @@ impl BackupManager<'_> {
             Ok(Some(found)) if found > own_incarnation(self.shard) => {
                 taken_over(&dir.display().to_string(), found)
             }
-            Ok(Some(found)) if found < own_incarnation(self.shard) => Error::new(
-                Code::PreconditionFailed,
-                format!(
-                    "this database was restored, and the backup in {} has later records of its original; use a new destination",
-                    dir.display()
-                ),
-            ),
+            Ok(Some(found)) if found < own_incarnation(self.shard) => {
+                behind_original(&dir.display().to_string())
+            }
             Ok(_) => error,
             Err(unread) => {
                 error.note(format!("its system collection cannot be read: {}", unread.detail()))
@@ -76,6 +116,14 @@ pub fn taken_over(place: &str, incarnation: u64) -> Error {
     let detail = format!(
         "a restored copy of this database (restore-{incarnation}) has continued the backups in {place}, so a restore from there \
          returns the records of this copy; use a new destination for the backups of this database"
+    );
+    Error::new(Code::PreconditionFailed, detail)
+}
+
+/// The error of a restored database that lacks records of the backup in `place`.
+pub fn behind_original(place: &str) -> Error {
+    let detail = format!(
+        "this database was restored, and the backup in {place} has later records of its original; use a new destination"
     );
     Error::new(Code::PreconditionFailed, detail)
 }

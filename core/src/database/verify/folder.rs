@@ -128,6 +128,7 @@ impl Verification<'_> {
             "encryption.copy",
             "keys",
             "admin.token",
+            "backups",
             crate::disk::archive::CLAIMS_FILE,
             crate::disk::archive::SETTINGS_FILE,
             crate::disk::archive::SPARE_FILE,

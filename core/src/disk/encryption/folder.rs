@@ -307,8 +307,13 @@ impl<'t> Facts<'t> {
     }
 }
 
-/// The text of the file `name` in `dir`. Returns `None` if the file does not exist.
-fn read(files: &dyn Vfs, path: &Path) -> Result<Option<String>> {
+/// The id of the master key in the text of a file of keys. Returns `None` if the text is damaged.
+pub(super) fn master_in(text: &str) -> Option<String> {
+    Facts::parse(text).map(|facts| facts.master)
+}
+
+/// The text of a file of keys. Returns `None` if the file does not exist.
+pub(super) fn read(files: &dyn Vfs, path: &Path) -> Result<Option<String>> {
     let read = || {
         let file = files.open(path, Access::Read)?;
         let mut bytes = vec![0; file.size()?.min(FILE_BYTES_MAX) as usize];

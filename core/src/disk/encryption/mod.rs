@@ -7,6 +7,7 @@
 //! | `key.rs` | the ciphers |
 //! | `master.rs`, `folder.rs`, `preamble.rs` | the keys: of the operator, of a folder, of a file |
 //! | `backup_key.rs` | the key of a backup that has objects instead of files |
+//! | `key_files.rs` | damage in the files with the keys of a backup folder |
 //! | `file.rs` | the format of an encrypted file |
 //! | `node.rs` | open files, which can be replaced while they are in use |
 //! | `vfs.rs` | the calls of the file system |
@@ -22,6 +23,7 @@ mod bits;
 mod file;
 pub(crate) mod folder;
 pub(crate) mod key;
+pub(crate) mod key_files;
 mod master;
 mod node;
 mod outdated;

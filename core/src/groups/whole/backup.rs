@@ -32,6 +32,7 @@ use crate::proof::LeafKind;
 use crate::shard::background::restart::Partial;
 use crate::shard::commit::entry::Actor;
 use crate::shard::incarnation::Cut;
+use crate::shard::placement::carried::CarriedLeaf;
 use crate::shard::two_phase::TxnId;
 
 messages! {
@@ -196,6 +197,20 @@ impl OtherGroups for Weak<Hub> {
     fn send_backup(&self, attempt: &Attempt<'_>) -> Result<Sent> {
         let hub = running(self)?;
         send_with(&hub.root.shard, &hub, attempt)
+    }
+
+    fn leaves(&self, id: CollectionId, first_seq: u64) -> Result<Vec<CarriedLeaf>> {
+        let hub = running(self)?;
+        // The directory does not name the groups of dropped collections. A lost group matters only if no other one has the leaves.
+        let mut outcome = Ok(Vec::new());
+        for group in hub.newest_directory()?.groups.keys() {
+            match hub.call(*group, &Leaves { id, first_seq }) {
+                Ok(leaves) if !leaves.is_empty() => return Ok(leaves),
+                Err(error) if error.code() != Code::CollectionNotFound => outcome = Err(error),
+                _ => {}
+            }
+        }
+        outcome
     }
 
     fn purge_dropped(&self, name: &str, actor: &Actor) -> Result<Vec<Tombstone>> {

@@ -5,4 +5,5 @@ pub(super) mod append;
 pub(super) mod copy;
 pub(super) mod received;
 pub(super) mod recover;
+mod replace;
 pub(super) mod seal;

@@ -6,20 +6,57 @@ use crate::error::{Code, Error, Result};
 use crate::ledger::Ledger;
 use crate::ledger::format::block::{BlockBuilder, SlotRef};
 use crate::ledger::format::leaf::{Slot, StoredLeaf, Tally};
+use crate::ledger::store::Store;
 use crate::ledger::tree::hashing::{commitments, hash_leaves};
 use crate::ledger::tree::leaf_hashes::has_own_commitment;
 use crate::ledger::tree::tiles::{Levels, extend};
-use crate::proof::{BlockHeader, Leaf, hash_leaf};
+use crate::proof::{BlockHeader, Frontier, Hash, Leaf, hash_leaf};
+
+/// A block that was read from another copy of a log.
+#[derive(Debug)]
+pub struct ReceivedBlock {
+    /// Its leaves, without that of its header.
+    pub leaves: Vec<StoredLeaf>,
+    /// The leaf of its header.
+    pub closing: Leaf,
+}
+
+/// The end of some whole blocks, which the next block must continue.
+#[derive(Clone, Debug)]
+pub(super) struct ChainEnd {
+    pub frontier: Frontier,
+    pub blocks: u64,
+    /// The hash of the last block.
+    pub head: Hash,
+}
 
 impl Ledger {
     /// Appends the next block without a sync. `closing` is the leaf of its header. Returns the length of the stored block.
     ///
     /// Returns `integrity_violation` if the block does not continue this ledger.
     pub fn append_received(&self, leaves: &[StoredLeaf], closing: &Leaf) -> Result<u64> {
-        let (store, end, collection) = (&*self.store, self.position(), self.collection());
-        let (options, has_leaf_level) = (store.options(), store.tree().has_leaf_level()?);
-        let mut frontier = load_frontier(store, &end)?;
-        let (first_seq, count) = (end.end_seq, leaves.len() as u64);
+        let end = self.position();
+        let frontier = load_frontier(&self.store, &end)?;
+        let mut chain = ChainEnd { frontier, blocks: end.blocks, head: end.head };
+        let block = chain.seal(&self.store, leaves, closing)?;
+        self.append_ref(&block)?;
+        Ok(block.bytes.len() as u64)
+    }
+}
+
+impl ChainEnd {
+    /// Encodes the next block, and advances to its end. After an error, this value must not be used.
+    pub fn seal(
+        &mut self,
+        store: &Store,
+        leaves: &[StoredLeaf],
+        closing: &Leaf,
+    ) -> Result<SealedBlock> {
+        let collection = store.collection();
+        let options = store.options();
+        let has_leaf_level = store.tree().has_leaf_level()?;
+        let first_seq = self.frontier.size();
+        let count = leaves.len() as u64;
         let block = first_seq..first_seq + count;
         let mut hashes = hash_leaves(collection, leaves)?;
         let mut tally = Tally { last_time_us: i64::MIN, ..Tally::default() };
@@ -41,29 +78,29 @@ impl Ledger {
             builder.push_slot(slot, options.frame_bytes, options.compression);
         }
         let mut levels = Levels::default();
-        extend(&mut frontier, &hashes, &mut levels);
+        extend(&mut self.frontier, &hashes, &mut levels);
         let header = BlockHeader {
-            id: end.blocks,
-            previous_hash: end.head,
+            id: self.blocks,
+            previous_hash: self.head,
             first_seq,
             count,
-            merkle_root: frontier.root(),
+            merkle_root: self.frontier.root(),
             timestamp: closing.time_us,
         };
         let hash = header.hash(collection, block.end);
         if count == 0 || hash != hash_leaf(&closing.encode()) {
-            let detail = format!("block {} does not continue the copy of its log", end.blocks);
+            let detail = format!("block {} does not continue the copy of its log", self.blocks);
             return Err(Error::new(Code::IntegrityViolation, detail));
         }
-        extend(&mut frontier, &[hash], &mut levels);
+        extend(&mut self.frontier, &[hash], &mut levels);
         if has_leaf_level {
             hashes.push(hash);
             levels[0] = hashes;
         }
         add_header(&mut tally, &header, collection);
         let bytes = builder.finish(&header, &hash, tally.raw_bytes, options.compression)?;
-        let stored_bytes = bytes.len() as u64;
-        self.append(SealedBlock { header, hash, first_seq, count, bytes, tiles: levels, tally })?;
-        Ok(stored_bytes)
+        self.blocks += 1;
+        self.head = hash;
+        Ok(SealedBlock { header, hash, first_seq, count, bytes, tiles: levels, tally })
     }
 }

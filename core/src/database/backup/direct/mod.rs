@@ -22,6 +22,8 @@ pub(crate) mod objects;
 mod outdated;
 pub(crate) mod part;
 pub(crate) mod run;
+mod salvage;
+mod scrub;
 
 use std::collections::{BTreeMap, HashMap};
 use std::fmt::Debug;
@@ -63,7 +65,7 @@ pub trait Bucket: Debug {
 /// The beginning of a backup, from which a reader finds all objects.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Head {
-    catalog: StoredObject,
+    pub(super) catalog: StoredObject,
     /// `None` if the objects are not encrypted.
     key: Option<WrappedKey>,
 }
@@ -74,7 +76,7 @@ pub struct Attempt<'a> {
     pub bucket: &'a dyn Bucket,
     /// The beginning of the names of new objects.
     pub prefix: &'a str,
-    /// The objects in the bucket, with their lengths.
+    /// The objects in the bucket, with their lengths. The caller leaves out damaged ones, so that they are sent again.
     pub held: &'a HashMap<String, u64>,
     /// The last backup, or the progress of an interrupted attempt that has left out the same groups.
     pub base: Option<&'a Head>,

@@ -7,6 +7,7 @@ use super::catalog::{Catalog, Form, ListedState, Piece, SentLog, SentState, dige
 use super::objects::{Packer, StoredObject, Unpacker};
 use super::outdated::Outdated;
 use super::part::{self, Delivery, Examined, Gap, Growth, LogEnd};
+use super::salvage::salvage_catalog;
 use super::{Attempt, Bucket, Head, Sent};
 use crate::collection::CollectionId;
 use crate::database::backup::original::{Original, Originals};
@@ -145,8 +146,6 @@ impl<'a> Run<'a> {
     ) -> Result<Self> {
         let (database_id, address) = (env.database_id, attempt.bucket.address());
         env.archive.check_backup(address, attempt.base.is_none())?;
-        // Without its catalog, nothing of the last backup can be used, so this one begins again.
-        let base = attempt.base.filter(|head| is_held(attempt, &head.catalog));
         let mut run = Run {
             env,
             leaders,
@@ -154,7 +153,7 @@ impl<'a> Run<'a> {
             catalog: Catalog { database_id, logs: BTreeMap::new(), states: BTreeMap::new() },
             outdated: None,
             packer: Packer { prefix: attempt.prefix.to_owned(), key: None },
-            wrapped_key: base.and_then(|head| head.key.clone()),
+            wrapped_key: attempt.base.and_then(|head| head.key.clone()),
             report: BackupReport::default(),
             has_references: false,
             refers: false,
@@ -163,9 +162,12 @@ impl<'a> Run<'a> {
             progress_us: env.host.clock.monotonic_us() + PROGRESS_US,
         };
         let mut earlier = None;
-        if let Some(head) = base {
+        if let Some(head) = attempt.base {
             let unpacker = Unpacker::new(&env.host, attempt.bucket, head, false)?;
-            run.catalog = unpacker.read(&head.catalog)?;
+            run.catalog = match is_held(attempt, &head.catalog) {
+                true => unpacker.read(&head.catalog)?,
+                false => salvage_catalog(attempt, &unpacker, head, database_id)?,
+            };
             run.has_references = run.catalog.pieces().any(Piece::is_reference);
             run.packer.key.clone_from(&unpacker.key);
             let (logs, key) = (run.catalog.logs.clone(), unpacker.key.clone());

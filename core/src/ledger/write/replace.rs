@@ -1,0 +1,191 @@
+//! Replaces damaged files of a ledger that is not in use, with blocks from another copy of its log. A new segment has the blocks of the
+//! old one, so its neighbours and all stored positions stay valid.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use super::received::{ChainEnd, ReceivedBlock};
+use super::recover::segment_number;
+use crate::disk::Access;
+use crate::disk::damage::unless_corrupt;
+use crate::disk::found::{found, remove_found};
+use crate::disk::header::HEADER_BYTES;
+use crate::error::{Code, Error, Result, Storage};
+use crate::host::supervision;
+use crate::ledger::Ledger;
+use crate::ledger::format::footer::{IndexEntry, SparseIndex, Trailer};
+use crate::ledger::inspect::inspect;
+use crate::ledger::read::locate::read_trailer;
+use crate::ledger::read::window::{HOP_BYTES, STREAM_BYTES};
+use crate::ledger::store::Store;
+use crate::ledger::tree::levels::SegmentKind;
+use crate::proof::Frontier;
+
+/// Returns at least one block of the log. The first one begins with this leaf.
+type BlocksFrom<'a> = &'a dyn Fn(u64) -> Result<Vec<ReceivedBlock>>;
+
+impl Ledger {
+    /// Replaces the segments and tiles among the `damaged` files. The caller has checked that `source` has the same log. Each file is
+    /// replaced in one step, and stays as it is after an error.
+    pub fn replace_files(&self, damaged: &[PathBuf], source: BlocksFrom<'_>) -> Result<()> {
+        let store = &*self.store;
+        let number_of = |path: &PathBuf| segment_number(path.file_name()?.to_str()?);
+        let numbers: BTreeSet<u32> = damaged.iter().filter_map(number_of).collect();
+        let chain = ChainEnd { frontier: Frontier::new(), blocks: 0, head: [0; 32] };
+        let mut replacer = SegmentReplacer { store, source, chain };
+        replacer.find_levels()?;
+        self.follow_archive(&|error| error.code() == Code::Corrupt)?;
+        // The tiles may be damaged too, so the tree is computed from the first leaf on.
+        for number in 1..=numbers.last().copied().unwrap_or(0) {
+            if numbers.contains(&number) {
+                replacer.replace(number)?
+            } else {
+                replacer.pass(number)?
+            }
+        }
+        store.restart(self.position(), &mut store.lock());
+        match damaged.iter().any(|path| path.starts_with(store.tiles_dir())) {
+            true => self.rebuild_tiles(),
+            false => Ok(()),
+        }
+    }
+}
+
+/// Walks through the segments in order.
+struct SegmentReplacer<'a> {
+    store: &'a Store,
+    source: BlocksFrom<'a>,
+    /// The end of the segments so far.
+    chain: ChainEnd,
+}
+
+impl SegmentReplacer<'_> {
+    /// Finds out whether the ledger stores the hashes of its leaves. Any intact file header states it.
+    fn find_levels(&self) -> Result<()> {
+        for number in 1..=self.store.current().end.segment {
+            if unless_corrupt(self.store.window(number, HEADER_BYTES))?.is_some() {
+                return Ok(());
+            }
+        }
+        let path = self.store.tile_path(0);
+        let file =
+            found(self.store.pool().vfs().open(&path, Access::Read)).during("open", &path)?;
+        self.store.headers.leaf_level.set(file.is_some());
+        Ok(())
+    }
+
+    /// Adds the blocks of an intact, finished segment to the chain.
+    fn pass(&mut self, number: u32) -> Result<()> {
+        let path = self.store.segment_path(number);
+        let damaged = |offset| Error::corrupt(&path, offset, "the segment is damaged");
+        let mut window = self.store.window(number, STREAM_BYTES)?;
+        let limit = read_trailer(&mut window)?.ok_or_else(|| damaged(0))?.footer_offset;
+        let mut offset = HEADER_BYTES as u64;
+        while offset < limit {
+            supervision::check_rights()?;
+            let head = window.head(offset, limit)?;
+            window.fetch_block(offset, &head)?;
+            let block = inspect(&mut window, offset, &head, self.store.collection());
+            self.chain.frontier.extend(&block.whole_hashes().ok_or_else(|| damaged(offset))?);
+            self.chain.frontier.push(head.hash());
+            self.chain.blocks += 1;
+            self.chain.head = head.hash();
+            offset += head.block_bytes();
+        }
+        Ok(())
+    }
+
+    fn replace(&mut self, number: u32) -> Result<()> {
+        let store = self.store;
+        let temporary = store.temporary_path(number);
+        if let Err(error) = self.write(number, &temporary) {
+            // The file has documents, and no erasure would reach them.
+            return Err(match remove_found(&**store.pool().vfs(), &temporary) {
+                Ok(()) => error,
+                Err(left) => error.note(left.detail_with_place()),
+            });
+        }
+        store.rename_segment(&temporary, number)?;
+        store.sync_dir(store.dir())
+    }
+
+    /// Writes segment `number` into the file `path`, and reads it back.
+    fn write(&mut self, number: u32, path: &Path) -> Result<()> {
+        let store = self.store;
+        let end = store.current().end;
+        let known_end =
+            if number == end.segment { Some(end.end_seq) } else { self.end_of(number)? };
+        let end_seq = known_end.unwrap_or(end.end_seq);
+        // If no file states where the segment has ended, the rule that has ended it decides again.
+        let raw_bytes_max =
+            known_end.map_or(store.options().segment_bytes_max(number), |_| u64::MAX);
+
+        // This kind allows other offsets than the restart point has.
+        let file = store.create_segment(path, number, SegmentKind::Rewritten)?;
+        let mut offset = HEADER_BYTES as u64;
+        let mut index = SparseIndex::default();
+        let mut raw_bytes = 0;
+        let mut checksum = 0;
+        let mut received = Vec::new().into_iter();
+        while self.chain.frontier.size() < end_seq {
+            supervision::check_rights()?;
+            let Some(ReceivedBlock { leaves, closing }) = received.next() else {
+                received = (self.source)(self.chain.frontier.size())?.into_iter();
+                continue;
+            };
+            let mut chain = self.chain.clone();
+            let block = chain.seal(store, &leaves, &closing)?;
+            if raw_bytes > 0 && raw_bytes + block.tally.raw_bytes > raw_bytes_max {
+                break;
+            }
+            file.write_all_at(&block.bytes, offset).during("write", path)?;
+            index.note(IndexEntry { first_seq: block.first_seq, block: block.header.id, offset });
+            checksum = crc32c::crc32c_append(checksum, &block.bytes);
+            offset += block.bytes.len() as u64;
+            raw_bytes += block.tally.raw_bytes;
+            self.chain = chain;
+        }
+
+        let ChainEnd { frontier, blocks, head } = &self.chain;
+        let fits = known_end.map_or(frontier.size() < end_seq, |seq| frontier.size() == seq);
+        let trailer = index.trailer(offset, *blocks, frontier.size(), *head).filter(|_| fits);
+        let trailer = trailer.ok_or_else(|| {
+            Error::corrupt(&store.segment_path(number), 0, "the end of the segment is unknown")
+        })?;
+        if number < end.segment {
+            file.write_all_at(&index.footer(&trailer), offset).during("write", path)?;
+        }
+        file.sync_data().during("sync", path)?;
+
+        let mut read_back = 0;
+        for start in (HEADER_BYTES as u64..offset).step_by(STREAM_BYTES) {
+            let mut bytes = vec![0; (offset - start).min(STREAM_BYTES as u64) as usize];
+            file.read_exact_at(&mut bytes, start).during("read", path)?;
+            read_back = crc32c::crc32c_append(read_back, &bytes);
+        }
+        match read_back == checksum {
+            true => Ok(()),
+            false => {
+                Err(Error::corrupt(path, 0, "the copied blocks differ when they are read back"))
+            }
+        }
+    }
+
+    /// The position after the last leaf of the finished segment `number`, if this file or the next one states it.
+    fn end_of(&self, number: u32) -> Result<Option<u64>> {
+        let first_head = self.store.window(number + 1, HOP_BYTES).and_then(|mut window| {
+            let limit = window.file_bytes();
+            window.head(HEADER_BYTES as u64, limit)
+        });
+        if let Some(head) = unless_corrupt(first_head)? {
+            return Ok(Some(head.first_seq()));
+        }
+        let of_next = self.trailer(number + 1)?.map(|next| next.first_seq);
+        Ok(of_next.or(self.trailer(number)?.map(|own| own.end_seq)))
+    }
+
+    fn trailer(&self, number: u32) -> Result<Option<Trailer>> {
+        let read = self.store.window(number, HOP_BYTES).and_then(|mut it| read_trailer(&mut it));
+        Ok(unless_corrupt(read)?.flatten())
+    }
+}
