@@ -32,16 +32,21 @@ pub fn options() -> Options {
 }
 
 /// Lets `options` open archives. `defaults` apply where the settings of an archive say nothing.
-pub(crate) fn with_archives(options: Options, defaults: &PlaceOptions) -> Options {
+pub fn with_archives(options: Options, defaults: &PlaceOptions) -> Options {
     options.archive_stores(Arc::new(Places(defaults.clone())))
 }
 
 /// Checks the settings of an archive, and that its place can be opened. This sends no request.
 pub fn check_archive(settings: &ArchiveSettings) -> Result<()> {
+    check_archive_with(settings, &PlaceOptions::default())
+}
+
+/// [`check_archive`] with the `defaults` of [`with_archives`].
+pub fn check_archive_with(settings: &ArchiveSettings, defaults: &PlaceOptions) -> Result<()> {
     settings.check()?;
     match settings.place.is_empty() {
         true => Ok(()),
-        false => Places(PlaceOptions::default()).open(&settings.place, settings).map(drop),
+        false => Places(defaults.clone()).open(&settings.place, settings).map(drop),
     }
 }
 

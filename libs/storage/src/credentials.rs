@@ -39,7 +39,7 @@ pub fn provider(
         .with_bucket_name("unused")
         .with_region(options.region())
         .with_retry(retry.clone())
-        .with_http_connector(Connector::new(timeout, None)?)
+        .with_http_connector(Connector::new(timeout, options.authority_file().as_deref(), None)?)
         .build();
     let provider = store.map_err(|error| Error::invalid(error.to_string()))?.credentials().clone();
     Ok(Arc::new(AwsRole { name, provider }))

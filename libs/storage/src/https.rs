@@ -3,6 +3,7 @@
 //! uses no proxy, and follows no redirect.
 
 use std::error::Error as _;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,6 +18,8 @@ use hyper_util::client::legacy::{self, connect::HttpConnector};
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use object_store::client::HttpRequestBody;
 use rustls::crypto::CryptoProvider;
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
 use rustls::{ClientConfig, RootCertStore};
 use tokio::time::timeout;
 
@@ -58,9 +61,25 @@ fn roots() -> (RootCertStore, Option<String>) {
     (roots, Some(format!("{problem}; {advice}")))
 }
 
-/// Creates a pool that waits `timeout` for a new connection.
-pub(crate) fn client(timeout: Duration) -> Result<Client> {
-    let (roots, roots_problem) = roots();
+/// Adds the certificate authorities in the PEM file `path` to `roots`.
+fn add_authorities(roots: &mut RootCertStore, path: &Path) -> Result<()> {
+    let refuse = |why: &dyn std::fmt::Display| {
+        let path = path.display();
+        Error::invalid(format!("the certificate authorities in {path} cannot be read: {why}"))
+    };
+    let found =
+        CertificateDer::pem_file_iter(path).and_then(Iterator::collect::<Result<Vec<_>, _>>);
+    match roots.add_parsable_certificates(found.map_err(|error| refuse(&error))?) {
+        (0, _) => Err(refuse(&"the file has no certificate in the PEM format")),
+        _ => Ok(()),
+    }
+}
+
+/// Creates a pool that waits `timeout` for a new connection. It also trusts the authorities in the file `authority`.
+pub(crate) fn client(timeout: Duration, authority: Option<&Path>) -> Result<Client> {
+    let (mut roots, roots_problem) = roots();
+    authority.iter().try_for_each(|path| add_authorities(&mut roots, path))?;
+    let roots_problem = roots_problem.filter(|_| authority.is_none());
     let tls = ClientConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()
         .map_err(|error| Error::invalid(format!("TLS is not usable: {error}")))?
@@ -118,7 +137,7 @@ pub struct Sender {
 impl Sender {
     /// A client that waits `timeout` for each answer.
     pub fn new(timeout: Duration) -> Result<Self> {
-        Ok(Sender { client: client(timeout)?, timeout, authorization: None })
+        Ok(Sender { client: client(timeout, None)?, timeout, authorization: None })
     }
 
     /// A client that sends this header `Authorization` with each request.

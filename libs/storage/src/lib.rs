@@ -29,6 +29,7 @@ pub mod https;
 mod options;
 mod published;
 mod publishing;
+mod region;
 mod restore;
 pub mod runtime;
 mod s3;
@@ -50,7 +51,7 @@ use bytes::Bytes;
 
 pub use address::folder_of;
 use address::{Address, check_name, check_stored_name, folder_name};
-pub use archive::{check_archive, options, reach_archive};
+pub use archive::{check_archive, check_archive_with, options, reach_archive, with_archives};
 pub use audit::{PublishedOptions, verify_published};
 use folder::Folder;
 pub use options::PlaceOptions;

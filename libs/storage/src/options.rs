@@ -1,13 +1,18 @@
 //! How to reach a bucket.
 
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{env, fmt};
 
+use blockdb::hosting::system::{RealVfs, read_found};
+use blockdb::hosting::text::decode;
 use blockdb::{Error, Result};
 use object_store::aws::AwsCredential;
 
 /// The endpoint that names Amazon's service, also if the environment names another one.
 pub(crate) const AMAZON: &str = "amazon";
+/// A file of credentials has a few lines.
+const CREDENTIALS_BYTES_MAX: usize = 64 << 10;
 
 /// Options of [`Place::open`](crate::Place::open). Each is for buckets. The variables of AWS in the environment replace
 /// those that are `None`.
@@ -15,7 +20,7 @@ pub(crate) const AMAZON: &str = "amazon";
 pub struct PlaceOptions {
     /// The URL of an S3-compatible service. Otherwise `AWS_ENDPOINT_URL_S3`, `AWS_ENDPOINT_URL` or that of Amazon.
     pub endpoint: Option<String>,
-    /// The region. Otherwise `AWS_REGION`, `AWS_DEFAULT_REGION` or `us-east-1`.
+    /// The region. Otherwise `AWS_REGION`, `AWS_DEFAULT_REGION` or `us-east-1`. If the service names another one, that is used.
     pub region: Option<String>,
     /// The access key. Otherwise `AWS_ACCESS_KEY_ID`, with the secret and the token of the environment. Without a key,
     /// the variables of AWS can name the role of a pod, a task or a machine.
@@ -24,6 +29,10 @@ pub struct PlaceOptions {
     pub secret_access_key: Option<String>,
     /// The token of temporary credentials that belongs to `access_key_id`.
     pub session_token: Option<String>,
+    /// A file with lines like `AWS_ACCESS_KEY_ID=…`, which replace the access key of the environment. `access_key_id` replaces it.
+    pub credentials_file: Option<PathBuf>,
+    /// A PEM file with certificate authorities to trust in addition to those of the machine. Otherwise `AWS_CA_BUNDLE`.
+    pub authority_file: Option<PathBuf>,
     /// Forbids everyone to delete or replace stored versions for this number of days (S3 object lock in compliance mode).
     /// The bucket must have object lock.
     pub retain_days: Option<u32>,
@@ -48,20 +57,36 @@ pub(crate) fn variable(names: &[&str]) -> Option<String> {
 }
 
 impl PlaceOptions {
+    /// The endpoint, the region and the certificate authorities that the variables of AWS name. It has no credentials.
+    pub fn of_environment() -> PlaceOptions {
+        PlaceOptions {
+            endpoint: variable(&["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"]),
+            region: variable(&["AWS_REGION", "AWS_DEFAULT_REGION"]),
+            authority_file: variable(&["AWS_CA_BUNDLE"]).map(PathBuf::from),
+            ..PlaceOptions::default()
+        }
+    }
+
+    pub(crate) fn authority_file(&self) -> Option<PathBuf> {
+        self.authority_file.clone().or_else(|| PlaceOptions::of_environment().authority_file)
+    }
+
     /// The URL of the service, if it is not Amazon's.
     pub(crate) fn endpoint(&self) -> Option<String> {
         let set = self.endpoint.clone();
-        set.or_else(|| variable(&["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"]))
-            .filter(|it| it != AMAZON)
+        set.or_else(|| PlaceOptions::of_environment().endpoint).filter(|it| it != AMAZON)
     }
 
     pub(crate) fn region(&self) -> String {
-        let set = self.region.clone().or_else(|| variable(&["AWS_REGION", "AWS_DEFAULT_REGION"]));
+        let set = self.region.clone().or_else(|| PlaceOptions::of_environment().region);
         set.unwrap_or_else(|| "us-east-1".to_owned())
     }
 
     /// The access key, if there is one. A key is never combined with the secret of another source.
     pub(crate) fn access_key(&self) -> Result<Option<AwsCredential>> {
+        if let (None, Some(file)) = (&self.access_key_id, &self.credentials_file) {
+            return read_access_key(file).map(Some);
+        }
         let (key_id, secret_key, token) = match &self.access_key_id {
             Some(key) => {
                 (Some(key.clone()), self.secret_access_key.clone(), self.session_token.clone())
@@ -81,5 +106,31 @@ impl PlaceOptions {
                 "no credentials for the bucket, but only a part of them; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY",
             )),
         }
+    }
+}
+
+/// Reads a file of credentials. Errors repeat neither its content nor a missing path, which can be a misplaced secret.
+fn read_access_key(path: &Path) -> Result<AwsCredential> {
+    let bytes = read_found(&RealVfs, path, CREDENTIALS_BYTES_MAX).map_err(|error| {
+        Error::invalid(format!("the file of credentials cannot be read: {}", error.detail()))
+    })?;
+    let bytes = bytes.ok_or_else(|| Error::invalid("the file of credentials does not exist"))?;
+    let text = decode(&bytes)?;
+    let values = |wanted: &str| -> Vec<String> {
+        let lines = text.lines().filter_map(|line| line.split_once('='));
+        let lines = lines.filter(|(name, _)| name.trim().eq_ignore_ascii_case(wanted));
+        let values = lines.map(|(_, value)| value.trim().trim_matches(['"', '\'']).to_owned());
+        values.filter(|value| !value.is_empty()).collect()
+    };
+    match (&values("AWS_ACCESS_KEY_ID")[..], &values("AWS_SECRET_ACCESS_KEY")[..]) {
+        ([key_id], [secret_key]) => Ok(AwsCredential {
+            key_id: key_id.clone(),
+            secret_key: secret_key.clone(),
+            token: values("AWS_SESSION_TOKEN").pop(),
+        }),
+        _ => Err(Error::invalid(format!(
+            "{} has no access key, or several; write one line AWS_ACCESS_KEY_ID=... and one line AWS_SECRET_ACCESS_KEY=...",
+            path.display()
+        ))),
     }
 }

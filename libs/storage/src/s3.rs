@@ -23,6 +23,7 @@ use uuid::Uuid;
 
 use crate::address::{as_prefix, check_stored_name};
 use crate::folder::{begin, finish};
+use crate::region::Region;
 use crate::runtime::blocking;
 use crate::service::{Connector, Signer, cause, code_of};
 use crate::signed::{Copied, SignedClient};
@@ -42,6 +43,8 @@ const WRITE_BYTES: usize = 1 << 20;
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// Repetitions after an error of the connection or of the service.
 pub const RETRIES: usize = 4;
+/// The pause after two requests for a new object have collided.
+const CONFLICT_PAUSE: Duration = Duration::from_millis(200);
 /// No repetition begins after this time.
 const RETRY_TIME: Duration = Duration::from_secs(60);
 
@@ -90,9 +93,9 @@ impl Bucket {
         let signer = Signer {
             retain_days: options.retain_days,
             credentials: credentials.clone(),
-            region: region.clone(),
+            region: Region::new(&region),
         };
-        let connector = Connector::new(timeout, Some(signer))?;
+        let connector = Connector::new(timeout, options.authority_file().as_deref(), Some(signer))?;
         let client = connector.client();
         let mut builder = AmazonS3Builder::new()
             .with_bucket_name(bucket)
@@ -168,12 +171,26 @@ impl Bucket {
     pub async fn put_new(&self, name: &str, bytes: Bytes) -> Result<bool> {
         let key = self.key(name)?;
         // If an answer is lost, the repeated request finds the object of the first one. The mark shows who created it.
-        let (label, mark) = (Attribute::Metadata("blockdb-put".into()), Uuid::new_v4().to_string());
+        let mark = Uuid::new_v4().to_string();
+        for _ in 0..=RETRIES {
+            match self.try_put_new(&key, bytes.clone(), &mark).await? {
+                Some(is_own) => return Ok(is_own),
+                None => tokio::time::sleep(CONFLICT_PAUSE).await,
+            }
+        }
+        let detail = format!("{self}: other requests for {name} conflict with this one; try again");
+        Err(Error::new(Code::Unavailable, detail))
+    }
+
+    /// `None` if the upload must be repeated. S3 answers 409 while another request creates the object, and that one can still fail
+    /// (<https://docs.aws.amazon.com/AmazonS3/latest/API/API_PutObject.html>).
+    async fn try_put_new(&self, key: &Key, bytes: Bytes, mark: &str) -> Result<Option<bool>> {
+        let label = Attribute::Metadata("blockdb-put".into());
         let mut attributes = Attributes::new();
-        attributes.insert(label.clone(), mark.clone().into());
+        attributes.insert(label.clone(), mark.to_owned().into());
         let options = PutOptions { mode: PutMode::Create, attributes, ..PutOptions::default() };
-        match self.store.put_opts(&key, bytes.into(), options).await {
-            Ok(_) => return Ok(true),
+        match self.store.put_opts(key, bytes.into(), options).await {
+            Ok(_) => return Ok(Some(true)),
             Err(object_store::Error::AlreadyExists { .. }) => {}
             Err(error) if is_not_implemented(&error) => {
                 let detail = format!(
@@ -185,9 +202,13 @@ impl Bucket {
             }
             Err(error) => return Err(self.failure("storing an object", &error)),
         }
-        let found = self.store.get_opts(&key, GetOptions::new().with_head(true)).await;
-        let found = found.map_err(|error| self.failure("looking for an object", &error))?;
-        Ok(found.attributes.get(&label).is_some_and(|value| value.as_ref() == mark))
+        match self.store.get_opts(key, GetOptions::new().with_head(true)).await {
+            Ok(found) => {
+                Ok(Some(found.attributes.get(&label).is_some_and(|it| it.as_ref() == mark)))
+            }
+            Err(error) if is_absent(&error) => Ok(None),
+            Err(error) => Err(self.failure("looking for an object", &error)),
+        }
     }
 
     pub async fn put_file(&self, name: &str, path: &Path) -> Result<()> {

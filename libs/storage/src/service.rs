@@ -2,6 +2,7 @@
 //! credentials from the error messages of a service.
 
 use std::error::Error as StdError;
+use std::path::Path;
 use std::time::Duration;
 use std::{fmt, io};
 
@@ -23,6 +24,7 @@ use tokio::time::timeout;
 use tower_http::timeout::TimeoutBody;
 
 use crate::https::{self, Client, proxy_remark};
+use crate::region::Region;
 
 /// The slowest upload, in bytes per second. A request gets time for its content in addition to the time for the answer.
 const UPLOAD_RATE_MIN: u64 = 64 << 10;
@@ -46,9 +48,13 @@ impl HttpConnector for Connector {
 }
 
 impl Connector {
-    /// A client that waits `timeout` for each answer. Requests to a bucket need the `signer`.
-    pub fn new(timeout: Duration, signer: Option<Signer>) -> Result<Self> {
-        let service = Service { client: https::client(timeout)?, timeout, signer };
+    /// A client that waits `timeout` for each answer, and also trusts the file `authority`. Requests to a bucket need the `signer`.
+    pub fn new(
+        timeout: Duration,
+        authority: Option<&Path>,
+        signer: Option<Signer>,
+    ) -> Result<Self> {
+        let service = Service { client: https::client(timeout, authority)?, timeout, signer };
         Ok(Connector(HttpClient::new(service)))
     }
 
@@ -138,20 +144,11 @@ fn innermost<'e>(error: &'e (dyn StdError + 'static)) -> &'e (dyn StdError + 'st
 
 #[async_trait]
 impl HttpService for Service {
-    async fn call(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        if let Some(signer) = &self.signer {
-            signer.complete(&mut request).await?;
-        }
+    async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let is_content = reads_object(&request);
-        let upload_s = request.body().content_length() as u64 / UPLOAD_RATE_MIN;
-        let patience = self.timeout + Duration::from_secs(upload_s);
-        let remark = self.client.roots_remark(request.uri());
-        let response = match timeout(patience, self.client.pool.request(request)).await {
-            Ok(Ok(response)) => response,
-            Ok(Err(error)) => {
-                return Err(unreached(format!("no connection: {}{remark}", cause(&error))));
-            }
-            Err(_) => return Err(unreached(format!("no response within {patience:?}"))),
+        let response = match &self.signer {
+            Some(signer) => self.send_signed(signer, request).await?,
+            None => self.send(request).await?,
         };
         if response.status().is_client_error() || response.status().is_server_error() {
             return self.shorten(response).await;
@@ -171,6 +168,39 @@ impl HttpService for Service {
 }
 
 impl Service {
+    /// Sends a request to a bucket, and once more if the service names another region.
+    async fn send_signed(
+        &self,
+        signer: &Signer,
+        mut request: HttpRequest,
+    ) -> Result<Response<Incoming>, HttpError> {
+        let used = signer.region.current();
+        let mut first = request.clone();
+        signer.complete(&mut first, &used).await?;
+        let response = self.send(first).await?;
+        let Some(named) = signer.region.follow(&used, &response) else { return Ok(response) };
+        signer.complete(&mut request, &named).await?;
+        self.send(request).await
+    }
+
+    async fn send(&self, request: HttpRequest) -> Result<Response<Incoming>, HttpError> {
+        let upload_s = request.body().content_length() as u64 / UPLOAD_RATE_MIN;
+        let patience = self.timeout + Duration::from_secs(upload_s);
+        let remark = self.client.roots_remark(request.uri());
+        let why = match timeout(patience, self.client.pool.request(request)).await {
+            Ok(Ok(response)) => return Ok(response),
+            Ok(Err(error)) => cause(&error),
+            Err(_) => return Err(unreached(format!("no response within {patience:?}"))),
+        };
+        let advice = match self.signer.is_some() && why.contains("UnknownIssuer") {
+            true => {
+                "; name the file of its certificate authority in AWS_CA_BUNDLE, or in the setting `authority` of a server"
+            }
+            false => "",
+        };
+        Err(unreached(format!("no connection: {why}{advice}{remark}")))
+    }
+
     /// Replaces the content of an error by its code and message. Other parts can repeat the headers of the request, and
     /// so a session token. A [`Denial`] of a bucket is returned as an error, because object_store loses the status of some
     /// answers, such as those to a list.
@@ -227,21 +257,24 @@ fn creates_object(request: &HttpRequest) -> bool {
     }
 }
 
-/// Adds the headers that buckets with object lock need. object_store cannot send them, so these requests are signed again.
+/// Adds the headers that buckets with object lock need, and follows the region. object_store can do neither, so these requests are signed again.
 #[derive(Debug)]
 pub struct Signer {
     /// For how long new objects are retained.
     pub retain_days: Option<u32>,
     pub credentials: AwsCredentialProvider,
-    pub region: String,
+    pub region: Region,
 }
 
 impl Signer {
-    async fn complete(&self, request: &mut HttpRequest) -> Result<(), HttpError> {
+    async fn complete(&self, request: &mut HttpRequest, region: &str) -> Result<(), HttpError> {
         let has_checksum = request.headers().contains_key(&CHECKSUM);
         let retain_days = self.retain_days.filter(|_| creates_object(request));
-        if !has_checksum && retain_days.is_none() {
+        if !has_checksum && retain_days.is_none() && region == self.region.configured {
             return Ok(());
+        }
+        if let Some(address) = self.region.address_in(region, request.uri()) {
+            *request.uri_mut() = address;
         }
         if has_checksum {
             request.headers_mut().insert(&ALGORITHM, HeaderValue::from_static("SHA256"));
@@ -255,7 +288,7 @@ impl Signer {
         let credentials = self.credentials.get_credential().await;
         let credentials =
             credentials.map_err(|error| HttpError::new(HttpErrorKind::Unknown, error))?;
-        AwsAuthorizer::new(&credentials, "s3", &self.region)
+        AwsAuthorizer::new(&credentials, "s3", region)
             .try_authorize(request, Some(&digest))
             .map_err(|error| refuse(format!("the request cannot be signed: {error}")))
     }
@@ -308,13 +341,13 @@ mod tests {
             token: None,
         };
         let credentials = Arc::new(StaticCredentialProvider::new(credentials));
-        let region = "us-east-1".to_owned();
+        let region = Region::new("us-east-1");
         let signer = Signer { retain_days: Some(3), credentials, region };
         let is_retained = |method: &str, uri: &str| {
             let request = hyper::Request::builder().method(method).uri(uri);
             let request = request.header(&DIGEST, "0".repeat(64));
             let mut request = request.body(HttpRequestBody::empty()).unwrap();
-            signer.complete(&mut request).now_or_never().unwrap().unwrap();
+            signer.complete(&mut request, "us-east-1").now_or_never().unwrap().unwrap();
             let signature = request.headers().get("authorization");
             let signature = signature.map_or("", |signature| signature.to_str().unwrap());
             let is_signed = signature.contains(MODE.as_str()) && signature.contains(UNTIL.as_str());

@@ -49,7 +49,7 @@ impl Web {
                 "use one like https://audit.example.com/checkpoints, without a password or a query";
             Error::invalid(format!("invalid address of published checkpoints; {how}"))
         })?;
-        let client = Connector::new(TIMEOUT, None)?.client();
+        let client = Connector::new(TIMEOUT, None, None)?.client();
         Ok(Some(Web { client, address: url.as_str().trim_end_matches('/').to_owned() }))
     }
 

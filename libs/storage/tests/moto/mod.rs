@@ -109,6 +109,8 @@ pub enum Fault {
     /// The connection is closed in the middle of the answer, or before an empty one.
     Partial,
     Status(u16),
+    /// The client gets the answer of Amazon for a bucket in this other region.
+    OtherRegion(&'static str),
     /// The server does not get the request, and the client gets this status and content.
     Answer(u16, String),
     /// The answer arrives later by this time.
@@ -163,6 +165,10 @@ async fn answer(
             let mut response = Response::new(whole(Bytes::new()));
             *response.status_mut() = StatusCode::from_u16(*status).unwrap();
             return Ok(response);
+        }
+        Some(Fault::OtherRegion(region)) => {
+            let response = Response::builder().status(301).header("x-amz-bucket-region", *region);
+            return Ok(response.body(whole(Bytes::new())).unwrap());
         }
         Some(Fault::Answer(status, content)) => {
             let response = Response::builder().status(*status).header("etag", "\"1\"");

@@ -1,0 +1,73 @@
+//! The region of a bucket. A service refuses a request that is signed for another one, and names the right one in a header
+//! (<https://docs.aws.amazon.com/AmazonS3/latest/API/API_HeadBucket.html>). All further requests use that region.
+
+use std::sync::{Mutex, PoisonError};
+
+use hyper::{Response, Uri};
+
+const HEADER: &str = "x-amz-bucket-region";
+
+/// The region in the options, and the one that the service has named.
+#[derive(Debug)]
+pub struct Region {
+    pub configured: String,
+    current: Mutex<String>,
+}
+
+impl Region {
+    pub fn new(configured: &str) -> Region {
+        Region { configured: configured.to_owned(), current: Mutex::new(configured.to_owned()) }
+    }
+
+    /// The region of the next request.
+    pub fn current(&self) -> String {
+        self.current.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Adopts and returns the region that `response` names, if it refuses a request for the region `used`.
+    pub fn follow<B>(&self, used: &str, response: &Response<B>) -> Option<String> {
+        let named = response.headers().get(HEADER)?.to_str().ok()?;
+        // It can become a part of a host name.
+        let is_name = named.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_".contains(&it));
+        let is_refused = matches!(response.status().as_u16(), 301 | 307 | 400);
+        if !is_refused || !is_name || named.is_empty() || named == used {
+            return None;
+        }
+        named.clone_into(&mut self.current.lock().unwrap_or_else(PoisonError::into_inner));
+        Some(named.to_owned())
+    }
+
+    /// The address of a request in `region`. `None` if it stays the same, because only Amazon's hosts are known.
+    pub fn address_in(&self, region: &str, uri: &Uri) -> Option<Uri> {
+        let host_of = |region: &str| format!("s3.{region}.amazonaws.com");
+        let path =
+            uri.path_and_query().filter(|_| uri.host() == Some(&host_of(&self.configured)))?;
+        format!("https://{}{path}", host_of(region)).parse().ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_refusal_with_the_name_of_another_region_is_followed() {
+        let region = Region::new("us-east-1");
+        let follow = |status: u16, named: &str| {
+            let response = Response::builder().status(status).header(HEADER, named);
+            region.follow("us-east-1", &response.body(()).unwrap())
+        };
+        assert_eq!(follow(200, "eu-west-1"), None);
+        assert_eq!(follow(400, "us-east-1"), None);
+        assert_eq!(follow(301, "example.com/"), None);
+        assert_eq!(follow(301, "eu-west-1"), Some(region.current()));
+    }
+
+    #[test]
+    fn only_the_host_of_amazon_changes_with_the_region() {
+        let moved = |uri| Region::new("us-east-1").address_in("eu-west-1", &Uri::from_static(uri));
+        let expected = "https://s3.eu-west-1.amazonaws.com/b/k?versions=";
+        assert_eq!(moved("https://s3.us-east-1.amazonaws.com/b/k?versions=").unwrap(), expected);
+        assert_eq!(moved("https://s3.example.com/b/k"), None);
+    }
+}
