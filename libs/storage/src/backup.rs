@@ -18,8 +18,11 @@
 //!
 //! A backup without a local copy has other parts, and the same rules (`backup/direct.rs`).
 
+mod checksum;
 mod direct;
 mod fetch;
+mod marks;
+mod scrub;
 mod sums;
 
 use std::collections::{BTreeSet, HashMap};
@@ -39,6 +42,8 @@ use crate::runtime::blocking;
 use crate::versions::Stored;
 pub use direct::BlockingBucket;
 pub use fetch::{fetch, reset};
+pub use marks::has_marks;
+pub use scrub::verify_backup;
 pub use sums::Sums;
 
 /// Size of a part. A change near the end of a file sends at most one unchanged part again.
@@ -75,6 +80,9 @@ pub struct List {
     /// The head of a direct backup, which has no files.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     direct: Option<Head>,
+    /// Whether its object has changed since it was stored. A restore still tries to use it.
+    #[serde(skip)]
+    differs_from_checksum: bool,
 }
 
 impl List {
@@ -120,13 +128,17 @@ pub async fn newest(place: &Place) -> Result<Option<(u64, List)>> {
         let Some(number) = numbers.last() else { return Ok(None) };
         let name = list_name(*number);
         let Some(bytes) = place.get(&name).await? else { continue };
-        let list: List = serde_json::from_slice(&bytes)
+        let mut list: List = serde_json::from_slice(&bytes)
             .map_err(|error| damaged(place, &name, &format!("the list is malformed: {error}")))?;
+        list.differs_from_checksum = checksum::differs(&bytes);
         return match list.format {
             FORMAT..=FORMAT_COPIES if list.is_direct() != list.direct.is_some() => {
                 Err(damaged(place, &name, "the list does not fit its format"))
             }
             FORMAT..=FORMAT_COPIES => Ok(Some((*number, list))),
+            _ if list.differs_from_checksum => {
+                Err(damaged(place, &name, "the list differs from its checksum"))
+            }
             found => {
                 let detail = format!("{place}: the backup has format {found}; use a newer BlockDB");
                 Err(Error::new(Code::Unsupported, detail))
@@ -134,6 +146,11 @@ pub async fn newest(place: &Place) -> Result<Option<(u64, List)>> {
         };
     }
     Err(changed(place))
+}
+
+/// Whether the place has a backup, which may be damaged.
+pub async fn exists(place: &Place) -> Result<bool> {
+    Ok(!lists(place).await?.is_empty())
 }
 
 /// Like [`newest`]. Fails if the place has the backups of another database than the one with the id `database`.
@@ -196,7 +213,9 @@ pub async fn store(place: &Place, source: Source<'_>, lacks: &[u32]) -> Result<u
         None => (0, Vec::new()),
         Some((number, list)) => list.check_kind(place, false).map(|()| (number, list.files))?,
     };
-    let held = held_parts(place).await?;
+    let damaged = marks::confirmed(place).await?;
+    let mut held = held_parts(place).await?;
+    held.retain(|name, _| !damaged.contains(name));
     // A rule of the bucket may have deleted old objects.
     let is_held = |part: &Part| held.get(&part.object) == Some(&part.bytes);
     let parts_before = files_before.into_iter().flat_map(|file| file.parts).filter(is_held);
@@ -240,10 +259,12 @@ pub async fn store(place: &Place, source: Source<'_>, lacks: &[u32]) -> Result<u
         lacks: lacks.to_vec(),
         files,
         direct: None,
+        differs_from_checksum: false,
     };
     let parts = list.files.iter().flat_map(|file| &file.parts);
     let used: BTreeSet<&str> = parts.map(|part| part.object.as_str()).collect();
     complete(place, number, &list, &used).await?;
+    marks::remove(place, &damaged, &used).await?;
     Ok(number)
 }
 
@@ -279,7 +300,8 @@ async fn put_list(place: &Place, number: u64, list: &List) -> Result<()> {
         let detail = format!("{place}: another node has stored a backup at the same time");
         Error::new(Code::Unavailable, detail)
     };
-    let (name, text) = (list_name(number), to_json(list)?);
+    let name = list_name(number);
+    let text = checksum::with_checksum(&to_json(list)?);
     // A repeated request finds the object of the first one.
     if !place.put_new(&name, text.clone()).await? && place.get(&name).await? != Some(text) {
         return Err(overtaken());

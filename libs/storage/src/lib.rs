@@ -1,6 +1,7 @@
 //! Places outside of a database that keep its checkpoints, backups and archived segments: a folder, or a bucket of an S3-compatible service.
 //!
 //! [`verify_published`] compares a database with the checkpoints in a place, and [`restore()`] creates one from a backup there.
+//! [`verify_backup`] reads a backup without restoring it.
 //! [`https`] is the client with which all crates of BlockDB reach outsiders.
 //!
 //! A place holds objects: named sequences of bytes. An object is complete or absent, also after a crash.
@@ -53,6 +54,7 @@ pub use address::folder_of;
 use address::{Address, check_name, check_stored_name, folder_name};
 pub use archive::{check_archive, check_archive_with, options, reach_archive, with_archives};
 pub use audit::{PublishedOptions, verify_published};
+pub use backup::verify_backup;
 use folder::Folder;
 pub use options::PlaceOptions;
 pub use published::{Published, PublishedReport, name_of};

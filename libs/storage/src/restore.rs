@@ -97,7 +97,7 @@ pub fn restore(
 }
 
 /// Replaces the temporary folder `from` in an error by the address from which it was fetched.
-fn naming(address: &str, from: &Path, error: Error) -> Error {
+pub(crate) fn naming(address: &str, from: &Path, error: Error) -> Error {
     let (folder, address) = (from.display().to_string(), address.trim_end_matches('/'));
     let place = error.place().filter(|(path, _)| path.starts_with(from));
     match (error.code(), place) {

@@ -3,20 +3,21 @@
 //!
 //! The object `begun` names the progress of an interrupted run. Its parts remain until a run has stored this number.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use blockdb::hosting::backups::{self, Attempt, Bucket, Head, Sent};
+use blockdb::hosting::backups::{self, Attempt, Bucket, Head, Sent, behind_original};
 use blockdb::hosting::{Database, Hosted};
-use blockdb::{BackupReport, Code, Error, Keep, Result};
+use blockdb::{BackupReport, Code, Error, Keep, Reason, Result};
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use serde::{Deserialize, Serialize};
 
+use super::fetch::fetch_states;
 use super::{
-    FORMAT_COPIES, FORMAT_DIRECT, List, PARTS_AT_ONCE, complete, held_parts, may_keep_deleted,
-    newest, newest_of, random_id, send, to_json,
+    FORMAT_COPIES, FORMAT_DIRECT, List, PARTS_AT_ONCE, complete, held_parts, marks,
+    may_keep_deleted, newest, newest_of, random_id, send, to_json,
 };
 use crate::runtime::OwnRuntime;
 use crate::{Place, PlaceOptions};
@@ -27,12 +28,12 @@ const BEGUN: &str = "begun";
 /// A place for callers that block. It has a runtime of its own.
 #[derive(Debug)]
 pub struct BlockingBucket {
-    place: Place,
+    pub(super) place: Place,
     address: String,
     options: PlaceOptions,
     /// The place of the archive from which it has last copied, and its address.
     source: Mutex<Option<(String, Place)>>,
-    runtime: OwnRuntime,
+    pub(super) runtime: OwnRuntime,
 }
 
 /// The progress of an interrupted run.
@@ -56,12 +57,45 @@ impl BlockingBucket {
     }
 
     /// Stores the next direct backup of `database`, without the groups in `without`. Returns its time too, in microseconds since
-    /// 1970. The errors are those of `BackupManager::send_direct`.
+    /// 1970. Damaged parts are sent again if they are marked. The errors are those of `BackupManager::send_direct`.
     pub fn store(
         &self,
         database: &Database,
         keep: &Keep,
         without: &[u32],
+    ) -> Result<(BackupReport, i64)> {
+        let damaged = self.runtime.wait(|| marks::confirmed(&self.place))?;
+        let is_lost = |error: &Error| {
+            error.code() == Code::Corrupt || error.reason() == Some(Reason::ArchiveUnavailable)
+        };
+        let unrepaired = match self.store_replacing(database, keep, without, &damaged) {
+            Err(error) if !damaged.is_empty() && is_lost(&error) => error,
+            stored => return stored,
+        };
+        // Damage that the database cannot repair must not keep new records out of the backup.
+        self.runtime.wait(|| self.place.delete(BEGUN))?;
+        self.store_replacing(database, keep, without, &BTreeSet::new())?;
+        let place = &self.place;
+        Err(unrepaired.note(format!(
+            "the new state is stored, but the damaged backup in {place} is not repaired"
+        )))
+    }
+
+    /// Whether the backup has blocks that `database` lacks, so that it cannot continue this backup.
+    pub fn is_ahead_of(&self, database: &Database) -> Result<bool> {
+        match self.runtime.wait(|| fetch_states(&self.place))? {
+            Some(folder) => database.backups().is_behind_folder(folder.path()),
+            None => database.backups().is_behind_bucket(self),
+        }
+    }
+
+    /// One run that does not use the `damaged` objects.
+    fn store_replacing(
+        &self,
+        database: &Database,
+        keep: &Keep,
+        without: &[u32],
+        damaged: &BTreeSet<String>,
     ) -> Result<(BackupReport, i64)> {
         let (place, id) = (&self.place, Hosted(database).status().id.to_string());
         let last = self.runtime.wait(|| newest_of(place, &id))?;
@@ -84,10 +118,12 @@ impl BlockingBucket {
             self.runtime.wait(|| place.put(BEGUN, text))
         };
         let prefix = format!("parts/{number:012}-{}", random_id()?);
+        let mut intact = self.runtime.wait(|| held_parts(place))?;
+        intact.retain(|name, _| !damaged.contains(name));
         let sent = database.backups().send_direct(&Attempt {
             bucket: self,
             prefix: &prefix,
-            held: &self.runtime.wait(|| held_parts(place))?,
+            held: &intact,
             base: base.as_ref(),
             keep,
             without,
@@ -116,10 +152,12 @@ impl BlockingBucket {
             lacks: without.to_vec(),
             files: Vec::new(),
             direct: Some(head),
+            differs_from_checksum: false,
         };
         let used = objects.keys().map(String::as_str).collect();
         self.runtime.wait(|| async {
             complete(place, number, &list, &used).await?;
+            marks::remove(place, damaged, &used).await?;
             place.delete(BEGUN).await.map_err(|error| error.note("the new backup is stored"))
         })?;
         let may_keep_erased = self.runtime.wait(|| async { Ok(may_keep_deleted(place).await) })?;
@@ -130,12 +168,7 @@ impl BlockingBucket {
     fn give_up(&self, error: Error, is_continued: bool, is_taken_over: bool) -> Error {
         let (place, code) = (&self.place, error.code());
         let error = match code {
-            Code::IntegrityViolation if is_taken_over => Error::new(
-                Code::PreconditionFailed,
-                format!(
-                    "this database was restored, and the backup in {place} has later records of its original; use a new destination"
-                ),
-            ),
+            Code::IntegrityViolation if is_taken_over => behind_original(&self.address),
             _ => error,
         };
         if !is_continued || matches!(code, Code::Unavailable | Code::Closed) {

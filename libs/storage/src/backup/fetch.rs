@@ -10,6 +10,7 @@ use std::time::Duration;
 use blockdb::{Code, Error, Result};
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
+use tempfile::TempDir;
 use tokio::time::{Instant, sleep};
 
 use super::sums::{self, Sum};
@@ -29,11 +30,29 @@ struct Received<'a> {
     files: HashMap<String, Vec<Part>>,
     /// When the last part or the first list was received; `None` before that list.
     last: Option<Instant>,
+    /// Whether the files of the collections are left out.
+    omits_ledgers: bool,
 }
 
 /// Writes the files of the newest backup into the new folder `folder`.
 pub async fn fetch(place: &Place, folder: &Path) -> Result<()> {
-    Received { folder, files: HashMap::new(), last: None }.complete(place).await
+    Received { folder, files: HashMap::new(), last: None, omits_ledgers: false }
+        .complete(place)
+        .await
+}
+
+/// Returns a temporary folder with the keys and states of the newest backup. `None` unless it was sent from a local copy.
+pub(super) async fn fetch_states(place: &Place) -> Result<Option<TempDir>> {
+    if newest(place).await?.is_none_or(|(_, list)| list.is_direct()) {
+        return Ok(None);
+    }
+    let unmade = |error| Error::storage("create a folder in", &std::env::temp_dir(), error);
+    let temporary = tempfile::tempdir().map_err(unmade)?;
+    let folder = temporary.path();
+    Received { folder, files: HashMap::new(), last: None, omits_ledgers: true }
+        .complete(place)
+        .await?;
+    Ok(Some(temporary))
 }
 
 /// Changes the local copy in `folder` into the newest backup, whose list is `list`. Only the parts from the first difference
@@ -41,7 +60,7 @@ pub async fn fetch(place: &Place, folder: &Path) -> Result<()> {
 pub async fn reset(place: &Place, list: List, folder: &Path) -> Result<()> {
     let root = folder.to_owned();
     let files = blocking(move || keep_matching(&root, list)).await?;
-    Received { folder, files, last: None }.complete(place).await
+    Received { folder, files, last: None, omits_ledgers: false }.complete(place).await
 }
 
 /// Cuts each file in `folder` at the first part that differs from `list`. Returns the parts that remain.
@@ -77,7 +96,8 @@ impl Received<'_> {
             return Err(Error::new(Code::NotFound, format!("there is no backup in {place}")));
         };
         list.check_kind(place, false)?;
-        let files = list.files;
+        let mut files = list.files;
+        files.retain(|file| !(self.omits_ledgers && file.path.starts_with("collections/")));
         self.last.get_or_insert_with(Instant::now);
         // The list may have been changed by others, and must not name files elsewhere.
         let is_inside = |path: &str| {
@@ -139,7 +159,7 @@ impl Received<'_> {
 }
 
 /// Returns the content of a part of the backup `number`. Fails with `unavailable` if a new backup has deleted it.
-async fn receive(place: &Place, number: u64, part: &Part) -> Result<Bytes> {
+pub(super) async fn receive(place: &Place, number: u64, part: &Part) -> Result<Bytes> {
     let Some(bytes) = place.get(&part.object).await? else {
         // A backup deletes parts after its list is stored.
         return Err(match lists(place).await?.last() == Some(&number) {

@@ -1,0 +1,20 @@
+//! The checksum of a list: a last field with the hash of all bytes before it. Earlier versions ignore this field, and write none.
+
+use bytes::Bytes;
+
+use super::sha256;
+
+const FIELD: &str = ",\"checksum\":\"";
+
+/// Adds the checksum to a JSON object that has other fields.
+pub(super) fn with_checksum(object: &[u8]) -> Bytes {
+    let fields = object.strip_suffix(b"}").expect("a list is a JSON object");
+    [fields, FIELD.as_bytes(), sha256(fields).as_bytes(), b"\"}"].concat().into()
+}
+
+/// Whether `object` has a checksum, and differs from it.
+pub(super) fn differs(object: &[u8]) -> bool {
+    let text = String::from_utf8_lossy(object);
+    let parts = text.rsplit_once(FIELD);
+    parts.is_some_and(|(fields, sum)| !sum.starts_with(&sha256(fields.as_bytes())))
+}

@@ -1,0 +1,51 @@
+//! The marks of damage in a bucket: the empty object `damaged/<name>` for each damaged object. The next backup treats a marked part as
+//! missing, and so sends it again. The damaged one stays until a list without it is stored.
+
+use std::collections::BTreeSet;
+
+use blockdb::Result;
+use bytes::Bytes;
+
+use super::sha256;
+use crate::Place;
+
+const FOLDER: &str = "damaged/";
+
+/// Whether the backup in `place` has marked damage.
+pub async fn has_marks(place: &Place) -> Result<bool> {
+    Ok(!place.list(FOLDER).await?.is_empty())
+}
+
+pub(super) async fn add(place: &Place, names: &[String]) -> Result<()> {
+    for name in names {
+        place.put(&format!("{FOLDER}{name}"), Bytes::new()).await?;
+    }
+    Ok(())
+}
+
+/// The marked objects that are damaged when they are read again. Removes the other marks.
+pub(super) async fn confirmed(place: &Place) -> Result<BTreeSet<String>> {
+    let mut damaged = BTreeSet::new();
+    for mark in place.list(FOLDER).await? {
+        let name = mark.name.strip_prefix(FOLDER).unwrap_or(&mark.name);
+        // Lists and copies from the archive are not named by their hashes. Replacing them loses nothing.
+        if place.get(name).await?.is_some_and(|content| name.ends_with(&sha256(&content))) {
+            place.delete(&mark.name).await?;
+        } else {
+            damaged.insert(name.to_owned());
+        }
+    }
+    Ok(damaged)
+}
+
+/// Removes the marks of the `damaged` objects that the newest backup has not `used`.
+pub(super) async fn remove(
+    place: &Place,
+    damaged: &BTreeSet<String>,
+    used: &BTreeSet<&str>,
+) -> Result<()> {
+    for name in damaged.iter().filter(|name| !used.contains(name.as_str())) {
+        place.delete(&format!("{FOLDER}{name}")).await?;
+    }
+    Ok(())
+}
