@@ -145,7 +145,8 @@ impl Cli {
     #[cfg(feature = "server")]
     pub fn options_to_serve(&self, config: &blockdb_server::Config) -> Result<Options> {
         let server = &config.server;
-        let options = server_folder::with_master_key(options(), config)?;
+        let options =
+            server_folder::with_master_key(config.archive.give_access(options()), config)?;
         let options = self.as_command(options)?.memory_mb(server.memory_mb.into());
         let options = options.durability(blockdb::Durability::parse(&server.durability)?);
         Ok(match config.archive.for_engine() {
@@ -228,7 +229,7 @@ impl Cli {
     pub fn options(&self) -> Result<Options> {
         #[cfg(feature = "server")]
         if let Some(config) = self.settings_with_key()? {
-            return server_folder::with_master_key(options(), &config);
+            return server_folder::with_master_key(config.archive.give_access(options()), &config);
         }
         Ok(options())
     }

@@ -2,6 +2,7 @@
 //! files, environment variables and flags to the defaults. The table in `docs/reference/configuration.md` is generated from this
 //! list.
 
+mod buckets;
 mod file;
 pub mod hosts;
 mod level;
@@ -183,13 +184,16 @@ settings! {
     }
     /// Copies of signed checkpoints outside of the server. See `docs/audit/published.md`.
     publish: PublishSettings {
-        /// Folder or bucket for the copies, as `/mnt/audit` or `s3://audit/checkpoints`. Empty to publish none. The
-        /// credentials of a bucket are in `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`.
+        /// Folder or bucket for the copies, as `/mnt/audit` or `s3://audit/checkpoints`. Empty to publish none.
         live place: String = String::new();
         /// URL of an S3-compatible service. It replaces the one in `AWS_ENDPOINT_URL`.
         live endpoint: String = String::new();
         /// Region of the bucket. It replaces the one in `AWS_REGION`.
         live region: String = String::new();
+        /// File with the lines `AWS_ACCESS_KEY_ID=…` and `AWS_SECRET_ACCESS_KEY=…`. It replaces these variables.
+        live credentials: String = String::new();
+        /// PEM file with the certificate authority of the service. It replaces the one in `AWS_CA_BUNDLE`.
+        live authority: String = String::new();
         /// Object lock keeps the stored version of a copy for this number of days. The bucket must have object lock. 0 to set no retention.
         live retain_days: u32 = 0;
         /// Interval at which new checkpoints are copied.
@@ -201,6 +205,14 @@ settings! {
     backup: BackupSettings {
         /// Where to store them: the absolute path of a folder, or `s3://bucket/prefix`. Empty to make none.
         live place: String = String::new();
+        /// URL of an S3-compatible service. It replaces the one in `AWS_ENDPOINT_URL`.
+        live endpoint: String = String::new();
+        /// Region of the bucket. It replaces the one in `AWS_REGION`.
+        live region: String = String::new();
+        /// File with the lines `AWS_ACCESS_KEY_ID=…` and `AWS_SECRET_ACCESS_KEY=…`. It replaces these variables.
+        live credentials: String = String::new();
+        /// PEM file with the certificate authority of the service. It replaces the one in `AWS_CA_BUNDLE`.
+        live authority: String = String::new();
         /// When to make them: an interval, as `6h` or `30m`, or a time of day, as `03:30` (UTC) or `03:30 Europe/Berlin`.
         live schedule: String = "6h".to_owned();
         /// Folder for a local copy from which a backup in a bucket is stored. It needs about as much space as the
@@ -229,6 +241,10 @@ settings! {
         start endpoint: String = String::new();
         /// Region of the bucket. It replaces the one in `AWS_REGION`.
         start region: String = String::new();
+        /// File with the lines `AWS_ACCESS_KEY_ID=…` and `AWS_SECRET_ACCESS_KEY=…`. It replaces these variables.
+        start credentials: String = String::new();
+        /// PEM file with the certificate authority of the service. It replaces the one in `AWS_CA_BUNDLE`.
+        start authority: String = String::new();
         /// A segment moves when its newest record has this age, as `90d`. Empty for no such rule.
         start after: String = String::new();
         /// The oldest segments move while the ledger of their collection takes more local space, in MiB. 0 for no such rule.
@@ -375,7 +391,7 @@ impl Limits {
 impl ArchiveTable {
     /// The settings for the database. `None` if this table sets nothing.
     pub fn for_engine(&self) -> Option<ArchiveSettings> {
-        let ArchiveTable { place, endpoint, region, after, local_mb, bring_back, backups } =
+        let ArchiveTable { place, endpoint, region, after, local_mb, bring_back, backups, .. } =
             self.clone();
         let settings =
             ArchiveSettings { place, endpoint, region, after, local_mb, bring_back, backups };
@@ -435,7 +451,9 @@ impl Config {
         cosigning::settings::read(&self.witness)?;
         publishing::open(&self.publish)?;
         backups::check(&self.backup)?;
-        self.archive.for_engine().iter().try_for_each(blockdb_storage::check_archive)?;
+        if let Some(archive) = self.archive.for_engine() {
+            blockdb_storage::check_archive_with(&archive, &self.archive.place_options())?;
+        }
         timestamping::check(&self.timestamp)?;
         following::check(&self.follow)?;
         let TlsSettings { certificate, key, authority, node_certificate, node_key, .. } = &self.tls;

@@ -11,6 +11,7 @@
 //!
 //! The settings are written last, so a server never starts from the folder of an interrupted run.
 
+mod buckets;
 mod existing;
 mod folder;
 
@@ -138,6 +139,7 @@ fn config_for(root: &Path, choices: &Choices) -> Result<Config> {
         return Err(Error::invalid(detail));
     }
     config.check()?;
+    buckets::describe_and_test(&mut config)?;
     Ok(config)
 }
 

@@ -8,10 +8,13 @@
 //!
 //! Each node of a cluster looks at the place when a backup is due, and makes it if the place lacks it. The followers have
 //! different delays, and the leader has the longest one. So one node makes the backup, and another one takes over if it does
-//! not.
+//! not. Between backups, `scrubbing.rs` reads them.
 
+mod memory;
 mod plan;
 mod schedule;
+mod scrubbing;
+mod target;
 
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -32,6 +35,7 @@ use crate::config::places::{LOCAL_BACKUPS, is_next_to};
 use crate::running::Running;
 use crate::tasks::spawn_blocking;
 use plan::{Plan, Stored};
+use scrubbing::Scrubbing;
 
 /// How often the schedule is looked at.
 const LOOK: Duration = Duration::from_secs(1);
@@ -46,7 +50,7 @@ const AHEAD_US_MAX: i64 = 600 * 1_000_000;
 #[derive(Debug, Default)]
 pub struct Backups {
     plan: ArcSwapOption<Plan>,
-    /// Held while a backup is made.
+    /// Held while a backup is made or read.
     turn: TurnMutex<Stored>,
     state: Mutex<State>,
     is_stopping: watch::Sender<bool>,
@@ -83,6 +87,8 @@ pub struct State {
     /// The schedule makes no attempt before this time.
     again_us: i64,
     pause: Option<Duration>,
+    /// Only the holder of the turn changes it.
+    scrubbing: Scrubbing,
 }
 
 /// The state for `/health/ready`.
@@ -205,11 +211,9 @@ impl Backups {
             // This fails only if the sender was dropped. Then the server has ended.
             let _ = is_stopping.wait_for(|is_stopping| *is_stopping).await;
         };
-        let has_earlier = self.lock().last_us.is_some();
+        let mut scrubbing = self.lock().scrubbing.clone();
         let work = async {
-            if has_earlier {
-                plan.require_folder().await?;
-            }
+            scrubbing.inspect(plan, database).await?;
             self.warn_if_local(database).await;
             plan.run(database, stored).await
         };
@@ -220,12 +224,35 @@ impl Backups {
         if let Some(warning) = done.as_ref().ok().and_then(|(report, _)| report.warning()) {
             tracing::warn!("{warning}");
         }
+        scrubbing
+            .note_attempt(plan, database, done.as_ref().ok().map(|(_, time_us)| *time_us))
+            .await;
+        self.set_scrubbing(plan, scrubbing);
         let now_us = clock.wall_us();
         let mut state = self.lock();
         match self.plan.load_full() {
             Some(now) if Arc::ptr_eq(&now, plan) => state.note(plan, done, began_us, now_us),
             // The settings have changed meanwhile, so the state describes another place.
             _ => done.map(|(report, _)| report),
+        }
+    }
+
+    /// Stores what was found in the place of `plan`, unless the settings have changed meanwhile.
+    fn set_scrubbing(&self, plan: &Arc<Plan>, scrubbing: Scrubbing) {
+        let mut state = self.lock();
+        if self.plan.load_full().is_some_and(|now| Arc::ptr_eq(&now, plan)) {
+            state.scrubbing = scrubbing;
+        }
+    }
+
+    /// Looks at the place and reads a slice of its backup, if this is due.
+    async fn scrub_if_due(&self, database: &Arc<Database>) {
+        let Some(plan) = self.plan.load_full() else { return };
+        let Ok(_turn) = self.turn.try_lock() else { return };
+        let State { mut scrubbing, last_us, .. } = self.lock().clone();
+        if scrubbing.is_due(database) {
+            scrubbing.look(&plan, database, last_us).await;
+            self.set_scrubbing(&plan, scrubbing);
         }
     }
 
@@ -253,6 +280,11 @@ impl Backups {
         // Another node may have made it meanwhile.
         match plan.newest(database).await {
             Ok(newest) => {
+                if newest.is_some() {
+                    let mut scrubbing = self.lock().scrubbing.clone();
+                    scrubbing.note_backups(database).await;
+                    self.set_scrubbing(&plan, scrubbing);
+                }
                 let (mut state, (last_us, lacks)) = (self.lock(), newest.unzip());
                 state.note_last(&plan, last_us, now_us);
                 state.lacks = lacks.unwrap_or_default();
@@ -294,7 +326,8 @@ impl State {
     fn is_turn(&self, now_us: i64, rank: i64) -> bool {
         // The first look after a start finds the last backup, so it does not wait.
         let delay_us = if self.has_looked { rank * TURN_US } else { 0 };
-        now_us >= self.due_us.saturating_add(delay_us).max(self.again_us)
+        let due_us = self.due_us.min(self.scrubbing.repair_due_us.unwrap_or(i64::MAX));
+        now_us >= due_us.saturating_add(delay_us).max(self.again_us)
     }
 
     /// Notes the newest state in the place, and when the next backup is due. After the clock of the machine was wrong, the
@@ -339,6 +372,9 @@ impl State {
             self.again_us = now_us.saturating_add(PAUSES.after(None).as_micros() as i64);
             return;
         }
+        if error.code() == Code::Corrupt && self.failure.is_none() {
+            self.scrubbing.hasten();
+        }
         self.failed += 1;
         self.failure = Some(error.to_string());
         let pause = PAUSES.after(self.pause);
@@ -351,8 +387,15 @@ impl State {
         self.failure.clone().or_else(|| partial(&self.lacks))
     }
 
-    /// A message for operators if the next backup is late by more than `minutes_max`, or if the last one is partial.
+    /// A message for operators if the backups are gone, damaged, partial, or late by more than `minutes_max`.
     pub fn complaint(&self, now_us: i64, minutes_max: u32) -> Option<String> {
+        let found = self.scrubbing.complaint(now_us, self.failure.as_deref());
+        let all = self.lateness(now_us, minutes_max).into_iter().chain(found);
+        all.reduce(|first, second| format!("{first}. Also, {second}"))
+    }
+
+    /// The message if the next backup is late by more than `minutes_max`, or if the last one is partial.
+    fn lateness(&self, now_us: i64, minutes_max: u32) -> Option<String> {
         let late_us = now_us.saturating_sub(self.due_us);
         if late_us <= i64::from(minutes_max) * 60_000_000 {
             return partial(&self.lacks);
@@ -398,6 +441,7 @@ pub async fn run(running: Arc<Running>) {
         if running.app.backups.lock().is_local.is_none() {
             running.app.backups.warn_if_local(database).await;
         }
+        running.app.backups.scrub_if_due(database).await;
         running.app.backups.run_if_due(database, rank).await;
     }
 }

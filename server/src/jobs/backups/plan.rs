@@ -14,22 +14,23 @@ use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::fs::File;
 use std::io::{ErrorKind, Write};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use blockdb::hosting::backups::taken_over;
+use blockdb::hosting::backups::{behind_original, taken_over};
 use blockdb::hosting::node::LocalReplica;
 use blockdb::hosting::system::{RealVfs, Vfs};
 use blockdb::hosting::{Database, Hosted};
 use blockdb::{BackupReport, Code, Error, Keep, Result, Timestamp};
 use blockdb_storage::backup::{self, BlockingBucket, List, Source, Sums};
 use blockdb_storage::runtime::blocking;
-use blockdb_storage::{Place, PlaceOptions, folder_of};
+use blockdb_storage::{Place, PlaceOptions};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
 use super::schedule::Schedule;
+use super::target::Target;
 use crate::config::BackupSettings;
 
 /// How long other nodes wait for one that has stopped in the middle of a backup. It repeats its claim more often.
@@ -50,16 +51,10 @@ pub struct Plan {
     /// The groups that they leave out, in ascending order.
     pub without: Vec<u32>,
     keep: Keep,
-    target: Target,
+    /// Where they are stored.
+    pub target: Target,
     /// The restored database that may continue the backups of its original.
     take_over: String,
-}
-
-#[derive(Debug)]
-enum Target {
-    Folder(PathBuf),
-    Bucket { place: Place, copy: PathBuf },
-    Direct(Place),
 }
 
 /// What this process knows about the local copy, so that unchanged files are not read again.
@@ -87,7 +82,7 @@ impl Plan {
         if settings.place.is_empty() {
             return Ok(None);
         }
-        let target = target(settings)?;
+        let target = Target::new(settings)?;
         let keep = Keep {
             last: settings.keep_last,
             daily: settings.keep_daily,
@@ -105,38 +100,16 @@ impl Plan {
 
     /// Backups in `place`, as if it were a bucket.
     #[cfg(test)]
-    pub fn for_test(place: Place, copy: PathBuf) -> Plan {
+    pub fn for_test(place: Place, copy: std::path::PathBuf) -> Plan {
         let (schedule, keep) =
             (Schedule::Every(3_600_000_000), Keep { last: 1000, ..Keep::default() });
-        let target = Target::Bucket { place, copy };
+        let target = Target::Bucket { place, options: PlaceOptions::default(), copy };
         Plan { schedule, without: Vec::new(), keep, target, take_over: String::new() }
     }
 
     /// Whether the backups are in the folder `dir`.
     pub fn uses(&self, dir: &Path) -> bool {
         matches!(&self.target, Target::Folder(own) if own.as_path() == dir)
-    }
-
-    /// Fails if the folder of the backups is missing or empty, as it is below a lost mount.
-    pub async fn require_folder(&self) -> Result<()> {
-        let Target::Folder(dir) = &self.target else { return Ok(()) };
-        let dir = dir.clone();
-        blocking(move || {
-            let is_gone = match RealVfs.list(&dir) {
-                Ok(entries) => entries.is_empty(),
-                Err(error) if error.kind() == ErrorKind::NotFound => true,
-                Err(error) => return Err(Error::storage("read", &dir, error)),
-            };
-            if !is_gone {
-                return Ok(());
-            }
-            let detail = format!(
-                "the earlier backups in {} are gone; mount it again. To begin without them, set another backup.place or restart the server",
-                dir.display()
-            );
-            Err(Error::new(Code::PreconditionFailed, detail))
-        })
-        .await
     }
 
     /// Returns when the newest backup was made, in microseconds since 1970, and the groups that it lacks. `None` if the place has no backup.
@@ -152,24 +125,24 @@ impl Plan {
                 let (times, lacks) = blocking(read).await?;
                 Ok(times.last().map(|time| (time.micros(), lacks)))
             }
-            Target::Bucket { place, copy } => {
+            Target::Bucket { place, copy, .. } => {
                 let Some(list) = self.own_list(database, place).await? else { return Ok(None) };
                 let (copy, last) = (copy.clone(), list.copy);
                 blocking(move || remove_replaced(&copy, &last)).await?;
                 Ok(Some((list.time_us, list.lacks)))
             }
-            Target::Direct(place) => {
+            Target::Direct { place, .. } => {
                 Ok(self.own_list(database, place).await?.map(|list| (list.time_us, list.lacks)))
             }
         }
     }
 
     /// The newest list in `place`. Fails if these settings cannot continue it.
-    async fn own_list(&self, database: &Database, place: &Place) -> Result<Option<List>> {
+    async fn own_list(&self, database: &Arc<Database>, place: &Place) -> Result<Option<List>> {
         let newest = backup::newest_of(place, &database_id(database)).await?;
         let Some((_, list)) = newest else { return Ok(None) };
-        self.check_owner(database, list.incarnation)?;
-        list.check_kind(place, matches!(self.target, Target::Direct(_)))?;
+        self.check_owner(database, list.incarnation).await?;
+        list.check_kind(place, matches!(self.target, Target::Direct { .. }))?;
         Ok(Some(list))
     }
 
@@ -181,7 +154,7 @@ impl Plan {
     ) -> Result<(BackupReport, i64)> {
         match &self.target {
             Target::Folder(dir) => self.back_up(database, dir).await,
-            Target::Bucket { place, copy } => {
+            Target::Bucket { place, copy, .. } => {
                 // Before the claim, which would delay the backups of the owner.
                 self.own_list(database, place).await?;
                 let dir = copy.clone();
@@ -189,21 +162,26 @@ impl Plan {
                 claimed(place, &id, database, self.store(database, (place, copy, &id), stored))
                     .await
             }
-            Target::Direct(place) => {
+            Target::Direct { place, options } => {
                 self.own_list(database, place).await?;
                 // A node that was killed need not wait for the end of its own claim.
                 let member = LocalReplica(database).restart_member();
                 let id = format!("node-{}", member.map_or(0, |member| member.identity.node));
-                claimed(place, &id, database, self.send(database, place)).await
+                claimed(place, &id, database, self.send(database, place, options.clone())).await
             }
         }
     }
 
-    async fn send(&self, database: &Arc<Database>, place: &Place) -> Result<(BackupReport, i64)> {
+    async fn send(
+        &self,
+        database: &Arc<Database>,
+        place: &Place,
+        options: PlaceOptions,
+    ) -> Result<(BackupReport, i64)> {
         let (database, address) = (database.clone(), place.to_string());
         let (keep, without) = (self.keep, self.without.clone());
         blocking(move || {
-            let bucket = BlockingBucket::open(&address, &PlaceOptions::default())?;
+            let bucket = BlockingBucket::open(&address, &options)?;
             bucket.store(&database, &keep, &without)
         })
         .await
@@ -246,16 +224,16 @@ impl Plan {
 
     /// Fails if another copy of the database, with the incarnation `found`, has made the last backup. A restored database is
     /// often a trial that has the settings of its original, so the setting must name this one restore.
-    fn check_owner(&self, database: &Database, found: Option<u64>) -> Result<()> {
+    async fn check_owner(&self, database: &Arc<Database>, found: Option<u64>) -> Result<()> {
         let own = database.incarnation();
         let name = format!("restore-{own}");
-        let place = match &self.target {
-            Target::Folder(dir) => dir.display().to_string(),
-            Target::Bucket { place, .. } | Target::Direct(place) => place.to_string(),
-        };
+        let place = self.target.to_string();
         match found {
             Some(found) if found > own => Err(taken_over(&place, found)),
             Some(found) if found < own && self.take_over != name => {
+                if self.target.is_ahead_of(database).await? {
+                    return Err(behind_original(&place));
+                }
                 let detail = format!(
                     "this database is a restored copy, and {place} has the backups of its original; set backup.place to \
                      a new destination, or, if the original is gone for good, set backup.take_over = \"{name}\""
@@ -268,7 +246,12 @@ impl Plan {
 
     async fn check_folder(&self, database: &Arc<Database>, dir: &Path) -> Result<()> {
         let (reader, dir) = (database.clone(), dir.to_owned());
-        self.check_owner(database, blocking(move || reader.backups().incarnation_in(&dir)).await?)
+        let owner = blocking(move || match reader.backups().incarnation_in(&dir) {
+            Ok(Some(owner)) => Ok(Some(owner)),
+            // Damage can hide the owner.
+            _ => reader.backups().repair(&dir).and_then(|()| reader.backups().incarnation_in(&dir)),
+        });
+        self.check_owner(database, owner.await?).await
     }
 
     async fn back_up(&self, database: &Arc<Database>, dir: &Path) -> Result<(BackupReport, i64)> {
@@ -322,30 +305,6 @@ async fn prepare(
         Error::new(Code::Unavailable, detail)
     };
     check(expected).await?.ok_or_else(changed)
-}
-
-fn target(settings: &BackupSettings) -> Result<Target> {
-    let BackupSettings { place, copy, .. } = settings;
-    if place.starts_with("s3://") {
-        if !copy.is_empty() && !Path::new(copy).is_absolute() {
-            return Err(Error::invalid(format!(
-                "backup.copy is invalid: use an absolute path instead of {copy:?}, or remove the setting"
-            )));
-        }
-        let place = Place::open(place, &PlaceOptions::default())
-            .map_err(|error| Error::invalid(format!("backup.place: {}", error.detail())))?;
-        return Ok(match copy.is_empty() {
-            true => Target::Direct(place),
-            false => Target::Bucket { place, copy: PathBuf::from(copy) },
-        });
-    }
-    let folder = folder_of(place).unwrap_or_else(|| PathBuf::from(place));
-    match folder.is_absolute() {
-        true => Ok(Target::Folder(folder)),
-        false => Err(Error::invalid(
-            "backup.place is invalid: use the absolute path of a folder, or s3://bucket/prefix",
-        )),
-    }
 }
 
 fn database_id(database: &Database) -> String {

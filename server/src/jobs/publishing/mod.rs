@@ -34,13 +34,10 @@ pub fn open(settings: &PublishSettings) -> Result<Option<Place>> {
     if settings.place.is_empty() {
         return Ok(None);
     }
-    let set = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
     let options = PlaceOptions {
-        endpoint: set(&settings.endpoint),
-        region: set(&settings.region),
         retain_days: Some(settings.retain_days).filter(|days| *days > 0),
         timeout: Some(ms(settings.timeout_ms)),
-        ..PlaceOptions::default()
+        ..settings.place_options()
     };
     let place = Place::open(&settings.place, &options);
     place.map(Some).map_err(|error| Error::invalid(format!("publish.place: {}", error.detail())))

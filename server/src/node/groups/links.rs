@@ -16,7 +16,6 @@ use blockdb::{Code, Error, Result};
 use blockdb_proto::cluster::calls_client::CallsClient;
 use blockdb_proto::cluster::calls_server::Calls;
 use blockdb_proto::cluster::{CallRequest, CallResponse};
-use blockdb_storage::PlaceOptions;
 use blockdb_storage::backup::BlockingBucket;
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -240,6 +239,8 @@ impl Links for Network {
     }
 
     fn open_bucket(&self, address: &str) -> Result<Box<dyn Bucket>> {
-        Ok(Box::new(BlockingBucket::open(address, &PlaceOptions::default())?))
+        let starting = || Error::new(Code::Unavailable, "the node is starting or stopping");
+        let groups = self.groups.get().and_then(Weak::upgrade).ok_or_else(starting)?;
+        Ok(Box::new(BlockingBucket::open(address, &groups.config.load().backup.place_options())?))
     }
 }

@@ -1,0 +1,93 @@
+//! What a node remembers about the destination of its backups, in the file `global_metadata/backups`. No backup contains this file, so
+//! a restored database begins without it.
+
+use std::path::{Path, PathBuf};
+
+use blockdb::hosting::backups::ScrubCursor;
+use blockdb::hosting::node::LocalReplica;
+use blockdb::hosting::system::{read_found, replace_file};
+use blockdb::hosting::{Database, Hosted};
+use blockdb::{Code, Error, Result};
+use serde::{Deserialize, Serialize};
+
+/// The file has a few short texts.
+const FILE_BYTES_MAX: usize = 64 << 10;
+
+/// The content of the file. Times are microseconds since 1970.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PlaceMemory {
+    /// The destination. All other fields begin again with another one.
+    pub place: String,
+    /// Whether it has had a backup of this database.
+    pub had_backups: bool,
+    /// The folder of the database that has made them.
+    pub folder: String,
+    /// Whether this database was found to be a copy of the one in `folder`.
+    pub is_copy: bool,
+    /// The time of the last state that this node has stored.
+    pub made_us: Option<i64>,
+    /// When the last pass of the scrub began.
+    pub pass_began_us: Option<i64>,
+    /// Where this pass continues. `None` if it is complete.
+    pub cursor: Option<ScrubCursor>,
+    /// Whether the backup has marked damage.
+    pub is_damaged: bool,
+    /// When the last damage was repaired.
+    pub repaired_us: Option<i64>,
+}
+
+impl PlaceMemory {
+    /// The path of the file.
+    pub fn path(database: &Database) -> PathBuf {
+        Hosted(database).dir().join("global_metadata").join("backups")
+    }
+
+    /// Reads the memory of `place`. A damaged file is logged and counts as missing, because it must not stop backups.
+    pub fn load(database: &Database, place: &str) -> Result<PlaceMemory> {
+        let path = PlaceMemory::path(database);
+        let parse = |bytes: Vec<u8>| {
+            serde_json::from_slice(&bytes)
+                .map_err(|error| Error::corrupt(&path, 0, error.to_string()))
+        };
+        let bytes = read_found(&*Hosted(database).host().vfs, &path, FILE_BYTES_MAX);
+        let found: Option<PlaceMemory> = match bytes.and_then(|it| it.map(parse).transpose()) {
+            Err(error) if error.code() == Code::Corrupt => {
+                tracing::warn!(%error, "the server does not remember its earlier backups");
+                None
+            }
+            found => found?,
+        };
+        let new = || PlaceMemory { place: place.to_owned(), ..PlaceMemory::default() };
+        Ok(found.filter(|memory| memory.place == place).unwrap_or_else(new))
+    }
+
+    /// Replaces the file.
+    pub fn store(&self, database: &Database) -> Result<()> {
+        let bytes = serde_json::to_vec(self).expect("texts and numbers have a form in JSON");
+        replace_file(&*Hosted(database).host().vfs, &PlaceMemory::path(database), &bytes)
+    }
+
+    /// Notes the folder of the database, unless the same database still runs in the remembered one. Then this one is a copy.
+    pub fn with_folder(mut self, database: &Database) -> Result<PlaceMemory> {
+        let hosted = Hosted(database);
+        let vfs = &hosted.host().vfs;
+        let failed = |error| Error::storage("inspect", hosted.dir(), error);
+        let own = vfs.resolve(hosted.dir()).map_err(failed)?;
+        let other = Path::new(&self.folder);
+        // All nodes of a cluster have the same database.
+        let is_node = LocalReplica(database).restart_member().is_some();
+        if !is_node && self.had_backups && !self.folder.is_empty() && other != own {
+            // A folder that is gone or cannot be read proves nothing. A mount can give one folder two paths.
+            let system = other.join("collections").join(hosted.status().id.folder());
+            let own_id = vfs.birth(&own).map_err(failed)?.id;
+            self.is_copy |= vfs.list(&system).is_ok()
+                && vfs.birth(other).is_ok_and(|birth| birth.id != own_id)
+                && vfs.is_locked(&other.join("LOCK")).is_ok_and(|is_locked| is_locked);
+        }
+        if !self.is_copy {
+            self.folder = own.to_string_lossy().into_owned();
+        }
+        Ok(self)
+    }
+}
