@@ -21,7 +21,7 @@ pub enum Failure {
     Error(Error),
     /// A receipt is invalid.
     Refused(Error),
-    /// A monitor has open alarms, or a time stamp or an answer is invalid. The error has its own advice.
+    /// A monitor has open alarms, a backup is damaged, or a time stamp or an answer is invalid. The error has its own advice.
     Alarm(Error),
     /// Standard output could not be written.
     Output(std::io::Error),

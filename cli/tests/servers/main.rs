@@ -7,6 +7,7 @@ mod shell;
 
 mod alarms;
 mod answers;
+mod buckets;
 mod certs;
 mod crowd;
 mod direct_backups;
@@ -19,6 +20,7 @@ mod network;
 mod older_copy;
 mod operator;
 mod restore;
+mod scrubs;
 mod serve;
 mod server_folder;
 mod server_kill;

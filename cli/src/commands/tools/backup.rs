@@ -1,15 +1,15 @@
 //! `backup`: copies the current state of the database into a folder. Later backups to the same folder add only new
-//! data.
+//! data. With `--verify`, it reads a backup instead.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-use blockdb::{Db, Error, ScheduledBackups};
-use blockdb_transfer::files::check_output;
+use blockdb::{Code, Db, Error, MasterKey, Options, Result, ScheduledBackups, VerifiedBackup};
+use blockdb_transfer::files::{check_output, open};
 use clap::Args;
 
 use crate::args::Cli;
-use crate::exit::Outcome;
-use crate::output::{Output, note};
+use crate::exit::{Failure, Outcome};
+use crate::output::{Output, note, printable};
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -17,6 +17,7 @@ Example:
   blockdb backup /mnt/backup/shop
   blockdb --db shop-again restore /mnt/backup/shop
   blockdb --db http://127.0.0.1:7420 backup --now
+  blockdb backup --verify s3://backups/shop --recovery ./recovery
 
 Only blocks that are missing in the folder are copied, also archived ones. Each copy is read back and
 hashed. If a backup is interrupted, the previous backup stays intact. The signing keys are not copied:
@@ -24,18 +25,32 @@ store them separately from the backup.
 
 A server that has the database open continues to run during the backup. With a URL in --db, DIR is
 an absolute path on the machine of the server. Only the scheduled backups of a server can be stored
-in a bucket; --now makes the next one at once.")]
+in a bucket; --now makes the next one at once.
+
+--verify needs no database. Its master key is that of --recovery, of the environment, or of the
+server's folder in --db. It marks damage in the backup, so that the next backup repairs it, and then
+exits with status 3.")]
 pub struct Backup {
     /// Backup folder, created if it is missing
-    #[arg(required_unless_present = "now")]
+    #[arg(required_unless_present_any = ["now", "verify"])]
     dir: Option<PathBuf>,
     /// Make the scheduled backup of the server now
     #[arg(long, conflicts_with = "dir")]
     now: bool,
+    /// List the states of the backup in this folder or s3://bucket/prefix, and check all its data
+    #[arg(long, value_name = "LOCATION", conflicts_with_all = ["dir", "now"])]
+    verify: Option<PathBuf>,
+    /// Recovery folder of init, whose master key --verify uses
+    #[arg(long, value_name = "FOLDER", requires = "verify", conflicts_with_all = ["dir", "now"])]
+    recovery: Option<PathBuf>,
 }
 
 impl Backup {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
+        if let Some(place) = &self.verify {
+            let report = verify(cli, &self.keys(cli)?, place)?;
+            return print_verified(&report, place, output);
+        }
         if self.now && cli.url().is_none() {
             return Err(Error::invalid(
                 "--now needs a server with scheduled backups; name it with --db, or name a backup folder",
@@ -62,6 +77,73 @@ impl Backup {
         }
         Ok(output.object(&report)?)
     }
+
+    /// Options with the master key for `--verify`.
+    fn keys(&self, cli: &Cli) -> Result<Options> {
+        let Some(folder) = &self.recovery else { return cli.options() };
+        let file = folder.join("master.key");
+        // The engine does not name a missing file of keys, because its name could be a mistyped key.
+        open(&file)?;
+        Ok(crate::open::options().master_key(MasterKey::file(file)))
+    }
+}
+
+#[cfg(feature = "server")]
+fn verify(cli: &Cli, keys: &Options, place: &Path) -> Result<VerifiedBackup> {
+    let config = cli.server_folder.as_ref().map(|folder| folder.settings()).transpose()?;
+    let own = config.filter(|config| Path::new(&config.backup.place) == place);
+    let access = own.map(|config| config.backup.place_options()).unwrap_or_default();
+    blockdb_storage::verify_backup(keys, place, &access)
+}
+
+#[cfg(not(feature = "server"))]
+fn verify(_cli: &Cli, keys: &Options, place: &Path) -> Result<VerifiedBackup> {
+    if place.to_str().is_some_and(|address| address.contains("://")) {
+        return Err(Error::new(Code::Unsupported, "this build of blockdb verifies only folders"));
+    }
+    keys.verify_backup(place)
+}
+
+/// Prints the states and the faults. Fails if there are faults.
+fn print_verified(report: &VerifiedBackup, place: &Path, output: &mut Output) -> Outcome {
+    if output.is_json() {
+        output.object(report)?;
+    } else {
+        output.list(&report.states, &["state", "content"], |state| {
+            let content = if state.is_partial { "partial" } else { "all collections" };
+            vec![state.time.clone(), content.to_owned()]
+        })?;
+        for fault in &report.faults {
+            output.line(&printable(&format!(
+                "damaged: {}: {}",
+                fault.file.display(),
+                fault.what
+            )))?;
+        }
+    }
+    output.flush()?;
+    let place = place.display();
+    if report.faults.is_empty() {
+        let key = report.master_key.as_ref().map(|id| format!(", and needs the master key {id}"));
+        note(
+            output.format(),
+            &format!("the backup in {place} is intact{}", key.unwrap_or_default()),
+        );
+        return Ok(());
+    }
+    let cure = match &report.not_marked {
+        None => "the next backup repairs it from the database: run `blockdb backup DIR`, or `blockdb backup --now` for a server, and \
+                 verify it again. If the repair fails, back up to a new destination"
+            .to_owned(),
+        Some(why) => format!(
+            "the damage cannot be marked for a repair: {why}. Repeat this command with the right to write there, or back up to a new \
+             destination"
+        ),
+    };
+    Err(Failure::Alarm(Error::new(
+        Code::Corrupt,
+        format!("the backup in {place} is damaged; {cure}"),
+    )))
 }
 
 /// Names the place of a scheduled backup that was just made, and its risk. A token may have the right to make one, but not to read the statistics.
