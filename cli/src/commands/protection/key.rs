@@ -18,6 +18,8 @@ use crate::output::{Output, note};
 const HEADINGS: [&str; 5] = ["number", "id", "created", "overlap", "state"];
 /// One hundred years, as a sanity limit.
 const OVERLAP_DAYS_MAX: u64 = 36_500;
+const NEEDED_KEY: &str = "the new master key opens the database from now on. After the next backup, all states in its destination \
+                          need the new key, also the earlier ones. Until then they need the previous key, as other copies do";
 const RENEW_COPY: &str = "renew your copy of the keys on another machine, because a restore of later backups needs the new key";
 
 #[derive(Args, Debug)]
@@ -160,8 +162,7 @@ impl Key {
                     .into()),
                     Some(path) => Ok(db.database().encryptor().rotate_master_key(MasterKey::file(path))?),
                 })?;
-                let what = "the new master key opens the database from now on";
-                note(cli.output, &format!("{what}; earlier backups still need the previous one"));
+                note(cli.output, NEEDED_KEY);
                 note(cli.output, RENEW_COPY);
                 note(
                     cli.output,
