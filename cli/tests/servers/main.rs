@@ -7,6 +7,7 @@ mod shell;
 
 mod alarms;
 mod answers;
+mod buckets;
 mod certs;
 mod crowd;
 mod direct_backups;
@@ -21,6 +22,7 @@ mod operator;
 mod protections;
 mod replacement;
 mod restore;
+mod scrubs;
 mod serve;
 mod server_folder;
 mod server_kill;

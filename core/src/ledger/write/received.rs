@@ -7,23 +7,38 @@ use crate::error::{Code, Error, Result};
 use crate::ledger::Ledger;
 use crate::ledger::format::block::{BlockBuilder, SlotRef};
 use crate::ledger::format::leaf::{Slot, StoredLeaf, Tally};
+use crate::ledger::store::Store;
 use crate::ledger::tree::hashing::{commitments, hash_leaves};
 use crate::ledger::tree::leaf_hashes::has_own_commitment;
 use crate::ledger::tree::tiles::{Levels, extend};
-use crate::proof::{BlockHeader, Leaf, hash_leaf};
+use crate::proof::{BlockHeader, Frontier, Hash, Leaf, hash_leaf};
+
+/// A block that was read from another copy of a log.
+#[derive(Debug)]
+pub struct ReceivedBlock {
+    /// Its leaves, without that of its header.
+    pub leaves: Vec<StoredLeaf>,
+    /// The leaf of its header.
+    pub closing: Leaf,
+}
+
+/// The end of some whole blocks, which the next block must continue.
+#[derive(Clone, Debug)]
+pub(super) struct ChainEnd {
+    pub frontier: Frontier,
+    pub blocks: u64,
+    /// The hash of the last block.
+    pub head: Hash,
+}
 
 impl Ledger {
     /// Appends the next block without a sync. `closing` is the leaf of its header. Returns the length of the stored block.
     ///
     /// Returns `integrity_violation` if the block does not continue this ledger.
     pub fn append_received(&self, leaves: &[StoredLeaf], closing: &Leaf) -> Result<u64> {
-        let block = self.next_block(leaves, closing.time_us)?;
-        if block.hash != hash_leaf(&closing.encode()) {
-            return Err(not_continuing(block.header.id));
-        }
-        let stored_bytes = block.stored_bytes() as u64;
-        self.append(block)?;
-        Ok(stored_bytes)
+        let block = self.chain_end()?.seal(&self.store, leaves, closing)?;
+        self.append_ref(&block)?;
+        Ok(block.bytes.len() as u64)
     }
 
     /// Appends those leaves of the next block of `source` that are before `end_seq`, without a sync. They keep their hashes.
@@ -33,18 +48,37 @@ impl Ledger {
         assert!(end_seq < first_seq + leaves.len() as u64, "the end is before the block's header");
         leaves.truncate((end_seq - first_seq) as usize);
         let time_us = leaves.iter().map(|leaf| leaf.time_us).max().unwrap_or_default();
-        self.append(self.next_block(&leaves, time_us)?)
+        self.append(self.chain_end()?.seal_at(&self.store, &leaves, time_us)?)
     }
 
-    /// The block with `leaves` that continues this ledger, with a header of the time `timestamp`.
-    fn next_block(&self, leaves: &[StoredLeaf], timestamp: i64) -> Result<SealedBlock> {
-        if leaves.is_empty() {
-            return Err(not_continuing(self.position().blocks));
+    fn chain_end(&self) -> Result<ChainEnd> {
+        let end = self.position();
+        let frontier = load_frontier(&self.store, &end)?;
+        Ok(ChainEnd { frontier, blocks: end.blocks, head: end.head })
+    }
+}
+
+impl ChainEnd {
+    /// Encodes the next block, whose header must be `closing`, and advances to its end. After an error, this value must not be used.
+    pub fn seal(&mut self, store: &Store, leaves: &[StoredLeaf], closing: &Leaf) -> Result<SealedBlock> {
+        let id = self.blocks;
+        if !leaves.is_empty() {
+            let block = self.seal_at(store, leaves, closing.time_us)?;
+            if block.hash == hash_leaf(&closing.encode()) {
+                return Ok(block);
+            }
         }
-        let (store, end, collection) = (&*self.store, self.position(), self.collection());
-        let (options, has_leaf_level) = (store.options(), store.tree().has_leaf_level()?);
-        let mut frontier = load_frontier(store, &end)?;
-        let (first_seq, count) = (end.end_seq, leaves.len() as u64);
+        let detail = format!("block {id} does not continue the copy of its log");
+        Err(Error::new(Code::IntegrityViolation, detail))
+    }
+
+    /// Encodes the next block with a header of the time `timestamp`, and advances to its end.
+    fn seal_at(&mut self, store: &Store, leaves: &[StoredLeaf], timestamp: i64) -> Result<SealedBlock> {
+        let collection = store.collection();
+        let options = store.options();
+        let has_leaf_level = store.tree().has_leaf_level()?;
+        let first_seq = self.frontier.size();
+        let count = leaves.len() as u64;
         let block = first_seq..first_seq + count;
         let mut hashes = hash_leaves(collection, leaves)?;
         let mut tally = Tally { last_time_us: i64::MIN, ..Tally::default() };
@@ -66,28 +100,25 @@ impl Ledger {
             builder.push_slot(slot, options.frame_bytes, options.compression);
         }
         let mut levels = Levels::default();
-        extend(&mut frontier, &hashes, &mut levels);
+        extend(&mut self.frontier, &hashes, &mut levels);
         let header = BlockHeader {
-            id: end.blocks,
-            previous_hash: end.head,
+            id: self.blocks,
+            previous_hash: self.head,
             first_seq,
             count,
-            merkle_root: frontier.root(),
+            merkle_root: self.frontier.root(),
             timestamp,
         };
         let hash = header.hash(collection, block.end);
-        extend(&mut frontier, &[hash], &mut levels);
+        extend(&mut self.frontier, &[hash], &mut levels);
         if has_leaf_level {
             hashes.push(hash);
             levels[0] = hashes;
         }
         add_header(&mut tally, &header, collection);
         let bytes = builder.finish(&header, &hash, tally.raw_bytes, options.compression)?;
+        self.blocks += 1;
+        self.head = hash;
         Ok(SealedBlock { header, hash, first_seq, count, bytes, tiles: levels, tally })
     }
-}
-
-fn not_continuing(block: u64) -> Error {
-    let detail = format!("block {block} does not continue the copy of its log");
-    Error::new(Code::IntegrityViolation, detail)
 }
