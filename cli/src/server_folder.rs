@@ -8,6 +8,7 @@ use blockdb_server::Config;
 use blockdb_server::setup::{DATABASE, ServerFolder};
 
 use crate::args::{Cli, Command};
+use crate::commands::servers::health::own_url;
 use crate::output::note;
 
 impl Cli {
@@ -50,17 +51,32 @@ impl Cli {
         }
         self.server_folder = named.or_else(|| ServerFolder::around(&self.db, DATABASE));
 
-        // These commands connect to the node of the folder, so they need its CA and its operator's token.
-        if let (Command::Cluster(_), Some(folder)) = (&self.command, &self.server_folder)
-            && self.names_server_folder
-        {
-            if !self.has_authority() {
-                let authority = folder.settings()?.tls.authority;
-                self.ca = (!authority.is_empty()).then(|| authority.into());
-            }
-            if self.token_file.is_none() && !has_variable("BLOCKDB_TOKEN") {
-                self.token_file = folder.operator_token();
-            }
+        match self.server_folder.clone().filter(|_| self.names_server_folder) {
+            Some(folder) => self.reach_server(&folder),
+            None => Ok(()),
+        }
+    }
+
+    /// Gives the commands that ask the server of `folder` its address, its CA and the token of its operator.
+    fn reach_server(&mut self, folder: &ServerFolder) -> Result<()> {
+        let needs_url = match &self.command {
+            // It finds the address itself, because some of its actions need the files.
+            Command::Cluster(_) => false,
+            Command::Backup(backup) if backup.now => true,
+            Command::Key(key) if key.suits_server() && folder.is_in_use() => true,
+            _ => return Ok(()),
+        };
+        if !self.has_authority() {
+            let authority = folder.settings()?.tls.authority;
+            self.ca = (!authority.is_empty()).then(|| authority.into());
+        }
+        if self.token_file.is_none() && !has_variable("BLOCKDB_TOKEN") {
+            self.token_file = folder.operator_token();
+        }
+        if needs_url {
+            self.db = own_url(self)?.into();
+            self.server_folder = None;
+            self.names_server_folder = false;
         }
         Ok(())
     }

@@ -131,3 +131,24 @@ fn the_running_server_of_an_earlier_init_takes_a_node() {
         guarded.shell.ok("BLOCKDB_MASTER_KEY=safe/master.key blockdb --db trial export orders | cmp - orders.jsonl");
     }
 }
+
+#[test]
+fn a_node_of_a_replaced_cluster_joins_the_new_one_only_without_its_data() {
+    clusters::run_alone();
+    let guarded = Guarded::init(Shell::new(), "");
+    let shell = &guarded.shell;
+    let first = guarded.serve("shop");
+    let (second, port) = add_node(&guarded, "two");
+    guarded.until_ok("blockdb --db two backup --now");
+    drop((first, second));
+
+    shell.ok("rm -r shop/data && blockdb --db shop restore two/backup --recovery safe --replace");
+    shell.ok(&format!("blockdb --db shop cluster invite 127.0.0.1:{port} --recovery safe"));
+    let _first = guarded.serve("shop");
+    let join = format!("two --join shop/127.0.0.1-{port}.invitation");
+    let ran = shell.run(&format!("blockdb serve {join}"));
+    assert!(ran.status != 0 && ran.stderr.contains("a node of another cluster"), "{ran:?}");
+    shell.ok("mv two abandoned");
+    let _second = guarded.serve(&join);
+    guarded.until_ok("blockdb --db two backup --now");
+}

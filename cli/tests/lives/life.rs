@@ -61,6 +61,8 @@ pub struct Life {
 pub enum Plan {
     /// This many steps, which the seed chooses.
     Random(u64),
+    /// The same with a fixed list of features, so that a seed keeps its story when features are added.
+    Pinned(u64),
     /// The steps with these names. The seed chooses their details.
     Fixed(&'static [&'static str]),
     /// The same for an encrypted database with an archive, whose backups have references.
@@ -85,7 +87,9 @@ impl Life {
         let is_encrypted = dice.chance(1, 4) || matches!(plan, Plan::Referring(_));
         let masters = if is_encrypted { vec![1] } else { Vec::new() };
         let archive = match plan {
-            Plan::Random(_) => dice.chance(2, 5).then(|| steps::archive::settings(&mut dice)),
+            Plan::Random(_) | Plan::Pinned(_) => {
+                dice.chance(2, 5).then(|| steps::archive::settings(&mut dice))
+            }
             Plan::Fixed(_) => None,
             Plan::Referring(_) => {
                 let backups = "references".to_owned();
@@ -118,7 +122,8 @@ impl Life {
 
     fn live(&mut self, plan: Plan) -> Outcome {
         match plan {
-            Plan::Random(count) => self.take_random_steps(count)?,
+            Plan::Random(count) => self.take_random_steps(count, usize::MAX)?,
+            Plan::Pinned(count) => self.take_random_steps(count, steps::PINNED_FEATURES)?,
             Plan::Fixed(names) | Plan::Referring(names) => {
                 for (number, name) in (1..).zip(names) {
                     let step = steps::all(self.way).find(|step| step.name == *name);
@@ -131,8 +136,8 @@ impl Life {
         defences::look_all(self)
     }
 
-    fn take_random_steps(&mut self, count: u64) -> Outcome {
-        let steps = steps::choose(self.way, &mut self.dice);
+    fn take_random_steps(&mut self, count: u64, features_max: usize) -> Outcome {
+        let steps = steps::choose(self.way, features_max, &mut self.dice);
         let weighted = steps.iter().flat_map(|step| std::iter::repeat_n(*step, step.weight));
         let weighted: Vec<&Step> = weighted.collect();
         let mut number = 0;

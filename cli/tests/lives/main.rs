@@ -15,6 +15,7 @@
 //!   database contains a readable document, and no token can do more than its role.
 //! - Each backup that reports success is restored with everything else taken away, and has all records. Only one that reports
 //!   references gets the archive, as it is at that moment.
+//! - A restore to a moment has exactly the records until then, and a server without a required setting raises the alert.
 //! - A scrub finds the damage of a backup and nothing else. The next backup repairs it, and keeps the earlier states.
 //! - No object of the archive, and no remains of one, has an erased document after its removal was reported. No copy of a
 //!   database changes the objects of its original.
@@ -219,7 +220,7 @@ fn lives_with_rare_events_keep_their_promises() {
         (21, Way::Embedded, 1631),
     ] {
         let seed = mixed(mixed(base, way as u64), number);
-        life::play(way, seed, Plan::Random(STEPS)).unwrap_or_else(|what| panic!("{what}"));
+        life::play(way, seed, Plan::Pinned(STEPS)).unwrap_or_else(|what| panic!("{what}"));
     }
 }
 
@@ -251,4 +252,24 @@ fn a_damaged_backup_is_repaired_after_erasures_and_with_references() {
         "a backup is damaged and repaired",
     ];
     play_referring(STORY, &[(Way::Embedded, 6), (Way::Cluster, 1)]);
+}
+
+/// CI plays few lives of a server.
+#[test]
+fn a_restored_server_misses_its_settings_and_is_restored_to_a_moment() {
+    const STORY: &[&str] = &[
+        "create a collection",
+        "create a token",
+        "write records",
+        "a start with fewer settings",
+        "move by backup and restore",
+        "write records",
+        "revoke a token",
+        "restore to a moment",
+        "a start with fewer settings",
+    ];
+    for number in 0..2 {
+        let lived = life::play(Way::Server, mixed(3, number), Plan::Fixed(STORY));
+        lived.unwrap_or_else(|what| panic!("{what}"));
+    }
 }

@@ -14,7 +14,7 @@ fn insert(shell: &Shell, key: &str) -> String {
 fn assert_guarded(guarded: &Guarded, folder: &str) {
     let server = guarded.serve(folder);
     guarded.ok("app", "insert orders --key after '{}'");
-    guarded.ok("operator", "backup --now");
+    guarded.shell.ok(&format!("blockdb --db {folder} backup --now"));
     guarded.ok("auditor", "verify --verifier-key safe/auditor/auditor.key");
     guarded.until_ok(&format!("find {folder}/checkpoints | grep 'orders.[0-9]*/.*checkpoint'"));
     assert!(!server.log().contains("protection"), "{}", server.log());
@@ -51,9 +51,9 @@ fn a_restore_to_a_moment_keeps_the_old_backup_and_begins_a_new_one() {
     let shell = &guarded.shell;
     shell.ok("blockdb --db shop create orders");
     let good = insert(shell, "good");
-    insert(shell, "bad");
+    let bad = insert(shell, "bad");
     shell.ok("blockdb --db shop backup shop/backup");
-    let old = shell.files("shop/backup");
+    let old = shell.files("shop/backup/collections");
 
     let restore = format!("blockdb --db shop restore shop/backup --recovery safe --at {good}");
     assert!(shell.run(&restore).stderr.contains("add --replace"));
@@ -62,7 +62,33 @@ fn a_restore_to_a_moment_keeps_the_old_backup_and_begins_a_new_one() {
     assert!(steps.contains("shop/backup-restore-"), "{steps}");
     assert_guarded(&guarded, "shop");
     assert_eq!(shell.ok("blockdb --db shop count orders"), "2\n");
-    assert!(shell.files("shop/backup") == old);
+    assert!(shell.files("shop/backup/collections") == old);
+
+    // The old address leads to the history that is in use, except for times before the replacement.
+    let restored = |name: &str, options: &str| {
+        shell.ok(&format!("blockdb --db {name} restore shop/backup --recovery safe {options}"));
+        shell.ok(&format!("BLOCKDB_MASTER_KEY=safe/master.key blockdb --db {name} export orders"))
+    };
+    let current = restored("current", "");
+    assert!(current.contains("\"after\"") && !current.contains("\"bad\""), "{current}");
+    assert!(restored("abandoned", &format!("--at {bad}")).contains("\"bad\""));
+    let ran = shell.run("blockdb backup --verify shop/backup --recovery safe");
+    assert!(ran.status == 0 && ran.stderr.contains("continue in"), "{ran:?}");
+}
+
+#[test]
+fn a_server_that_is_restored_from_an_older_copy_of_its_backup_can_make_backups() {
+    let guarded = Guarded::init(Shell::new(), "");
+    let shell = &guarded.shell;
+    shell.ok("blockdb --db shop create orders && blockdb --db shop backup weekly");
+    insert(shell, "later");
+    shell.ok("blockdb --db shop backup shop/backup && rm -r shop/data");
+    let restore =
+        "blockdb --db shop restore weekly --recovery safe --replace --at 2200-01-01T09:00:00";
+    assert!(shell.run(restore).stderr.contains("is in the future"));
+    let ran = shell.run(&format!("{restore}Z"));
+    assert!(ran.status == 0 && ran.stderr.contains("the backup ends there"), "{ran:?}");
+    assert_guarded(&guarded, "shop");
 }
 
 #[test]

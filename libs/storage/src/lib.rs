@@ -36,6 +36,7 @@ pub mod runtime;
 mod s3;
 mod service;
 mod signed;
+pub mod successor;
 #[cfg(test)]
 mod tests;
 mod unrecovered;

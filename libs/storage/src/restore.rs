@@ -13,6 +13,7 @@ use blockdb::{Code, Error, Options, RestoreReport, Result, Timestamp};
 use crate::archive::with_archives;
 use crate::backup::{BlockingBucket, fetch, newest};
 use crate::runtime::block_on;
+use crate::successor::{Located, locate};
 use crate::{Place, PlaceOptions, folder_of};
 use download::{Download, missing_folders, remove_empty};
 
@@ -29,7 +30,7 @@ pub struct RestoreOptions<'a> {
 
 /// Creates a database in the new folder `dir` from the backup at `backup`: the path of a folder, `file:///path`, or
 /// `s3://bucket/prefix`. `database` has the keys of the new database, and the erasures to apply again. It blocks until the
-/// restore has ended.
+/// restore has ended. If a restore has replaced the database of `backup`, this uses the [next backup](crate::successor).
 ///
 /// A backup in a bucket is fetched first, so it needs twice its space next to `dir`. The errors are those of
 /// [`blockdb::restore`], `unavailable` if the bucket cannot be reached, and `permission_denied` if it refuses the
@@ -49,7 +50,24 @@ pub fn restore(
     dir: impl AsRef<Path>,
     options: &RestoreOptions<'_>,
 ) -> Result<RestoreReport> {
-    let (backup, dir) = (backup.as_ref(), dir.as_ref());
+    let backup = backup.as_ref();
+    if backup.to_str().is_some_and(|address| address.starts_with("s3://")) {
+        // A wrong folder is refused before the first request.
+        database.check_restore(dir.as_ref(), options.blocks, options.at)?;
+    }
+    let Located { address, note } = locate(backup, options.at, &options.place)?;
+    let mut report = restore_from(database, &address, dir.as_ref(), options)?;
+    report.since.splice(..0, note);
+    report.source = Some(address);
+    Ok(report)
+}
+
+fn restore_from(
+    database: &Options,
+    backup: &Path,
+    dir: &Path,
+    options: &RestoreOptions<'_>,
+) -> Result<RestoreReport> {
     let database = &with_archives(database.clone(), &options.place);
     let restore = |from: &Path| database.restore_given(from, dir, options.blocks, options.at);
     let Some(address) = backup.to_str().filter(|address| address.contains("://")) else {

@@ -1,5 +1,7 @@
 //! How the server reaches a bucket. The tables `[backup]`, `[publish]` and `[archive]` describe it with the same four settings.
 
+use std::path::{Path, PathBuf};
+
 use blockdb_storage::PlaceOptions;
 
 use super::{ArchiveTable, BackupSettings, PublishSettings};
@@ -25,6 +27,21 @@ bucket_tables!(ArchiveTable, BackupSettings, PublishSettings);
 
 fn given<T: From<String>>(setting: &str) -> Option<T> {
     (!setting.is_empty()).then(|| setting.to_owned().into())
+}
+
+impl BackupSettings {
+    /// How a command reaches the backup at `address`. These settings apply to their own bucket. The command may run on another
+    /// machine, where the variables of AWS replace the files that it lacks.
+    pub fn access_to(&self, address: &Path) -> PlaceOptions {
+        let bucket = |path: &Path| path.iter().take(2).collect::<PathBuf>();
+        if bucket(address) != bucket(Path::new(&self.place)) {
+            return PlaceOptions::default();
+        }
+        let mut options = self.place_options();
+        options.credentials_file.take_if(|file| !Path::new(file).exists());
+        options.authority_file.take_if(|file| !Path::new(file).exists());
+        options
+    }
 }
 
 impl ArchiveTable {

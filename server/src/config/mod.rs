@@ -513,6 +513,10 @@ impl Config {
             .ok_or_else(|| refuse("is invalid; use host and port, such as 127.0.0.1:7420"))?;
         match address.ip().is_loopback() || self.may_be_public() {
             true => Ok(address),
+            false if !self.tls.certificate.is_empty() => Err(refuse(
+                "can be reached by other machines, so it needs TLS and authentication; set auth.required = true, or use --auth. \
+                 --insecure serves all clients without tokens",
+            )),
             false => Err(refuse(
                 "can be reached by other machines, so it needs TLS and authentication. `blockdb certs ./certs \
                  --host NAME` creates certificates, and `blockdb serve --certs ./certs --auth` uses them. \

@@ -83,10 +83,15 @@ impl Section {
 
     /// Its values in `config`. Returns `None` if the protection is turned off.
     pub fn values_in(self, config: &Config) -> Option<Values> {
+        Some(self.changed_in(config)).filter(|values| values.contains_key(self.essential[0]))
+    }
+
+    /// Its values in `config`, also if the protection is turned off.
+    pub fn changed_in(self, config: &Config) -> Values {
         let defaults = to_table(&Config::default());
-        let mut values = to_table(config)[self.name].as_table()?.clone();
+        let mut values = to_table(config)[self.name].as_table().cloned().unwrap_or_default();
         values.retain(|name, value| defaults[self.name][name] != *value);
-        values.contains_key(self.essential[0]).then_some(values)
+        values
     }
 
     /// Returns `config` with `values` for those settings of this table that have their defaults.

@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use blockdb::hosting::system::{RealVfs, Vfs};
 use blockdb::{Code, Error, Result};
 
 use super::{DATABASE, OPERATOR_TOKEN, PORT, SETTINGS_FILE, files};
@@ -65,6 +66,12 @@ impl ServerFolder {
     /// The file with the token of its operator, unless this was moved away.
     pub fn operator_token(&self) -> Option<PathBuf> {
         Some(self.root.join(OPERATOR_TOKEN)).filter(|path| path.is_file())
+    }
+
+    /// Whether a process has its database open for writing.
+    pub fn is_in_use(&self) -> bool {
+        // Opening the database reports why its lock cannot be read.
+        RealVfs.is_locked(&self.database().join("LOCK")).unwrap_or(false)
     }
 
     /// Reads its settings. Their paths are absolute, so a folder that was copied or moved is refused until they are changed. A

@@ -4,8 +4,10 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use blockdb::hosting::node::founding;
 use blockdb::hosting::system::RealVfs;
-use blockdb::{Code, Error, Result};
+use blockdb::hosting::text::hex;
+use blockdb::{Code, Error, Options, Result};
 use serde::{Deserialize, Serialize};
 
 use super::folder::NewFolder;
@@ -41,6 +43,8 @@ const HEAD: &str = "# An invitation to a cluster of BlockDB, for `blockdb serve 
 /// All that a new node needs to join.
 #[derive(Serialize, Deserialize)]
 pub struct Invitation {
+    /// The id of the cluster, as `cluster status` shows it.
+    cluster: String,
     /// The addresses of the present nodes for other nodes.
     pub seeds: Vec<String>,
     /// Those of the new node.
@@ -89,11 +93,19 @@ impl Invitation {
             }
         }
         set_certificates(&mut shared, Path::new(""))?;
-        Ok(Invitation { seeds, addresses, settings: settings_of(&shared), files: contents })
+        Ok(Invitation {
+            cluster: String::new(),
+            seeds,
+            addresses,
+            settings: settings_of(&shared),
+            files: contents,
+        })
     }
 
-    pub(super) fn write(&self, path: &Path) -> Result<()> {
-        let text = toml::to_string(self).expect("texts have a form in TOML");
+    /// Writes it to `path`, for the cluster of the node in `dir`.
+    pub(super) fn write(mut self, path: &Path, options: &Options, dir: &Path) -> Result<()> {
+        self.cluster = cluster_of(options, dir)?;
+        let text = toml::to_string(&self).expect("texts have a form in TOML");
         files::write(path, &format!("{HEAD}{text}"))
     }
 
@@ -119,7 +131,20 @@ impl Invitation {
         })
     }
 
-    /// Makes the folder of the new node in `root`, which must be empty or missing. A folder of the same cluster stays as it is, so
+    /// Refuses the node in `dir` if it belongs to another cluster. After a restore, such nodes would continue the abandoned history.
+    pub fn check_node(&self, options: &Options, dir: &Path) -> Result<()> {
+        if cluster_of(options, dir)? == self.cluster {
+            return Ok(());
+        }
+        let detail = format!(
+            "{} has a node of another cluster than that of the invitation; to join, move this folder away first. If the invitation \
+             is the older one, leave out --join",
+            dir.parent().unwrap_or(dir).display()
+        );
+        Err(Error::new(Code::PreconditionFailed, detail))
+    }
+
+    /// Makes the folder of the new node in `root`, which must be empty or missing. A folder with the same CA stays as it is, so
     /// that a node can repeat an interrupted join, or replace its lost data.
     pub fn unpack(&self, root: &Path) -> Result<()> {
         let root = &files::absolute(root)?;
@@ -158,4 +183,9 @@ impl Invitation {
             folder.write(SETTINGS_FILE, &settings_of(&config))
         })
     }
+}
+
+fn cluster_of(options: &Options, dir: &Path) -> Result<String> {
+    let (identity, _) = founding::others(options, dir)?;
+    Ok(hex(&identity.shown()))
 }

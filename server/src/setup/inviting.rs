@@ -114,7 +114,7 @@ pub fn invite(
     let mut invitations = Vec::new();
     for (machine, invitation) in machines.iter().zip(prepared) {
         let path = folder.root().join(machine.file_name());
-        invitation.write(&files::absolute(&path)?)?;
+        invitation.write(&files::absolute(&path)?, options, &folder.database())?;
         invitations.push(path);
         if !nodes.contains(&machine.addresses()) {
             nodes.push(machine.addresses());

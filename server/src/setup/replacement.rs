@@ -4,7 +4,8 @@
 use std::path::{Path, PathBuf};
 
 use blockdb::hosting::Hosted;
-use blockdb::{Code, Db, Error, Options, Result};
+use blockdb::{Code, Db, Error, Options, Result, Timestamp};
+use blockdb_storage::successor;
 
 use super::existing::has_database;
 use super::{
@@ -62,14 +63,14 @@ impl Replacement {
         Ok(dir)
     }
 
-    /// Completes the folder around the restored database, which `options` open. It continues the backups of its original if it has
-    /// restored all of them (`is_whole`). Returns what people still have to do.
-    pub fn finish(mut self, options: &Options, is_whole: bool) -> Result<Vec<String>> {
+    /// Completes the folder around the restored database, which `options` open. `whole` is its backup, if all of that was
+    /// restored. Returns what people still have to do.
+    pub fn finish(mut self, options: &Options, whole: Option<&Path>) -> Result<Vec<String>> {
         files::copy_missing(&self.recovery.path("keys"), &self.root.join(KEYS))?;
         let db = options.clone().create(false).open(self.root.join(DATABASE));
         let db = db
             .map_err(|error| error.note("check that the recovery folder belongs to this backup"))?;
-        let taken = self.take_over(&db, is_whole);
+        let taken = self.take_over(&db, whole);
         taken.and(db.close())?;
         self.add_missing_files()?;
 
@@ -82,7 +83,7 @@ impl Replacement {
     }
 
     /// Gives the settings all protections of the original.
-    fn take_over(&mut self, db: &Db, is_whole: bool) -> Result<()> {
+    fn take_over(&mut self, db: &Db, whole: Option<&Path>) -> Result<()> {
         let required = required_by(db.database())?;
         for protection in Protection::ALL {
             let Some((section, requirement)) = protection.section().zip(required.get(protection))
@@ -104,11 +105,17 @@ impl Replacement {
         }
 
         let number = Hosted(db.database()).lineage();
-        self.continue_backups(&format!("restore-{number}"), is_whole);
+        let now = Timestamp::from_micros(Hosted(db.database()).wall_us());
+        // The destination may be lost too, and must not keep the server from starting.
+        if let Err(error) = self.continue_backups(&format!("restore-{number}"), whole, now) {
+            self.steps.push(format!(
+                "The destination of the backups cannot be used, so set a new backup.place: {error}"
+            ));
+        }
         if let Some(id) = db.database().keys().load_missing()? {
             self.steps.push(format!(
                 "Nothing is signed yet, because the recovery folder lacks the signing key {id:08x}. Put its files into {}. If it \
-                 is lost, run `blockdb --db {} key rotate --lost` before the server starts.",
+                 is lost, and an earlier key is not revoked, run `blockdb --db {} key rotate --lost` before the server starts.",
                 self.root.join(KEYS).display(),
                 self.root.display()
             ));
@@ -116,7 +123,7 @@ impl Replacement {
         if let Some(pair) = db.key_pairs()?.first() {
             self.steps.push(format!(
                 "Witnesses, monitors and auditors who have seen later records refuse the restored logs. Tell their owners what was \
-                 lost. Each then adds this line to the witness's logs.txt, or to the file of verifier keys:\n  accept {}/*~{number}",
+                 lost. An owner who accepts the loss adds this line to the witness's logs.txt, or to the file of verifier keys:\n  accept {}/*~{number}",
                 pair.log.name()
             ));
             let logs = self.root.join("logs.txt");
@@ -125,33 +132,45 @@ impl Replacement {
             }
         }
         if required.protections.values().any(|requirement| requirement.site.is_cluster) {
-            let step = "This is a single server. Stop the nodes of the original, and use `blockdb cluster invite` for new ones.";
+            let step = "This is a single server. Stop the other nodes of the original, and move their folders away. Then add them again with `blockdb cluster invite`.";
             self.steps.push(step.to_owned());
         }
         Ok(())
     }
 
-    /// A backup has one history. If it has more than was restored, it stays as it is, and a new one begins.
-    fn continue_backups(&mut self, name: &str, is_whole: bool) {
+    /// A backup has one history. Unless all of it was restored, it stays as it is, and gets a link to a new one.
+    fn continue_backups(&mut self, name: &str, whole: Option<&Path>, now: Timestamp) -> Result<()> {
         let backup = &mut self.config.backup;
+        if backup.place.is_empty() {
+            return Ok(());
+        }
+        let access = backup.place_options();
+        backup.place = successor::last(&backup.place, &access)?;
         let old = backup.place.trim_end_matches('/').to_owned();
-        if old.is_empty() {
-            return;
+        let real = |path: &Path| path.canonicalize().unwrap_or_else(|_| path.to_owned());
+        if whole.is_some_and(|restored| real(restored) == real(Path::new(&old))) {
+            backup.take_over = name.to_owned();
+            return Ok(());
         }
-        backup.take_over = name.to_owned();
-        let is_lost = Path::new(&old).starts_with(&self.root) && !Path::new(&old).exists();
-        if is_whole || is_lost {
-            return;
+        if !successor::has_backup(&old, &access)? {
+            self.steps.push(format!("New backups go to {old}."));
+            return Ok(());
         }
-        backup.place = place_after(&old, name);
+
+        let new = place_after(&old, name);
+        if Path::new(&new).is_absolute() {
+            files::create_folder(Path::new(&new))?;
+        }
+        successor::link(&old, &new, now, &access)?;
+        self.steps.push(format!(
+            "New backups go to {new}, because {old} may have records that were not restored. A later restore finds the new backup \
+             from the old address. Erasures reach only the new one, so delete all earlier backups when you no longer need them."
+        ));
+        backup.place = new;
         if !backup.copy.is_empty() {
             backup.copy = place_after(&backup.copy, name);
         }
-        self.steps.push(format!(
-            "New backups go to {}, because {old} has records that were not restored. Erasures no longer reach the old backup, so \
-             delete it when you do not need these records.",
-            backup.place
-        ));
+        Ok(())
     }
 
     fn add_missing_files(&mut self) -> Result<()> {

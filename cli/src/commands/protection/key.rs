@@ -139,6 +139,12 @@ struct Shown {
 }
 
 impl Key {
+    /// Whether a running server can do this.
+    #[cfg(feature = "server")]
+    pub fn suits_server(&self) -> bool {
+        matches!(self.act, Act::Rotate { master: true, new_master_key: None, .. })
+    }
+
     pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
         match &self.act {
             Act::List => {

@@ -41,10 +41,7 @@ impl Health {
             None => {
                 // Otherwise another server would be asked.
                 check_folder(&cli.db)?;
-                let mut config = self.config(cli)?;
-                if cli.names_server_folder {
-                    cli.listen_as_node(&mut config, &cli.options()?)?;
-                }
+                let config = self.config(cli)?;
                 if !cli.has_authority() && !config.tls.authority.is_empty() {
                     options = options.ca(&config.tls.authority);
                 }
@@ -70,20 +67,26 @@ impl Health {
 
     /// Reads the configuration of the server on this machine.
     fn config(&self, cli: &Cli) -> Result<Config> {
-        let variables = std::env::vars_os();
-        let variables = variables
-            .filter_map(|(name, text)| Some((name.into_string().ok()?, text.into_string().ok()?)));
         let folder = cli.server_folder.as_ref().filter(|_| cli.names_server_folder);
-        Sources {
+        let sources = Sources {
             file: self.config.clone().or_else(|| folder.map(|folder| folder.settings_file())),
-            environment: variables.collect(),
+            environment: super::serve::environment(),
             certs: self.certs.clone(),
             // The server has checked its address.
             insecure: true,
             ..Sources::default()
+        };
+        let mut config = sources.read()?;
+        if cli.names_server_folder {
+            cli.listen_as_node(&mut config, &cli.options()?)?;
         }
-        .read()
+        Ok(config)
     }
+}
+
+/// Returns the URL of the server whose folder the command line names.
+pub fn own_url(cli: &Cli) -> Result<String> {
+    url_of(&Health { config: None, certs: None }.config(cli)?)
 }
 
 /// Returns the URL under which the machine itself reaches a server with this configuration.

@@ -186,6 +186,9 @@ impl Serve {
                 ..JoinRequest::default()
             };
             if let Some(invitation) = self.invitation()? {
+                if is_member {
+                    invitation.check_node(&options, &dir)?;
+                }
                 seeds = invitation.seeds;
                 request.peer_address = invitation.addresses.peer;
                 request.client_address = invitation.addresses.client;

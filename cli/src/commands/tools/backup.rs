@@ -3,8 +3,10 @@
 
 use std::path::{Path, PathBuf};
 
-use blockdb::{Code, Db, Error, MasterKey, Options, Result, ScheduledBackups, VerifiedBackup};
-use blockdb_transfer::files::{check_output, open};
+use blockdb::{Code, Db, Error, ScheduledBackups, VerifiedBackup};
+#[cfg(feature = "server")]
+use blockdb_server::setup::RecoveryFolder;
+use blockdb_transfer::files::check_output;
 use clap::Args;
 
 use crate::args::Cli;
@@ -36,11 +38,12 @@ pub struct Backup {
     dir: Option<PathBuf>,
     /// Make the scheduled backup of the server now
     #[arg(long, conflicts_with = "dir")]
-    now: bool,
+    pub now: bool,
     /// List the states of the backup in this folder or s3://bucket/prefix, and check all its data
     #[arg(long, value_name = "LOCATION", conflicts_with_all = ["dir", "now"])]
     verify: Option<PathBuf>,
     /// Recovery folder of init, whose master key --verify uses
+    #[cfg(feature = "server")]
     #[arg(long, value_name = "FOLDER", requires = "verify", conflicts_with_all = ["dir", "now"])]
     recovery: Option<PathBuf>,
 }
@@ -48,8 +51,7 @@ pub struct Backup {
 impl Backup {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
         if let Some(place) = &self.verify {
-            let report = verify(cli, &self.keys(cli)?, place)?;
-            return print_verified(&report, place, output);
+            return self.verify(cli, place, output);
         }
         if self.now && cli.url().is_none() {
             return Err(Error::invalid(
@@ -78,30 +80,36 @@ impl Backup {
         Ok(output.object(&report)?)
     }
 
-    /// Options with the master key for `--verify`.
-    fn keys(&self, cli: &Cli) -> Result<Options> {
-        let Some(folder) = &self.recovery else { return cli.options() };
-        let file = folder.join("master.key");
-        // The engine does not name a missing file of keys, because its name could be a mistyped key.
-        open(&file)?;
-        Ok(crate::open::options().master_key(MasterKey::file(file)))
+    #[cfg(feature = "server")]
+    fn verify(&self, cli: &Cli, place: &Path, output: &mut Output) -> Outcome {
+        let recovery = self.recovery.as_deref().map(RecoveryFolder::at).transpose()?;
+        let keys = match &recovery {
+            Some(recovery) => crate::open::options().master_key(recovery.master_key()),
+            None => cli.options()?,
+        };
+        let settings = match (&cli.server_folder, &recovery) {
+            (Some(folder), _) => Some(folder.settings()?),
+            (None, Some(recovery)) => recovery.settings()?,
+            (None, None) => None,
+        };
+        let access = settings.map(|config| config.backup.access_to(place)).unwrap_or_default();
+        let current = blockdb_storage::successor::locate(place, None, &access)?;
+        current.note.iter().for_each(|text| note(cli.output, text));
+        let report = blockdb_storage::verify_backup(&keys, &current.address, &access)?;
+        print_verified(&report, &current.address, output)
     }
-}
 
-#[cfg(feature = "server")]
-fn verify(cli: &Cli, keys: &Options, place: &Path) -> Result<VerifiedBackup> {
-    let config = cli.server_folder.as_ref().map(|folder| folder.settings()).transpose()?;
-    let own = config.filter(|config| Path::new(&config.backup.place) == place);
-    let access = own.map(|config| config.backup.place_options()).unwrap_or_default();
-    blockdb_storage::verify_backup(keys, place, &access)
-}
-
-#[cfg(not(feature = "server"))]
-fn verify(_cli: &Cli, keys: &Options, place: &Path) -> Result<VerifiedBackup> {
-    if place.to_str().is_some_and(|address| address.contains("://")) {
-        return Err(Error::new(Code::Unsupported, "this build of blockdb verifies only folders"));
+    #[cfg(not(feature = "server"))]
+    fn verify(&self, cli: &Cli, place: &Path, output: &mut Output) -> Outcome {
+        if place.to_str().is_some_and(|address| address.contains("://")) {
+            return Err(Error::new(
+                Code::Unsupported,
+                "this build of blockdb verifies only folders",
+            )
+            .into());
+        }
+        print_verified(&cli.options()?.verify_backup(place)?, place, output)
     }
-    keys.verify_backup(place)
 }
 
 /// Prints the states and the faults. Fails if there are faults.

@@ -5,7 +5,8 @@ mod recovery;
 
 use std::path::{Path, PathBuf};
 
-use blockdb::{Options, RestoreReport, Result};
+use blockdb::hosting::system::Host;
+use blockdb::{Error, Options, RestoreReport, Result, Timestamp};
 #[cfg(feature = "server")]
 use blockdb_server::{Config, setup::RecoveryFolder};
 use blockdb_transfer::When;
@@ -13,7 +14,7 @@ use blockdb_transfer::files::check_output;
 use blockdb_transfer::period::Period;
 use clap::Args;
 
-use crate::args::{Cli, parsed};
+use crate::args::Cli;
 use crate::exit::Outcome;
 use crate::output::{Output, note};
 
@@ -41,8 +42,8 @@ pub struct Restore {
     dir: PathBuf,
     /// Restore all transactions up to this time: 2026-03-03T13:59:00Z, 2h for two hours ago, or 2026-03-03 for the end of
     /// this day. Times without an offset are in UTC
-    #[arg(long, value_name = "TIME", conflicts_with = "blocks", value_parser = parsed(When::parse))]
-    at: Option<When>,
+    #[arg(long, value_name = "TIME", conflicts_with = "blocks")]
+    at: Option<String>,
     /// The folder `recovery` of `init`, with the master key of the backup
     #[cfg(feature = "server")]
     #[arg(long, value_name = "FOLDER")]
@@ -69,6 +70,20 @@ fn parse_block(text: &str) -> Result<(String, u64), &'static str> {
     let parts = text.rsplit_once('=').and_then(|(name, id)| Some((name, id.parse().ok()?)));
     let (name, id) = parts.ok_or("use NAME=ID: a collection and the number of a block")?;
     Ok((name.to_owned(), id))
+}
+
+/// Reads `--at`. A time without an offset that has not come yet was probably meant in another time zone.
+fn parse_moment(text: &str) -> Result<Option<Timestamp>> {
+    if let Ok(exact) = Timestamp::parse(text) {
+        return Ok(Some(exact));
+    }
+    let (_, end) = Period::new(None, Some(When::parse(text)?), None).times()?;
+    match end {
+        Some(end) if end.micros() > Host::real().clock.wall_us() => Err(Error::invalid(format!(
+            "--at {text} means {end}, which is in the future; give a time with its offset, such as 2026-03-03T13:59:00+01:00"
+        ))),
+        _ => Ok(end),
+    }
 }
 
 impl Restore {
@@ -107,7 +122,7 @@ impl Restore {
         settings: Option<&Config>,
         to: &Path,
     ) -> Result<RestoreReport> {
-        let (_, at) = Period::new(None, self.at, None).times()?;
+        let at = self.at.as_deref().map(parse_moment).transpose()?.flatten();
         let read = |file: &PathBuf| crate::input::read_text(file, "file of erasures");
         let erasures = self.erasures.as_ref().map(read).transpose()?;
         let options = options.clone().apply_erasures(erasures.as_deref());
@@ -117,7 +132,8 @@ impl Restore {
 
         #[cfg(feature = "server")]
         {
-            let place = settings.map(|_config| Default::default()).unwrap_or_default();
+            let place =
+                settings.map(|config| config.backup.access_to(&self.dir)).unwrap_or_default();
             let chosen = blockdb_storage::RestoreOptions { blocks: &blocks, at, place };
             blockdb_storage::restore(&options, &self.dir, to, &chosen)
         }
@@ -127,14 +143,15 @@ impl Restore {
             let _ = settings;
             if self.dir.to_str().is_some_and(|address| address.contains("://")) {
                 let detail = "this build of blockdb restores only from folders";
-                return Err(blockdb::Error::new(blockdb::Code::Unsupported, detail));
+                return Err(Error::new(blockdb::Code::Unsupported, detail));
             }
             options.restore_given(&self.dir, to, &blocks, at)
         }
     }
 
     fn print(&self, report: &RestoreReport, cli: &Cli, output: &mut Output) -> Outcome {
-        let (time, place) = (&report.time, self.dir.display());
+        let time = &report.time;
+        let place = report.source.as_ref().unwrap_or(&self.dir).display();
         note(cli.output, &format!("restored the state of {time} from {place}"));
         report.since.iter().for_each(|sentence| note(cli.output, sentence));
         if let Some(lacks) = &report.lacks {

@@ -30,7 +30,12 @@ features!(
     restarts,
     rules,
     scrubs,
+    moments,
+    settings,
 );
+
+/// The number of features in [`Plan::Pinned`](crate::life::Plan::Pinned). New ones come after these.
+pub const PINNED_FEATURES: usize = 14;
 
 /// One event in a life. It acts on the database, and changes the model in the same way.
 pub struct Step {
@@ -69,7 +74,11 @@ pub fn all(way: Way) -> impl Iterator<Item = &'static Step> {
 
 /// The steps of one life: those of the first two features, and of about half of the others. With fewer features in a life, each
 /// pair of them meets more often (Groce and others, "Swarm testing", ISSTA 2012).
-pub fn choose(way: Way, dice: &mut Dice) -> Vec<&'static Step> {
-    let features = FEATURES.iter().enumerate().filter(|(at, _)| *at < 2 || dice.chance(3, 5));
+pub fn choose(way: Way, features_max: usize, dice: &mut Dice) -> Vec<&'static Step> {
+    let features = FEATURES
+        .iter()
+        .take(features_max)
+        .enumerate()
+        .filter(|(at, _)| *at < 2 || dice.chance(3, 5));
     features.flat_map(|(_, steps)| *steps).filter(|step| step.ways.contains(&way)).collect()
 }

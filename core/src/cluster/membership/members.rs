@@ -439,7 +439,7 @@ fn problems(
     }
     if voters == 2 && !is_cut_off {
         problems.push(
-            "two voters can lose none: add a third node with `blockdb --db FOLDER serve --join ADDRESS`".to_owned(),
+            "two voters can lose none: add a third node with `blockdb cluster invite` or `blockdb serve --join`".to_owned(),
         );
     }
     problems

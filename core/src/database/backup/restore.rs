@@ -16,7 +16,7 @@ mod one;
 mod revocations;
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
@@ -56,6 +56,9 @@ pub struct RestoreReport {
     /// or revoked since.
     #[serde(default)]
     pub since: Vec<String>,
+    /// The backup that `blockdb_storage::restore` has read. It can be the successor of the given one.
+    #[serde(skip)]
+    pub source: Option<PathBuf>,
     /// Whether the backup has later leaves. The restored database cannot continue it then.
     #[serde(skip)]
     pub is_earlier: bool,
@@ -278,7 +281,8 @@ impl Options {
                 states::complete_until(vfs, backup, time_us)?,
             )?;
         }
-        self.restore_source(source, dir, blocks, &Scope::Whole)
+        let state_us = promised.last_time_us;
+        Ok(self.restore_source(source, dir, blocks, &Scope::Whole)?.with_gap(state_us, time))
     }
 
     /// The ledgers in the folder `backup`, with the archive of the new database in `dir`.

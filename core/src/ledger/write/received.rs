@@ -60,7 +60,12 @@ impl Ledger {
 
 impl ChainEnd {
     /// Encodes the next block, whose header must be `closing`, and advances to its end. After an error, this value must not be used.
-    pub fn seal(&mut self, store: &Store, leaves: &[StoredLeaf], closing: &Leaf) -> Result<SealedBlock> {
+    pub fn seal(
+        &mut self,
+        store: &Store,
+        leaves: &[StoredLeaf],
+        closing: &Leaf,
+    ) -> Result<SealedBlock> {
         let id = self.blocks;
         if !leaves.is_empty() {
             let block = self.seal_at(store, leaves, closing.time_us)?;
@@ -73,7 +78,12 @@ impl ChainEnd {
     }
 
     /// Encodes the next block with a header of the time `timestamp`, and advances to its end.
-    fn seal_at(&mut self, store: &Store, leaves: &[StoredLeaf], timestamp: i64) -> Result<SealedBlock> {
+    fn seal_at(
+        &mut self,
+        store: &Store,
+        leaves: &[StoredLeaf],
+        timestamp: i64,
+    ) -> Result<SealedBlock> {
         let collection = store.collection();
         let options = store.options();
         let has_leaf_level = store.tree().has_leaf_level()?;

@@ -46,6 +46,9 @@ const TURN_US: i64 = 120 * 1_000_000;
 /// A state that is later than now by more than this was dated by a wrong clock.
 const AHEAD_US_MAX: i64 = 600 * 1_000_000;
 
+const OWN_BACKUPS: &str = "Until then, each node has its own backup: the named path is that of the leader, and `backup --now` \
+                           renews only the backup of the node that gets the call";
+
 /// The backups of a running server.
 #[derive(Debug, Default)]
 pub struct Backups {
@@ -68,6 +71,8 @@ pub struct State {
     has_looked: bool,
     /// Whether the place is on the disk of the database. `None` until this is checked.
     is_local: Option<bool>,
+    /// Whether the server is a node of a cluster.
+    is_node: bool,
     /// The newest state in the place, by the clock of the log. Any node may have stored it.
     pub last_us: Option<i64>,
     /// The groups that this state lacks.
@@ -266,6 +271,7 @@ impl Backups {
         if is_local == Some(true) && state.is_local != is_local {
             tracing::warn!(place = %settings.place, "{LOCAL_BACKUPS}");
         }
+        state.is_node = Hosted(database).is_replica();
         state.is_local = is_local.filter(|_| state.settings == settings);
     }
 
@@ -312,7 +318,11 @@ impl BackupSchedule for Backups {
     fn scheduled(&self) -> Option<ScheduledBackups> {
         let Summary { last, due, is_running, failure } = self.summary()?;
         let place = Some(self.lock().settings.place.clone());
-        let warning = (self.lock().is_local == Some(true)).then(|| LOCAL_BACKUPS.to_owned());
+        let State { is_local, is_node, .. } = *self.lock();
+        let warning = (is_local == Some(true)).then(|| match is_node {
+            true => format!("{LOCAL_BACKUPS}. {OWN_BACKUPS}"),
+            false => LOCAL_BACKUPS.to_owned(),
+        });
         Some(ScheduledBackups { last_at: last, next_at: due, is_running, failure, place, warning })
     }
 }
@@ -392,6 +402,13 @@ impl State {
         let found = self.scrubbing.complaint(now_us, self.failure.as_deref());
         let all = self.lateness(now_us, minutes_max).into_iter().chain(found);
         all.reduce(|first, second| format!("{first}. Also, {second}"))
+    }
+
+    /// Like [`State::complaint`], without damage that is repaired.
+    pub fn shortfall(&self, now_us: i64, minutes_max: u32) -> Option<String> {
+        self.scrubbing
+            .problem(self.failure.as_deref())
+            .or_else(|| self.lateness(now_us, minutes_max))
     }
 
     /// The message if the next backup is late by more than `minutes_max`, or if the last one is partial.

@@ -208,7 +208,7 @@ impl Scrubbing {
     }
 
     /// A message for operators if the backups are gone, damaged or unreadable. `failure` is that of the last backup.
-    pub fn complaint(&self, now_us: i64, failure: Option<&str>) -> Option<String> {
+    pub fn problem(&self, failure: Option<&str>) -> Option<String> {
         let place = &self.memory.place;
         if self.refusal.is_some() {
             return self.refusal.clone();
@@ -221,9 +221,16 @@ impl Scrubbing {
                 ),
             });
         }
-        if let Some(why) = self.failure.as_ref().filter(|_| self.failures >= FAILURES_MIN) {
-            return Some(format!("the backup in {place} cannot be verified: {why}"));
+        let why = self.failure.as_ref().filter(|_| self.failures >= FAILURES_MIN)?;
+        Some(format!("the backup in {place} cannot be verified: {why}"))
+    }
+
+    /// [`Scrubbing::problem`], or else a message about a recent repair.
+    pub fn complaint(&self, now_us: i64, failure: Option<&str>) -> Option<String> {
+        if let Some(problem) = self.problem(failure) {
+            return Some(problem);
         }
+        let place = &self.memory.place;
         let repaired_us =
             self.memory.repaired_us.filter(|it| is_recent(*it, now_us, REPAIRED_US))?;
         let time = Timestamp::from_micros(repaired_us);

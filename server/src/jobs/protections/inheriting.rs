@@ -39,7 +39,6 @@ pub fn in_force(own: &Config, inherited: &Inherited) -> Result<Config> {
     let mut config = own.clone();
     for (protection, values) in inherited {
         if let Some(section) = protection.section()
-            && section.values_in(own).is_none()
             && !own.server.give_up.contains(protection)
         {
             config = section.fill(&config, values)?;
@@ -88,28 +87,33 @@ impl Comparison<'_> {
     ) -> Result<()> {
         let site = &self.declared.site;
         let settings = requirement.settings_for(site.folder.as_deref());
-        let mut values = section.values_in(self.own);
-        if values.is_none() {
-            if settings.is_empty() || !requirement.is_for(site) {
-                let last =
-                    settings.get(section.essential[0]).map(|value| format!(" (it was {value})"));
-                let cause = format!(
-                    "{} is missing{}; set it, unless this is a copy",
-                    section.switch(),
-                    last.unwrap_or_default()
-                );
-                return Err(lacking(protection, &cause));
-            }
-            let config = section.fill(self.own, &settings)?;
-            self.check_folder(&settings)?;
-            if self.in_use.get(&protection) != Some(&settings) {
-                check_job(protection, &config)?;
-            }
-            values = section.values_in(&config);
-            inherited.insert(protection, settings.clone());
+        let mut values = section.changed_in(self.own);
+        let switch = section.essential[0];
+        let may_inherit = !settings.is_empty() && requirement.is_for(site);
+        if !values.contains_key(switch) && !may_inherit {
+            let last =
+                settings.get(switch).map(|value| format!(" (it was {value})")).unwrap_or_default();
+            let cause =
+                format!("{} is missing{last}; set it, unless this is a copy", section.switch());
+            return Err(lacking(protection, &cause));
         }
 
-        let values = values.unwrap_or_default();
+        // The recorded settings do not suit another destination.
+        let mut missing = settings.clone();
+        missing.retain(|name, _| !values.contains_key(name));
+        if may_inherit
+            && !missing.is_empty()
+            && values.get(switch).is_none_or(|own| Some(own) == settings.get(switch))
+        {
+            let config = section.fill(self.own, &missing)?;
+            self.check_folder(&missing)?;
+            if self.in_use.get(&protection) != Some(&missing) {
+                check_job(protection, &config)?;
+            }
+            values = section.changed_in(&config);
+            inherited.insert(protection, missing);
+        }
+
         let differs = |name: &&&str| {
             let own = values.get(**name);
             !settings.is_empty()

@@ -268,7 +268,7 @@ fn failure_of(running: &Running, protection: Protection) -> Option<String> {
                 .app
                 .backups
                 .state()?
-                .complaint(Hosted(running.database()).wall_us(), minutes_max)
+                .shortfall(Hosted(running.database()).wall_us(), minutes_max)
         }
     }
 }

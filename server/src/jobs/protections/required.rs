@@ -27,6 +27,8 @@ pub struct Site {
 pub struct Declaration {
     pub site: Site,
     pub wanted: BTreeMap<String, Values>,
+    /// The tables that do not turn their protection on, such as one with only a schedule.
+    pub adjusted: BTreeMap<String, Values>,
     pub given_up: BTreeSet<String>,
 }
 
@@ -76,6 +78,12 @@ impl Declaration {
             } else if let Some(values) = values {
                 let is_public = !values.values().any(may_be_secret);
                 declared.wanted.insert(name, if is_public { values } else { Values::new() });
+            } else if let Some(values) =
+                protection.section().map(|section| section.changed_in(config))
+                && !values.is_empty()
+                && !values.values().any(may_be_secret)
+            {
+                declared.adjusted.insert(name, values);
             }
         }
         declared
@@ -135,7 +143,7 @@ impl Required {
 
     /// Applies what is new in the declaration of `node`. Returns the changes of protections that were required before.
     pub fn adopt(&mut self, node: u64, declared: &Declaration) -> Vec<Change> {
-        let Declaration { site, wanted, given_up } = declared;
+        let Declaration { site, wanted, given_up, .. } = declared;
         if self.nodes.is_empty() && wanted.is_empty() {
             return Vec::new();
         }
@@ -160,19 +168,15 @@ impl Required {
         }
         self.enforces_tokens &= self.get(Protection::Tokens).is_some();
 
-        for (name, settings) in wanted {
-            let current = self.protections.get(name);
-            let applies = match &before {
-                Some(before) => before.wanted.get(name) != Some(settings),
-                // The file of a new node does not replace what its cluster has agreed on.
-                None => current.is_none_or(|current| {
-                    !(current.site.is_cluster && site.is_cluster && current.is_for(site))
-                }),
-            };
-            if !applies {
+        for protection in Protection::ALL {
+            let current = self.get(protection);
+            let Some(settings) = edited(protection, current, before.as_ref(), declared) else {
                 continue;
-            }
-            if current.is_some_and(|current| current.settings != *settings) {
+            };
+            let name = protection.as_str().to_owned();
+            if current
+                .is_some_and(|current| current.settings_for(site.folder.as_deref()) != settings)
+            {
                 let lines = settings.iter().map(|(name, value)| format!(", {name} = {value}"));
                 let detail = format!("by {source}{}", lines.collect::<String>());
                 changes.push(Change {
@@ -181,8 +185,7 @@ impl Required {
                     detail,
                 });
             }
-            let requirement = Requirement { settings: settings.clone(), site: site.clone() };
-            self.protections.insert(name.clone(), requirement);
+            self.protections.insert(name, Requirement { settings, site: site.clone() });
         }
 
         // A server that has become a node passes on also what it has only from the record.
@@ -191,4 +194,44 @@ impl Required {
         }
         changes
     }
+}
+
+/// The settings of a protection after the declaration of a node has changed from `before` to `now`. Returns `None` if the `current`
+/// ones stay.
+fn edited(
+    protection: Protection,
+    current: Option<&Requirement>,
+    before: Option<&Declaration>,
+    now: &Declaration,
+) -> Option<Values> {
+    let name = protection.as_str();
+    let wanted = now.wanted.get(name);
+    let shared =
+        current.filter(|it| it.site.is_cluster && now.site.is_cluster && it.is_for(&now.site));
+    let Some(before) = before else {
+        // The file of a new node does not replace what its cluster has agreed on.
+        return wanted.filter(|_| shared.is_none()).cloned();
+    };
+    let was_wanted = before.wanted.get(name);
+    let old = was_wanted.or(before.adjusted.get(name)).cloned().unwrap_or_default();
+    let new = wanted.or(now.adjusted.get(name)).cloned().unwrap_or_default();
+    let is_deleted = was_wanted.is_some() && wanted.is_none();
+    if is_deleted || (was_wanted == wanted && old == new) {
+        return None;
+    }
+
+    // Another destination comes with all its settings. Any other edit changes only its own lines.
+    let shared = shared.filter(|shared| !shared.settings.is_empty());
+    let Some((shared, section)) = shared.zip(protection.section()) else { return wanted.cloned() };
+    let mut settings = shared.settings_for(now.site.folder.as_deref());
+    let switch = section.essential[0];
+    if wanted.is_some()
+        && new.get(switch) != old.get(switch)
+        && new.get(switch) != settings.get(switch)
+    {
+        return Some(new);
+    }
+    settings.retain(|name, _| new.contains_key(name) || !old.contains_key(name));
+    settings.extend(new.into_iter().filter(|(name, value)| old.get(name) != Some(value)));
+    Some(settings)
 }

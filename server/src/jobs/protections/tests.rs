@@ -54,6 +54,32 @@ fn only_an_edit_changes_what_a_cluster_requires() {
 }
 
 #[test]
+fn an_edit_of_one_line_changes_only_this_line_and_reaches_all_nodes() {
+    let mut required = Required::default();
+    let mut outdated = publishing_to("/a");
+    let mut invited = Config::default();
+    declare_on(&mut required, 1, &outdated);
+    declare_on(&mut required, 2, &invited);
+    declare_on(&mut required, 3, &invited);
+    let newest = publishing_to("/b");
+    declare_on(&mut required, 3, &newest);
+
+    outdated.publish.timeout_ms = 7;
+    invited.publish.interval_ms = 9;
+    assert_eq!(declare_on(&mut required, 1, &outdated), ["change_protection"]);
+    assert_eq!(declare_on(&mut required, 2, &invited), ["change_protection"]);
+    assert_eq!(place_in(&required), Some("/b"));
+    let on_third = |required: &Required| {
+        let inherited = compare(required, site("/srv/3", true), &newest).inherited;
+        let publish = in_force(&newest, &inherited).unwrap().publish;
+        [publish.timeout_ms, publish.interval_ms]
+    };
+    assert_eq!(on_third(&required), [7, 9]);
+    declare_on(&mut required, 2, &Config::default());
+    assert_eq!(on_third(&required), [7, newest.publish.interval_ms]);
+}
+
+#[test]
 fn a_protection_that_was_given_up_returns_only_by_an_edit() {
     let mut required = Required::default();
     let mut giving_up = Config::default();

@@ -61,17 +61,19 @@ impl Restore {
         let restored = self.restore(&options, Some(config), &dir);
 
         // A damaged backup can still give a database with all that is intact.
-        let is_whole = match &restored {
-            Ok(report) => !report.is_earlier && report.lacks.is_none(),
+        let whole = match &restored {
+            Ok(report) => {
+                report.source.as_deref().filter(|_| !report.is_earlier && report.lacks.is_none())
+            }
             Err(error)
                 if matches!(error.code(), Code::Corrupt | Code::PreconditionFailed)
                     && options.clone().read_only(true).open(&dir).is_ok() =>
             {
-                false
+                None
             }
             Err(_) => return Ok(restored.map(drop)?),
         };
-        let mut steps = replacement.finish(&options, is_whole).map_err(|error| {
+        let mut steps = replacement.finish(&options, whole).map_err(|error| {
             error.note(format!(
                 "the server is incomplete; delete {}, and repeat the restore",
                 root.join(DATABASE).display()

@@ -112,7 +112,7 @@ impl Options {
                 has_erasures: self.erasures.is_some(),
             })
         });
-        self.restore_source(source, dir, blocks, &scope)
+        Ok(self.restore_source(source, dir, blocks, &scope)?.with_gap(state.time_us, time))
     }
 
     /// Fetches the logs of the first state after `time`, and returns their state at this time. Returns `None` if a stored state has

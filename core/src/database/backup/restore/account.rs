@@ -6,10 +6,28 @@ use super::RestoreReport;
 use crate::collection::name::is_reserved;
 use crate::collection::{CollectionId, Descriptor, Status};
 use crate::database::Database;
+use crate::document::Timestamp;
 use crate::error::Result;
 
 impl RestoreReport {
-    /// Names the collections that were purged or created between the `restored` descriptors and the `newest` ones.
+    /// Adds a warning if the restored state, that of `state_us`, is from before the `wanted` time.
+    pub(in crate::database::backup) fn with_gap(
+        mut self,
+        state_us: i64,
+        wanted: Option<Timestamp>,
+    ) -> Self {
+        if let Some(wanted) = wanted.filter(|wanted| state_us < wanted.micros()) {
+            let cause = match self.is_earlier {
+                true => "only the stored states of this backup are consistent",
+                false => "the backup ends there, and all of it was restored",
+            };
+            self.since
+                .insert(0, format!("warning: this state is from before {wanted}, because {cause}"));
+        }
+        self
+    }
+
+    /// Names the collections that were dropped, purged or created between the `restored` descriptors and the `newest` ones.
     pub(super) fn note_collections(
         &mut self,
         restored: &BTreeMap<CollectionId, Descriptor>,
@@ -21,6 +39,9 @@ impl RestoreReport {
             let outcome = match (restored.get(id).map(|earlier| earlier.status), status) {
                 (Some(Status::Live), Status::Purged) if is_missing => {
                     "was purged since, so the backup no longer has its documents"
+                }
+                (Some(Status::Live), Status::Dropped) if !is_missing => {
+                    "was dropped since, and is back"
                 }
                 (None, Status::Live) if !is_reserved(name) => "was created since, and is left out",
                 _ => continue,

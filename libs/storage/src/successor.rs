@@ -1,0 +1,105 @@
+//! Links a backup to the one that follows it. A backup has one history, so a database that was restored to an earlier moment begins
+//! another one. Operators and their scripts keep the first address, and must not get the abandoned history from it.
+
+use std::path::{Path, PathBuf};
+
+use blockdb::{Error, Result, Timestamp};
+use serde::{Deserialize, Serialize};
+
+use crate::runtime::block_on;
+use crate::{Place, PlaceOptions, backup, folder_of};
+
+/// The name of the link in the earlier destination.
+const LINK: &str = "continued";
+/// More links than this are a cycle.
+const LINKS_MAX: usize = 1000;
+
+#[derive(Debug, Serialize, Deserialize)]
+struct Link {
+    /// The address of the next backup.
+    place: String,
+    /// When its database has replaced the earlier one, in microseconds since 1970.
+    time_us: i64,
+}
+
+/// The result of [`locate`].
+#[derive(Debug)]
+pub struct Located {
+    /// The backup to read.
+    pub address: PathBuf,
+    /// A sentence for the operator, if the database was replaced.
+    pub note: Option<String>,
+}
+
+/// Finds the backup of the history that was in use `at` a time, or is in use now. `first` is the address of an earlier one, or its own.
+pub fn locate(first: &Path, at: Option<Timestamp>, options: &PlaceOptions) -> Result<Located> {
+    let mut located = Located { address: first.to_owned(), note: None };
+    let Some(first) = first.to_str() else { return Ok(located) };
+    for Link { place, time_us } in links(first, options)? {
+        let start =
+            format!("a restore has replaced this database at {}", Timestamp::from_micros(time_us));
+        if !has_backup(&place, options)? {
+            located.note = Some(format!(
+                "warning: {start}, but its destination {place} has no backup, so nothing after that is here"
+            ));
+        } else if at.is_some_and(|at| at.micros() < time_us) {
+            located.note = Some(format!(
+                "warning: {start}; later records, erasures and revocations are only in {place}"
+            ));
+            break;
+        } else {
+            located.note = Some(format!("{start}, so the backups of {first} continue in {place}"));
+            located.address = place.into();
+        }
+    }
+    Ok(located)
+}
+
+/// The last destination that follows `first`, or else `first`. It may have no backup yet.
+pub fn last(first: &str, options: &PlaceOptions) -> Result<String> {
+    Ok(links(first, options)?.pop().map_or_else(|| first.to_owned(), |link| link.place))
+}
+
+/// Records in the backup `earlier` that it continues in `place` from `time` on.
+pub fn link(earlier: &str, place: &str, time: Timestamp, options: &PlaceOptions) -> Result<()> {
+    let link = Link { place: place.to_owned(), time_us: time.micros() };
+    let text = serde_json::to_vec(&link).expect("a text and a number have a form in JSON");
+    let earlier = Place::open(earlier, options)?;
+    block_on(|| earlier.put(LINK, text.into()))
+}
+
+/// Whether the folder or bucket at `address` has a backup, which may be damaged.
+pub fn has_backup(address: &str, options: &PlaceOptions) -> Result<bool> {
+    if let Some(folder) = as_folder(address) {
+        return Ok(folder.join("collections").is_dir());
+    }
+    let place = Place::open(address, options)?;
+    block_on(|| backup::exists(&place))
+}
+
+fn as_folder(address: &str) -> Option<PathBuf> {
+    if address.contains("://") { folder_of(address) } else { Some(address.into()) }
+}
+
+/// The links that begin in `first`, in their order.
+fn links(first: &str, options: &PlaceOptions) -> Result<Vec<Link>> {
+    let mut links: Vec<Link> = Vec::new();
+    while links.len() < LINKS_MAX {
+        let address = links.last().map_or(first, |link| &link.place);
+        if as_folder(address).is_some_and(|folder| !folder.join(LINK).exists()) {
+            return Ok(links);
+        }
+        let place = Place::open(address, options)?;
+        let Some(bytes) = block_on(|| place.get(LINK))? else { return Ok(links) };
+        let link = serde_json::from_slice(&bytes).map_err(|error| {
+            let what = format!("the address of the next backup is damaged: {error}; name that backup, or delete this file");
+            Error::corrupt(&Path::new(address).join(LINK), 0, what)
+        })?;
+        links.push(link);
+    }
+    Err(Error::corrupt(
+        &Path::new(first).join(LINK),
+        0,
+        "the backups continue each other in a cycle",
+    ))
+}
