@@ -38,6 +38,13 @@ fn each_leader_asks_the_witness_publishes_and_backs_up_and_no_disk_has_a_plain_d
         let call = |token: &str, arguments: &str| {
             guarded.until_ok(&guarded.client(port, token, arguments))
         };
+        for asked in [guarded.port, second_port] {
+            guarded.until_ok(&guarded.client(
+                asked,
+                "app",
+                "backup --now 2> refusal; grep permission_denied refusal",
+            ));
+        }
         call("app", &format!("create log{node} --if-not-exists"));
         call("app", &format!(r#"insert log{node} '{{"text": "a-plain-secret"}}'"#));
         guarded.until_ok(&format!("find published | grep 'log{node}/.*checkpoint'"));

@@ -204,11 +204,12 @@ impl App {
     }
 
     async fn backup_to_place(&self) -> Result<BackupReport> {
-        if let Some(caller) = &self.caller {
-            caller.guard.check("backup", needs(On::Database, "backup"), None)?;
-        }
-        let place = self.backups.place()?;
-        let back_up = move |app: &App| {
+        let back_up = |app: &App| {
+            // A refusal is written to the audit log, so it needs a thread that may wait.
+            if let Some(caller) = &app.caller {
+                caller.guard.check("backup", needs(On::Database, "backup"), None)?;
+            }
+            let place = app.backups.place()?;
             let run = || Handle::current().block_on(app.backups.run(&app.engine));
             match &app.caller {
                 Some(caller) => caller.guard.recorded("backup", Some(&place), run),

@@ -93,7 +93,8 @@ impl RaftThread {
 
 impl Waiting for RaftThread {
     fn wait<F: Future<Output: Send> + Send>(&self, future: F) -> F::Output {
-        self.handle.wait(future)
+        // Requests should write on other threads than those of the connections. If one does not, a panic here would stop the node.
+        tokio::task::block_in_place(|| self.handle.wait(future))
     }
 
     fn run_later(&self, future: impl Future<Output = ()> + Send + 'static) {
