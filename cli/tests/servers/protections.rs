@@ -1,5 +1,6 @@
 //! A single server that starts with fewer settings than its database requires.
 #![cfg(unix)]
+#![allow(clippy::unwrap_used, reason = "a test")]
 
 use blockdb_test_support::server::Server;
 use blockdb_test_support::{ports, wait};

@@ -1,5 +1,6 @@
 //! Restores with the recovery folder: trials, and servers that replace their original.
 #![cfg(unix)]
+#![allow(clippy::unwrap_used, reason = "a test")]
 
 use crate::shell::guarded::Guarded;
 use crate::shell::{Shell, golden};
@@ -7,7 +8,7 @@ use crate::shell::{Shell, golden};
 /// Inserts a record into the folder `shop`, and returns its commit time.
 fn insert(shell: &Shell, key: &str) -> String {
     let inserted = shell.json(&format!("--db shop insert orders --key {key} '{{}}'"), 0);
-    inserted[0]["time"].as_str().unwrap().to_owned()
+    inserted[0]["timestamp"].as_str().unwrap().to_owned()
 }
 
 /// The server in `folder` takes the old tokens, signs with the old key, publishes, and makes backups.

@@ -667,7 +667,7 @@ fn each_moment_within_a_block_is_restored_with_whole_transactions() {
             txn.collection("others").insert((key.as_str(), doc! { "n": number })).map(drop)
         });
         written.expect("commits");
-        times.push(db.collection("things").get(&key).expect("reads").expect("exists").time);
+        times.push(db.collection("things").get(&key).expect("reads").expect("exists").timestamp);
         if number % 5 == 4 {
             db.collection("things").seal().expect("seals");
         }

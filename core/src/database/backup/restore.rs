@@ -151,7 +151,7 @@ pub fn restore(
 /// let good = events.insert(("e-1", doc! {}))?;
 /// events.insert(("a mistake", doc! {}))?;
 /// db.backup(&copy)?;
-/// blockdb::restore_at(&copy, &again, good.time)?;
+/// blockdb::restore_at(&copy, &again, good.timestamp)?;
 /// assert_eq!(Db::open(&again)?.collection("events").count()?, 1);
 /// # Ok::<(), blockdb::Error>(())
 /// ```
