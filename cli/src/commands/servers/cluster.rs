@@ -27,7 +27,7 @@ Example:
 
 Each node is a process with its own folder. `blockdb dev` starts a cluster to try these commands. To
 grow the server of `init` into a cluster:
-  blockdb --db ./shop cluster invite db2.example.com db3.example.com --recovery ./safe")]
+  blockdb --db ./shop cluster invite db2.example.com --recovery ./safe")]
 pub struct Cluster {
     #[command(subcommand)]
     action: Action,

@@ -15,7 +15,7 @@ use crate::output::{Output, printable};
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Example:
-  blockdb --db ./shop cluster invite db2.example.com db3.example.com --recovery ./safe
+  blockdb --db ./shop cluster invite db2.example.com --recovery ./safe
   blockdb serve ./shop --join db2.example.com.invitation
 
 Run the first command on the machine of a server from `blockdb init`, and the second one on each new

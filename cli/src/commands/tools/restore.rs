@@ -26,7 +26,7 @@ type Config = std::convert::Infallible;
 #[command(after_help = "\
 Example:
   blockdb --db shop-again restore /mnt/backup/shop
-  blockdb --db trial restore s3://backups/shop --recovery safe --at 2026-11-24T05:00:00Z
+  blockdb --db trial restore s3://backups/shop --recovery safe --at 2h
   blockdb --db shop restore s3://backups/shop --recovery safe --replace
   blockdb --db first-node restore s3://backups/shop --nodes 5
 
