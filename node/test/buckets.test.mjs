@@ -58,7 +58,8 @@ test('a bucket is restored with the options of a folder', { skip }, async t => {
   after(t, () => restored.close())
   const keys = Array.from(restored.collection('events').scan(), record => record.key)
   assert.deepEqual(keys, ['e-2'])
-  assert.deepEqual(sync.restore(PLACE, join(home, 'earlier'), { at: first.time }), first)
+  const earlier = sync.restore(PLACE, join(home, 'earlier'), { at: first.time })
+  assert.deepEqual(earlier, { ...first, since: ['later records of "events" that are left out: 1'] })
 
   const missing = { code: 'not_found', message: /no backup in s3:\/\/plain\/other/ }
   await assert.rejects(restore('s3://plain/other', join(home, 'none')), missing)

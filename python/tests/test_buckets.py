@@ -62,7 +62,9 @@ def test_a_bucket_is_restored_with_the_options_of_a_folder(
     assert newest.erasures == results.AppliedErasures(records=1, not_applied=[])
     with blockdb.open(folder / "newest") as db:
         assert [record.key for record in db["events"].scan()] == ["e-2"]
-    assert asyncio.run(aio.restore(PLACE, folder / "earlier", at=first.time)) == first
+    earlier = asyncio.run(aio.restore(PLACE, folder / "earlier", at=first.time))
+    assert (earlier.time, earlier.collections) == (first.time, first.collections)
+    assert earlier.since == ['later records of "events" that are left out: 1']
 
     with pytest.raises(blockdb.NotFound, match="no backup in s3://plain/other"):
         blockdb.restore("s3://plain/other", folder / "none")

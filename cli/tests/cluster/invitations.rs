@@ -45,7 +45,7 @@ fn each_leader_asks_the_witness_publishes_and_backs_up_and_no_disk_has_a_plain_d
                 "backup --now 2> refusal; grep permission_denied refusal",
             ));
         }
-        call("app", &format!("create log{node} --if-not-exists"));
+        call("app", &format!("create log{node} 2> failure || grep collection_exists failure"));
         call("app", &format!(r#"insert log{node} '{{"text": "a-plain-secret"}}'"#));
         guarded.until_ok(&format!("find published | grep 'log{node}/.*checkpoint'"));
         call("auditor", "verify --verifier-key auditor.key --against published");

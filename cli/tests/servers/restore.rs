@@ -189,14 +189,14 @@ fn a_restore_from_a_bucket_removes_what_a_killed_one_has_left_and_names_the_buck
     child.kill().unwrap();
     child.wait().unwrap();
     assert!(held.is_ok() && hidden() == 1);
-    assert!(!early.0 && early.1.contains("the backup in s3://b/shop has no state"), "{early:?}");
+    assert!(!early.0 && early.1.contains("the database did not exist"), "{early:?}");
 
     let times = Options::new().backup_times(shell.path("copy/current")).unwrap();
-    let (chosen, next) = (times[times.len() - 2], times[times.len() - 1]);
+    let next = times[times.len() - 1];
     let before = blockdb::Timestamp::from_micros(next.micros() - 1);
     let again = run(&shell, &format!("--db again restore s3://b/shop --at {before}"), &variables);
     assert!(
-        again.0 && again.1.contains(&format!("the state of {chosen} from s3://b/shop")),
+        again.0 && again.1.contains(&format!("the state of {before} from s3://b/shop")),
         "{again:?}"
     );
     assert_eq!(hidden(), 0);

@@ -245,11 +245,12 @@ async fn each_state_of_a_backup_in_a_bucket_is_restored_and_no_download_remains(
             records
         );
     }
-    for (address, at) in
-        [("s3://plain/other", None), ("s3://plain/shop", Some(Timestamp::from_micros(0)))]
-    {
+    for (address, at, cause) in [
+        ("s3://plain/other", None, "s3://plain/other"),
+        ("s3://plain/shop", Some(Timestamp::from_micros(0)), "did not exist"),
+    ] {
         let error = restore_at(address, "none", at).unwrap_err();
-        assert!(error.code() == Code::NotFound && error.detail().contains(address), "{error}");
+        assert!(error.code() == Code::NotFound && error.detail().contains(cause), "{error}");
     }
     let names = std::fs::read_dir(&parent).unwrap().map(|entry| entry.unwrap().file_name());
     let mut names: Vec<_> = names.collect();

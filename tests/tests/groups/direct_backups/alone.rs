@@ -97,7 +97,8 @@ fn erased_and_purged_documents_leave_all_states_and_dropped_ones_stay() {
     let earlier = restored(&bucket, Some(first_us)).unwrap();
     assert_eq!(names(&earlier), ["a", "c"]);
     assert_eq!(earlier.collection("a").count().unwrap(), 2);
-    assert_eq!(restored(&bucket, Some(first_us - 1)).unwrap_err().code(), Code::NotFound);
+    assert_eq!(names(&restored(&bucket, Some(first_us - 1)).unwrap()), ["a", "c"]);
+    assert_eq!(restored(&bucket, Some(0)).unwrap_err().code(), Code::NotFound);
 }
 
 #[test]

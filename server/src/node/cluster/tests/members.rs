@@ -171,7 +171,7 @@ fn a_node_continues_alone_if_the_second_one_is_lost_when_it_gets_its_vote() {
     let change = ChangeMembers::AddVoterIds(BTreeSet::from([2]));
     let raft = cluster.node().clone();
     let changed = node.runtime.spawn(async move { raft.change_membership(change, true).await });
-    wait::until("the change has begun", || voter_sets(&cluster) == 2);
+    wait::until("the change has begun", || members::voters(cluster.node()).contains(&2));
     let removed = members::remove(cluster.node(), &cluster.database, 2);
     let refused = node.runtime.block_on(removed).unwrap_err();
     changed.abort();
