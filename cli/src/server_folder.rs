@@ -64,6 +64,13 @@ impl Cli {
             Command::Cluster(_) => false,
             Command::Backup(backup) if backup.now => true,
             Command::Key(key) if key.suits_server() && folder.is_in_use() => true,
+            Command::Encrypt(encrypt) if !encrypt.status && folder.is_in_use() => true,
+            // A single server answers through its folder, but a node does not.
+            Command::Stats(_)
+                if folder.is_in_use() && founding::is_member(&self.options()?, &self.db)? =>
+            {
+                true
+            }
             _ => return Ok(()),
         };
         if !self.has_authority() {

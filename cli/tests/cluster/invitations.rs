@@ -57,6 +57,7 @@ fn each_leader_asks_the_witness_publishes_and_backs_up_and_no_disk_has_a_plain_d
     guarded.until_ok("blockdb --db shop cluster status > status && ! grep protection status");
 
     // An edit on a follower reaches the node without this table. The node with the old table is named.
+    guarded.until_ok("blockdb --db two cluster transfer-leader 2");
     shell.ok("mkdir other");
     guarded.append("three", &format!("[backup]\nplace = {:?}\n", shell.path("other")));
     guarded
@@ -135,6 +136,8 @@ fn the_running_server_of_an_earlier_init_takes_a_node() {
         let (_second, port) = add_node(&guarded, "two");
         guarded.until_ok(&guarded.client(port, "operator", "backup --now"));
         guarded.shell.ok("blockdb --db trial restore two/backup --recovery safe");
+        guarded.until_ok("blockdb --db two stats | grep next_at");
+        guarded.until_ok("blockdb --db two encrypt");
         guarded.shell.ok("BLOCKDB_MASTER_KEY=safe/master.key blockdb --db trial export orders | cmp - orders.jsonl");
     }
 }

@@ -84,6 +84,11 @@ impl Mixed {
         self.shell.ok(&format!("'{}' --db {} {arguments}", self.older, self.urls()))
     }
 
+    /// Whether the earlier build reads all that this one writes. No level was added after the command `init`.
+    fn has_own_level(&self) -> bool {
+        self.shell.run(&format!("'{}' init --help", self.older)).status == 0
+    }
+
     /// The problems that the node `at` lists.
     fn problems(&self, at: usize) -> String {
         ask(&self.url(at), Question::Status).unwrap().problems.join("\n")
@@ -230,7 +235,9 @@ fn nodes_of_an_earlier_build_and_of_this_one_run_in_one_cluster() {
             mixed.nodes[2].take().unwrap().kill();
             mixed.nodes[2] = Some(Server::of(mixed.serve(Command::new(&mixed.older), 2)));
             mixed.await_health();
-            mixed.check_waiting();
+            if !mixed.has_own_level() {
+                mixed.check_waiting();
+            }
             mixed.check_holds_agree(&format!("held-{at}"));
             archived.iter_mut().for_each(Archived::add_segment);
         }
@@ -253,7 +260,9 @@ fn nodes_of_an_earlier_build_and_of_this_one_run_in_one_cluster() {
     let report = db.verify(&Default::default(), &|_, _| {}).unwrap();
     assert!(report.is_clean(), "{:?}", report.faults);
     println!("{} transactions were acknowledged during the upgrade", acknowledged.len());
-    mixed.check_refusals();
+    if !mixed.has_own_level() {
+        mixed.check_refusals();
+    }
 }
 
 #[test]

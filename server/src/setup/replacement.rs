@@ -164,7 +164,8 @@ impl Replacement {
         successor::link(&old, &new, now, &access)?;
         self.steps.push(format!(
             "New backups go to {new}, because {old} may have records that were not restored. A later restore finds the new backup \
-             from the old address. Erasures reach only the new one, so delete all earlier backups when you no longer need them."
+             from the old address. Erasures reach only the new one, so empty the earlier ones when you no longer need them, \
+             except for their file `continued`."
         ));
         backup.place = new;
         if !backup.copy.is_empty() {

@@ -33,7 +33,7 @@ that --db names.")]
 pub struct Encrypt {
     /// Only show how much is encrypted
     #[arg(long)]
-    status: bool,
+    pub status: bool,
 }
 
 impl Encrypt {

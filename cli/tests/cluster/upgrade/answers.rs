@@ -5,6 +5,8 @@ use blockdb_test_support::server::Server;
 
 use crate::shell::Shell;
 
+const AUDITING: &str = "--once --folder auditing --copy audited --sign-as audit.example";
+
 #[test]
 #[ignore = "`cargo xtask upgrade REVISION` builds the earlier program"]
 fn verifiers_and_monitors_of_an_earlier_build_accept_a_log_with_statements() {
@@ -22,10 +24,15 @@ fn verifiers_and_monitors_of_an_earlier_build_accept_a_log_with_statements() {
     shell.ok(&format!(
         "{newer} put people ada '{{}}' && {newer} prove people ada --newest -o ada.answer"
     ));
+    let has_answers = shell.ok(&format!("{older} prove --help")).contains("--newest");
     for n in 1..=3 {
         shell.ok(&format!("{newer} checkpoint payments > held"));
         shell.ok(&format!(r#"{newer} put payments p-{n} '{{"customer":17,"n":{n}}}'"#));
         shell.ok(&format!(r#"{newer} prove payments --filter '{{"customer":17}}' -o a.answer"#));
+        // An audit needs each record before it is erased.
+        if has_answers {
+            shell.ok(&format!("{older} monitor {url} --verifier-key log.key {AUDITING}"));
+        }
         if n == 2 {
             shell.ok(&format!("{newer} erase payments p-1 --reason 'request 17' --yes"));
         }
@@ -36,7 +43,6 @@ fn verifiers_and_monitors_of_an_earlier_build_accept_a_log_with_statements() {
             assert!(ran.status == 0 && !ran.stderr.contains(" alarm: "), "{ran:?}");
         }
     }
-    let has_answers = shell.ok(&format!("{older} prove --help")).contains("--newest");
     if has_answers {
         audit_as_client(&shell, &older, url);
     }
@@ -78,8 +84,7 @@ fn audit_as_client(shell: &Shell, older: &str, url: &str) {
         ("payments", r#"--filter '{"customer":17}' --sum n"#, "--sum n"),
     ] {
         shell.ok(&format!("{client} prove {name} {request} -o own.answer"));
-        let auditing = "--once --folder auditing --copy audited --sign-as audit.example";
-        shell.ok(&format!("{older} monitor {url} --verifier-key log.key {auditing}"));
+        shell.ok(&format!("{older} monitor {url} --verifier-key log.key {AUDITING}"));
         let audited = "--auditor auditing/auditor.key --audits auditing/audits";
         for checker in [older, "blockdb"] {
             shell.ok(&format!(
