@@ -224,7 +224,7 @@ pub struct Wire {
 
 impl Wire {
     /// Sends a request, and returns the answer of the other node. As in a real network,
-    /// a request goes on if its caller stops waiting.
+    /// a request continues if its caller stops waiting.
     async fn call<
         T: Send + 'static,
         F: Future<Output = Result<T, RaftError<Types>>> + Send + 'static,
