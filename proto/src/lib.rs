@@ -2,6 +2,8 @@
 //! `proto/blockdb/cluster/v1/cluster.proto` for nodes. Their comments are the documentation. `proto/README.md`
 //! describes how `generated/` is built from them.
 
+pub mod call_stream;
+
 /// The trait of all messages, which returns their encoded size.
 pub use prost::Message;
 

@@ -18,6 +18,7 @@ use crate::config::{Config, Limits};
 use crate::grpc;
 use crate::health::monitor;
 use crate::requests::access::Access;
+use crate::requests::call_streams::CallStreams;
 use crate::requests::front::Front;
 use crate::requests::sharing::THREADS_MAX;
 use crate::running::{Phase, Running};
@@ -57,7 +58,7 @@ impl GuestServer for Guests {
         let app = App::with_access(db, access, None, &config.limits);
         let running = Arc::new(Running::new(app, config, tls, None));
         let services = grpc::Services::new(running.app.clone(), Routes::default());
-        let front = Arc::new(Front::new(services, running.clone()));
+        let front = Arc::new(CallStreams::new(Front::new(services, running.clone())));
 
         let failed = |error| {
             let detail = format!("cannot serve other processes: {error}");

@@ -20,6 +20,7 @@ use crate::node::cluster::Cluster;
 use crate::node::groups::Groups;
 use crate::process::routing::Routing;
 use crate::requests::access::Access;
+use crate::requests::call_streams::CallStreams;
 use crate::requests::front::Front;
 use crate::running::{Phase, Running, ms};
 use crate::tasks::{Task, blocking, spawn};
@@ -124,7 +125,8 @@ impl Server {
             spawn(protections::run(running.clone())),
             spawn(unusual::run(running.clone())),
         ];
-        let front = Arc::new(Front::new(Routing::new(&running, groups.clone()), running.clone()));
+        let front = Front::new(Routing::new(&running, groups.clone()), running.clone());
+        let front = Arc::new(CallStreams::new(front));
         let connections = spawn(connections::accept(Listener::Network(listener), front));
         Ok(Ok(Server { address, running, connections, watching, groups }))
     }

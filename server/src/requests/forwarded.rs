@@ -2,6 +2,11 @@
 
 use std::net::IpAddr;
 
+use axum::http::HeaderName;
+
+/// The header with the address of the client, in requests that a node forwards.
+pub const FORWARDED: HeaderName = HeaderName::from_static("blockdb-forwarded");
+
 /// In the extensions of requests that another node has forwarded. A node never forwards a request twice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Forwarded(pub Option<IpAddr>);

@@ -3,10 +3,11 @@
 //! `front` applies limits and records the outcome, `identity` and `access` decide whether the request is served, and
 //! `sharing` and `calls` give it a thread. `inserts`, `transactions`, `commits`, `stream` and `cursors` have the state that
 //! outlasts one call of the engine. `agreed` and `forwarded` have the facts that a node of a cluster keeps with a request.
-//! `traffic` counts requests per token and collection.
+//! `traffic` counts requests per token and collection. `call_streams` unpacks the calls that share a stream.
 
 pub mod access;
 pub(crate) mod agreed;
+pub(crate) mod call_streams;
 pub(crate) mod calls;
 pub mod commits;
 pub(crate) mod console;

@@ -169,3 +169,13 @@ fn a_transaction_frees_its_locks_when_its_token_is_revoked() {
         assert_eq!(transaction.commit().unwrap_err().code(), Code::Unauthenticated);
     }
 }
+
+#[test]
+fn calls_that_share_a_stream_are_refused_as_soon_as_their_token_is_revoked() {
+    let served = Served::new(|_| {});
+    let events = served.connect(&served.token("app", "writer", "*")).unwrap().collection("events");
+    // The client opens a stream after fewer calls than these.
+    (0..100).for_each(|_| assert_eq!(events.get("missing").unwrap(), None));
+    revoke(&served, "app");
+    assert_eq!(events.get("missing").unwrap_err().code(), Code::Unauthenticated);
+}

@@ -1,7 +1,6 @@
 //! The connections to one address. As a service, they send each request over the connection that suits it.
 
 use std::fmt;
-use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -10,7 +9,7 @@ use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::{HeaderMap, Request, Response};
 use tonic::codegen::{Service, StdError};
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::Endpoint;
 
 use crate::api::remote::dialing::{Dial, Dialer};
 use crate::api::remote::identity::{Identity, STREAMS};
@@ -18,6 +17,7 @@ use crate::api::remote::pool::{Placed, Pool, Use, connection_window_bytes};
 use crate::api::remote::security::Security;
 use crate::api::remote::status::{of_connection, of_dialled, status_of};
 use crate::api::remote::transport::Act;
+use crate::api::remote::transport::call_stream::client::Connection;
 use crate::error::Result;
 
 /// Flow-control window of a stream. It is large, so that scans and imports do not wait for round trips.
@@ -38,7 +38,7 @@ pub struct Connections(Arc<Address>);
 struct Address {
     /// `None` for a server without an address.
     url: Option<String>,
-    pool: Pool<Channel>,
+    pool: Pool<Arc<Connection>>,
     identity: Arc<Identity>,
 }
 
@@ -95,14 +95,16 @@ fn pool_of(
     dialer: Dialer,
     ping_every: Duration,
     ping_within: Duration,
-) -> Pool<Channel> {
+) -> Pool<Arc<Connection>> {
     let endpoint = endpoint
         .http2_keep_alive_interval(ping_every)
         .keep_alive_timeout(ping_within)
         .initial_connection_window_size(connection_window_bytes(STREAM_WINDOW_BYTES))
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .http2_max_header_list_size(HEADER_BYTES_MAX);
-    Pool::new(move || endpoint.connect_with_connector_lazy(dialer.clone()))
+    Pool::new(move || {
+        Arc::new(Connection::new(endpoint.connect_with_connector_lazy(dialer.clone())))
+    })
 }
 
 impl Address {
@@ -123,7 +125,7 @@ impl Address {
 
 /// Must be called on a Tokio runtime.
 impl Service<Request<Body>> for Connections {
-    type Response = Response<Placed<Body, Channel>>;
+    type Response = Response<Placed<Body, Arc<Connection>>>;
     type Error = StdError;
     type Future = Act<Result<Self::Response, StdError>>;
 
@@ -136,13 +138,10 @@ impl Service<Request<Body>> for Connections {
         let address = self.0.clone();
         Box::pin(async move {
             let taken = address.pool.take(Use::of(request.uri().path()));
-            let (mut channel, place) = taken.map_err(|error| status_of(&error))?;
+            let (connection, place) = taken.map_err(|error| status_of(&error))?;
             address.identity.add_to(request.headers_mut());
-            let sent = async {
-                poll_fn(|cx| channel.poll_ready(cx)).await?;
-                channel.call(request).await
-            };
-            let response = sent.await.map_err(|error| address.failure(error.into()))?;
+            let response =
+                connection.send(request).await.map_err(|error| address.failure(error))?;
             address.check(response.headers()).map_err(|error| status_of(&error))?;
             Ok(response.map(|body| Placed::new(body, place)))
         })

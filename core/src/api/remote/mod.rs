@@ -8,6 +8,7 @@
 //!                     │          ├─ waiting: a caller blocks its thread, or needs none
 //!                     │          ├─ driver: a caller that is alone reads and writes the socket itself
 //!                     │          ├─ connections, pool: calls never wait for long streams
+//!                     │          ├─ call_stream: short calls that follow one another share a stream
 //!                     │          └─ dialing: the server is another process that has a shared folder open
 //!                     ├─ shared: inserts, reads and proofs of several callers share gRPC calls
 //!                     ├─ lanes: each write has a request id, so a repeated one has one effect
@@ -55,6 +56,8 @@ pub use client::Remote;
 use reads::Reads;
 use security::Given;
 pub use security::{Credentials, Security};
+#[doc(hidden)]
+pub use transport::call_stream;
 pub use transport::gathered::{Gathered, Observer};
 
 /// How to reach a server.

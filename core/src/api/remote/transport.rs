@@ -1,6 +1,7 @@
 //! Calls to a server, or to several nodes of one cluster. They have a small runtime of their own, so that callers need
 //! none. `waiting.rs` describes how a caller waits.
 
+pub mod call_stream;
 mod calls;
 pub(super) mod driver;
 pub(super) mod gathered;

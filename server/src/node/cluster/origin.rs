@@ -9,11 +9,9 @@ use base64::engine::general_purpose::STANDARD;
 use blockdb::hosting::node::members::Identity;
 use ring::hmac;
 
-use crate::requests::forwarded::Forwarded;
+use crate::requests::forwarded::{FORWARDED, Forwarded};
 use crate::transport::connections::From;
 
-/// The address of the client.
-const FORWARDED: HeaderName = HeaderName::from_static("blockdb-forwarded");
 /// Proves that a node has written [`FORWARDED`]. Nodes of earlier versions do not send it.
 const SIGNATURE: HeaderName = HeaderName::from_static("blockdb-forwarded-signature");
 /// The client's address, if the connection does not show it.

@@ -195,6 +195,11 @@ pub struct Busy {
 }
 
 impl Busy {
+    /// The connection of the request.
+    pub fn activity(&self) -> &Arc<Activity> {
+        &self.activity
+    }
+
     /// Notes whether the next part of the response is ready, so that the server waits for the client.
     pub fn note_part(&mut self, is_ready: bool) {
         if is_ready {

@@ -1,6 +1,7 @@
 //! Work that a client does itself: it verifies records, names its requests for retries, and resumes feeds. The
 //! `conformance` tests show that a server returns the same results as an embedded database.
 
+mod call_streams;
 mod cancelling;
 mod connections;
 mod lone;

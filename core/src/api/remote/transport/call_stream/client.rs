@@ -1,0 +1,187 @@
+//! One connection of a client. It sends a call through a call stream if one is ready for it, and otherwise as an ordinary call.
+//! No call ever waits for a stream, because streams are opened in the background.
+
+use std::future::poll_fn;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
+
+use bytes::Bytes;
+use http_body::Frame;
+use parking_lot::Mutex;
+use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard, mpsc};
+use tokio::time::{sleep, timeout};
+use tonic::Status;
+use tonic::body::Body;
+use tonic::codegen::http::header::{SERVER, VIA};
+use tonic::codegen::http::request::Parts;
+use tonic::codegen::http::{HeaderMap, Request, Response};
+use tonic::codegen::{Service, StdError};
+use tonic::transport::Channel;
+
+use super::messages::{BufferedBody, decode_response};
+use super::{HEADER, LIFETIME, MessageReader, OFFER, OPEN, REQUEST_BYTES_MAX, Received};
+use crate::limits::MESSAGE_BYTES_MAX;
+
+/// A stream is opened after this many ordinary calls with the same headers. If calls are rare, it ends unused, and has cost
+/// as much as one more of them.
+const ORDINARY_CALLS: u32 = 32;
+/// The size limit of a response with its headers.
+const RESPONSE_BYTES_MAX: usize = MESSAGE_BYTES_MAX + (1 << 20);
+
+/// An HTTP/2 connection, which is opened when it is needed, and again after a failure.
+pub struct Connection {
+    channel: Channel,
+    /// The methods whose last ordinary response has offered call streams.
+    offers: Mutex<Vec<Offer>>,
+}
+
+struct Offer {
+    path: String,
+    /// Locked while its stream is opened, or carries a call.
+    slot: Arc<AsyncMutex<StreamSlot>>,
+}
+
+/// The place for the stream of one method.
+#[derive(Default)]
+struct StreamSlot {
+    /// The headers of the last call, and of the stream.
+    headers: HeaderMap,
+    /// Ordinary calls with these headers since a stream was last opened.
+    ordinary_calls: u32,
+    /// A stream between two calls. A call takes it out, so that a call that is cancelled drops it.
+    stream: Option<CallStream>,
+}
+
+/// An open stream. Dropping it resets it.
+struct CallStream {
+    requests: mpsc::UnboundedSender<Bytes>,
+    responses: MessageReader<Body>,
+}
+
+impl Connection {
+    /// Wraps `channel`.
+    pub fn new(channel: Channel) -> Self {
+        Connection { channel, offers: Mutex::default() }
+    }
+
+    /// Sends a request, and waits for the headers of its response. Must be called on a Tokio runtime.
+    pub async fn send(&self, request: Request<Body>) -> Result<Response<Body>, StdError> {
+        let (head, mut body) = request.into_parts();
+        if let Some(mut slot) = self.slot_with_stream(&head) {
+            let buffered = BufferedBody::read(body).await?;
+            let fits = buffered.data.len() <= REQUEST_BYTES_MAX;
+            if let Some(mut stream) = slot.stream.take_if(|_| fits)
+                && let Some(response) = stream.call(buffered.data.clone()).await?
+            {
+                slot.stream = Some(stream);
+                return Ok(response.map(Body::new));
+            }
+            body = Body::new(buffered);
+        }
+
+        let uri = head.uri.clone();
+        let response = send_ordinary(self.channel.clone(), Request::from_parts(head, body)).await?;
+        self.note_offer(uri.path(), response.headers());
+        Ok(response)
+    }
+
+    /// Returns the slot whose stream is ready for this request. Otherwise counts an ordinary call, and may begin to open a stream.
+    fn slot_with_stream(&self, head: &Parts) -> Option<OwnedMutexGuard<StreamSlot>> {
+        let is_wanted = |offer: &&Offer| offer.path == head.uri.path();
+        let slot = self.offers.lock().iter().find(is_wanted)?.slot.clone();
+        let mut slot = slot.try_lock_owned().ok()?;
+        if slot.headers != head.headers {
+            *slot = StreamSlot { headers: head.headers.clone(), ..StreamSlot::default() };
+        }
+        slot.stream.take_if(CallStream::has_ended);
+        if slot.stream.is_some() {
+            return Some(slot);
+        }
+        slot.ordinary_calls += 1;
+        if slot.ordinary_calls == ORDINARY_CALLS {
+            slot.ordinary_calls = 0;
+            tokio::spawn(fill_slot(slot, self.channel.clone(), head.clone()));
+        }
+        None
+    }
+
+    /// Remembers whether an ordinary response offers streams. The server may have been replaced by an earlier version.
+    fn note_offer(&self, path: &str, headers: &HeaderMap) {
+        // A proxy has to see each call, to balance, limit and log it. BlockDB itself sends neither header.
+        let has_proxy = headers.contains_key(SERVER) || headers.contains_key(VIA);
+        let mut offers = self.offers.lock();
+        if has_proxy || headers.get(&HEADER) != Some(&OFFER) {
+            offers.retain(|offer| offer.path != path);
+        } else if offers.iter().all(|offer| offer.path != path) {
+            offers.push(Offer { path: path.to_owned(), slot: Arc::default() });
+        }
+    }
+}
+
+async fn send_ordinary(
+    mut channel: Channel,
+    request: Request<Body>,
+) -> Result<Response<Body>, StdError> {
+    poll_fn(|cx| channel.poll_ready(cx)).await?;
+    Ok(channel.call(request).await?)
+}
+
+/// Opens the stream of `slot`, and drops it after its end. While it exists, the connection counts as busy, and sends pings.
+async fn fill_slot(mut slot: OwnedMutexGuard<StreamSlot>, channel: Channel, head: Parts) {
+    slot.stream = timeout(LIFETIME, CallStream::open(channel, head)).await.ok().flatten();
+    let unlocked = OwnedMutexGuard::mutex(&slot).clone();
+    drop(slot);
+    sleep(2 * LIFETIME).await;
+    unlocked.lock().await.stream.take_if(CallStream::has_ended);
+}
+
+impl CallStream {
+    /// Returns `None` if the server does not accept the stream. The ordinary calls report a failure of the connection.
+    async fn open(channel: Channel, mut head: Parts) -> Option<CallStream> {
+        head.headers.insert(&HEADER, OPEN.clone());
+        let (requests, receiver) = mpsc::unbounded_channel();
+        let request = Request::from_parts(head, Body::new(RequestBody(receiver)));
+        let response = send_ordinary(channel, request).await.ok()?;
+        if response.headers().get(&HEADER) != Some(&OPEN) {
+            return None;
+        }
+        let responses = MessageReader::new(response.into_body(), RESPONSE_BYTES_MAX);
+        Some(CallStream { requests, responses })
+    }
+
+    /// Whether the stream or its connection has ended. Nothing else arrives between two calls.
+    fn has_ended(&mut self) -> bool {
+        pin!(self.responses.receive()).poll(&mut Context::from_waker(Waker::noop())).is_ready()
+    }
+
+    /// Makes one call. Returns `None` if the stream has ended, and the server has certainly not executed the call.
+    async fn call(&mut self, message: Bytes) -> Result<Option<Response<BufferedBody>>, StdError> {
+        if self.requests.send(message).is_err() {
+            return Ok(None);
+        }
+        match self.responses.receive().await? {
+            Received::Message(message) => decode_response(&message).map(Some),
+            Received::End(trailers) => match Status::from_header_map(&trailers) {
+                Some(status) if status.code() == tonic::Code::Ok => Ok(None),
+                Some(status) => Err(status.into()),
+                None => Err("the connection was closed during the call".into()),
+            },
+        }
+    }
+}
+
+/// The request messages of a stream. The channel never holds more than one.
+struct RequestBody(mpsc::UnboundedReceiver<Bytes>);
+
+impl http_body::Body for RequestBody {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        self.0.poll_recv(cx).map(|message| message.map(|message| Ok(Frame::data(message))))
+    }
+}
