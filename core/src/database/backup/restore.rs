@@ -32,7 +32,7 @@ use crate::database::recovery::SHARD;
 use crate::disk::Vfs;
 use crate::disk::encryption::folder::id_in;
 use crate::document::{Document, Timestamp};
-use crate::error::{Code, Error, Result};
+use crate::error::{Code, Error, Reason, Result};
 use crate::ledger::{Ledger, Slot, StoredLeaf};
 use crate::proof::{Erasure, LeafKind, Positions};
 use crate::shard::background::restart::{Copied, RestartPoint};
@@ -264,7 +264,7 @@ impl Options {
             // A monitor names a stored state by its time. Its logs end at different moments.
             let moment = match self.backup_times(backup)?.contains(&time) {
                 true => None,
-                false => source.at_moment(&self.ledgers_of(backup, dir)?, time)?,
+                false => source.at_moment(self, dir, time)?,
             };
             source.promised = match moment {
                 Some(moment) => moment,
@@ -285,8 +285,14 @@ impl Options {
         Ok(self.restore_source(source, dir, blocks, &Scope::Whole)?.with_gap(state_us, time))
     }
 
+    /// Whether `error` means that a part of the backup is lost, so that a restore continues without it.
+    fn is_loss(&self, error: &Error) -> bool {
+        error.code() == Code::Corrupt
+            || self.accepts_partial && error.reason() == Some(Reason::ArchiveUnavailable)
+    }
+
     /// The ledgers in the folder `backup`, with the archive of the new database in `dir`.
-    pub(super) fn ledgers_of(&self, backup: &Path, dir: &Path) -> Result<Copy> {
+    fn ledgers_of(&self, backup: &Path, dir: &Path) -> Result<Copy> {
         let ledgers = Copy::new(&self.host, backup, self.tuning.ledger_segment_bytes);
         Ok(ledgers.with_archive(&self.archive_of(dir)?))
     }

@@ -146,7 +146,7 @@ impl Options {
             Err(_) if needs_stored_state.get() => return Ok(None),
             fetched => fetched?.0,
         };
-        let moment = source.at_moment(&self.ledgers_of(folder, dir)?, time)?;
+        let moment = source.at_moment(self, dir, time)?;
         let StoredState { database_id, whole, elsewhere, shortened, .. } = source;
         Ok(moment.map(|promised| StoredState {
             dir: folder,

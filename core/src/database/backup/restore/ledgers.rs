@@ -20,7 +20,7 @@ use crate::database::recovery::{FOLDERS, make_folders, take_lock};
 use crate::database::{Database, Options};
 use crate::disk::archive::Identity;
 use crate::document::Timestamp;
-use crate::error::{Code, Error, Reason, Result};
+use crate::error::{Error, Result};
 use crate::ledger::Ledger;
 use crate::proof::Positions;
 use crate::shard::background::restart::{Copied, RestartPoint};
@@ -50,10 +50,7 @@ impl Options {
         let stored = |id: &CollectionId| {
             source.ledger(*id, whole.collections.get(id).copied().unwrap_or_default())
         };
-        let is_lost = |error: &Error| {
-            error.code() == Code::Corrupt
-                || self.accepts_partial && error.reason() == Some(Reason::ArchiveUnavailable)
-        };
+        let is_lost = |error: &Error| self.is_loss(error);
         // The ledgers that can have archived segments, and what the archive lacks of them by now.
         let mut followed = BTreeMap::new();
         for id in promised.collections.keys() {

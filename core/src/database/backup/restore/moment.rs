@@ -4,11 +4,12 @@
 //! a time are a state that the database really had. Several groups have several clocks, so only their stored states are consistent.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
+use super::one::explain_outage;
 use super::{StoredState, descriptors};
 use crate::collection::Status;
-use crate::database::backup::copy::Copy;
-use crate::disk::damage::unless_corrupt;
+use crate::database::Options;
 use crate::document::Timestamp;
 use crate::error::{Code, Error, Result};
 use crate::ledger::{Ledger, LedgerPosition};
@@ -16,17 +17,20 @@ use crate::shard::background::restart::RestartPoint;
 use crate::shard::placement::directory::Directory;
 
 impl StoredState<'_> {
-    /// Returns the state at `time`, which is before the end of the `ledgers`. Its logs can end within a block. Returns `None` if
-    /// the database had several groups then, or if the backup lacks one of its logs.
+    /// Returns the state at `time`, which is before the end of the ledgers, for a restore into `dir`. Its logs can end within a block.
+    /// Returns `None` if the database had several groups then, or if the backup lacks one of its logs.
     pub(in crate::database::backup) fn at_moment(
         &self,
-        ledgers: &Copy,
+        options: &Options,
+        dir: &Path,
         time: Timestamp,
     ) -> Result<Option<RestartPoint>> {
+        let ledgers = options.ledgers_of(self.dir, dir)?;
+        let is_lost = |error: &Error| options.is_loss(error);
         let whole = &self.whole;
         let system_end = whole.collections.get(&self.database_id).copied().unwrap_or_default();
         let system = ledgers.ledger(self.database_id, system_end);
-        let system_seq = end_at(&system, time)?;
+        let system_seq = end_at(&system, time, &is_lost)?;
         if system_seq == 0 {
             return Err(before_creation(&system, time)?);
         }
@@ -52,10 +56,9 @@ impl StoredState<'_> {
                     let ledger = ledgers.ledger(id, stored);
                     if stored.segment > 1 {
                         // An erasure may have replaced the objects that the backup refers to.
-                        let is_lost = |error: &Error| error.code() == Code::Corrupt;
-                        ledger.follow_archive(&is_lost)?;
+                        ledger.follow_archive(&is_lost).map_err(explain_outage)?;
                     }
-                    end_at(&ledger, time)?
+                    end_at(&ledger, time, &is_lost)?
                 }
                 // The log of a dropped collection does not grow, so its last checkpoint stays valid.
                 _ => {
@@ -80,7 +83,7 @@ impl StoredState<'_> {
 }
 
 /// The number of leaves that `ledger` had at `time`.
-fn end_at(ledger: &Ledger, time: Timestamp) -> Result<u64> {
+fn end_at(ledger: &Ledger, time: Timestamp, is_lost: &dyn Fn(&Error) -> bool) -> Result<u64> {
     let end = ledger.position();
     if end.last_time_us <= time.micros() {
         return Ok(end.end_seq);
@@ -91,7 +94,11 @@ fn end_at(ledger: &Ledger, time: Timestamp) -> Result<u64> {
     let mut ends_at_damage = false;
     while !candidates.is_empty() {
         let middle = candidates.start.midpoint(candidates.end);
-        match unless_corrupt(reader.read_leaf(middle))?.flatten() {
+        let found = match reader.read_leaf(middle) {
+            Err(error) if is_lost(&error) => None,
+            read => read.map_err(explain_outage)?,
+        };
+        match found {
             Some(leaf) if leaf.time_us <= time.micros() => candidates.start = middle + 1,
             leaf => {
                 candidates.end = middle;
