@@ -35,6 +35,8 @@ fn segments_move_to_a_folder_and_back() {
     shell.ok("blockdb get events e4");
 
     shell.ok("blockdb --db again archive --to other --after 0s && blockdb --db again restore copy");
+    assert!(shell.run("blockdb archive --back --clean").stderr.contains("nothing was deleted"));
+    assert!(shell.run("blockdb archive --back").stderr.contains("--clean --yes` deletes"));
     assert!(shell.json("archive --back", 0).is_empty());
     assert_eq!(shell.json("archive --clean", 0)[0]["objects"], segments);
     assert_eq!(shell.json("archive --clean --yes", 0)[0]["objects"], segments);
@@ -44,4 +46,29 @@ fn segments_move_to_a_folder_and_back() {
     shell.ok("mv again moved && blockdb --db moved archive --take-over && mv moved again");
     shell.ok("blockdb --db again archive --take-over");
     assert_eq!(shell.json("--db again archive", 0).len(), 1);
+}
+
+#[test]
+fn a_partial_restore_to_a_moment_does_without_a_lost_archive() {
+    let shell = Shell::new();
+    let line = format!("{{\"pad\":\"{}\"}}\n", "x".repeat(200_000));
+    shell.write("events.jsonl", line.repeat(60));
+    shell.ok("blockdb create events --block-records 2 && blockdb import events events.jsonl");
+    shell.ok("blockdb archive --to old --after 0s --backups references");
+    shell.ok("blockdb create notes && blockdb backup copy");
+    let insert = |name: &str| shell.json(&format!("insert {name} '{{}}'"), 0).remove(0);
+    let first = insert("notes");
+    let event = insert("events");
+    insert("notes");
+    shell.ok("blockdb backup copy && rm -r old");
+
+    for (db, last) in [("before", first), ("after", event)] {
+        let restore = format!("blockdb --db {db} restore copy --at {}", last["timestamp"]);
+        let refused = shell.run(&restore);
+        assert!(refused.status != 0 && refused.stderr.contains("--partial"), "{refused:?}");
+        let ran = shell.run(&format!("{restore} --partial"));
+        let lacks = ran.stderr.split_once("can be used, but it lacks").unwrap_or_default().1;
+        assert!(ran.status != 0 && lacks.contains("\"events\""), "{ran:?}");
+        assert_eq!(shell.ok(&format!("blockdb --db {db} count notes")), "1\n");
+    }
 }

@@ -91,7 +91,7 @@ impl Archive {
             if let Some(former) = self.store(cli.folder()?, cli.has_database())? {
                 let text = format!(
                     "the objects in {former} stay there. If this folder owns them, erasures still reach them, and `blockdb archive \
-                     --clean` deletes the unused ones"
+                     --clean --yes` deletes the unused ones"
                 );
                 note(cli.output, &text);
             }
@@ -121,7 +121,7 @@ impl Archive {
         if rows.is_empty() {
             let text = match self.back {
                 true => {
-                    "all segments are local. Their objects stay in the archive until `blockdb archive --clean` deletes them"
+                    "all segments are local. Their objects stay in the archive until `blockdb archive --clean --yes` deletes them"
                 }
                 false => {
                     "no live collection has an archived segment. A segment closes at 8 MiB or more, and the last one always stays local"
@@ -163,7 +163,7 @@ impl Archive {
             (0, _) => String::new(),
             (_, true) => "; they were deleted".to_owned(),
             (_, false) => {
-                "; nothing was changed. To delete them, repeat the command with --yes".to_owned()
+                "; nothing was deleted. To delete them, repeat the command with --yes".to_owned()
             }
         };
         note(

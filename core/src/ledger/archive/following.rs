@@ -16,7 +16,7 @@ use crate::host::sync::atomic::Ordering;
 use crate::ledger::Ledger;
 use crate::proof::Positions;
 
-pub(in crate::ledger) const REPLACED: &str = "an erasure has replaced this object, and it has the erased documents; `blockdb archive --clean` deletes it";
+pub(in crate::ledger) const REPLACED: &str = "an erasure has replaced this object, and it has the erased documents; `blockdb archive --clean --yes` deletes it";
 
 /// The segments whose objects readers have found replaced.
 #[derive(Debug, Default)]

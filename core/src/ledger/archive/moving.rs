@@ -256,7 +256,7 @@ impl Move<'_> {
         let settled = archived.settle_object(shelf, &mut self.listing, &demand);
         let settled = settled.map_err(|error| match error.code() {
             Code::Corrupt => error.note(
-                "this node still has its blocks; if no other node uses the object, `blockdb archive --clean` deletes it, and they \
+                "this node still has its blocks; if no other node uses the object, `blockdb archive --clean --yes` deletes it, and they \
                  are sent again",
             ),
             _ => error,

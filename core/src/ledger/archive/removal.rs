@@ -257,7 +257,7 @@ impl ArchivedSegments<'_> {
                 let demand =
                     Demand { due, renews_key, may_write, ..Demand::any(first_seq..end_seq) };
                 let found = self.settle_object(shelf, &mut listing, &demand).map_err(|error| match error.code() {
-                    Code::Corrupt => error.note("this node does not use it; `blockdb archive --clean` deletes such objects"),
+                    Code::Corrupt => error.note("this node does not use it; `blockdb archive --clean --yes` deletes such objects"),
                     _ => error,
                 })?;
                 is_done &= found.is_some();
