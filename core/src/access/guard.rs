@@ -110,6 +110,9 @@ impl Guard {
             Needs::One(permission) | Needs::Anywhere(permission) => {
                 format!("the permission {:?}", permission.as_str())
             }
+            Needs::Either(first, second) => {
+                format!("the permission {:?} or {:?}", first.as_str(), second.as_str())
+            }
             Needs::Sight | Needs::Login => "a permission".to_owned(),
         };
         let detail = format!("{name:?} may not use {operation}: it needs {needed} {place}");

@@ -103,6 +103,8 @@ pub enum Needs {
     One(Permission),
     /// This permission in at least one collection. The operation then uses only such collections.
     Anywhere(Permission),
+    /// Like [`Needs::One`], with either of these permissions.
+    Either(Permission, Permission),
 }
 
 /// A set of permissions.

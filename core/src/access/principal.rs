@@ -62,6 +62,9 @@ impl Principal {
             (Needs::Sight, None) => true,
             (Needs::One(permission), Some(name)) => self.may(permission, name),
             (Needs::One(permission), None) => self.may_everywhere(permission),
+            (Needs::Either(first, second), _) => {
+                self.has(Needs::One(first), collection) || self.has(Needs::One(second), collection)
+            }
             (Needs::Anywhere(permission), _) => {
                 self.rights.iter().any(|right| right.may.has(permission))
             }

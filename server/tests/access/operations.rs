@@ -25,7 +25,7 @@ database.erase_subject        - - - - - +
 database.export_subject       + + + - - -
 database.expire               - - - - - +
 database.archive              - - - - - +
-database.erasures             - - - - - +
+database.erasures             - - - + - +
 database.run                  + + + + + +
 database.begin                + + + + + +
 database.changes              + + + + + +

@@ -321,7 +321,7 @@ impl Operation for Erasures {
         "erasures",
         "Returns the positions of all erased records, as a file that a restore can apply.",
     )
-    .needs(Permission::Erase)
+    .needs_either(Permission::Erase, Permission::Backup)
     .http("GET /erasures")
     .route_id("getErasures")
     .command("erasures");

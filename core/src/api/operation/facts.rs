@@ -134,6 +134,11 @@ impl Facts {
         Facts { needs: Needs::One(permission), ..self }
     }
 
+    /// The caller needs one of these permissions.
+    pub const fn needs_either(self, first: Permission, second: Permission) -> Facts {
+        Facts { needs: Needs::Either(first, second), ..self }
+    }
+
     /// The caller needs this permission in at least one collection. The operation must use only such collections.
     pub const fn needs_anywhere(self, permission: Permission) -> Facts {
         Facts { needs: Needs::Anywhere(permission), ..self }
@@ -221,7 +226,11 @@ impl Facts {
 
     /// Whether the audit log records each execution, and not only those that were refused.
     pub fn is_audited(&self) -> bool {
-        self.writes
-            && matches!(self.needs, Needs::One(needed) | Needs::Anywhere(needed) if needed.is_administrative())
+        let is_administrative = match self.needs {
+            Needs::One(needed) | Needs::Anywhere(needed) => needed.is_administrative(),
+            Needs::Either(first, second) => first.is_administrative() || second.is_administrative(),
+            Needs::Login | Needs::Sight => false,
+        };
+        self.writes && is_administrative
     }
 }
