@@ -32,6 +32,9 @@ fn a_lost_machine_comes_back_from_the_backup_and_the_recovery_folder() {
     guarded.ok("app", "create orders");
     guarded.ok("app", "insert orders --key before '{}'");
     guarded.ok("operator", "backup --now");
+    guarded.ok("operator", "erasures");
+    let refused = shell.run(&guarded.client(guarded.port, "app", "erasures"));
+    assert!(refused.stderr.contains(r#""erase" or "backup""#), "{refused:?}");
     server.kill();
 
     let steps =
@@ -75,6 +78,43 @@ fn a_restore_to_a_moment_keeps_the_old_backup_and_begins_a_new_one() {
     assert!(restored("abandoned", &format!("--at {bad}")).contains("\"bad\""));
     let ran = shell.run("blockdb backup --verify shop/backup --recovery safe");
     assert!(ran.status == 0 && ran.stderr.contains("continue in"), "{ran:?}");
+}
+
+#[test]
+fn a_missing_backup_is_never_answered_with_the_abandoned_history() {
+    let guarded = Guarded::init(Shell::new(), "");
+    let shell = &guarded.shell;
+    let restore = "restore shop/backup --recovery safe";
+    let replace = |time: &str| {
+        shell.ok(&format!("rm -r shop/data && blockdb --db shop {restore} --replace --at {time}"));
+        shell.ok("ls -d shop/backup-restore-* | tail -n 1").trim().to_owned()
+    };
+    shell.ok("blockdb --db shop create orders");
+    let good = insert(shell, "good");
+    insert(shell, "bad");
+    shell.ok("blockdb --db shop backup shop/backup");
+    let assert_refused = |arguments: &str| {
+        let ran = shell.run(&format!("blockdb --db refused {arguments}"));
+        assert!(ran.status == 4 && ran.stderr.contains(&format!("--at {good}")), "{ran:?}");
+    };
+
+    // The new server is lost before its first backup, and the advice brings it back.
+    let middle = replace(&good);
+    assert_refused(restore);
+    assert_eq!(replace(&good), middle);
+    let second = insert(shell, "second");
+    insert(shell, "worse");
+    shell.ok(&format!("blockdb --db shop backup {middle}"));
+    shell.ok(&format!("blockdb --db shop backup {}", replace(&second)));
+
+    shell.ok(&format!("find {middle} -mindepth 1 ! -name continued -delete"));
+    assert_refused(&format!("{restore} --at {second}"));
+    let report = shell.json(&format!("--db current {restore}"), 0);
+    assert!(report.iter().any(|it| it["name"] == "orders" && it["records"] == 2), "{report:?}");
+
+    shell.ok(&format!("rm -r {middle}"));
+    assert_refused(restore);
+    assert_refused("backup --verify shop/backup --recovery safe");
 }
 
 #[test]

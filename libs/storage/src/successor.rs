@@ -3,7 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
-use blockdb::{Error, Result, Timestamp};
+use blockdb::{Code, Error, Result, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use crate::runtime::block_on;
@@ -20,6 +20,28 @@ struct Link {
     place: String,
     /// When its database has replaced the earlier one, in microseconds since 1970.
     time_us: i64,
+    /// The time of the state with which that database began, RFC 3339. `None` if no time describes it.
+    restored: Option<String>,
+}
+
+impl Link {
+    fn describe(&self) -> String {
+        format!("a restore has replaced this database at {}", Timestamp::from_micros(self.time_us))
+    }
+
+    /// The error for a link that leads to no backup. One that was deleted looks like one that was never made.
+    fn without_backup(&self) -> Error {
+        let earlier = match &self.restored {
+            Some(time) => format!("`restore --at {time}` gives the state with which it began"),
+            None => "use `restore --at` with a time before the replacement".to_owned(),
+        };
+        let detail = format!(
+            "{}, but its destination {} has no backup; mount it, or name a later backup. If the new server has left none, {earlier}",
+            self.describe(),
+            self.place
+        );
+        Error::new(Code::NotFound, detail)
+    }
 }
 
 /// The result of [`locate`].
@@ -32,25 +54,26 @@ pub struct Located {
 }
 
 /// Finds the backup of the history that was in use `at` a time, or is in use now. `first` is the address of an earlier one, or its own.
+/// Returns `not_found` if a link leads to this history, but its backup is missing.
 pub fn locate(first: &Path, at: Option<Timestamp>, options: &PlaceOptions) -> Result<Located> {
     let mut located = Located { address: first.to_owned(), note: None };
     let Some(first) = first.to_str() else { return Ok(located) };
-    for Link { place, time_us } in links(first, options)? {
-        let start =
-            format!("a restore has replaced this database at {}", Timestamp::from_micros(time_us));
-        if !has_backup(&place, options)? {
-            located.note = Some(format!(
-                "warning: {start}, but its destination {place} has no backup, so nothing after that is here"
-            ));
-        } else if at.is_some_and(|at| at.micros() < time_us) {
-            located.note = Some(format!(
-                "warning: {start}; later records, erasures and revocations are only in {place}"
-            ));
-            break;
-        } else {
-            located.note = Some(format!("{start}, so the backups of {first} continue in {place}"));
-            located.address = place.into();
+    let links = links(first, options)?;
+    let has_begun = |link: &&Link| at.is_none_or(|at| link.time_us <= at.micros());
+    let (passed, later) = links.split_at(links.iter().take_while(has_begun).count());
+    if let Some(link @ Link { place, .. }) = passed.last() {
+        if !has_backup(place, options)? {
+            return Err(link.without_backup());
         }
+        located.address = place.into();
+        located.note =
+            Some(format!("{}, so the backups of {first} continue in {place}", link.describe()));
+    }
+    if let Some(link @ Link { place, .. }) = later.first() {
+        located.note = Some(format!(
+            "warning: {}; later records, erasures and revocations can only be in {place}",
+            link.describe()
+        ));
     }
     Ok(located)
 }
@@ -60,9 +83,15 @@ pub fn last(first: &str, options: &PlaceOptions) -> Result<String> {
     Ok(links(first, options)?.pop().map_or_else(|| first.to_owned(), |link| link.place))
 }
 
-/// Records in the backup `earlier` that it continues in `place` from `time` on.
-pub fn link(earlier: &str, place: &str, time: Timestamp, options: &PlaceOptions) -> Result<()> {
-    let link = Link { place: place.to_owned(), time_us: time.micros() };
+/// Records in the backup `earlier` that it continues in `place` from `time` on. `restored` is the time of the restored state.
+pub fn link(
+    earlier: &str,
+    place: &str,
+    time: Timestamp,
+    restored: Option<String>,
+    options: &PlaceOptions,
+) -> Result<()> {
+    let link = Link { place: place.to_owned(), time_us: time.micros(), restored };
     let text = serde_json::to_vec(&link).expect("a text and a number have a form in JSON");
     let earlier = Place::open(earlier, options)?;
     block_on(|| earlier.put(LINK, text.into()))

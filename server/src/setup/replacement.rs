@@ -26,6 +26,8 @@ pub struct Replacement {
     config: Config,
     /// Whether the folder still has its settings. Otherwise `config` is from a copy, which can be older than the database.
     has_settings: bool,
+    /// The time of the restored state, if `--at` with this time gives the same state.
+    restored: Option<String>,
     /// What people still have to do.
     steps: Vec<String>,
 }
@@ -48,7 +50,7 @@ impl Replacement {
             true => ServerFolder::at(&root)?.settings()?,
             false => settings_in(&recovery, &root)?,
         };
-        Ok(Replacement { root, recovery, config, has_settings, steps: Vec::new() })
+        Ok(Replacement { root, recovery, config, has_settings, restored: None, steps: Vec::new() })
     }
 
     /// The settings of the server.
@@ -61,6 +63,11 @@ impl Replacement {
         let dir = self.root.join(DATABASE);
         files::create_folder(&self.root).and_then(|()| files::create_folder(&dir))?;
         Ok(dir)
+    }
+
+    /// Notes that the whole database was restored to `time`, so that a later restore can name this state.
+    pub fn note_restored(&mut self, time: &str) {
+        self.restored = Some(time.to_owned());
     }
 
     /// Completes the folder around the restored database, which `options` open. `whole` is its backup, if all of that was
@@ -161,7 +168,7 @@ impl Replacement {
         if Path::new(&new).is_absolute() {
             files::create_folder(Path::new(&new))?;
         }
-        successor::link(&old, &new, now, &access)?;
+        successor::link(&old, &new, now, self.restored.clone(), &access)?;
         self.steps.push(format!(
             "New backups go to {new}, because {old} may have records that were not restored. A later restore finds the new backup \
              from the old address. Erasures reach only the new one, so empty the earlier ones when you no longer need them, \

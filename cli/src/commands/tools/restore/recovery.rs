@@ -49,7 +49,7 @@ impl Restore {
             check_owner(root)?;
         }
         let spare_key = recovery.master_key();
-        let replacement = Replacement::begin(root, recovery)?;
+        let mut replacement = Replacement::begin(root, recovery)?;
 
         // The server's own key comes first, because its copy can be from before a rotation.
         let config = replacement.settings();
@@ -59,6 +59,11 @@ impl Restore {
         let options = cli.options_to_serve(config)?.master_key(key);
         let dir = replacement.database()?;
         let restored = self.restore(&options, Some(config), &dir);
+        if let Ok(report) = &restored
+            && self.blocks.is_empty()
+        {
+            replacement.note_restored(&report.time);
+        }
 
         // A damaged backup can still give a database with all that is intact.
         let whole = match &restored {
