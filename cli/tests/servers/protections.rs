@@ -87,6 +87,26 @@ fn a_missing_signing_key_raises_the_alert_and_is_used_when_it_returns() {
 }
 
 #[test]
+fn a_check_that_hangs_raises_the_alert_until_it_ends() {
+    let shell = Shell::new();
+    let port = ports::reserve();
+    let keys = "data/global_metadata/keys";
+    shell.ok(&format!("blockdb create orders && mv {keys} ."));
+    let _server = serve(&shell, port, "");
+
+    // Opening a pipe without a writer hangs, like opening a file on a lost mount.
+    shell.ok(&format!(
+        "mkdir -p {keys} && mkfifo pipe && for name in $(ls keys); do ln pipe {keys}/$name; done"
+    ));
+    wait::until("the alert has the new and the earlier cause", || {
+        let text = alert(&shell, port, "protection");
+        text.contains("does not respond") && text.contains("nothing is signed")
+    });
+    shell.ok(&format!("mv keys/* {keys} && : <> pipe"));
+    wait::until("the alert ends", || alert(&shell, port, "protection").is_empty());
+}
+
+#[test]
 fn an_earlier_key_replaces_a_lost_one_only_on_request() {
     let shell = Shell::new();
     shell.ok("blockdb create orders && blockdb verifier-key > first.key && blockdb key rotate");

@@ -1,10 +1,15 @@
 //! The protections that a database can require, and the settings of each.
 
+use std::sync::LazyLock;
+
 use blockdb::{Error, Result};
 use serde::{Deserialize, Serialize};
 use toml::Table;
 
 use super::Config;
+
+/// All settings with their defaults.
+static DEFAULTS: LazyLock<Table> = LazyLock::new(|| to_table(&Config::default()));
 
 /// The settings of one protection that differ from their defaults, by their names.
 pub type Values = Table;
@@ -34,6 +39,25 @@ pub struct Section {
     pub name: &'static str,
     /// The settings that must be the same on all nodes. The first one turns the protection on.
     pub essential: &'static [&'static str],
+    /// Returns all its settings. Servers do this each second, so it converts no other table.
+    read: fn(&Config) -> Table,
+    /// Replaces all its settings. Missing ones get their defaults.
+    write: fn(&mut Config, Table) -> Result<(), toml::de::Error>,
+}
+
+/// The [`Section`] for a field of [`Config`].
+macro_rules! section {
+    ($field:ident, $essential:expr) => {
+        Section {
+            name: stringify!($field),
+            essential: $essential,
+            read: |config| to_table(&config.$field),
+            write: |config, table| {
+                config.$field = table.try_into()?;
+                Ok(())
+            },
+        }
+    };
 }
 
 impl Protection {
@@ -63,14 +87,10 @@ impl Protection {
     pub fn section(self) -> Option<Section> {
         match self {
             Protection::Tokens | Protection::Encryption => None,
-            Protection::Witnesses => {
-                Some(Section { name: "witness", essential: &["witnesses", "policy"] })
-            }
-            Protection::Publishing => {
-                Some(Section { name: "publish", essential: &["place", "retain_days"] })
-            }
-            Protection::Backups => Some(Section { name: "backup", essential: &["place"] }),
-            Protection::Timestamps => Some(Section { name: "timestamp", essential: &["url"] }),
+            Protection::Witnesses => Some(section!(witness, &["witnesses", "policy"])),
+            Protection::Publishing => Some(section!(publish, &["place", "retain_days"])),
+            Protection::Backups => Some(section!(backup, &["place"])),
+            Protection::Timestamps => Some(section!(timestamp, &["url"])),
         }
     }
 }
@@ -88,40 +108,38 @@ impl Section {
 
     /// Its values in `config`, also if the protection is turned off.
     pub fn changed_in(self, config: &Config) -> Values {
-        let defaults = to_table(&Config::default());
-        let mut values = to_table(config)[self.name].as_table().cloned().unwrap_or_default();
-        values.retain(|name, value| defaults[self.name][name] != *value);
+        let mut values = (self.read)(config);
+        values.retain(|name, value| DEFAULTS[self.name][name] != *value);
         values
     }
 
     /// Returns `config` with `values` for those settings of this table that have their defaults.
     pub fn fill(self, config: &Config, values: &Values) -> Result<Config> {
-        let defaults = to_table(&Config::default());
-        let mut filled = to_table(config);
+        let mut table = (self.read)(config);
         for (name, value) in values {
             // A later version can have recorded a setting that this one lacks.
-            if let Some(own) = filled[self.name].get_mut(name)
-                && *own == defaults[self.name][name]
+            if let Some(own) = table.get_mut(name)
+                && *own == DEFAULTS[self.name][name]
             {
                 own.clone_from(value);
             }
         }
-        let filled = filled.try_into().map_err(|error: toml::de::Error| {
+        let mut filled = config.clone();
+        (self.write)(&mut filled, table).map_err(|error| {
             Error::invalid(format!(
                 "the recorded table [{}] is invalid: {}",
                 self.name,
                 error.message()
             ))
         })?;
-        Ok(Config { insecure: config.insecure, ..filled })
+        Ok(filled)
     }
 
     /// Returns `config` without this table.
     pub fn clear(self, config: &Config) -> Config {
-        let mut cleared = to_table(config);
-        cleared.remove(self.name);
-        let cleared = cleared.try_into().expect("missing settings get their defaults");
-        Config { insecure: config.insecure, ..cleared }
+        let mut cleared = config.clone();
+        (self.write)(&mut cleared, Table::new()).expect("missing settings get their defaults");
+        cleared
     }
 }
 
@@ -143,6 +161,6 @@ pub(super) fn check(config: &Config) -> Result<()> {
     Ok(())
 }
 
-fn to_table(config: &Config) -> Table {
-    Table::try_from(config).expect("every setting has a form in TOML")
+fn to_table(settings: &impl Serialize) -> Table {
+    Table::try_from(settings).expect("every setting has a form in TOML")
 }

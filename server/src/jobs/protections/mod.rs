@@ -23,7 +23,7 @@ use blockdb::hosting::system::Mutex;
 use blockdb::hosting::{Database, Hosted, record_protections};
 use blockdb::{Document, Result};
 use serde::{Deserialize, Serialize};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use self::inheriting::{Compared, Comparison, Inherited, in_force};
 #[cfg(feature = "authority")]
@@ -34,10 +34,12 @@ use crate::config::Config;
 use crate::config::places::server_folder_of;
 use crate::config::protection::Protection;
 use crate::running::Running;
-use crate::tasks::blocking;
+use crate::tasks::{Task, spawn_blocking};
 
 /// The time between two rounds.
 const INTERVAL: Duration = Duration::from_secs(1);
+/// A check that takes longer is a shortfall.
+const CHECK_TIME_MAX: Duration = Duration::from_secs(15);
 
 /// The protections of a running server.
 #[derive(Debug)]
@@ -46,6 +48,24 @@ pub struct Protections {
     settings: Mutex<SettingSources>,
     /// The shortfalls of this server in its last round.
     shortfalls: Mutex<Vec<String>>,
+    /// Locked during a round.
+    checks: tokio::sync::Mutex<Checks>,
+}
+
+/// What one round leaves to the next.
+#[derive(Debug, Default)]
+struct Checks {
+    /// A check that has not ended. Its thread cannot be stopped, so no other check begins meanwhile.
+    unfinished: Option<Task<Result<CheckedProtections>>>,
+    /// The last check that has succeeded.
+    last: Option<CheckedProtections>,
+}
+
+/// The result of a check.
+#[derive(Debug)]
+struct CheckedProtections {
+    report: NodeProtections,
+    requires_encryption: bool,
 }
 
 /// What the settings in force consist of.
@@ -57,7 +77,7 @@ struct SettingSources {
 }
 
 /// What a node reports to the others.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct NodeProtections {
     declared: Declaration,
     /// The id of its master key.
@@ -70,7 +90,11 @@ impl Protections {
     /// The protections of a server with the settings `own`, before its first round.
     pub fn new(own: Arc<Config>) -> Protections {
         let settings = Mutex::new(SettingSources { own, inherited: Inherited::new() });
-        Protections { settings, shortfalls: Mutex::default() }
+        Protections {
+            settings,
+            shortfalls: Mutex::default(),
+            checks: tokio::sync::Mutex::default(),
+        }
     }
 
     /// The settings of the server itself, without those from the database.
@@ -140,13 +164,38 @@ pub async fn run(running: Arc<Running>) {
 
 /// Records new settings if this node leads, applies the record, and finds the shortfalls.
 pub async fn round(running: &Arc<Running>) {
-    let server = running.clone();
-    let found = blocking("checking the protections", move || check(&server)).await;
-    let shortfalls = found.unwrap_or_else(|error| vec![format!("they cannot be checked: {error}")]);
+    let mut checks = running.protections.checks.lock().await;
+    let task = checks.unfinished.get_or_insert_with(|| {
+        let server = running.clone();
+        spawn_blocking(move || check(&server))
+    });
+    let outcome = timeout(CHECK_TIME_MAX, task).await;
+    if outcome.is_ok() {
+        checks.unfinished = None;
+    }
+    let failure = match outcome {
+        Ok(Ok(Ok(checked))) => {
+            checks.last = Some(checked);
+            None
+        }
+        Ok(Ok(Err(error))) => Some(error.to_string()),
+        Ok(Err(panic)) => Some(panic.to_string()),
+        Err(_) => Some("a disk or a mounted folder does not respond".to_owned()),
+    };
+
+    // The earlier shortfalls stay until a check shows that they have ended.
+    let last = checks.last.as_ref();
+    let mut shortfalls = last.map(|last| last.report.shortfalls.clone()).unwrap_or_default();
+    shortfalls.extend(failure.map(|cause| format!("they cannot be checked: {cause}")));
+    if let Some((cluster, last)) = running.cluster.as_ref().zip(last) {
+        let report = NodeProtections { shortfalls: shortfalls.clone(), ..last.report.clone() };
+        let report = serde_json::to_string(&report).expect("a report has a form in JSON");
+        cluster.notes().set_protections(report, last.requires_encryption);
+    }
     *running.protections.shortfalls.lock() = shortfalls;
 }
 
-fn check(running: &Running) -> Result<Vec<String>> {
+fn check(running: &Running) -> Result<CheckedProtections> {
     let hosted = Hosted(running.database());
     let sources = running.protections.settings.lock().clone();
     let master_key = hosted.master_key_id()?;
@@ -156,11 +205,15 @@ fn check(running: &Running) -> Result<Vec<String>> {
         running.cluster.as_ref().map(|cluster| cluster.protections()).unwrap_or_default();
     others.remove(&node);
 
+    let record = hosted.protections()?;
+    let mut required = parse(record.as_ref())?;
+
     // Record what is new. This fails during a change of the leader, and the next round repeats it.
     let mut shortfalls = Vec::new();
     if hosted.leads() && !hosted.status().is_read_only {
         let others = others.iter().map(|(node, report)| (*node, &report.declared));
-        if let Err(error) = adopt(running.database(), [(node, &declared)].into_iter().chain(others))
+        let declarations = [(node, &declared)].into_iter().chain(others);
+        if let Err(error) = adopt(running.database(), record.as_ref(), &mut required, declarations)
             && !error.retryable()
         {
             shortfalls.push(format!("the settings cannot be recorded: {error}"));
@@ -168,7 +221,6 @@ fn check(running: &Running) -> Result<Vec<String>> {
     }
 
     // A node that has just got new settings need not wait until the leader has recorded them.
-    let mut required = required_by(running.database())?;
     required.adopt(node, &declared);
     let comparison = Comparison {
         own: &sources.own,
@@ -201,12 +253,10 @@ fn check(running: &Running) -> Result<Vec<String>> {
     shortfalls
         .extend(missing_signing_key(running.database()).map(|cause| format!("signing: {cause}")));
 
-    if let Some(cluster) = &running.cluster {
-        let report = NodeProtections { declared, master_key, shortfalls: shortfalls.clone() };
-        let report = serde_json::to_string(&report).expect("a report has a form in JSON");
-        cluster.notes().set_protections(report, required.get(Protection::Encryption).is_some());
-    }
-    Ok(shortfalls)
+    Ok(CheckedProtections {
+        report: NodeProtections { declared, master_key, shortfalls },
+        requires_encryption: required.get(Protection::Encryption).is_some(),
+    })
 }
 
 fn declare(running: &Running, own: &Config, is_encrypted: bool) -> Declaration {
@@ -220,17 +270,17 @@ fn declare(running: &Running, own: &Config, is_encrypted: bool) -> Declaration {
     Declaration::new(site, &config, is_encrypted)
 }
 
-/// Records the `declarations` of nodes, if they have changed.
+/// Records the `declarations` of nodes, if they have changed. `recorded` is the content of `record`, and gets the changes.
 fn adopt<'d>(
     database: &Arc<Database>,
+    record: Option<&Document>,
+    recorded: &mut Required,
     declarations: impl Iterator<Item = (u64, &'d Declaration)>,
 ) -> Result<()> {
-    let record = Hosted(database).protections()?;
-    let before = parse(record.as_ref())?;
-    let mut required = before.clone();
+    let mut required = recorded.clone();
     let changes: Vec<_> =
         declarations.flat_map(|(node, declared)| required.adopt(node, declared)).collect();
-    if required == before {
+    if required == *recorded {
         return Ok(());
     }
     let events = changes.iter().map(|change| Event {
@@ -239,7 +289,8 @@ fn adopt<'d>(
         ..Event::new(None, change.operation, Outcome::Begun)
     });
     let next = Document::from_serialize(&required)?;
-    record_protections(database, record.as_ref(), &next, &events.collect::<Vec<_>>())?;
+    record_protections(database, record, &next, &events.collect::<Vec<_>>())?;
+    *recorded = required;
     for change in &changes {
         tracing::info!(
             operation = change.operation,
