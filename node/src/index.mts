@@ -17,4 +17,5 @@ export {
   Transaction,
   TransactionCollection,
   unpack,
+  verifyBackup,
 } from './index.js'

@@ -2,7 +2,7 @@
 
 import { line } from './calls.js'
 import type { Database } from './database.js'
-import type { RepairReport, RestoreReport } from './info.js'
+import type { RepairReport, RestoreReport, VerifiedBackup } from './info.js'
 import type { Waiting } from './line.js'
 import {
   type ConnectOptions,
@@ -12,6 +12,7 @@ import {
   repairOn,
   type RestoreOptions,
   restoreOn,
+  verifyBackupOn,
 } from './module.js'
 
 export * from './public.js'
@@ -55,6 +56,16 @@ export function restore(
   options: RestoreOptions & Waiting = {},
 ): Promise<RestoreReport> {
   return restoreOn(line, backup, folder, options)
+}
+
+/**
+ * Lists the states of a backup in a folder or in `s3://bucket/prefix`, and checks its data. An encrypted backup needs its
+ * master key in `BLOCKDB_MASTER_KEY`.
+ *
+ * Damage is returned in `faults`. It is also marked in the backup, so that the next backup repairs it.
+ */
+export function verifyBackup(backup: string, options: Waiting = {}): Promise<VerifiedBackup> {
+  return verifyBackupOn(line, backup, options)
 }
 
 /** Rebuilds tables, indexes and tiles from the ledger, which is not changed. The database must be closed. */

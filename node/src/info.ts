@@ -88,6 +88,20 @@ export interface RestoreReport {
   erasures?: { records: number; notApplied: string[] }
 }
 
+/** The result of the verification of a backup. */
+export interface VerifiedBackup {
+  /** The backup that was read: the given one, or its successor after `restore --replace`. */
+  place: string
+  /** Its states, oldest first. A partial one lacks the collections of some groups. */
+  states: { time: Timestamp; isPartial: boolean }[]
+  /** The id of the master key that it needs, if it is encrypted. */
+  masterKey: string | null
+  /** The first fault of each damaged file or object. Empty if the backup is intact. */
+  faults: Findings['faults']
+  /** Why the damage could not be marked. The next backup repairs only marked damage. */
+  notMarked: string | null
+}
+
 /** The result of a repair. */
 export interface RepairReport {
   collections: { name: string; records: number; indexes: number; lost: Lost[] }[]

@@ -3,7 +3,13 @@
 import { types } from 'node:util'
 import { Database } from './database.js'
 import { invalid } from './errors.js'
-import { type Recovery, type RepairReport, readInfo, type RestoreReport } from './info.js'
+import {
+  type Recovery,
+  type RepairReport,
+  readInfo,
+  type RestoreReport,
+  type VerifiedBackup,
+} from './info.js'
 import { warnOf } from './answers.js'
 import { checkOptions, textOf, wholeOf } from './arguments.js'
 import { type Answer, type Line, type Mode, type Waiting } from './line.js'
@@ -144,6 +150,22 @@ export function restoreOn<M extends Mode>(
   return line.ask(
     { handle: root, operation: 'restore', with: args, options },
     readInfo<RestoreReport>,
+  )
+}
+
+/** @internal */
+export function verifyBackupOn<M extends Mode>(
+  line: Line<M>,
+  backup: string,
+  options: Waiting,
+): Answer<M, VerifiedBackup> {
+  const args = () => {
+    checkOptions(options)
+    return [textOf('backup', backup)]
+  }
+  return line.ask(
+    { handle: root, operation: 'verify_backup', with: args, options },
+    readInfo<VerifiedBackup>,
   )
 }
 

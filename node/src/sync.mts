@@ -16,4 +16,5 @@ export {
   Transaction,
   TransactionCollection,
   unpack,
+  verifyBackup,
 } from './sync.js'

@@ -4,8 +4,15 @@
 import { Database as AnyDatabase } from './database.js'
 import { Collection as AnyCollection } from './collection.js'
 import { line } from './direct.js'
-import type { RepairReport, RestoreReport } from './info.js'
-import { type OpenOptions, openOn, repairOn, type RestoreOptions, restoreOn } from './module.js'
+import type { RepairReport, RestoreReport, VerifiedBackup } from './info.js'
+import {
+  type OpenOptions,
+  openOn,
+  repairOn,
+  type RestoreOptions,
+  restoreOn,
+  verifyBackupOn,
+} from './module.js'
 import type { Document } from './records.js'
 import { Transaction as AnyTransaction } from './transaction.js'
 
@@ -39,6 +46,16 @@ export function restore(
   options: RestoreOptions = {},
 ): RestoreReport {
   return restoreOn(line, backup, folder, options)
+}
+
+/**
+ * Lists the states of a backup in a folder or in `s3://bucket/prefix`, and checks its data. An encrypted backup needs its
+ * master key in `BLOCKDB_MASTER_KEY`.
+ *
+ * Damage is returned in `faults`. It is also marked in the backup, so that the next backup repairs it.
+ */
+export function verifyBackup(backup: string): VerifiedBackup {
+  return verifyBackupOn(line, backup, {})
 }
 
 /** Rebuilds tables, indexes and tiles from the ledger, which is not changed. The database must be closed. */

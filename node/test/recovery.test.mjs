@@ -1,7 +1,7 @@
 // `db.recovery` reports the state that an open found. Problems also emit a process warning.
 
 import assert from 'node:assert/strict'
-import { cpSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { cpSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { once } from 'node:events'
 import { join } from 'node:path'
 import test from 'node:test'
@@ -43,4 +43,31 @@ test('a damaged last write causes a warning and is reported by recovery', async 
   const again = sync.open(copy)
   assert.deepEqual([again.recovery.clean, again.recovery.warnings], [true, []])
   again.close()
+})
+
+test('the damage of a backup is found and then repaired', async t => {
+  const path = await folder(t)
+  const backup = join(path, 'backup')
+  await assert.rejects(blockdb.verifyBackup(backup), { code: 'not_found' })
+  const db = sync.open(join(path, 'db'))
+  db.backup(backup)
+  const { time } = sync.restore(backup, join(path, 'again'))
+  assert.deepEqual(sync.verifyBackup(backup), {
+    place: backup,
+    states: [{ time, isPartial: false }],
+    masterKey: null,
+    faults: [],
+    notMarked: null,
+  })
+
+  const lost = join(backup, 'shard', '0', 'restart')
+  rmSync(lost)
+  const { faults } = await blockdb.verifyBackup(backup)
+  assert.deepEqual(
+    faults.map(fault => fault.file),
+    [lost],
+  )
+  db.backup(backup)
+  assert.deepEqual(sync.verifyBackup(backup).faults, [])
+  db.close()
 })

@@ -65,6 +65,8 @@ def test_a_bucket_is_restored_with_the_options_of_a_folder(
     earlier = asyncio.run(aio.restore(PLACE, folder / "earlier", at=first.time))
     assert (earlier.time, earlier.collections) == (first.time, first.collections)
     assert earlier.since == ['later records of "events" that are left out: 1']
+    verified = blockdb.verify_backup(PLACE)
+    assert (verified.place, verified.faults, verified.states[-1].time) == (PLACE, [], newest.time)
 
     with pytest.raises(blockdb.NotFound, match="no backup in s3://plain/other"):
         blockdb.restore("s3://plain/other", folder / "none")

@@ -63,3 +63,24 @@ def test_an_orderly_opening_warns_of_nothing(tmp_path: Path) -> None:
 @pytest.mark.parametrize("name", ["RecoveryWarning", "connect", "open", "repair", "restore"])
 def test_the_module_of_databases_has_the_names_for_opening_them(name: str) -> None:
     assert getattr(sys.modules["blockdb.database"], name) is getattr(blockdb, name)
+
+
+def test_the_damage_of_a_backup_is_found_and_then_repaired(tmp_path: Path) -> None:
+    backup = tmp_path / "backup"
+    with pytest.raises(blockdb.NotFound):
+        blockdb.verify_backup(backup)
+    with blockdb.open(tmp_path / "db") as db:
+        db.backup(backup)
+        intact = blockdb.verify_backup(backup)
+        assert (intact.place, intact.faults, intact.master_key) == (str(backup), [], None)
+        restored = blockdb.restore(backup, tmp_path / "again")
+        assert [(state.time, state.is_partial) for state in intact.states] == [
+            (restored.time, False)
+        ]
+
+        lost = backup / "shard" / "0" / "restart"
+        lost.unlink()
+        damaged = asyncio.run(aio.verify_backup(backup))
+        assert [Path(fault.file) for fault in damaged.faults] == [lost]
+        db.backup(backup)
+        assert blockdb.verify_backup(backup).faults == []

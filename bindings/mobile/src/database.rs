@@ -210,6 +210,17 @@ pub fn restore_database(
     json(&report)
 }
 
+/// Lists the states of a backup, and checks its data.
+#[uniffi::export]
+pub fn verify_database_backup(backup: &str, master_key: Option<String>) -> Result<String> {
+    let options = with_key(default_options(), master_key.as_deref());
+    #[cfg(feature = "published")]
+    let report = blockdb_storage::verify_backup(&options, backup, &Default::default())?;
+    #[cfg(not(feature = "published"))]
+    let report = options.verify_backup(backup)?;
+    json(&report)
+}
+
 /// Rebuilds everything that is derived from the ledgers. The database in `path` must be closed.
 #[uniffi::export]
 pub fn repair_database(

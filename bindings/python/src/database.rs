@@ -206,6 +206,15 @@ pub fn restore(
     })
 }
 
+/// `blockdb.verify_backup`
+#[pyfunction]
+pub fn verify_backup(py: Python<'_>, backup: Arg<PathBuf>, awaited: Arg<bool>) -> Given {
+    Style::of(awaited.0).call(py, None, move || {
+        let options = blockdb_storage::options();
+        told(&blockdb_storage::verify_backup(&options, &backup.0, &Default::default())?)
+    })
+}
+
 /// `blockdb.repair`
 #[pyfunction]
 pub fn repair(

@@ -64,7 +64,7 @@ mod native {
     #[pymodule_export]
     use crate::collection::Collection;
     #[pymodule_export]
-    use crate::database::{Database, connect, open, repair, restore};
+    use crate::database::{Database, connect, open, repair, restore, verify_backup};
     #[pymodule_export]
     use crate::diff::{diff, diff_revisions};
     #[pymodule_export]

@@ -59,7 +59,7 @@ from blockdb.excel import read_excel
 from blockdb.filters import Filter
 from blockdb.indexes import Index
 from blockdb.left_out import QueryWarning
-from blockdb.opening import RecoveryWarning, connect, open, repair, restore
+from blockdb.opening import RecoveryWarning, connect, open, repair, restore, verify_backup
 from blockdb.parquet import read_parquet
 from blockdb.receipts import ProofWarning, check, check_answer, unpack
 from blockdb.records import Find, Records, Watch
@@ -128,6 +128,7 @@ __all__ = [
     "repair",
     "restore",
     "unpack",
+    "verify_backup",
 ]
 
 _Mapping.register(Record)

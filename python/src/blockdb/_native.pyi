@@ -62,6 +62,7 @@ __all__ = [
     "unpack",
     "unpickled",
     "use_contexts",
+    "verify_backup",
     "whole",
 ]
 
@@ -104,6 +105,7 @@ def restore(
     erasures: str | None,
     awaited: bool,
 ) -> str: ...
+def verify_backup(backup: _Path, awaited: bool) -> str: ...
 def repair(path: _Path, collection: str | None, awaited: bool) -> str: ...
 def check(
     receipt: bytes,

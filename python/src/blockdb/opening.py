@@ -125,6 +125,19 @@ def restore(
     return results.read(results.RestoreReport, told)
 
 
+def verify_backup(backup: str | os.PathLike[str]) -> results.VerifiedBackup:
+    """Lists the states of a backup in a folder or in `"s3://bucket/prefix"`, and checks its data.
+
+    Damage is returned in `faults`. It is also marked in the backup, so that the next backup repairs
+    it. An encrypted backup needs its master key in `BLOCKDB_MASTER_KEY`.
+
+    >>> _ = db.backup("./nightly")
+    >>> blockdb.verify_backup("./nightly").faults
+    []
+    """
+    return results.read(results.VerifiedBackup, _native.verify_backup(backup, awaited=False))
+
+
 def repair(path: str | os.PathLike[str], collection: str | None = None) -> results.RepairReport:
     """Rebuilds tables, indexes and tiles from the ledger. No process may have the database open."""
     return results.read(results.RepairReport, _native.repair(path, collection, awaited=False))

@@ -29,6 +29,7 @@ pub fn carry_out(operation: &str, ask: Request<'_>) -> Result<Answer> {
             Ok(files.into_iter().fold(Items::new(), named).into())
         }
         "restore" => restore(ask),
+        "verify_backup" => verify_backup(ask),
         "repair" => {
             let mut ask = ask;
             let (path, collection) = (ask.text()?, ask.optional(Request::text)?);
@@ -138,5 +139,11 @@ fn restore(mut ask: Request<'_>) -> Result<Answer> {
     let chosen =
         blockdb_storage::RestoreOptions { blocks: &blocks, at: time, ..Default::default() };
     let report = blockdb_storage::restore(&options, backup, dir, &chosen)?;
+    Ok(Items::new().info(&report).into())
+}
+
+fn verify_backup(mut ask: Request<'_>) -> Result<Answer> {
+    let options = blockdb_storage::options();
+    let report = blockdb_storage::verify_backup(&options, ask.text()?, &Default::default())?;
     Ok(Items::new().info(&report).into())
 }

@@ -63,6 +63,13 @@ impl Backup {
         // A server takes an empty name for the place in its configuration.
         let dir = self.dir.clone().unwrap_or_default();
         let report = cli.write(|db| {
+            // The node in this folder has another working directory.
+            let dir = match cli.url().is_none() && !db.is_embedded() && !dir.as_os_str().is_empty()
+            {
+                true => std::path::absolute(&dir)
+                    .map_err(|error| Error::storage("find", &dir, error))?,
+                false => dir,
+            };
             let report = db.backup(&dir)?;
             if self.now {
                 describe_place(db).iter().for_each(|text| note(cli.output, text));
@@ -93,10 +100,15 @@ impl Backup {
             (None, None) => None,
         };
         let access = settings.map(|config| config.backup.access_to(place)).unwrap_or_default();
-        let current = blockdb_storage::successor::locate(place, None, &access)?;
-        current.note.iter().for_each(|text| note(cli.output, text));
-        let report = blockdb_storage::verify_backup(&keys, &current.address, &access)?;
-        print_verified(&report, &current.address, output)
+        let report = blockdb_storage::verify_backup(&keys, place, &access)?;
+        if report.place != place.to_string_lossy() {
+            let text = format!(
+                "a restore has replaced this database, so its backups continue in {}",
+                report.place
+            );
+            note(cli.output, &text);
+        }
+        print_verified(&report, output)
     }
 
     #[cfg(not(feature = "server"))]
@@ -108,12 +120,12 @@ impl Backup {
             )
             .into());
         }
-        print_verified(&cli.options()?.verify_backup(place)?, place, output)
+        print_verified(&cli.options()?.verify_backup(place)?, output)
     }
 }
 
 /// Prints the states and the faults. Fails if there are faults.
-fn print_verified(report: &VerifiedBackup, place: &Path, output: &mut Output) -> Outcome {
+fn print_verified(report: &VerifiedBackup, output: &mut Output) -> Outcome {
     if output.is_json() {
         output.object(report)?;
     } else {
@@ -130,7 +142,7 @@ fn print_verified(report: &VerifiedBackup, place: &Path, output: &mut Output) ->
         }
     }
     output.flush()?;
-    let place = place.display();
+    let place = &report.place;
     if report.faults.is_empty() {
         let key = report.master_key.as_ref().map(|id| format!(", and needs the master key {id}"));
         note(

@@ -9,6 +9,7 @@ use blockdb::{Code, Error, Options, Result, VerifiedBackup};
 use super::fetch::{fetch_states, receive};
 use super::{BlockingBucket, List, changed, damaged, list_name, lists, marks, newest};
 use crate::restore::naming;
+use crate::successor::locate;
 use crate::{Place, PlaceOptions, folder_of};
 
 /// How often a verification continues with a newer backup.
@@ -16,6 +17,7 @@ const BACKUPS_MAX: usize = 1000;
 
 /// Lists the states of the backup at `backup`, and reads and hashes all its data. `backup` is the path of a folder, `file:///path`,
 /// or `s3://bucket/prefix`. `database` has the master key. It blocks until all is read, and backups can run meanwhile.
+/// If a restore has replaced the database of `backup`, this reads the [next backup](crate::successor).
 ///
 /// Damage is returned in the report. It is also marked in the destination, so that the next backup repairs it. The errors are those of
 /// [`Options::verify_backup`], `unavailable` if the bucket cannot be reached, and `permission_denied` if it refuses a request.
@@ -32,14 +34,16 @@ pub fn verify_backup(
     backup: impl AsRef<Path>,
     place: &PlaceOptions,
 ) -> Result<VerifiedBackup> {
-    let backup = backup.as_ref();
+    let backup = &locate(backup.as_ref(), None, place)?.address;
     let Some(address) = backup.to_str().filter(|address| address.contains("://")) else {
         return database.verify_backup(backup);
     };
-    match folder_of(address) {
-        Some(folder) => database.verify_backup(folder),
-        None => BlockingBucket::open(address, place)?.verify(&Scrubber::new(database, backup)?),
-    }
+    let mut report = match folder_of(address) {
+        Some(folder) => database.verify_backup(folder)?,
+        None => BlockingBucket::open(address, place)?.verify(&Scrubber::new(database, backup)?)?,
+    };
+    address.clone_into(&mut report.place);
+    Ok(report)
 }
 
 impl BlockingBucket {

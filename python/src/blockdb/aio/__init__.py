@@ -45,6 +45,7 @@ __all__ = [
     "repair",
     "restore",
     "unpack",
+    "verify_backup",
 ]
 
 
@@ -104,6 +105,12 @@ async def restore(
     chosen = list((blocks or {}).items())
     told = await whole(start(_native.restore, backup, path, chosen, at, erasures, awaited=True))
     return results.read(results.RestoreReport, told)
+
+
+async def verify_backup(backup: str | os.PathLike[str]) -> results.VerifiedBackup:
+    """`blockdb.verify_backup`"""
+    told = await start(_native.verify_backup, backup, awaited=True)
+    return results.read(results.VerifiedBackup, told)
 
 
 async def repair(

@@ -28,6 +28,7 @@ __all__ = [
     "ArchiveReport",
     "Assessment",
     "BackupReport",
+    "BackupState",
     "Checked",
     "ConsistencyProof",
     "Cosigned",
@@ -44,6 +45,7 @@ __all__ = [
     "RestoreReport",
     "RestoredCollection",
     "UnusedObjects",
+    "VerifiedBackup",
     "VerifiedCollection",
     "VerifyReport",
     "WitnessFailure",
@@ -144,6 +146,31 @@ class VerifyReport(VerifyReportFields):
         """
         is_proven = self.assessment is None or self.assessment.standing in ("proven", "claimed")
         return not self.faults and self.not_compared is None and is_proven
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class BackupState:
+    """One state of the database in a backup."""
+
+    time: datetime
+    is_partial: bool
+    """Whether it lacks the collections of some groups."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class VerifiedBackup:
+    """The result of the verification of a backup."""
+
+    place: str
+    """The backup that was read: the given one, or its successor after `restore --replace`."""
+    states: list[BackupState]
+    """Its states, oldest first."""
+    master_key: str | None
+    """The id of the master key that it needs, if it is encrypted."""
+    faults: list[Fault]
+    """The first fault of each damaged file or object. Empty if the backup is intact."""
+    not_marked: str | None
+    """Why the damage could not be marked. The next backup repairs only marked damage."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

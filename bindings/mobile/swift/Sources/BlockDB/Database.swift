@@ -420,6 +420,12 @@ public final class Database: Sendable {
         }
     }
 
+    /// Lists the states of `backup`, and checks its data. `masterKey` is that of an encrypted backup. Damage is returned
+    /// in `faults`. It is also marked in the backup, so that the next backup repairs it.
+    public static func verifyBackup(_ backup: String, masterKey: String? = nil) async throws -> VerifiedBackup {
+        try await loose.whole { try report(verifyDatabaseBackup(backup: backup, masterKey: masterKey)) }
+    }
+
     /// Rebuilds tables, indexes and tiles from the ledgers. The database in `path` must be closed.
     @discardableResult
     public static func repair(

@@ -65,6 +65,27 @@ public struct RestoredCollection: Codable, Hashable, Sendable {
     public let root: String
 }
 
+/// The result of the verification of a backup.
+public struct VerifiedBackup: Codable, Hashable, Sendable {
+    /// The backup that was read: the given one, or its successor after `restore --replace`.
+    public let place: String
+    /// Its states, oldest first.
+    public let states: [BackupState]
+    /// The id of the master key that it needs, if it is encrypted.
+    public let masterKey: String?
+    /// The first fault of each damaged file or object. Empty if the backup is intact.
+    public let faults: [Fault]
+    /// Why the damage could not be marked. The next backup repairs only marked damage.
+    public let notMarked: String?
+}
+
+/// One state of the database in a backup.
+public struct BackupState: Codable, Hashable, Sendable {
+    public let time: String
+    /// Whether it lacks the collections of some groups.
+    public let isPartial: Bool
+}
+
 /// The result of a repair.
 public struct RepairReport: Codable, Hashable, Sendable {
     public let collections: [RepairedCollection]

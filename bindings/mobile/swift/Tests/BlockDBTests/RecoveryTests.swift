@@ -116,6 +116,22 @@ final class RecoveryTests: XCTestCase {
         }
     }
 
+    func testTheDamageOfABackupIsFoundAndThenRepaired() async throws {
+        try await temporary { folder in
+            let db = try await Database.open("\(folder)/db")
+            let backup = "\(folder)/backup"
+            try await db.backup(dir: backup)
+            try FileManager.default.removeItem(atPath: "\(backup)/shard/0/restart")
+            let damaged = try await Database.verifyBackup(backup)
+            XCTAssertEqual(damaged.states.map { $0.isPartial }, [false])
+            XCTAssertEqual(damaged.faults.count, 1)
+            try await db.backup(dir: backup)
+            let repaired = try await Database.verifyBackup(backup)
+            XCTAssertTrue(repaired.faults.isEmpty)
+            try await db.close()
+        }
+    }
+
     func testAPlaceIsRefusedAfterARestore() async throws {
         try await temporary { folder in
             let db = try await Database.open("\(folder)/db")

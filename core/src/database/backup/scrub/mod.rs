@@ -35,6 +35,8 @@ const BAD_SECTOR: i32 = 5;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct VerifiedBackup {
+    /// The backup that was read. It is the successor of the given one if a restore has replaced its database.
+    pub place: String,
     /// Its states, oldest first.
     pub states: Vec<BackupState>,
     /// The id of the master key that all states need. `None` if the backup is not encrypted.
@@ -171,7 +173,8 @@ impl Options {
     /// ```
     pub fn verify_backup(&self, dir: impl AsRef<Path>) -> Result<VerifiedBackup> {
         let dir = dir.as_ref();
-        Ok(Scrubber::new(self, dir)?.folder(dir, &ScrubSlice::whole())?.report)
+        let report = Scrubber::new(self, dir)?.folder(dir, &ScrubSlice::whole())?.report;
+        Ok(VerifiedBackup { place: dir.display().to_string(), ..report })
     }
 }
 

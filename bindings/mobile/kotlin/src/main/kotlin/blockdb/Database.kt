@@ -398,6 +398,13 @@ class Database internal constructor(val blocking: blockdb.sync.Database) {
         ): RestoreReport =
             loose.whole { blockdb.sync.Database.restore(from, to, blocks, at, erasures, masterKey, signingKeys) }
 
+        /**
+         * Lists the states of [backup], and checks its data. [masterKey] is that of an encrypted backup. Damage is
+         * returned in [VerifiedBackup.faults]. It is also marked in the backup, so that the next backup repairs it.
+         */
+        suspend fun verifyBackup(backup: String, masterKey: String? = null): VerifiedBackup =
+            loose.whole { blockdb.sync.Database.verifyBackup(backup, masterKey) }
+
         /** Rebuilds tables, indexes and tiles from the ledgers. The database in [path] must be closed. */
         suspend fun repair(path: String, collection: String? = null, masterKey: String? = null): RepairReport =
             loose.whole { blockdb.sync.Database.repair(path, collection, masterKey) }

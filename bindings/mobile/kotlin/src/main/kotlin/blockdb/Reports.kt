@@ -71,6 +71,25 @@ data class RestoredCollection(
     val root: String,
 )
 
+/** The result of the verification of a backup. */
+@Serializable
+data class VerifiedBackup(
+    /** The backup that was read: the given one, or its successor after `restore --replace`. */
+    val place: String,
+    /** Its states, oldest first. */
+    val states: List<BackupState>,
+    /** The id of the master key that it needs, if it is encrypted. */
+    val masterKey: String?,
+    /** The first fault of each damaged file or object. Empty if the backup is intact. */
+    val faults: List<Fault>,
+    /** Why the damage could not be marked. The next backup repairs only marked damage. */
+    val notMarked: String?,
+)
+
+/** One state of the database in a backup. A partial one lacks the collections of some groups. */
+@Serializable
+data class BackupState(val time: String, val isPartial: Boolean)
+
 /** The result of a repair. */
 @Serializable
 data class RepairReport(val collections: List<RepairedCollection>)

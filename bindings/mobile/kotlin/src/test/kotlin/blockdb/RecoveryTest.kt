@@ -101,6 +101,19 @@ class RecoveryTest {
     }
 
     @Test
+    fun `the damage of a backup is found and then repaired`(): Unit = temporary { folder ->
+        BlockingDatabase.open("$folder/db").use { db ->
+            val backup = "$folder/backup"
+            db.backup(backup)
+            assertEquals(listOf(false), BlockingDatabase.verifyBackup(backup).states.map { it.isPartial })
+            assertTrue(Path.of("$backup/shard/0/restart").toFile().delete())
+            assertTrue(BlockingDatabase.verifyBackup(backup).faults.single().file.endsWith("restart"))
+            db.backup(backup)
+            assertTrue(BlockingDatabase.verifyBackup(backup).faults.isEmpty())
+        }
+    }
+
+    @Test
     fun `a place is refused after a restore`(): Unit = temporary { folder ->
         val place = BlockingDatabase.open("$folder/db").use { db ->
             val notes = db.createCollection("notes")

@@ -16,6 +16,7 @@ import blockdb.RestoreReport
 import blockdb.SubjectExport
 import blockdb.SubjectReport
 import blockdb.Tombstone
+import blockdb.VerifiedBackup
 import blockdb.VerifyReport
 import blockdb.crossing
 import blockdb.fieldsOf
@@ -31,6 +32,7 @@ import blockdb.ffi.openDatabase
 import blockdb.ffi.repairDatabase
 import blockdb.ffi.restoreDatabase
 import blockdb.ffi.unpackReceipt
+import blockdb.ffi.verifyDatabaseBackup
 import blockdb.operands
 import blockdb.report
 import blockdb.storedPaths
@@ -340,6 +342,11 @@ class Database internal constructor(private val native: NativeDatabase) : AutoCl
             signingKeys: String? = null,
         ): RestoreReport =
             report(crossing { restoreDatabase(from, to, blocks, at?.let(::wordOf), erasures, masterKey, signingKeys) })
+
+        /** See [blockdb.Database.verifyBackup]. */
+        @JvmOverloads
+        fun verifyBackup(backup: String, masterKey: String? = null): VerifiedBackup =
+            report(crossing { verifyDatabaseBackup(backup, masterKey) })
 
         /** See [blockdb.Database.repair]. */
         @JvmOverloads
