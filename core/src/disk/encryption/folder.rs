@@ -244,7 +244,7 @@ fn refuse(facts: &Facts<'_>, path: &Path, given: &str) -> Error {
     Error::invalid(match facts.former.iter().find(|(id, _)| id == given) {
         Some((_, replaced_at)) => format!(
             "the master key {given} of {dir} was replaced at {replaced_at}; open the database with its current \
-             master key, {current}"
+             master key, {current}. If the old key is from a recovery folder, renew that folder: copy the server's master.key into it"
         ),
         None => format!(
             "wrong master key: {dir} is encrypted with {current}, and the given key is {given}"
