@@ -69,7 +69,11 @@ fn the_recovery_folder_verifies_a_backup_and_the_next_backup_repairs_it() {
     shell.ok("blockdb key master >> shop/master.key && blockdb --db shop key rotate --master");
     shell.json(verify, 0);
     shell.ok("blockdb --db shop backup nas");
-    assert!(shell.run(&format!("blockdb {verify}")).stderr.contains("was replaced"));
+    for command in [verify, "--db trial restore nas --recovery shop/recovery"] {
+        let refusal = shell.run(&format!("blockdb {command}")).stderr;
+        assert!(refusal.contains("was replaced") && refusal.contains("renew"), "{refusal}");
+    }
+    shell.ok(&format!("cp shop/master.key shop/recovery && blockdb {verify}"));
 }
 
 #[test]
@@ -93,6 +97,22 @@ fn each_changed_byte_of_a_backup_is_found() {
         db.backup(&dir).unwrap();
         assert_eq!(Options::new().verify_backup(&dir).unwrap().faults, [], "{path:?}");
     }
+}
+
+#[test]
+fn a_deleted_checkpoint_or_state_costs_no_record_and_the_checkpoint_returns() {
+    let shell = Shell::new();
+    shell.ok(
+        "blockdb create a && blockdb insert a '{}' && blockdb create b && blockdb drop b --yes",
+    );
+    shell.ok("blockdb backup nas && blockdb insert a '{}' && blockdb backup nas");
+    let first = &shell.json("backup --verify nas", 0)[0]["states"][0]["time"];
+    let checkpoint = shell.ok("cat nas/collections/*/checkpoint");
+    shell.ok("rm nas/collections/*/checkpoint nas/shard/0/restart-*");
+
+    assert_eq!(shell.json(&format!("--db again restore nas --at {first}"), 0)[0]["records"], 1);
+    shell.ok("blockdb backup nas");
+    assert_eq!(shell.ok("cat nas/collections/*/checkpoint"), checkpoint);
 }
 
 #[test]

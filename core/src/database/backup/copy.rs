@@ -205,6 +205,12 @@ impl Copy {
         note.map_or(Ok(()), |note| self.put_note(id, &note))
     }
 
+    /// Whether the file with the last signed checkpoint of a collection exists.
+    pub(super) fn has_note(&self, id: CollectionId) -> Result<bool> {
+        let entries = list_found(&*self.vfs, &self.folder(id))?;
+        Ok(entries.iter().any(|entry| entry.name == "checkpoint"))
+    }
+
     /// Stores the last signed checkpoint of a collection.
     pub fn put_note(&self, id: CollectionId, note: &[u8]) -> Result<()> {
         replace_file(&*self.vfs, &self.note_path(id), note)

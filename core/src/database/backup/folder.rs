@@ -116,7 +116,7 @@ impl<'a> FolderBackup<'a> {
             // The log of a dropped collection does not grow, so its last checkpoint stays valid.
             if let Some(signed) = view.signed.filter(|_| view.descriptor.status != Status::Live) {
                 next.signed.insert(*id, signed);
-                if self.before.signed.get(id) != Some(&signed) {
+                if self.before.signed.get(id) != Some(&signed) || !self.copy.has_note(*id)? {
                     self.copy.take_note(*id, &view.collection.dir)?;
                 }
             }
