@@ -30,7 +30,7 @@ Example:
   blockdb --db http://127.0.0.1:7420 cluster groups
   blockdb --db http://127.0.0.1:7420 cluster groups events")]
     Groups {
-        /// Also show the group of this collection
+        /// Show the group of this collection, instead of the collections that move
         collection: Option<String>,
     },
     /// Add groups, so that collections can have different leaders and nodes
@@ -114,7 +114,13 @@ impl Action {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
         let cluster = Asked::new(cli, output.format())?;
         let status = match self {
-            Self::Groups { collection } => cluster.send(&Order::Show(collection.clone()))?,
+            Self::Groups { collection } => {
+                let mut status = cluster.send(&Order::Show(collection.clone()))?;
+                if let Some(name) = collection {
+                    status.places.retain(|place| place.collection == *name);
+                }
+                status
+            }
             Self::AddGroups { count, replicas, lead_in, election_ms, patience } => {
                 let status = cluster.send(&Order::Add(AddGroupsRequest {
                     count: *count,

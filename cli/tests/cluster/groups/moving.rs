@@ -168,6 +168,8 @@ fn a_move_to_a_group_that_is_down_is_refused_and_one_that_waits_can_be_cancelled
     stage.await_result("cluster move b --to 3", |ran| ran.stderr.contains("stays where it is"));
     // The stopped node cannot confirm that it has deleted the files which `b` had in group 0.
     stage.await_success("cluster move b --to 0 --no-wait");
+    let shown = stage.ok("--output table cluster groups a");
+    assert!(shown.contains("collection \"a\"") && !shown.contains("collection \"b\""), "{shown}");
     stage.ok("cluster move b --cancel --no-wait");
     stage.db.collection("b").insert_many([doc! {}]).unwrap();
     assert_eq!(stage.db.collections("b").unwrap().len(), 1);
