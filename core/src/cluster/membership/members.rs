@@ -153,8 +153,8 @@ pub async fn promote(node: Node<TypeConfig>, database: Arc<Database>) {
         };
         let last = metrics.last_log_index.unwrap_or(0);
         let membership = &metrics.membership_config;
-        // The voters change in two steps. If the leader is lost between them, every decision needs a majority of the
-        // old and of the new voters, until the next leader makes the second step.
+        // A leader of an earlier version changes the voters in two steps. If it is lost between them, every decision needs a
+        // majority of the old and of the new voters, until the next leader makes the second step.
         if membership.get_joint_config().len() > 1 {
             let found = *membership.log_id();
             if found == incomplete {
