@@ -362,3 +362,17 @@ fn reads_show_the_state_of_an_earlier_moment() {
         assert!(count.contains('1'), "{moment}: {count}");
     }
 }
+
+#[test]
+#[cfg(unix)]
+fn evidence_that_cannot_be_written_leaves_the_earlier_file() {
+    let shell = Shell::new();
+    let evidence = "blockdb evidence a -o out/a.html";
+    shell.ok("mkdir out && blockdb create a && blockdb insert a '{}'");
+    shell.ok(&format!("{evidence} && chmod 640 out/a.html && {evidence}"));
+    assert!(shell.ok("ls -l out/a.html").starts_with("-rw-r-----"));
+    let before = shell.files("out");
+    let ran = shell.run(&format!("trap '' XFSZ; ulimit -f 64; {evidence}"));
+    assert!(ran.status != 0 && ran.stderr.contains("a.html"), "{ran:?}");
+    assert!(shell.files("out") == before);
+}
