@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use blockdb::LogBound;
 #[cfg(feature = "server")]
 use blockdb::Reads;
+use blockdb::hosting::collections::is_reserved;
 use clap::parser::ValueSource;
 use clap::{Arg, Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 
@@ -64,6 +65,11 @@ pub struct Cli {
     #[arg(skip)]
     #[cfg_attr(not(feature = "server"), allow(dead_code))]
     pub has_db_argument: bool,
+
+    /// Whether the command names a reserved collection, such as `_audit`
+    #[arg(skip)]
+    #[cfg_attr(not(feature = "server"), allow(dead_code))]
+    pub names_reserved: bool,
 
     /// The folder of `init` that has the database
     #[arg(skip)]
@@ -138,6 +144,10 @@ impl Cli {
             definition.try_get_matches_from_mut(["blockdb", "help", help::OPTIONS_TOPIC])?;
         }
         let source = matches.value_source("db");
+        let names_reserved = matches.subcommand().is_some_and(|(_, arguments)| {
+            let name = |id| arguments.try_get_one::<String>(id).ok().flatten();
+            ["name", "prefix"].into_iter().filter_map(name).any(|name| is_reserved(name))
+        });
         let cli = Cli::from_arg_matches_mut(&mut matches);
         let cli = cli.map_err(|error| error.format(&mut definition))?;
         let program = match source {
@@ -148,7 +158,7 @@ impl Cli {
         };
         let has_default_db = source == Some(ValueSource::DefaultValue);
         let has_db_argument = source == Some(ValueSource::CommandLine);
-        Ok(Cli { has_default_db, has_db_argument, program, ..cli })
+        Ok(Cli { has_default_db, has_db_argument, program, names_reserved, ..cli })
     }
 }
 

@@ -13,7 +13,7 @@ use blockdb::hosting::system::SigningCommand;
 use blockdb::{Code, Db, Error, KeySource, Options, Result};
 
 use crate::args::Cli;
-use crate::exit::Outcome;
+use crate::exit::{Failure, Outcome};
 use crate::output::{Format, note};
 #[cfg(feature = "server")]
 use crate::server_folder;
@@ -75,6 +75,10 @@ impl Cli {
     /// acknowledged writes.
     pub fn open_to_read(&self) -> Result<Db> {
         #[cfg(feature = "server")]
+        if let Some(node) = self.connect_to_read_node()? {
+            return Ok(node);
+        }
+        #[cfg(feature = "server")]
         if self.own_keys().is_some() {
             match self.sharing(self.as_command(self.options()?)?)?.join(&self.db) {
                 Ok(Some(db)) => return Ok(db),
@@ -114,7 +118,7 @@ impl Cli {
         act: impl FnOnce(&Db) -> Outcome<T>,
     ) -> Outcome<T> {
         let options = self.sharing(options)?;
-        self.act(options.clone(), |db| self.while_sharing(&options, db, act))
+        self.act_with_others(options.clone(), |db| self.while_sharing(&options, db, act))
     }
 
     /// Like [`Cli::write`], but waits for a shared folder. So `act` can use [`Db::database`] unless `--db` is a URL.
@@ -124,7 +128,7 @@ impl Cli {
 
     /// Like [`Cli::write`], for a single call that writes. This needs fewer syncs, and never serves other processes.
     pub fn write_once<T>(&self, act: impl FnOnce(&Db) -> Outcome<T>) -> Outcome<T> {
-        self.act(self.sharing(self.writing()?.create(false).for_one_write())?, act)
+        self.act_with_others(self.sharing(self.writing()?.create(false).for_one_write())?, act)
     }
 
     /// Opens the database with the options of a server, and creates it if it does not exist. The server itself logs
@@ -209,7 +213,7 @@ impl Cli {
             Ok(stale.take_if(|found| !is_stale(found)))
         };
         match (self.signed(fresh, sign), stale) {
-            (Err(crate::exit::Failure::Error(error)), Some(stale)) => {
+            (Err(Failure::Error(error)), Some(stale)) => {
                 let what = "so the proof is complete only up to the last leaf of the log";
                 note(self.output, &format!("{}; {what}", error.detail_with_place()));
                 Ok(stale)
@@ -299,8 +303,14 @@ impl Cli {
 
     #[cfg(feature = "server")]
     fn connect(&self, url: &str) -> Result<Db> {
+        self.connect_with(self.connect_options()?, url)
+    }
+
+    /// Connects to a server, and waits for it if it is starting.
+    #[cfg(feature = "server")]
+    pub fn connect_with(&self, options: blockdb::ConnectOptions, url: &str) -> Result<Db> {
         let wait = Duration::from_secs(self.wait.unwrap_or(START_SECONDS).into());
-        self.connect_options()?.starts_within(wait).connect(url)
+        options.starts_within(wait).connect(url)
     }
 
     #[cfg(not(feature = "server"))]
@@ -353,6 +363,24 @@ impl Cli {
 
     fn act<T>(&self, options: Options, act: impl FnOnce(&Db) -> Outcome<T>) -> Outcome<T> {
         self.act_on(&self.open(options)?, act)
+    }
+
+    /// Like `act`, but uses the node that runs in the folder.
+    fn act_with_others<T>(
+        &self,
+        options: Options,
+        act: impl FnOnce(&Db) -> Outcome<T>,
+    ) -> Outcome<T> {
+        #[cfg(feature = "server")]
+        if let Some(node) = self.connect_to_node()? {
+            return self.act_on(&node, act).map_err(|failure| match failure {
+                Failure::Error(error) if error.code() == Code::PermissionDenied => {
+                    error.note("a running node needs a token with this permission; name one with --token-file").into()
+                }
+                other => other,
+            });
+        }
+        self.act(options, act)
     }
 
     fn act_on<T>(&self, db: &Db, act: impl FnOnce(&Db) -> Outcome<T>) -> Outcome<T> {

@@ -3,12 +3,13 @@
 use std::path::Path;
 
 use blockdb::hosting::node::founding;
-use blockdb::{Error, MasterKey, Options, Result};
+use blockdb::{Db, Error, MasterKey, Options, Result};
 use blockdb_server::Config;
 use blockdb_server::setup::{DATABASE, ServerFolder};
 
 use crate::args::{Cli, Command};
 use crate::commands::servers::health::own_url;
+use crate::files::read_text;
 use crate::output::note;
 
 impl Cli {
@@ -65,19 +66,14 @@ impl Cli {
             Command::Backup(backup) if backup.now => true,
             Command::Key(key) if key.suits_server() && folder.is_in_use() => true,
             Command::Encrypt(encrypt) if !encrypt.status && folder.is_in_use() => true,
-            // A single server answers through its folder, but a node does not.
-            Command::Stats(_)
-                if folder.is_in_use() && founding::is_member(&self.options()?, &self.db)? =>
-            {
-                true
-            }
+            Command::Stats(_) if self.is_running_node(folder)? => true,
             _ => return Ok(()),
         };
         if !self.has_authority() {
             let authority = folder.settings()?.tls.authority;
             self.ca = (!authority.is_empty()).then(|| authority.into());
         }
-        if self.token_file.is_none() && !has_variable("BLOCKDB_TOKEN") {
+        if !self.has_token() {
             self.token_file = folder.operator_token();
         }
         if needs_url {
@@ -86,6 +82,69 @@ impl Cli {
             self.names_server_folder = false;
         }
         Ok(())
+    }
+
+    /// Connects to the node that runs in the named folder, if there is one. Unless the user gives a token, this takes the one
+    /// in the folder that suits the command.
+    pub fn connect_to_node(&self) -> Result<Option<Db>> {
+        let folder = match &self.server_folder {
+            Some(folder) if self.names_server_folder && self.is_running_node(folder)? => folder,
+            _ => return Ok(None),
+        };
+        let mut options = self.connect_options()?;
+        let authority = folder.settings()?.tls.authority;
+        if !self.has_authority() && !authority.is_empty() {
+            options = options.ca(&authority);
+        }
+        let writer = folder.writer_token().filter(|_| self.suits_writer());
+        if let Some(path) = writer.or_else(|| folder.operator_token()).filter(|_| !self.has_token())
+        {
+            options = options.token(read_text(&path)?.trim());
+        }
+        self.connect_with(options, &own_url(self)?).map(Some)
+    }
+
+    /// [`Cli::connect_to_node`] for a read. Without a token for it, this returns `None`, and the caller reads the files.
+    pub fn connect_to_read_node(&self) -> Result<Option<Db>> {
+        let Some(folder) = self.server_folder.as_ref().filter(|_| self.names_server_folder) else {
+            return Ok(None);
+        };
+        if self.suits_writer() && (self.has_token() || folder.writer_token().is_some()) {
+            return self.connect_to_node();
+        }
+        if self.is_running_node(folder)? {
+            note(
+                self.output,
+                "this reads the files of a running node, which lack its newest records; for these, name its URL and a token",
+            );
+        }
+        Ok(None)
+    }
+
+    /// Whether the command is one for the role `writer`, which cannot read reserved collections.
+    fn suits_writer(&self) -> bool {
+        use Command::{
+            Aggregate, Checkpoint, Collections, Count, Create, Describe, Diff, Evidence, Export,
+            Find, Follow, Get, History, Import, Index, Insert, Prove, Put, Scan, Seal, Search, Txn,
+        };
+        match self.command {
+            _ if self.names_reserved => false,
+            Create(_) | Collections(_) | Describe(_) | Index(_) => true,
+            Insert(_) | Put(_) | Txn(_) | Import(_) | Follow(_) => true,
+            Get(_) | History(_) | Diff(_) | Scan(_) | Export(_) => true,
+            Find(_) | Search(_) | Count(_) | Aggregate(_) => true,
+            Seal(_) | Checkpoint(_) | Prove(_) | Evidence(_) => true,
+            _ => false,
+        }
+    }
+
+    /// A single server answers through its folder, but a node does not.
+    fn is_running_node(&self, folder: &ServerFolder) -> Result<bool> {
+        Ok(folder.is_in_use() && founding::is_member(&self.options()?, &self.db)?)
+    }
+
+    fn has_token(&self) -> bool {
+        self.token_file.is_some() || has_variable("BLOCKDB_TOKEN")
     }
 
     /// Whether the command line or the environment names the CA of a server.

@@ -103,6 +103,43 @@ fn a_node_without_a_master_key_is_refused_and_one_with_another_key_is_named() {
 }
 
 #[test]
+fn commands_reach_the_server_or_node_that_runs_in_their_folder() {
+    clusters::run_alone();
+    let guarded = Guarded::init(Shell::new(), "");
+    let shell = &guarded.shell;
+    let _first = guarded.serve("shop");
+    shell.ok("blockdb --db shop create orders --revisions");
+    shell.ok("blockdb --db shop put orders single '{}'");
+    let (_second, _) = add_node(&guarded, "two");
+    shell.write("more.jsonl", "{\"n\": 1}");
+    for arguments in [
+        "shop put orders first '{}'",
+        "shop import more more.jsonl",
+        "shop seal orders",
+        "shop backup copy",
+        "two configure orders block_records=50",
+        "two --token-file safe/tokens/app.token put orders second '{}'",
+        "two --token-file safe/admin.token token create other --role reader",
+    ] {
+        guarded.until_ok(&format!("blockdb --db {arguments}"));
+    }
+    shell.ok("blockdb --db shop create open --seal-interval-ms 0");
+    shell.ok("blockdb --db shop insert open --key k '{}' && blockdb --db shop get open k");
+    shell.ok(
+        "blockdb --db shop prove open k -o receipt && blockdb --db shop get _system protections",
+    );
+    guarded.until_ok("blockdb --db two count orders | grep -x 3");
+    shell.ok("blockdb --db shop backup --verify copy");
+
+    // An invited node has only the token of the operator.
+    let ran = shell.run("blockdb --db two put orders third '{}'");
+    assert!(
+        ran.stderr.contains("permission_denied") && ran.stderr.contains("--token-file"),
+        "{ran:?}"
+    );
+}
+
+#[test]
 fn a_refused_invitation_changes_nothing() {
     let Guarded { shell, port } = &Guarded::init(Shell::new(), "");
     shell.ok("blockdb init other && echo 'seeds = [' > cut.invitation");

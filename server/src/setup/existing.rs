@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use blockdb::hosting::system::{RealVfs, Vfs};
 use blockdb::{Code, Error, Result};
 
-use super::{DATABASE, OPERATOR_TOKEN, PORT, SETTINGS_FILE, files};
+use super::{DATABASE, OPERATOR_TOKEN, PORT, SETTINGS_FILE, WRITER_TOKEN, files};
 use crate::config::places::folder_of_certificates;
 use crate::config::{Config, Sources, wildcard};
 
@@ -66,6 +66,11 @@ impl ServerFolder {
     /// The file with the token of its operator, unless this was moved away.
     pub fn operator_token(&self) -> Option<PathBuf> {
         Some(self.root.join(OPERATOR_TOKEN)).filter(|path| path.is_file())
+    }
+
+    /// The file with the token `app`, unless this was moved away. An invited node has none.
+    pub fn writer_token(&self) -> Option<PathBuf> {
+        Some(self.root.join(WRITER_TOKEN)).filter(|path| path.is_file())
     }
 
     /// Whether a process has its database open for writing.

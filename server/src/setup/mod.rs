@@ -45,13 +45,14 @@ use crate::transport::tls::authority::{
 /// The name, the role and the file of each token.
 const TOKENS: [(&str, &str, &str); 4] = [
     ("admin", "admin", "recovery/admin.token"),
-    ("app", "writer", "tokens/app.token"),
+    ("app", "writer", WRITER_TOKEN),
     ("operator", "operator", OPERATOR_TOKEN),
     ("auditor", "auditor", "auditor/auditor.token"),
 ];
 /// Where a database stores its signing keys.
 const KEYS: &str = "data/global_metadata/keys";
 const OPERATOR_TOKEN: &str = "tokens/operator.token";
+const WRITER_TOKEN: &str = "tokens/app.token";
 const PORT: u16 = 7420;
 
 const SETTINGS_HEAD: &str = "\
