@@ -6,6 +6,7 @@
 //! shorter one by watching the bytes.
 
 mod activity;
+mod executor;
 mod places;
 
 mod handshake;
@@ -24,7 +25,7 @@ use blockdb::api::remote::Gathered;
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper::{Request, Response};
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
@@ -37,6 +38,7 @@ use crate::transport::tls::Judged;
 
 use activity::Overdue;
 pub use activity::{Activity, Busy};
+use executor::StreamExecutor;
 use places::{Place, Places};
 
 /// Pause after a failed accept, for example because the process has no free file descriptors.
@@ -228,8 +230,8 @@ fn look_every(limits: &Limits) -> Duration {
     (shortest / 4).clamp(Duration::from_millis(10), Duration::from_secs(1))
 }
 
-fn builder(limits: &Limits) -> Builder<TokioExecutor> {
-    let mut builder = Builder::new(TokioExecutor::new());
+fn builder(limits: &Limits) -> Builder<StreamExecutor> {
+    let mut builder = Builder::new(StreamExecutor);
     let header_bytes_max = limits.header_bytes_max;
     builder
         .http1()

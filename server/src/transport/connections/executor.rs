@@ -1,0 +1,114 @@
+//! Runs the task of each HTTP/2 stream. The HTTP/2 library lets such a task wake itself whenever it sends data. Tokio takes this
+//! as a request to yield, and wakes another thread, which costs more than a short call. Here the task is polled again at once instead.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU8, Ordering};
+use std::task::{Context, Poll, Wake, Waker};
+
+use futures_util::task::AtomicWaker;
+use hyper::rt::Executor;
+use hyper_util::rt::TokioExecutor;
+
+/// A task that still wakes itself after this many polls in a row really yields.
+const POLLS_MAX: usize = 2;
+
+/// The bits of [`Wakeups::state`].
+const POLLING: u8 = 1;
+const WOKEN: u8 = 2;
+
+/// The executor for hyper.
+#[derive(Clone, Copy, Debug)]
+pub struct StreamExecutor;
+
+impl<F: Future<Output = ()> + Send + 'static> Executor<F> for StreamExecutor {
+    fn execute(&self, future: F) {
+        TokioExecutor::new().execute(Repolled::new(future));
+    }
+}
+
+/// A future that is polled again if it is woken during a poll.
+struct Repolled<F> {
+    future: Pin<Box<F>>,
+    wakeups: Arc<Wakeups>,
+}
+
+/// The waker of the inner future.
+#[derive(Default)]
+struct Wakeups {
+    state: AtomicU8,
+    /// Gets the wake-ups between two polls.
+    task: AtomicWaker,
+}
+
+impl Wake for Wakeups {
+    fn wake(self: Arc<Self>) {
+        if self.state.fetch_or(WOKEN, Ordering::AcqRel) & POLLING == 0 {
+            self.task.wake();
+        }
+    }
+}
+
+impl<F> Repolled<F> {
+    fn new(future: F) -> Self {
+        Repolled { future: Box::pin(future), wakeups: Arc::default() }
+    }
+}
+
+impl<F: Future> Future for Repolled<F> {
+    type Output = F::Output;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
+        self.wakeups.task.register(cx.waker());
+        let waker = Waker::from(self.wakeups.clone());
+        for _ in 0..POLLS_MAX {
+            self.wakeups.state.swap(POLLING, Ordering::AcqRel);
+            let polled = self.future.as_mut().poll(&mut Context::from_waker(&waker));
+            let was_woken = self.wakeups.state.swap(0, Ordering::AcqRel) & WOKEN != 0;
+            if polled.is_ready() || !was_woken {
+                return polled;
+            }
+        }
+        cx.waker().wake_by_ref();
+        Poll::Pending
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::poll_fn;
+
+    use super::*;
+
+    #[derive(Default)]
+    struct CountedWakeups(AtomicU8);
+
+    impl Wake for CountedWakeups {
+        fn wake(self: Arc<Self>) {
+            self.0.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    #[test]
+    fn only_the_first_wake_up_during_a_poll_is_kept_from_the_task() {
+        for (self_wakeups, expected_polls, passed_on) in [(0, 1, 0), (1, 2, 0), (9, 2, 1)] {
+            let task = Arc::new(CountedWakeups::default());
+            let mut wakers = Vec::new();
+            let mut future = Repolled::new(poll_fn(|cx| {
+                if wakers.len() < self_wakeups {
+                    cx.waker().wake_by_ref();
+                }
+                wakers.push(cx.waker().clone());
+                Poll::<()>::Pending
+            }));
+            let waker = Waker::from(task.clone());
+            assert!(Pin::new(&mut future).poll(&mut Context::from_waker(&waker)).is_pending());
+            drop(future);
+            assert_eq!(wakers.len(), expected_polls);
+            assert_eq!(task.0.load(Ordering::Relaxed), passed_on);
+
+            wakers[0].wake_by_ref();
+            assert_eq!(task.0.load(Ordering::Relaxed), passed_on + 1);
+        }
+    }
+}
