@@ -305,7 +305,7 @@ To keep this database, name a new folder with --db.")]
     Checkpoint(checkpoint::Checkpoint),
     /// Write a receipt, which proves that a record is in the log
     Prove(prove::Prove),
-    /// Write records and their proofs into one self-checking HTML file
+    /// Prove a period or the result of a query, in one file
     #[cfg(feature = "server")]
     Evidence(crate::commands::proofs::evidence::Evidence),
     /// Check a receipt or evidence offline, with only the verifier key
@@ -329,6 +329,9 @@ To keep this database, name a new folder with --db.")]
     Certs(crate::commands::protection::certs::Certs),
     /// Export a log to a folder for transparency-log tools
     ExportTlog(export_tlog::ExportTlog),
+    /// Set up the folder in which an auditor's commands remember
+    #[cfg(feature = "server")]
+    Auditor(crate::commands::proofs::auditor::Auditor),
     /// Check all data against its hashes and signatures
     Verify(verify::Verify),
     /// Rebuild tables, indexes and tiles from the ledger

@@ -23,6 +23,16 @@ pub fn write(path: &Path, bytes: &[u8]) -> Result<()> {
     written.map_err(|error| Error::storage("write", path, error))
 }
 
+/// Lets `write` fill a file, which is overwritten if it exists. After an error, the file is removed.
+pub fn write_with<T>(path: &Path, write: impl FnOnce(&mut dyn Write) -> Result<T>) -> Result<T> {
+    let written = write(&mut create(path)?);
+    let is_plain = || path.symlink_metadata().is_ok_and(|it| it.is_file());
+    written.map_err(|error| match is_plain().then(|| std::fs::remove_file(path)) {
+        Some(Err(stays)) => error.note(format!("the incomplete file stays: {stays}")),
+        _ => error,
+    })
+}
+
 /// Writes files into a folder, which is created if it is missing. If any of the files exists already, nothing is
 /// written.
 pub fn write_new(dir: &Path, files: &[(&str, Vec<u8>)]) -> Result<()> {

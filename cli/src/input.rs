@@ -4,16 +4,53 @@ use std::borrow::Cow;
 use std::io::Read;
 use std::path::Path;
 
+use blockdb::proof::period::stream::{STREAM_MARK, is_stream};
 use blockdb::{Error, Result};
 use blockdb_transfer::files;
 use blockdb_transfer::steps::{DOCUMENT_TEXT_BYTES_MAX, source_name};
 
 /// Reads the whole file `name`, or standard input for `-`. The length is limited to that of a document.
 pub fn read_whole(name: &Path) -> Result<Vec<u8>> {
-    let mut source: Box<dyn Read> = match name == Path::new("-") {
+    read_rest(open(name)?, name)
+}
+
+fn open(name: &Path) -> Result<Box<dyn Read>> {
+    Ok(match name == Path::new("-") {
         true => Box::new(std::io::stdin().lock()),
         false => Box::new(files::open(name)?),
-    };
+    })
+}
+
+/// A file with a proof.
+pub enum Proof {
+    /// The bytes of a receipt, a completeness proof or an evidence file.
+    Whole(Vec<u8>),
+    /// A period file, which can be larger than the memory.
+    #[cfg_attr(not(feature = "server"), allow(dead_code))]
+    Period(Box<dyn Read>),
+}
+
+/// Opens the proof in the file `name`, or in standard input for `-`.
+pub fn open_proof(name: &Path) -> Result<Proof> {
+    let mut source = open(name)?;
+    let mut start = Vec::new();
+    let read = source.by_ref().take(STREAM_MARK.len() as u64).read_to_end(&mut start);
+    if read.map_err(|error| Error::storage("read", source_name(name), error))? == 0 {
+        return Err(Error::invalid(format!(
+            "{} is empty, expected a receipt",
+            source_name(name).display()
+        )));
+    }
+    let is_period = is_stream(&start);
+    let source = std::io::Cursor::new(start).chain(source);
+    Ok(if is_period {
+        Proof::Period(Box::new(source))
+    } else {
+        Proof::Whole(read_rest(source, name)?)
+    })
+}
+
+fn read_rest(mut source: impl Read, name: &Path) -> Result<Vec<u8>> {
     let name = source_name(name);
     let mut bytes = Vec::new();
     let read = source.by_ref().take(DOCUMENT_TEXT_BYTES_MAX as u64 + 1).read_to_end(&mut bytes);

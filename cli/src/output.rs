@@ -122,6 +122,29 @@ impl Output {
         self.arranged(headings, rows, ContentArrangement::Disabled)
     }
 
+    /// Writes rows of a name and a sentence. On a terminal, the sentence is wrapped between words, within its column.
+    pub fn sentences(&mut self, rows: Vec<Vec<String>>) -> std::io::Result<()> {
+        if !self.terminal {
+            return self.rows(&[], rows);
+        }
+        let indent = rows.iter().map(|row| row[0].len() + 2).max().unwrap_or(0);
+        let columns = Table::new().width().filter(|it| *it > 0).unwrap_or(COLUMNS_DEFAULT);
+        for row in rows {
+            let mut line = format!("{:indent$}", row[0]);
+            for word in printable(&row[1]).split(' ') {
+                if line.len() > indent
+                    && line.chars().count() + word.chars().count() > columns.into()
+                {
+                    writeln!(self.out, "{}", line.trim_end())?;
+                    line = " ".repeat(indent);
+                }
+                line.extend([word, " "]);
+            }
+            writeln!(self.out, "{}", line.trim_end())?;
+        }
+        Ok(())
+    }
+
     /// Writes rows as they arrive, each cut to one line of the terminal. Returns their number.
     pub fn cut_rows(
         &mut self,

@@ -52,15 +52,17 @@ pub extern "C" fn check_answer(options: usize) -> *const u8 {
 }
 
 /// Checks the file in the request for a page. Its first `keys` bytes are the user's keys, and the next `pages` bytes the hashes
-/// of the known pages, if the page can judge this. Returns the address of the result, a text with the report in JSON.
+/// of the known pages, if the page can judge this. Then follow `asked` bytes with the user's requirements in JSON.
+/// Returns the address of the result, a text with the report in JSON.
 #[allow(unsafe_code, reason = "no other library is linked that could export the same name")]
 #[unsafe(no_mangle)]
-pub extern "C" fn report(keys: usize, pages: usize, now_ms: f64) -> *const u8 {
+pub extern "C" fn report(keys: usize, pages: usize, asked: usize, now_ms: f64) -> *const u8 {
     let mut exchange = exchange();
     let request = std::mem::take(&mut *exchange);
     let (keys, rest) = request.split_at(keys);
-    let (pages, file) = rest.split_at(pages);
-    let report = crate::report::of(keys, pages, file, (now_ms * 1e3) as i64);
+    let (pages, rest) = rest.split_at(pages);
+    let (asked, file) = rest.split_at(asked);
+    let report = crate::report::of(keys, pages, asked, file, (now_ms * 1e3) as i64);
     Encoder::new(&mut *exchange).str(&report).expect(VEC_WRITES);
     exchange.as_ptr()
 }

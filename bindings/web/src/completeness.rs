@@ -32,7 +32,7 @@ impl Complete {
         Complete {
             is_period: true,
             filter: period.question.filter.to_json(),
-            form: period.question.form.as_str(),
+            form: if period.replaced == 0 { "history" } else { "records" },
             time: Timestamp::from_micros(period.time_us).to_string(),
             earlier_position: period.question.as_of_seq.map(|seq| seq.to_string()),
             erased: period.erased.records().to_string(),

@@ -16,6 +16,8 @@
 #[cfg(target_family = "wasm")]
 mod answer;
 #[cfg(target_family = "wasm")]
+mod asked;
+#[cfg(target_family = "wasm")]
 mod call;
 #[cfg(target_family = "wasm")]
 mod completeness;

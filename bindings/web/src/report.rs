@@ -5,14 +5,17 @@
 
 use serde::Serialize;
 
+use crate::asked::Asked;
 use crate::call::refuse_secret;
 use crate::completeness::Complete;
 use crate::error::{Code, Error, Result};
 use crate::limits::VERIFIER_KEYS_BYTES_MAX;
-use crate::proof::answer::{AnswerOptions, Pieces, is_answer};
+use crate::proof::answer::{Pieces, is_answer};
+use crate::proof::assessment::Line;
+use crate::proof::period::stream::is_stream;
 use crate::proof::{
-    self, Assessment, CheckOptions, KeyKind, Reader, Receipt, Standing, TlogProof,
-    VerifiedCheckpoint, VerifierKeys,
+    self, Assessment, CheckOptions, KeyKind, Receipt, Standing, TlogProof, VerifiedCheckpoint,
+    VerifierKeys,
 };
 use crate::reader::assessing::{assess, assess_page};
 use crate::reader::completeness::Completeness;
@@ -33,6 +36,10 @@ enum Verdict {
     NeedsKey,
     /// The file is valid as far as it goes, but a required proof is missing.
     Open,
+    /// The file is for another collection, period or filter than the user's.
+    OtherQuery,
+    /// The user's requirements cannot be read.
+    Unclear,
     /// The user's key has signed the file, but its log contradicts a checkpoint of the user.
     OtherHistory,
     /// The file is consistent with its own keys, but not with the user's.
@@ -49,8 +56,10 @@ struct Report {
     verdict: Verdict,
     /// The reason for a verdict other than proven.
     detail: Option<String>,
-    /// The requirements, in the order of display.
-    points: Vec<Point>,
+    /// One line for each topic, in the order of display.
+    lines: Vec<Line>,
+    /// What holds for every such file.
+    footnote: String,
     /// Why the user's text is not a list of verifier keys. The file is then checked as without a key.
     key_error: Option<String>,
     /// The fingerprints of the user's keys for logs.
@@ -62,14 +71,6 @@ struct Report {
     records: Vec<Record>,
     /// The claim of an answer.
     complete: Option<Complete>,
-}
-
-#[derive(Serialize)]
-struct Point {
-    topic: String,
-    standing: Standing,
-    label: &'static str,
-    text: String,
 }
 
 #[derive(Serialize)]
@@ -97,7 +98,7 @@ impl Given {
 
 /// Checks `file` with the user's `keys`, which are the bytes of a text file. Either can be empty. `pages` has the hashes of the known
 /// pages, and is empty in an evidence file, which cannot vouch for itself. Returns JSON.
-pub fn of(keys: &[u8], pages: &[u8], file: &[u8], now_us: i64) -> String {
+pub fn of(keys: &[u8], pages: &[u8], asked: &[u8], file: &[u8], now_us: i64) -> String {
     let mut report = Report::default();
     let mut given = read_keys(keys).unwrap_or_else(|error| {
         report.key_error = Some(error.detail().to_owned());
@@ -111,14 +112,21 @@ pub fn of(keys: &[u8], pages: &[u8], file: &[u8], now_us: i64) -> String {
         Given::Fingerprint(text) => vec![text.clone()],
         _ => given.keys().into_iter().flat_map(log_keys).map(fingerprint).collect(),
     };
-    if let Err(error) = report.check(file, &given, pages, now_us) {
+    let asked = Asked::parse(asked, now_us).inspect_err(|error| {
+        report.verdict = Verdict::Unclear;
+        report.detail = Some(error.detail().to_owned());
+    });
+    if let Ok(asked) = &asked
+        && let Err(error) = report.check(file, &given, pages, asked)
+    {
         report.detail = Some(error.detail().to_owned());
         let is_valid_alone = |keys: &VerifierKeys| {
             let alone = Given::Keys(keys.without_requirements().into_owned());
-            Report::default().check(file, &alone, pages, now_us).is_ok()
+            Report::default().check(file, &alone, pages, asked).is_ok()
         };
         let with_checkpoints = given.keys().filter(|keys| !keys.checkpoints().is_empty());
         report.verdict = match error.code() {
+            _ if Assessment::of_other_question(&error).is_some() => Verdict::OtherQuery,
             Code::Unverified => Verdict::Open,
             Code::IntegrityViolation if with_checkpoints.is_some_and(is_valid_alone) => {
                 Verdict::OtherHistory
@@ -161,11 +169,14 @@ fn log_keys(keys: &VerifierKeys) -> impl Iterator<Item = &proof::VerifierKey> {
 }
 
 impl Report {
-    fn check(&mut self, file: &[u8], given: &Given, pages: &[u8], now_us: i64) -> Result<()> {
+    fn check(&mut self, file: &[u8], given: &Given, pages: &[u8], asked: &Asked) -> Result<()> {
         match is_html(file) {
-            true => self.check_evidence(file, given, pages, now_us),
-            false if is_answer(file) => self.check_answer(file, given.keys(), now_us),
-            false => self.check_receipt(file, given.keys()),
+            true => self.check_evidence(file, given, pages, asked),
+            false if is_answer(file) => self.check_answer(file, given.keys(), asked),
+            false if is_stream(file) => Err(Error::invalid(
+                "it is a period file; check it with the command `blockdb check`, or ask for the period as an HTML file",
+            )),
+            false => self.check_receipt(file, given.keys(), asked),
         }
     }
 
@@ -174,14 +185,14 @@ impl Report {
         html: &[u8],
         given: &Given,
         pages: &[u8],
-        now_us: i64,
+        asked: &Asked,
     ) -> Result<()> {
         let file = EvidenceFile::read(html)?;
         // The pages never get these keys, so that they cannot offer them as the user's own.
         self.remarks = Some(Remarks { keys: String::new(), ..file.remarks.clone() });
         let check_with = |keys: &VerifierKeys| {
-            let reader = Reader { now_us: Some(now_us), ..Reader::new(keys) };
-            assess(&file, &reader, CheckOptions::default(), None)
+            let reader = asked.reader(keys);
+            assess(&file, &reader, CheckOptions::default(), asked.result())
         };
         let enclosed = |only| check_with(&enclosed_keys(&file.remarks.keys, only)?);
         let checked = match given {
@@ -210,11 +221,24 @@ impl Report {
         Ok(())
     }
 
-    fn check_receipt(&mut self, bytes: &[u8], keys: Option<&VerifierKeys>) -> Result<()> {
+    fn check_receipt(
+        &mut self,
+        bytes: &[u8],
+        keys: Option<&VerifierKeys>,
+        asked: &Asked,
+    ) -> Result<()> {
         // As for the command, only a readable receipt can be invalid.
         let receipt = Receipt::read(bytes).map_err(|error| Error::invalid(error.detail()))?;
         let Some(keys) = keys else { return Ok(()) };
-        let (verdict, assessment) = Reader::new(keys).receipt(bytes, CheckOptions::default())?;
+        let (verdict, mut assessment) =
+            asked.reader(keys).receipt(bytes, CheckOptions::default())?;
+        if asked.result().is_some() {
+            assessment.require(
+                "completeness",
+                Standing::Open,
+                "a receipt proves one record, and not all records of a period or a filter",
+            );
+        }
         let records = vec![record(verdict, bytes)?];
         let signed =
             VerifiedCheckpoint::verify(&TlogProof::parse(&receipt.proof)?.checkpoint, keys)?;
@@ -234,13 +258,13 @@ impl Report {
         &mut self,
         bytes: &[u8],
         keys: Option<&VerifierKeys>,
-        now_us: i64,
+        asked: &Asked,
     ) -> Result<()> {
         // As for the command, only an answer with a readable head can be invalid.
         let head = Pieces(bytes).head().map_err(|error| Error::invalid(error.detail()))?;
         let Some(keys) = keys else { return Ok(()) };
-        let reader = Reader { now_us: Some(now_us), ..Reader::new(keys) };
-        let (verdict, assessment) = reader.answer(bytes, AnswerOptions::default())?;
+        let reader = asked.reader(keys);
+        let (verdict, assessment) = reader.answer(bytes, asked.result().unwrap_or_default())?;
         let shown = verdict.records.iter().filter_map(|it| Some((it, it.content.as_ref().ok()?)));
         let count = shown.clone().count();
         if count > RECORDS_MAX {
@@ -298,13 +322,8 @@ impl Report {
             }
             Err(error) => (Verdict::Invalid, Some(error.detail().to_owned())),
         };
-        let points = assessment.in_order().map(|it| Point {
-            topic: it.topic.clone(),
-            standing: it.standing,
-            label: it.standing.label(),
-            text: it.text.clone(),
-        });
-        self.points = points.collect();
+        self.lines = assessment.lines();
+        self.footnote = assessment.footnote();
     }
 }
 

@@ -68,6 +68,8 @@ pub fn run(cli: &Cli, output: &mut Output) -> Outcome {
         #[cfg(feature = "server")]
         Command::Certs(args) => args.run(cli, output),
         Command::ExportTlog(args) => args.run(cli, output),
+        #[cfg(feature = "server")]
+        Command::Auditor(args) => args.run(cli, output),
         Command::Verify(args) => args.run(cli, output),
         #[cfg(feature = "server")]
         Command::Archive(args) => args.run(cli, output),

@@ -31,7 +31,7 @@ const HEADINGS: [(&str, &str); 5] = [
     ),
     (
         "Proofs",
-        "verify prove evidence check verifier-key receipt checkpoint seal export-tlog witness monitor",
+        "auditor verify prove evidence check verifier-key receipt checkpoint seal export-tlog witness monitor",
     ),
     ("Protection of data", "erase erasures hold expire encrypt key token role tenant certs"),
     (

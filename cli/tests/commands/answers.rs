@@ -119,7 +119,7 @@ fn check_refuses_the_answer_to_another_question_and_a_changed_one() {
     let printed = shell.ok(&format!("blockdb {CHECK} {OF_17}"));
     assert!(printed.contains("operator's signed word") && printed.contains("p-2"), "{printed}");
     for other in [r#"--filter '{"customer":18}'"#, "--key p-1", "--as-of-seq 2"] {
-        fails(&shell, &format!("{CHECK} {other}"), 3, "another query");
+        fails(&shell, &format!("{CHECK} {other}"), 1, "another query");
     }
     fails(&shell, "verify payments --expect a.answer --from 1", 1, "comparison was not made");
     for same in [r#"{"$eq":17}"#, "17.0"] {
@@ -140,13 +140,13 @@ fn check_refuses_the_answer_to_another_question_and_a_changed_one() {
 
     // Totals have no records, and must not pass for an empty result.
     prove(&shell, &format!("{OF_17} --totals"));
-    fails(&shell, &format!("{CHECK} {OF_17}"), 3, "the form totals, and not records");
-    fails(&shell, &format!("{CHECK} {OF_17} --sum fee"), 3, "the sum of amount");
+    fails(&shell, &format!("{CHECK} {OF_17}"), 1, "the form totals, and not records");
+    fails(&shell, &format!("{CHECK} {OF_17} --sum fee"), 1, "the sum of amount");
     shell.ok(&format!("blockdb {CHECK} {OF_17} --sum amount"));
 
     // An earlier state must not pass for the newest one.
     prove(&shell, "p-1 --newest --as-of-seq 2");
-    fails(&shell, &format!("{CHECK} --key p-1"), 3, "as_of_seq 2");
+    fails(&shell, &format!("{CHECK} --key p-1"), 1, "as_of_seq 2");
     shell.ok(&format!("blockdb {CHECK} --key p-1 --as-of-seq 2"));
     shell.ok("blockdb prove payments p-1 -o p-1.receipt");
     fails(
@@ -170,7 +170,7 @@ fn the_options_for_answers_apply_to_an_evidence_file() {
     shell.ok(&format!("blockdb evidence payments {OF_17} -o case.html"));
     let printed = shell.ok(&format!("blockdb {check} {OF_17}"));
     assert!(printed.contains("the result is complete up to"), "{printed}");
-    fails(&shell, &format!(r#"{check} --filter '{{"customer":18}}'"#), 3, "another query");
+    fails(&shell, &format!(r#"{check} --filter '{{"customer":18}}'"#), 1, "another query");
     shell.ok("blockdb verify --expect case.html");
     shell.ok("head -n 1 log.key > monitor.key && touch audits");
     fails(&shell, &format!("{check} --auditor monitor.key --audits audits"), 1, "has not signed");
@@ -191,7 +191,7 @@ fn an_answer_must_continue_and_cover_the_checkpoint_that_the_auditor_has() {
 
     prove(&shell, OF_17);
     for held in ["--since early", "--state state"] {
-        fails(&shell, &format!("{CHECK} {held}"), 1, "no consistency proof");
+        fails(&shell, &format!("{CHECK} {held}"), 1, "is not compared with");
     }
     for (option, file) in [("--since", "early"), ("--state", "state")] {
         prove(&shell, &format!("{OF_17} --since {file}"));

@@ -48,14 +48,17 @@ fn all_records_of_a_period_are_proven_without_a_map() {
         let period = format!("--since {} --until {}", time("kept"), time("ended"));
 
         let (records, complete) = evidence(&shell, &period);
-        assert_eq!(records, ["ended/2", "kept/1"]);
-        assert!(complete["erased"] == 1 && complete["replaced"] == 2, "{complete}");
+        assert_eq!(records, ["ended/1", "ended/2", "kept/1", "revised/1"]);
+        assert!(complete["erased"] == 1 && complete["replaced"] == 0, "{complete}");
         let printed = shell.ok(&format!("blockdb check e.html {KEY}"));
-        assert!(printed.contains("needs no audit") && printed.contains("request 17"), "{printed}");
+        assert!(
+            printed.contains("every record and revision") && printed.contains("request 17"),
+            "{printed}"
+        );
         let check =
             |filter: &str| shell.run(&format!("blockdb check e.html {KEY} --filter '{filter}'"));
         assert_eq!(check(&complete["filter"].to_string()).status, 0);
-        assert_eq!(check("{}").status, 3);
+        assert_eq!(check("{}").status, 1);
 
         // A file that lacks a receipt of the period is refused, also with a new checksum.
         shell.ok("sed -n '/^blockdb.evidence@1$/,/^sha256 /p' e.html | head -n -2 > block");
@@ -68,9 +71,6 @@ fn all_records_of_a_period_are_proven_without_a_map() {
         let ran = shell.run(&format!("blockdb check e.html {KEY}"));
         assert!(ran.status == 3 && ran.stderr.contains("leaves out"), "{ran:?}");
 
-        evidence(&shell, &period);
-        let ran = shell.run(&format!("blockdb check e.html {KEY}"));
-        assert!(ran.stderr.contains("later revisions replace them"), "{ran:?}");
         let (records, _) = evidence(&shell, &format!("{period} --all-revisions"));
         assert_eq!(records, ["ended/1", "ended/2", "kept/1", "revised/1"]);
         assert_eq!(
@@ -135,8 +135,11 @@ fn a_reader_can_require_a_period_by_its_days() {
         shell.run(&format!("blockdb check e.html {KEY} --filter '{filter}'"))
     };
     let ran = check("2001-03-01");
-    assert!(ran.status == 0 && ran.stdout.contains("committed from 2001-03-01T"), "{ran:?}");
-    assert_eq!([check("2001-03-01T01:00:00+01:00").status, check("2001-02-28").status], [0, 3]);
+    assert!(
+        ran.status == 0 && ran.stdout.contains("from 2001-03-01 through 2001-03-31"),
+        "{ran:?}"
+    );
+    assert_eq!([check("2001-03-01T01:00:00+01:00").status, check("2001-02-28").status], [0, 1]);
 }
 
 #[test]

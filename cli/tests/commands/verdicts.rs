@@ -83,7 +83,7 @@ fn the_revision_that_has_replaced_the_record_of_a_receipt_is_named() {
     shell.ok("blockdb prove pay p-1 -o receipt");
     put(&shell, "data", "p-1", 18, 1000);
     let seq = shell.json("get pay p-1", 0)[0]["seq"].to_string();
-    let replaced = format!("a later revision in leaf {seq} has replaced it");
+    let replaced = format!("a later revision with seq {seq} has replaced it");
     for (question, words) in [
         (OF_17, &replaced[..]),
         ("p-1 --newest", &replaced[..]),
@@ -105,7 +105,7 @@ fn a_check_can_require_its_collection_and_survives_a_restore() {
     check(&shell, &format!("{answer} --since held --collection pay"), 0, "only grew");
     check(&shell, &format!("{answer} --since held --origin $(head -n 1 held)"), 0, "only grew");
     check(&shell, &format!("{answer} --origin $(head -n 1 held)"), 1, "has replaced");
-    check(&shell, &format!("{answer} --collection Pay"), 3, "expected the collection");
+    check(&shell, &format!("{answer} --collection Pay"), 1, "expected the collection");
 }
 
 #[test]
@@ -116,9 +116,9 @@ fn an_answer_ends_at_its_position_and_can_be_required_up_to_a_time() {
     shell.ok("blockdb checkpoint pay > held");
     shell.ok(&format!("blockdb prove pay {OF_17} --since held --as-of-seq 1 -o early"));
     let early = "early --verifier-key log.key";
-    check(&shell, early, 0, "complete up to leaf 1, and ignores the later ones");
-    check(&shell, &format!("{early} --since held"), 1, "complete only for 2 leaves");
-    check(&shell, &format!("{early} --since held --as-of-seq 1"), 0, "up to leaf 1");
+    check(&shell, early, 0, "it ignores all that was stored after seq 1");
+    check(&shell, &format!("{early} --since held"), 1, "complete only for 2 entries");
+    check(&shell, &format!("{early} --since held --as-of-seq 1"), 0, "up to seq 1");
     check(&shell, &format!("{early} --complete-until 1h"), 1, "you need a result");
 
     shell.ok(&format!("blockdb prove pay {OF_17} -o answer"));
@@ -205,7 +205,7 @@ fn a_witness_that_has_not_signed_is_a_warning_or_prevents_success() {
     assert_eq!(check(&shell, "receipt --verifier-key auditor.key", 0, "has signed both"), "");
     for make in ["prove pay p-2", "prove pay p-2 --newest", "evidence pay"] {
         shell.ok(&format!("blockdb --db older {make} -o forged"));
-        let unsigned = "verdict\tthe witness w1.example has not signed";
+        let unsigned = "warning below\nwitnesses\twarning: the witness w1.example has not signed";
         let warning = check(&shell, "forged --verifier-key named.key", 0, unsigned);
         assert!(warning.contains("has not signed"), "{warning}");
         check(&shell, "forged --verifier-key auditor.key", 1, "but 1 are required");
@@ -311,4 +311,41 @@ fn totals_say_what_they_cannot_count() {
         .ok(&format!("blockdb prove pay {OF_17} --totals -o answer && blockdb verifier-key > key"));
     let warnings = check(&shell, "answer --verifier-key key", 0, "a value of another type");
     assert!(warnings.contains("counts a value that it cannot read"), "{warnings}");
+}
+
+#[test]
+fn a_proof_for_a_reader_has_the_required_witness_or_is_not_written() {
+    let (shell, key) = (payments(), WitnessKey::from_seed("w1.example", &[7; 32]).unwrap());
+    shell.write("witness.keys", key.verifiers().map(|key| format!("{key}\n")).concat());
+    shell.ok("blockdb verifier-key --checkpoints --witness-keys witness.keys > auditor.key");
+    for (make, file) in [
+        ("prove pay p-1", "a.receipt"),
+        ("prove pay p-1 --newest", "a.answer"),
+        ("evidence pay --since 1h", "a.html"),
+        ("evidence pay --since 1h", "a.period"),
+    ] {
+        put(&shell, "data", "p-1", 17, 1000);
+        let make = format!("blockdb {make} --verifier-key auditor.key -o {file}");
+        let ran = shell.run(&make);
+        assert!(
+            ran.status == 1 && ran.stderr.contains("witness ask") && !shell.path(file).exists(),
+            "{ran:?}"
+        );
+        cosign(&shell, &key);
+        shell.ok(&make);
+        check(&shell, &format!("{file} --verifier-key auditor.key"), 0, "verdict\tproven\n");
+    }
+}
+
+#[test]
+fn a_file_that_agrees_with_a_kept_checkpoint_stays_proven_after_a_later_one() {
+    let shell = payments();
+    put(&shell, "data", "p-1", 17, 1000);
+    shell
+        .ok("blockdb prove pay p-1 -o receipt && blockdb verifier-key --checkpoints > auditor.key");
+    put(&shell, "data", "p-2", 17, 5);
+    shell.ok("blockdb checkpoint pay >> auditor.key");
+    check(&shell, "receipt --verifier-key auditor.key", 0, "verdict\tproven\n");
+    shell.ok("blockdb --db other create pay && blockdb --db other verifier-key >> auditor.key");
+    check(&shell, "receipt --verifier-key auditor.key", 0, "several databases");
 }

@@ -14,6 +14,8 @@ mod auditor;
 mod files;
 mod lies;
 mod proxy;
+mod remembered;
+mod requests;
 
 use blockdb::internals::host::simulated::Dice;
 use blockdb_test_support::server::Server;

@@ -20,7 +20,12 @@ interface Proof {
   isStale: boolean
 }
 
-export async function saveEvidence(source: Source, answer: Answer, signal: AbortSignal) {
+export async function saveEvidence(
+  source: Source,
+  answer: Answer,
+  readersFile: File | undefined,
+  signal: AbortSignal,
+) {
   const { count: matches } = await source.count(answer.selection, signal)
   const isCut = matches > RECORDS_MAX
   // A position would limit the proof to an earlier state. It is only needed if the screen shows one.
@@ -28,12 +33,17 @@ export async function saveEvidence(source: Source, answer: Answer, signal: Abort
   const [now, shown] = [await source.describe(signal), answer.collection]
   const isCurrent = now.records === shown.records && now.last_changed_at === shown.last_changed_at
   const selection = isCurrent ? present : answer.selection
-  const body = { ...selection, sort: answer.sort, limit: isCut ? RECORDS_MAX : undefined }
+  const body = {
+    ...selection,
+    sort: answer.sort,
+    limit: isCut ? RECORDS_MAX : undefined,
+    verifier_key: await readersFile?.text(),
+  }
   const { data, headers } = await source.client.file(source.path('evidence'), { body, signal })
   const name = `${source.name}-evidence.html`
   save(name, data)
   const lack = isCut
-    ? `It has only the first ${formatCount(RECORDS_MAX)} of ${formatCount(matches)}. Narrow the search to get all matches.`
+    ? `It has only the first ${formatCount(RECORDS_MAX)} of ${formatCount(matches)}. Narrow the search to get all matches. The command “blockdb evidence” proves a period of any size.`
     : decodeURIComponent(headers.get('blockdb-incomplete') ?? '')
   const records = headers.get('blockdb-records')
   if (records === null)
@@ -42,6 +52,31 @@ export async function saveEvidence(source: Source, answer: Answer, signal: Abort
     )
   const isStale = headers.has('blockdb-stale')
   return { name, proof: { records: Number(records), lack, isStale } satisfies Proof }
+}
+
+/** Asks for the file of the reader, whose checkpoints and witnesses the evidence must satisfy. */
+export function ReadersFile({
+  file,
+  choose,
+}: {
+  file: File | undefined
+  choose: (file: File | undefined) => void
+}): JSX.Element {
+  return (
+    <p>
+      <label>
+        {file ? (
+          <>
+            It is made for the auditor’s file <Text text={file.name} />. For another reader, choose
+            theirs:
+          </>
+        ) : (
+          'A reader with an auditor’s file needs evidence that is made for it. Choose that file to save again:'
+        )}{' '}
+        <input type="file" onChange={event => choose(event.currentTarget.files?.[0])} />
+      </label>
+    </p>
+  )
 }
 
 export function Meaning({ proof }: { proof: Proof }): JSX.Element {

@@ -9,7 +9,7 @@ import { Failure, Notice } from '../ui/parts'
 import { save } from '../ui/save'
 import { Text } from '../ui/Text'
 import { useLoad } from '../ui/useLoad'
-import { Meaning, saveEvidence } from './Evidence'
+import { Meaning, ReadersFile, saveEvidence } from './Evidence'
 import type { Inquiry } from './useAnswer'
 
 type Format = 'csv' | 'jsonl' | 'evidence'
@@ -24,7 +24,11 @@ export function useSaving(
   count: number | undefined,
 ): { buttons: JSX.Element; absence: JSX.Element | false; outcome: JSX.Element | false } {
   const { source, answer, subject, work } = inquiry
-  const [wish, setWish] = useState<{ format: Format; subject: string }>()
+  const [wish, setWish] = useState<{
+    format: Format
+    subject: string
+    readersFile?: File | undefined
+  }>()
   // Returning to an earlier question must not save its file again.
   if (wish && (wish.subject !== subject || !answer)) setWish(undefined)
   const format = wish?.subject === subject ? wish.format : undefined
@@ -32,7 +36,7 @@ export function useSaving(
     answer &&
       format &&
       (async signal => {
-        if (format === 'evidence') return saveEvidence(source, answer, signal)
+        if (format === 'evidence') return saveEvidence(source, answer, wish?.readersFile, signal)
         const name = `${source.name}.${format}`
         // An export is always in the order of storing.
         const { columns } = inquiry.question
@@ -110,6 +114,12 @@ export function useSaving(
             .
           </p>
           {saved.value.proof && <Meaning proof={saved.value.proof} />}
+          {saved.value.proof && (
+            <ReadersFile
+              file={wish?.readersFile}
+              choose={readersFile => setWish({ format, subject, readersFile })}
+            />
+          )}
         </Notice>
       )}
     </div>

@@ -69,7 +69,8 @@ function days(count: number): string {
 /** The names of the holds if the token may list them, and otherwise their number. */
 function Holds({ collection: { name, holds } }: { collection: Collection }): JSX.Element {
   const { client, access } = useSession()
-  const isListed = holds > 0 && (access.read_only || may(access, 'configure', name))
+  const isListed =
+    holds > 0 && (access.read_only || may(access, 'configure', name) || may(access, 'audit', name))
   const read = (signal: AbortSignal) =>
     client.json<{ holds: Hold[] }>(collectionPath(name, 'holds'), { signal })
   const load = useLoad(isListed ? read : undefined, [client, name, holds])

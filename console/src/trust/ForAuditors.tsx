@@ -45,9 +45,10 @@ export function ForAuditors(): JSX.Element | null {
         {saved.error && <Failure error={saved.error} />}
         <p>
           Evidence and receipts need the verifier key. The auditor’s file also has today’s
-          checkpoints, so <code>blockdb verify --verifier-key auditor.key</code> detects a later
-          rewrite of this history. Compare the key with one that you got another way. To require a
-          witness, append the key from its owner, and the line <code>witnesses 1</code>.
+          checkpoints, so a later rewrite of this history is detected.{' '}
+          <code>blockdb auditor init</code> makes a folder from either file, in which{' '}
+          <code>blockdb verify</code> remembers what it has seen. Compare the key with one that you
+          got another way.
         </p>
         <p class="muted">
           <Checker />

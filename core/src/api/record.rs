@@ -55,12 +55,8 @@ impl Record {
     }
 
     /// The record of a leaf that a proof has shown.
-    pub(crate) fn of_proven(
-        collection: &str,
-        key: String,
-        leaf: &Leaf,
-        document: Document,
-    ) -> Record {
+    #[doc(hidden)]
+    pub fn of_proven(collection: &str, key: String, leaf: &Leaf, document: Document) -> Record {
         Record {
             collection: collection.to_owned(),
             key,

@@ -4,13 +4,16 @@
 //! The newest checkpoint of a busy log is rarely cosigned yet. So the caller verifies that checkpoint as usual, and
 //! connects it with the last cosigned one by a consistency proof. The leaves that both contain are witnessed.
 
+mod recipient;
+
 use std::time::Duration;
 
+pub use self::recipient::{Made, Recipient};
 use crate::api::collection::Collection;
 use crate::api::operation::witnesses::LastCosigned;
 use crate::api::trust::Trust;
 use crate::error::{Code, Error, Result};
-use crate::host::{Host, supervision};
+use crate::host::Host;
 use crate::proof::history::{compare_in_history, needs_proof};
 use crate::proof::timestamp::is_timestamp;
 use crate::proof::{Checkpoint, ConsistencyProof, Note, VerifiedCheckpoint, VerifierKeys};
@@ -69,31 +72,16 @@ pub enum Waited {
 impl WitnessWait {
     /// Waits for the witnesses that have signed earlier checkpoints, if the checkpoint `note` of a new proof lacks them. The maker
     /// of a proof need not know their keys, so nothing is verified.
-    #[allow(clippy::disallowed_methods, reason = "this delay is never replayed")]
     pub fn for_proof(&self, collection: &Collection, note: &str) -> Result<Waited> {
         let (size, has_witness) = size_and_witness(note)?;
         if has_witness || !self.is_served {
             return Ok(Waited::Needless);
         }
-        let operation = LastCosigned { collection: collection.name().to_owned() };
-        loop {
-            match collection
-                .perform(&operation)?
-                .note
-                .as_deref()
-                .map(size_and_witness)
-                .transpose()?
-            {
-                None | Some((_, false)) => return Ok(Waited::Needless),
-                Some((signed, true)) if signed >= size => return Ok(Waited::Signed),
-                _ if self.host.clock.monotonic_us() >= self.until_us => return Ok(Waited::TooLong),
-                _ => {
-                    supervision::rest();
-                    supervision::check()?;
-                    std::thread::sleep(LOOK);
-                }
-            }
-        }
+        Ok(match (Recipient { keys: None, is_served: true }).wait(self, collection, size)? {
+            None => Waited::Needless,
+            Some(signed) if signed >= size => Waited::Signed,
+            Some(_) => Waited::TooLong,
+        })
     }
 }
 

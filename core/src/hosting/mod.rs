@@ -72,6 +72,14 @@ pub mod collections {
     pub use crate::collection::{Descriptor, SYSTEM_NAME, Status};
 }
 
+/// The rules by which `verify` and the monitor judge erasures, drops and restores.
+pub mod judge {
+    pub use crate::database::verify::judge::{
+        Event, Judge, Judged, ReadLeaves, Reading, Rules, Sources, Waiting, Watch, Watches,
+        describe_replacement, judge_time, kept,
+    };
+}
+
 /// Serving the other processes that share a folder.
 pub mod guests {
     pub use crate::database::guests::connections::Listener;

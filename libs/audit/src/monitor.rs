@@ -21,14 +21,16 @@
 //! ```
 
 mod audits;
-mod judge;
+mod folder;
 mod memory;
 mod options;
 mod pace;
+mod roots;
 mod round;
-mod rules;
+mod settings;
 mod state;
 mod verdict;
+mod verifying;
 mod webhook;
 
 use std::fmt;
@@ -38,15 +40,18 @@ use std::thread;
 use std::time::Duration;
 
 use blockdb::hosting::system::read_found;
-use blockdb::proof::{Assessment, Standing};
+use blockdb::proof::{Assessment, Standing, VerifierKeys};
 use blockdb::{Code, Error, Result, Trust};
 use serde_json::json;
 
 use self::audits::Audits;
+pub use self::folder::AuditorFolder;
 use self::memory::Memory;
 pub use self::options::MonitorOptions;
 use self::pace::Pace;
 use self::round::{Found, Task};
+pub use self::settings::Address;
+use self::settings::{Events, Settings};
 use self::state::{Alarm, Kind, Round};
 use self::webhook::Webhook;
 
@@ -80,6 +85,15 @@ impl fmt::Display for Level {
     }
 }
 
+/// The command for which rounds run.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    Monitor,
+    Verify,
+    /// The user does not see the verdict of such a round, and so cannot accept what it reports.
+    Check,
+}
+
 /// Receives the lines of the log.
 type Log = Box<dyn Fn(Level, &str) + Send>;
 
@@ -89,6 +103,11 @@ pub struct Monitor {
     options: MonitorOptions,
     webhook: Option<Webhook>,
     memory: Memory,
+    /// `None` unless the folder is that of an auditor.
+    settings: Option<Settings>,
+    purpose: Purpose,
+    /// The time of the newest signature of a witness that this round has seen.
+    witnessed_us: Option<i64>,
     audits: Audits,
     log: Log,
     /// Rounds that were given up.
@@ -110,17 +129,30 @@ impl Monitor {
         mut options: MonitorOptions,
         log: impl Fn(Level, &str) + Send + 'static,
     ) -> Result<Monitor> {
-        options.check_url()?;
+        if options.url.contains("://")
+            || !options.folder.is_dir()
+            || Settings::read(&options.folder)?.is_none()
+        {
+            options.check_url()?;
+        }
         let webhook = options.webhook.as_deref().map(|url| Webhook::new(url, WEBHOOK_ANSWER));
         let webhook = webhook.transpose()?;
         options.accept_successors()?;
         let mut memory = Memory::open(&options.folder, options.clock.clone())?;
+        let settings = Settings::read(&options.folder)?;
+        if let Some(settings) = &settings {
+            options.keys =
+                VerifierKeys::parse(&format!("{}{}", options.keys, settings.trusted()?))?;
+            options.ignore.extend(settings.accepted.dropped.iter().cloned());
+        }
+        options.keys.require_witnesses(options.witnesses_min)?;
         // Otherwise the failures of a collection's next log would be ignored too.
         options.ignored_logs().for_each(|origin| drop(memory.state.logs.remove(origin)));
 
         // Wrong files are errors of the user, and are reported before the first round.
         let (keys, checkpoints) = (options.keys.to_string(), options.folder.join(CHECKPOINTS));
         options.connect = options.connect.impatient().verifier_key(&keys).state(&checkpoints);
+        options.open = options.open.verifier_key(&keys).state(&checkpoints);
         options.connect.security()?;
         Trust::from_config(&memory.host.vfs, Some(&keys), Some(&checkpoints))?;
         let (log, abandoned) = (Box::new(log), Vec::new());
@@ -129,6 +161,9 @@ impl Monitor {
         Ok(Monitor {
             options,
             webhook,
+            settings,
+            witnessed_us: None,
+            purpose: Purpose::Monitor,
             memory,
             audits,
             log,
@@ -173,6 +208,10 @@ impl Monitor {
     fn round(&mut self, is_only: bool, stop: &AtomicBool) -> Result<()> {
         let (mut round, mut leaves) = (Round::default(), 0);
         (self.has_webhook_failed, self.found) = Default::default();
+        self.witnessed_us = None;
+        self.settings.iter_mut().for_each(|it| it.reported = Events::default());
+        let is_first =
+            self.memory.state.logs.is_empty() || !self.options.folder.join(CHECKPOINTS).exists();
         let Some(answered) = self.verify(&mut round, &mut leaves, stop)? else { return Ok(()) };
         if let Err(error) = &answered {
             self.log(Level::Warning, &format!("{}: {}", self.options.url, error.detail()));
@@ -182,7 +221,7 @@ impl Monitor {
         let state = &mut self.memory.state;
         let raised = state.conclude(round, answered, &self.options.ignore, patience_us, now_us);
         self.announce(&raised)?;
-        self.conclude_verdict(logs, leaves);
+        self.conclude_verdict(logs, is_first)?;
         if is_only || leaves > 0 {
             self.log(Level::Info, &format!("{logs} logs are verified, with {leaves} new leaves"));
         }
@@ -192,7 +231,12 @@ impl Monitor {
     /// Stores the state, logs the new alarms, and sends those that are due.
     fn announce(&mut self, raised: &[Alarm]) -> Result<()> {
         let state = &mut self.memory.state;
-        if self.webhook.is_none() {
+        if let Some(settings) = self.settings.as_mut().filter(|_| self.purpose == Purpose::Monitor)
+        {
+            settings.has_webhook = self.webhook.is_some();
+        }
+        // An alarm that another command has raised waits for the webhook of the folder's monitor.
+        if self.webhook.is_none() && !self.settings.as_ref().is_some_and(|it| it.has_webhook) {
             state.alarms.iter_mut().for_each(|alarm| alarm.is_due = false);
         }
         state.forget_settled();
@@ -230,18 +274,16 @@ impl Monitor {
         let stored = read_found(&*self.memory.host.vfs, &self.options.folder.join(CHECKPOINTS), 1)?;
         let sizes = self.memory.state.logs.iter().map(|(origin, log)| (origin.clone(), log.size));
         let task = Task {
-            url: self.options.url.clone(),
-            options: self.options.connect.clone(),
-            keys: self.options.keys.clone(),
+            options: self.options.clone(),
+            is_of_auditor: self.settings.is_some(),
+
             sizes: sizes.collect(),
             has_checkpoints: stored.is_some(),
-            ignored: self.options.ignore.clone(),
-            copy: self.options.copy.clone(),
+
             watches: self.memory.state.watches.clone(),
             delay_us,
             listed_us: self.memory.state.listed_us,
             begun_us: now_us,
-            clock: self.options.clock.clone(),
         };
         let (send, found) = channel();
         let thread = thread::spawn(move || task.run(&send));
@@ -281,13 +323,26 @@ impl Monitor {
                     }
                     round.note_failure(&self.memory.state, &collection, error);
                 }
-                Ok(Found::NewerKey { id }) => self.log(
-                    Level::Warning,
-                    &format!(
-                        "the server also signs with the key {id:08x}, which is not in your verifier keys: it has begun a \
-                         key rotation; confirm the new key with its operator, and add it before the old one stops signing"
-                    ),
-                ),
+                Ok(Found::NewerKey { line }) => self.note_newer_key(&line),
+                Ok(Found::Ignored { collection }) => {
+                    let text = format!(
+                        "the collection {collection:?} exists, and is not verified because of --ignore"
+                    );
+                    self.note_open("ignored", text, false);
+                }
+                Ok(Found::Replacing { origin }) => {
+                    if let Some(settings) = &mut self.settings {
+                        settings.reported.replacing.insert(origin);
+                    }
+                }
+                Ok(Found::Missing { origin }) => {
+                    if let Some(settings) = &mut self.settings {
+                        settings.reported.dropped.insert(origin);
+                    }
+                }
+                Ok(Found::Witnessed { time_us }) => {
+                    self.witnessed_us = self.witnessed_us.max(Some(time_us));
+                }
                 Ok(Found::Limited(why)) => self.found.mention(
                     "history",
                     Standing::Open,

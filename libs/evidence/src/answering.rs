@@ -2,11 +2,11 @@
 
 use blockdb::api::operation::answers::{AnswerPiece, ProveFind};
 use blockdb::proof::answer::{Head, Pieces};
-use blockdb::proof::period::{self, PeriodVerdict, check_period};
+use blockdb::proof::period::{self, Period, PeriodVerdict, check_period};
 use blockdb::proof::{ConsistencyProof, VerifierKeys};
 use blockdb::{AnswerOptions, Code, Collection, Db, Document, Error, Record, Result, check_answer};
 
-use crate::collecting::{RECEIPTS_BYTES_MAX, Selection, check_bytes};
+use crate::collecting::{RECEIPTS_BYTES_MAX, Selection, check_bytes, too_large};
 use crate::reader::file::RECORDS_MAX;
 
 /// Why a file has no answer. Its records are proven, but not that they are all.
@@ -48,11 +48,20 @@ pub(crate) struct Answered {
     pub records: Vec<Record>,
     /// The position of the last leaf whose state it shows.
     pub last_seq: u64,
-    /// Whether the end of the log limits it, so that it could be complete up to a later time.
-    pub is_open: bool,
+    /// What it proves, if it is the proof of a period.
+    pub period: Option<Period>,
 }
 
 impl Answered {
+    /// Whether a database that can write would prove completeness up to a later time.
+    pub fn is_stale(&self, now_us: i64) -> bool {
+        match &self.period {
+            Some(period) if period.is_closed => false,
+            Some(period) if *period.times().end() < now_us => period.question.as_of_seq.is_none(),
+            _ => self.head.is_stale(now_us),
+        }
+    }
+
     /// Its bytes, with `link` as the consistency proof from the anchor of its file.
     pub fn encode(self, link: Option<ConsistencyProof>) -> Vec<u8> {
         let head = Head { since: link, ..self.head };
@@ -77,11 +86,15 @@ pub(crate) fn ask(
         return Ok(Err(Unanswered::invalid(detail)));
     }
     let filter = Document::from_value(&selection.filter)?;
+    let is_period = period::times_of(&filter).is_some();
+    // A period has all its revisions. Where there can be none, the file keeps the form that earlier checkers expect.
+    let history =
+        selection.all_revisions || is_period && db.collection(name).describe()?.settings.revisions;
     let mut request = ProveFind {
         collection: name.to_owned(),
-        period: period::times_of(&filter).is_some(),
+        period: is_period,
         filter,
-        history: selection.all_revisions,
+        history,
         totals: false,
         sum: None,
         as_of_seq: selection.as_of_seq,
@@ -94,6 +107,11 @@ pub(crate) fn ask(
     loop {
         let AnswerPiece { answer, next_cursor } = match piece(db, &request) {
             Ok(piece) => piece,
+            Err(error)
+                if is_period && selection.limit.is_none() && error.code() == Code::TooLarge =>
+            {
+                return Err(too_large(error.detail()));
+            }
             // The request is valid, so the server does not know its field.
             Err(error) if request.period && error.code() == Code::InvalidArgument => {
                 let error = error.note("a server of an earlier version cannot prove a period");
@@ -125,6 +143,11 @@ pub(crate) fn ask(
         count if selection.limit.is_some_and(|limit| count as u64 > limit) => {
             Err(Unanswered::by_limit())
         }
+        count if count > RECORDS_MAX && is_period => {
+            return Err(too_large(&format!(
+                "the period has more than {RECORDS_MAX} revisions, the limit of an evidence file"
+            )));
+        }
         count if count > RECORDS_MAX => Err(Unanswered::by_size()),
         _ => Ok(answered),
     })
@@ -137,7 +160,7 @@ fn of_answer(bytes: &[u8], keys: &VerifierKeys, expected: AnswerOptions<'_>) -> 
         pages: Some(pieces.0.to_vec()),
         last_seq: expected.as_of_seq.unwrap_or(checked.covered - 1),
         records: checked.records,
-        is_open: true,
+        period: None,
     })
 }
 
@@ -170,7 +193,7 @@ fn of_period(
         pages: None,
         last_seq: expected.as_of_seq.unwrap_or(checkpoint.size - 1),
         records,
-        is_open: !proven.is_closed,
+        period: Some(proven),
     })
 }
 

@@ -85,12 +85,21 @@ fn assess_data(
     })
 }
 
-/// The answer in an evidence file, for a database that audits it. Nothing is verified. Fails with `invalid_argument` if it has none.
-pub fn answer_of(html: &[u8]) -> Result<Vec<u8>> {
-    let lacks = || {
-        Error::invalid(
-            "this evidence file has no completeness proof to audit; `check` verifies its records and its period",
-        )
-    };
-    EvidenceFile::read(html)?.answer.filter(|bytes| !is_period(bytes)).ok_or_else(lacks)
+/// What a database must contain if an evidence file is of its history.
+#[derive(Clone, Debug)]
+pub struct Expectation {
+    /// The signed checkpoints of the file, one after the other.
+    pub notes: String,
+    /// Its answer, for a database that audits it.
+    pub answer: Option<Vec<u8>>,
+}
+
+/// Checks the data of an evidence file with `keys`, and returns what `verify` compares with the log.
+pub fn expectation(html: &[u8], keys: &VerifierKeys) -> Result<Expectation> {
+    let file = EvidenceFile::read(html)?;
+    let keys = keys.without_requirements();
+    let (findings, _) =
+        assessing::assess(&file, &Reader::new(&keys), CheckOptions::default(), None)?;
+    let notes = assessing::notes(&file, &findings.completeness)?.into_iter().collect();
+    Ok(Expectation { notes, answer: file.answer.filter(|bytes| !is_period(bytes)) })
 }

@@ -3,8 +3,9 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use blockdb::api::witnessed::{Waited, WitnessWait};
+use blockdb::api::witnessed::Recipient;
 use blockdb::proof::answer::followed::{GAPS_KEY, committed};
+use blockdb::proof::period::Period;
 use blockdb::proof::timestamp::is_timestamp;
 use blockdb::proof::{
     CheckOptions, Checkpoint, ConsistencyProof, Note, Receipt, TlogProof, VerifierKeys,
@@ -15,6 +16,7 @@ use blockdb::{
 };
 
 use crate::answering::{Answered, Unanswered, ask};
+use crate::connecting::connect;
 use crate::pages::evidence_page;
 use crate::reader::file::{RECORDS_MAX, Remarks};
 use crate::reader::proofs::examine;
@@ -22,7 +24,11 @@ use crate::reader::proofs::examine;
 /// Bytes of all receipts and the answer in one file. There is room for the largest document.
 pub const RECEIPTS_BYTES_MAX: usize = 20 << 20;
 
-const NARROW: &str = "narrow the filter or the period, and make several files";
+/// The error for records that do not fit into a page.
+pub(crate) fn too_large(detail: &str) -> Error {
+    let advice = "narrow the filter, or prove a whole period of any size with `blockdb evidence NAME --since DAY --until DAY -o FILE.period`";
+    Error::new(Code::TooLarge, detail).note(advice)
+}
 
 /// The records of an evidence file, in the terms of [`Find`]. The default selects the newest revision of each key.
 #[derive(Clone, Debug, Default)]
@@ -86,6 +92,8 @@ pub struct Evidence {
     pub witnesses: BTreeSet<String>,
     /// The positions of the records that name no commit of PostgreSQL. In a followed collection, another program has written them.
     pub without_commit: Vec<u64>,
+    /// What it proves, if it has all records of a period.
+    pub period: Option<Period>,
 }
 
 /// Makes the evidence file for the selected records of the collection `name`. `now` is stated as the time of making.
@@ -98,18 +106,19 @@ pub struct Evidence {
 /// [`RECEIPTS_BYTES_MAX`]; `conflict` if a record is erased meanwhile; and those of [`Collection::find`] and
 /// [`Collection::prove`].
 pub fn collect(db: &Db, name: &str, selection: &Selection, now: Timestamp) -> Result<Evidence> {
-    collect_served(db, name, selection, now, !db.is_embedded())
+    collect_for(db, name, selection, now, Recipient { keys: None, is_served: !db.is_embedded() })
 }
 
-/// [`collect`] for the process of a server. `asks_witnesses` says whether waiting for them can help.
-pub fn collect_served(
+/// [`collect`] for a known reader, whose check accepts the file. Further errors are those of [`Recipient::witnessed`] and
+/// [`Recipient::connection`].
+pub fn collect_for(
     db: &Db,
     name: &str,
     selection: &Selection,
     now: Timestamp,
-    asks_witnesses: bool,
+    recipient: Recipient<'_>,
 ) -> Result<Evidence> {
-    complete(db, name, selection, matches(&db.collection(name), selection)?, (now, asks_witnesses))
+    complete(db, name, selection, matches(&db.collection(name), selection)?, now, recipient)
 }
 
 /// The records that a query has found.
@@ -125,37 +134,36 @@ pub(crate) fn complete(
     name: &str,
     selection: &Selection,
     found: Matches,
-    (now, asks_witnesses): (Timestamp, bool),
+    now: Timestamp,
+    recipient: Recipient<'_>,
 ) -> Result<Evidence> {
     let (collection, key_lines) = (db.collection(name), db.verifier_key()?);
     let keys = VerifierKeys::parse(&key_lines)?;
-    let mut answered = match found.is_cut {
-        true => Err(Unanswered::by_limit()),
-        false => ask(db, name, selection, (&keys, false))?,
-    };
-
-    // A new request would make a newer proof that lacks the witnesses again, so the second one asks for what they have signed.
-    let newest = match (&answered, found.records.iter().max_by_key(|record| record.seq)) {
-        (Ok(answered), _) => Some(answered.head.checkpoint.clone()),
-        (Err(_), Some(last)) if asks_witnesses => {
-            Some(TlogProof::parse(&prove(&collection, last, None)?.proof)?.checkpoint)
-        }
-        (Err(_), _) => None,
-    };
-    let wait = WitnessWait::begin(asks_witnesses);
-    let waited = newest.map(|note| wait.for_proof(&collection, &note)).transpose()?;
-    let mut lacks_witnesses = waited == Some(Waited::TooLong);
-    if waited == Some(Waited::Signed) && answered.is_ok() {
-        match ask(db, name, selection, (&keys, true))? {
-            Ok(signed) => answered = Ok(signed),
-            Err(_) => lacks_witnesses = true,
-        }
-    }
-    let is_stale = answered.as_ref().is_ok_and(|it| it.is_open && it.head.is_stale(now.micros()));
-
+    let mut was_answered = false;
+    let made = recipient.witnessed(&collection, |last| {
+        let answered = match found.is_cut {
+            true => Err(Unanswered::by_limit()),
+            false => ask(db, name, selection, (&keys, last))?,
+        };
+        let note = match (&answered, found.records.iter().max_by_key(|record| record.seq)) {
+            (Ok(answered), _) => answered.head.checkpoint.clone(),
+            // The file must not lose its completeness for the sake of the witnesses.
+            (Err(why), _) if was_answered => {
+                return Err(Error::new(Code::PreconditionFailed, why.detail.as_str()));
+            }
+            (Err(why), None) => return Err(no_match(why)),
+            (Err(_), Some(newest)) => {
+                TlogProof::parse(&prove(&collection, newest, None)?.proof)?.checkpoint
+            }
+        };
+        was_answered = answered.is_ok();
+        Ok((answered, note))
+    })?;
+    let mut answered = made.proof;
+    let is_stale = answered.as_ref().is_ok_and(|it| it.is_stale(now.micros()));
+    let period = answered.as_ref().ok().and_then(|it| it.period.clone());
     let records = match &mut answered {
         Ok(answered) => in_order(&collection, selection, answered, found.records)?,
-        Err(why) if found.records.is_empty() => return Err(no_match(why)),
         Err(_) => found.records,
     };
     let held = answered.as_ref().ok().map(|answered| &answered.head.checkpoint[..]);
@@ -166,6 +174,9 @@ pub(crate) fn complete(
         if answer.len() <= room { Ok(answer) } else { Err(Unanswered::by_size()) }
     });
 
+    if let (Some(_), Err(why)) = (&period, &answer) {
+        return Err(too_large(&why.detail));
+    }
     // A file that its reader would refuse is never written.
     let check_one = |receipt: &[u8], options: CheckOptions<'_>| check_with(receipt, &keys, options);
     let included = answer.as_deref().ok();
@@ -179,13 +190,15 @@ pub(crate) fn complete(
             without_commit.push(found.seq);
         }
     }
+    let html = evidence_page(&selection.remarks(key_lines, now)?, included, &receipts);
     Ok(Evidence {
-        html: evidence_page(&selection.remarks(key_lines, now)?, included, &receipts),
+        html: connect(html, &collection, recipient)?,
+        period,
         records: records.len(),
         fingerprints: findings.fingerprints,
         unanswered: answer.err(),
         is_stale,
-        lacks_witnesses,
+        lacks_witnesses: made.lacks_witnesses,
         witnesses,
         without_commit,
     })
@@ -202,7 +215,7 @@ fn common_witnesses(receipts: &[Vec<u8>], other: Option<&str>) -> Result<BTreeSe
 }
 
 /// The names of the witnesses in a signed checkpoint. Lines that carry leaves have our own names.
-fn witnesses_of(note: &str) -> Result<BTreeSet<String>> {
+pub(crate) fn witnesses_of(note: &str) -> Result<BTreeSet<String>> {
     let note = Note::parse(note)?;
     let origin = Checkpoint::parse_text(note.text())?.origin;
     let lines = note.signatures().iter().filter(|line| !is_timestamp(line));
@@ -222,7 +235,7 @@ pub(crate) fn matches(collection: &Collection, selection: &Selection) -> Result<
         if records.len() == RECORDS_MAX {
             let detail =
                 format!("more than {RECORDS_MAX} records match, the limit of an evidence file");
-            return Err(Error::new(Code::TooLarge, detail).note(NARROW));
+            return Err(too_large(&detail));
         }
         bytes += record.document.len_bytes();
         check_bytes(bytes)?;
@@ -243,9 +256,15 @@ fn in_order(
         found.iter().map(|record| record.seq).zip(0..).collect()
     };
     let (mut records, mut places) = (std::mem::take(&mut answered.records), places_in(&found));
+    if answered.period.is_some() && selection.sort.is_empty() {
+        records.sort_by_key(|record| record.seq);
+        return Ok(records);
+    }
     if !selection.sort.is_empty() && records.iter().any(|it| !places.contains_key(&it.seq)) {
         // Records were written after the query. It is repeated for the state that the answer shows.
-        let then = Selection { as_of_seq: Some(answered.last_seq), ..selection.clone() };
+        let all_revisions = selection.all_revisions || answered.period.is_some();
+        let then =
+            Selection { as_of_seq: Some(answered.last_seq), all_revisions, ..selection.clone() };
         places = places_in(&matches(collection, &then)?.records);
     }
     records.sort_by_key(|record| places.get(&record.seq).copied().unwrap_or(usize::MAX));
@@ -310,7 +329,7 @@ pub(crate) fn check_bytes(bytes: usize) -> Result<()> {
     let mib = RECEIPTS_BYTES_MAX >> 20;
     let detail =
         format!("the records and their proofs exceed {mib} MiB, the limit of an evidence file");
-    Err(Error::new(Code::TooLarge, detail).note(NARROW))
+    Err(too_large(&detail))
 }
 
 fn no_match(why: &Unanswered) -> Error {

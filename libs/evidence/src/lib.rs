@@ -10,6 +10,7 @@
 //! | evidence file | a page with one data block |
 //! | data block | the receipts, an answer if the collection has one, and unsigned remarks; `docs/audit/evidence.md` specifies it |
 //! | page | the HTML around the data block. It is the same in all files that one version writes |
+//! | period file | all records of a period with their proofs, of any size and without a page |
 //! | checker | a page without data, which checks a dropped file |
 //! | anchor | the checkpoint of the record that is last in the log. All records of a file are proven to be in it |
 //!
@@ -41,6 +42,7 @@ mod checking;
 mod collecting;
 mod connecting;
 mod pages;
+mod period;
 mod reader;
 #[cfg(test)]
 mod tests;
@@ -50,9 +52,10 @@ use blockdb::hosting::text;
 use blockdb::{error, proof};
 
 pub use answering::Unanswered;
-pub use checking::{CheckedEvidence, answer_of, assess, check};
-pub use collecting::{Evidence, RECEIPTS_BYTES_MAX, Selection, collect, collect_served};
-pub use connecting::connect;
+pub use checking::{CheckedEvidence, Expectation, assess, check, expectation};
+pub use collecting::{Evidence, RECEIPTS_BYTES_MAX, Selection, collect, collect_for};
+pub use period::{CheckedPeriod, PeriodReader, PeriodWriter};
+
 pub use pages::checker_page;
 pub use reader::completeness::{Completeness, earlier_position};
 pub use reader::file::{RECORDS_MAX, Remarks, is_html};

@@ -55,7 +55,7 @@ pub mod typed;
 /// Import and export in steps, for the command: it asks questions and opens the database between them.
 #[doc(hidden)]
 pub mod steps {
-    pub use crate::export::{Export, write_table};
+    pub use crate::export::{Export, write_records, write_table};
     pub use crate::failure::Failure;
     pub use crate::import::{Import, Sources};
     pub use crate::input::{

@@ -57,6 +57,7 @@ function page(name) {
   ]
   let html = fill(readFileSync(source(`${name}.html`), 'utf8'), '{{policy}}', policy.join('; '))
   html = fill(html, '<!-- key -->', readFileSync(source('key.html'), 'utf8').trim())
+  html = fill(html, '<!-- asked -->', readFileSync(source('asked.html'), 'utf8').trim())
   return fill(
     html,
     '<!-- style and script -->',

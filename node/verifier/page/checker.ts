@@ -1,12 +1,13 @@
 // The checker. A dropped file is only read as bytes: it is never parsed as HTML, shown or run.
 
 import { byId } from './elements.js'
-import { bytesOf, fileField, hasKeys, keyFields, onDrop } from './inputs.js'
+import { askedFields, bytesOf, fileField, hasKeys, keyFields, onDrop } from './inputs.js'
 import { Session } from './session.js'
 import { announce } from './verdict.js'
 
 addEventListener('DOMContentLoaded', () => {
   const session = new Session(byId('known-pages').textContent)
+  askedFields(session)
   const takeKeys = keyFields(session)
   const takeFile = fileField('file', file => session.setFile(bytesOf(file)))
   onDrop(async (file, isOnKey) => (isOnKey || (await hasKeys(file)) ? takeKeys : takeFile)(file))

@@ -46,6 +46,17 @@ export function keyFields(session: Session): (file: File) => void {
   })
 }
 
+/** Connects the fields for what the reader has asked for. */
+export function askedFields(session: Session): void {
+  const inputs = [...byId('asked').querySelectorAll('input')]
+  for (const input of inputs) {
+    input.value = ''
+    input.addEventListener('input', () => {
+      session.setAsked(Object.fromEntries(inputs.map(it => [it.name, it.value.trim()])))
+    })
+  }
+}
+
 /** Calls `take` for each file that is dropped on the page. The browser would otherwise open the file and run its code. */
 export function onDrop(take: (file: File, isOnKey: boolean) => void): void {
   addEventListener('dragover', event => event.preventDefault())

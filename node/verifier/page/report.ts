@@ -6,16 +6,19 @@ export type Verdict =
   | 'open'
   | 'needs-key'
   | 'other-key'
+  | 'other-query'
+  | 'unclear'
   | 'other-history'
   | 'invalid'
   | 'unreadable'
 
-/** One thing that the check has looked at. */
-export interface Point {
+/** What the reader requires of a file. */
+export type Asked = Partial<Record<'collection' | 'since' | 'until' | 'filter', string>>
+
+/** All that the verdict says about one topic. */
+export interface Line {
   topic: string
-  standing: 'proven' | 'claimed' | 'open' | 'failed'
-  /** The standing in words. */
-  label: string
+  rank: 'failed' | 'missing' | 'warning' | 'note' | 'proven'
   text: string
 }
 
@@ -24,7 +27,9 @@ export interface Report {
   /** The reason for a failure, or the first warning, as the command prints it. */
   detail: string | null
   /** In the order of display. Empty without the user's key, and if the file is invalid. */
-  points: Point[]
+  lines: Line[]
+  /** What holds for every such file. */
+  footnote: string
   /** Why the user's text is not a list of verifier keys. */
   keyError: string | null
   /** Fingerprints of the user's keys. */

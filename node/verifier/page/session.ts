@@ -3,7 +3,7 @@
 import { answerSection } from './answer.js'
 import { byId, counted, element, visible } from './elements.js'
 import { recordList } from './records.js'
-import type { Report } from './report.js'
+import type { Asked, Report } from './report.js'
 import { selection, signedLog } from './scope.js'
 import { announce, showVerdict } from './verdict.js'
 import { examine } from './verifier.js'
@@ -15,6 +15,7 @@ export class Session {
   readonly #knownPages: string | undefined
   #file: Promise<Uint8Array> | undefined
   #keys: Promise<Uint8Array> = Promise.resolve(NOTHING)
+  #asked: Asked = {}
   /** Counts changes, so that the result of an earlier check is dropped. */
   #version = 0
 
@@ -32,6 +33,11 @@ export class Session {
     void this.#check()
   }
 
+  setAsked(asked: Asked): void {
+    this.#asked = asked
+    void this.#check()
+  }
+
   async #check(): Promise<void> {
     const version = ++this.#version
     // The earlier verdict must not stay visible, whatever happens next.
@@ -40,7 +46,7 @@ export class Session {
     if (this.#file) announce('neutral', 'Checking…')
     try {
       const file = (await this.#file) ?? NOTHING
-      const report = await examine(await this.#keys, file, this.#knownPages)
+      const report = await examine(await this.#keys, file, this.#knownPages, this.#asked)
       if (version === this.#version) this.#show(report)
     } catch (error) {
       if (version !== this.#version) return

@@ -2,7 +2,7 @@
 
 import { resultOf } from './answer.js'
 import { byId, type Child, element, escapedJson, readableTime, terms, visible } from './elements.js'
-import type { Point, Report } from './report.js'
+import type { Line, Report } from './report.js'
 
 type Tone = 'good' | 'open' | 'bad' | 'neutral'
 
@@ -14,13 +14,14 @@ export function announce(tone: Tone, heading: Child, ...more: Child[]): void {
 }
 
 export function showVerdict(report: Report, isChecker: boolean): void {
-  const { verdict, detail, log, points } = report
+  const { verdict, detail, log, lines } = report
   const reason = detail !== null && element('p.reason', 'Reason: ', visible(detail))
   const say = (text: string) => element('p', text)
   const signers = (term: string) => terms('keys', [term, fingerprints(report.signers)])
   const findings = () => [
+    claims(lines),
     question(report),
-    claims(report, isChecker),
+    footnote(report, isChecker),
     signers('Fingerprint of your key'),
   ]
 
@@ -28,21 +29,24 @@ export function showVerdict(report: Report, isChecker: boolean): void {
     case 'proven':
       return announce('good', 'Proven with your key', ...findings())
     case 'warned':
-      return announce(
-        'open',
-        visible(sentence(detail ?? '')),
-        say('All that your key file requires is proven.'),
-        ...findings(),
-      )
+      return announce('open', 'Proven only with the warning below', ...findings())
     case 'open':
       return announce(
         'open',
-        points.some(it => it.topic === 'page' && it.standing !== 'proven')
+        lines.some(it => it.topic === 'page' && it.rank !== 'proven')
           ? 'Not proven: the page was changed, or is newer than this checker'
           : 'Not proven: a required proof is missing',
-        element('p.strong', visible(sentence(detail ?? ''))),
-        ...(points.length > 0 ? findings() : []),
+        ...(lines.length > 0 ? findings() : [element('p.strong', visible(sentence(detail ?? '')))]),
       )
+    case 'other-query':
+      return announce(
+        'open',
+        'Not proven: this is not what you have asked for',
+        element('p.strong', visible(sentence(detail ?? ''))),
+        say('This is not a sign of forgery. Ask the sender for the right file.'),
+      )
+    case 'unclear':
+      return announce('open', 'Not checked: complete what you have asked for', reason)
     case 'needs-key':
       return announce(
         'open',
@@ -124,39 +128,44 @@ function question({ complete, log, records }: Report): Child {
   return element('p', ...parts, `. According to the file: ${result}`, sum)
 }
 
-/** What is proven, and what is not. */
-function claims({ points, records, detail, verdict }: Report, isChecker: boolean): HTMLElement {
-  const item = (lead: string, ...rest: Child[]) => element('li', element('b', lead), ' ', ...rest)
-  const shown = ({ topic, standing, label, text }: Point) =>
-    item(
-      sentence(topic),
-      standing !== 'proven' && element('span.tag', label),
+const TAGS: Record<Line['rank'], [tone: string, label: string]> = {
+  failed: ['bad', 'Failed'],
+  missing: ['bad', 'Not proven'],
+  warning: ['open', 'Warning'],
+  note: ['open', 'Note'],
+  proven: ['plain', 'Proven'],
+}
+
+/** One line for each topic. The facts about this file come first, and stand out. */
+function claims(lines: Line[]): HTMLElement {
+  const item = ({ rank, text }: Line) => {
+    const [tone, label] = TAGS[rank]
+    return element(
+      rank === 'proven' ? 'li' : 'li.strong',
+      element(`span.tag.${tone}`, label),
       ' ',
-      verdict !== 'proven' && text === detail ? 'See above.' : visible(sentence(text)),
+      visible(sentence(text)),
     )
-  const proven = points.filter(it => it.standing === 'proven').map(shown)
-  const open = [
-    ...points.filter(it => it.standing !== 'proven').map(shown),
-    records.some(record => record.hasStamp) &&
-      item('Time stamp.', 'The file has one. Only the command “blockdb check” verifies it.'),
-    item('Truth.', 'A record shows what an account has stored, not that it happened.'),
+  }
+  return element('ul.claims', ...lines.map(item))
+}
+
+/** What holds for every file. */
+function footnote(report: Report, isChecker: boolean): HTMLElement {
+  const limits = [
+    report.footnote,
+    'a record shows what was stored, not that it is true',
+    report.records.some(it => it.hasStamp) && 'only `blockdb check` verifies the time stamp',
     !isChecker &&
-      item(
-        'This page.',
-        'It came with the file. If you do not trust the sender, use your own copy of the checker.',
-      ),
+      'this page came with the file, so use your own checker if you distrust the sender',
   ]
-  return element(
-    'div.claims',
-    element('section', element('h3', 'What is proven here'), element('ul', ...proven)),
-    element('section', element('h3', 'What is not proven'), element('ul', ...open)),
-  )
+  return element('p.reason', visible(sentence(`as always: ${limits.filter(Boolean).join('; ')}`)))
 }
 
 /** A text of the verifier as a sentence, with readable times. */
 function sentence(text: string): string {
   const readable = text
-    .replace(/\d{4}-\d\d-\d\dT[\d:.]+Z/g, readableTime)
+    .replace(/\d{4}-\d\d-\d\dT[\d:.]+Z/g, time => readableTime(time.replace(/\.\d+/, '')))
     .replace(/`(.*?)`/g, '“$1”')
   return `${readable.charAt(0).toUpperCase()}${readable.slice(1)}.`
 }

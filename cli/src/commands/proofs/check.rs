@@ -1,64 +1,79 @@
-//! `check`: verifies a receipt, an answer or an evidence file offline. It uses no database and no network, only the verifier keys
-//! configured by the user.
+//! `check`: verifies a receipt, an answer, an evidence file or a period file. It trusts only the verifier keys or the auditor's folder of
+//! the user.
 
 mod answer;
 #[cfg(feature = "server")]
 mod evidence;
+#[cfg(feature = "server")]
+mod period;
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use blockdb::api::proofs::progress_word;
 use blockdb::hosting::system::Host;
-use blockdb::proof::assessment::relation;
+use blockdb::proof::assessment::{counted, relation};
 use blockdb::proof::{
     Assessment, CheckOptions, Checkpoint, ConsistencyProof, LogName, Progress, Reader, Receipt,
     Replacement, Standing, TlogProof, VerifierKeys,
 };
-use blockdb::{Checked, Code, Error, Reason, Timestamp, Trust};
+use blockdb::{Checked, Code, Error, Reason, Record, Timestamp, Trust};
 #[cfg(feature = "server")]
 use blockdb_audit::timestamp::Authority;
+use blockdb_transfer::When;
 use blockdb_transfer::files::check_output;
+use blockdb_transfer::steps::write_records;
 use clap::Args;
 
 use crate::args::quoted;
+#[cfg(feature = "server")]
+use crate::commands::proofs::auditor::Folder;
 use crate::commands::proofs::prove::read_checkpoint;
 use crate::commands::proofs::verifier_key::trust;
 use crate::commands::proofs::{checkpoint, receipt, verdict};
 use crate::exit::{Failure, Outcome};
-use crate::input;
+use crate::input::{self, Proof};
 use crate::output::{Output, note};
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Example:
+  blockdb check march.period --since 2026-03-01 --until 2026-03-31
+  blockdb check march.period --export march.csv
   blockdb check e-1.receipt --verifier-key auditor.key --key e-1
   blockdb check case-17.html --verifier-key auditor.key
   blockdb check a.answer --verifier-key auditor.key --collection pay --totals
   blockdb check a.answer --verifier-key auditor.key --filter '{\"customer\": 17}'
   blockdb check --write-checker checker.html
 
-No database and no network are used. Get the verifier key from the operator of the database over a
-channel that you trust. Its file can also hold required witnesses and checkpoints, as verifier-key
-writes them. A checkpoint there or in --since needs a file that was made with it: by prove --since,
-or by evidence --verifier-key. With --state, the last checkpoint of each log is stored, and later
-receipts must be consistent with it, also after a restore. For an evidence file, the other options
-apply to each record, and --since and --state are refused. A completeness proof must cover all leaves
-of your checkpoint.
+Require what you have asked for, with the options that have made the file.
 
-Exit status: 0 proven, 1 not proven (no verifier key, too few witnesses, no time stamp, no
-consistency proof from your checkpoint, a completeness proof that is too old, from the future or not audited,
-or a changed page around valid evidence), 2 not a receipt, 3 invalid receipt, completeness proof, evidence or
-time stamp, or a second history.")]
+Without --verifier-key, check uses the folder of blockdb auditor init. If the
+file is newer than the history in that folder, check verifies the new part of
+the database first. Nothing else needs a database or a network.
+
+A file of verifier keys can also hold required witnesses and checkpoints. A
+checkpoint there or in --since needs a proof that was made with it: by prove or
+evidence with --verifier-key. With --state, the last checkpoint of each log is
+stored, and later receipts must be consistent with it. For an evidence file,
+--key and --timestamp-authority apply to each record.
+
+Exit status: 0 proven, 1 not proven (the file is for another query, ends before
+your period does, lacks witnesses or a time stamp, is not compared with your
+checkpoint, or has a changed page around valid data), 2 not a proof, 3 a changed
+or forged file, or a second history.")]
 pub struct Check {
-    /// Receipt in CBOR or JSON, completeness proof, evidence file in HTML, or - for standard input
+    /// Receipt in CBOR or JSON, completeness proof, evidence file in HTML, period file, or - for standard input
     #[arg(required_unless_present = "write_checker")]
     receipt: Option<PathBuf>,
     /// Trusted verifier keys: one key, or a file with keys, required witnesses and checkpoints
     #[arg(long, value_name = "KEY|FILE", env = "BLOCKDB_VERIFIER_KEY")]
     verifier_key: Option<OsString>,
-    /// Checkpoint that you have stored: fail if the log was rewritten since
-    #[arg(long, value_name = "FILE")]
+    #[cfg(feature = "server")]
+    #[command(flatten)]
+    auditor: Folder,
+    /// Beginning of the required period, such as 2026-03-01. Or a checkpoint that you have stored: fail if the log was rewritten since
+    #[arg(long, value_name = "TIME|FILE")]
     since: Option<PathBuf>,
     /// File that stores the last checkpoint of each log, created if it is missing
     #[arg(long, value_name = "FILE", env = "BLOCKDB_STATE")]
@@ -81,6 +96,9 @@ pub struct Check {
     key: Option<String>,
     #[command(flatten)]
     of_answer: answer::Required,
+    /// Write the records to this file if they are proven: JSON lines, or CSV or Parquet by its name
+    #[arg(long, value_name = "FILE")]
+    export: Option<PathBuf>,
     /// Instead of a check, write the checker: a page that checks files in a browser
     #[arg(long, value_name = "FILE", conflicts_with = "receipt")]
     write_checker: Option<PathBuf>,
@@ -100,10 +118,74 @@ impl Check {
         let Some(path) = &self.receipt else {
             return self.write_checker.iter().try_for_each(|path| write_checker(path, output));
         };
+        let checked = self.check(path, output);
+        let Err(Failure::Alarm(error) | Failure::Refused(error)) = &checked else { return checked };
+        // A file for another query is not a forgery, so it gets a verdict and status 1.
+        let Some(assessment) = Assessment::of_other_question(error) else { return checked };
+        verdict::show(output, &assessment, Vec::new())?;
+        verdict::finish(output, &assessment)
+    }
+
+    /// `--since` as the beginning of a period. A file with such a name still counts if it is a checkpoint.
+    fn period_start(&self) -> Option<When> {
+        let since = self.since.as_deref()?;
+        let start = When::parse(since.to_str()?).ok()?;
+        (!since.is_file() || read_checkpoint(since).is_err()).then_some(start)
+    }
+
+    /// `--since` as the file of a checkpoint.
+    fn held_file(&self) -> Option<&Path> {
+        self.since.as_deref().filter(|_| self.period_start().is_none())
+    }
+
+    /// Writes the records of a proven file, if the user has asked for this. Returns whether it has.
+    fn export<I: Iterator<Item = blockdb::Result<Record>>>(
+        &self,
+        assessment: &Assessment,
+        output: &mut Output,
+        read: impl Fn() -> blockdb::Result<I>,
+    ) -> Outcome<bool> {
+        let Some(path) = self.export.as_deref().filter(|_| assessment.is_proven()) else {
+            return Ok(false);
+        };
+        let count = write_records(path, read)?;
+        note(
+            output.format(),
+            &format!("{} has the {} of the file", path.display(), counted(count, "record")),
+        );
+        Ok(true)
+    }
+
+    fn check(&self, path: &Path, output: &mut Output) -> Outcome {
         self.state.as_deref().map(check_output).transpose()?;
+        if let Some(export) = &self.export {
+            check_output(export)?;
+            if export == Path::new("-")
+                || export
+                    .canonicalize()
+                    .is_ok_and(|it| path.canonicalize().is_ok_and(|own| own == it))
+            {
+                return Err(Error::invalid(
+                    "--export needs the name of another file than the checked one",
+                )
+                .into());
+            }
+        }
         let trust = trust(self.verifier_key.as_deref(), None)?;
-        trust.require_key()?;
-        let keys = trust.keys();
+        #[cfg(feature = "server")]
+        if let Some(folder) = self.auditor.find(self.verifier_key.is_some())? {
+            let keys = folder.file()?;
+            let memory = folder.address().map(|_| &folder as _);
+            return self.check_as(Reader { memory, ..Reader::new(&keys) }, path, output);
+        }
+        trust
+            .require_key()
+            .map_err(|error| error.note("or make a folder with `blockdb auditor init`"))?;
+        self.check_as(Reader::new(trust.keys()), path, output)
+    }
+
+    fn check_as(&self, reader: Reader<'_>, path: &Path, output: &mut Output) -> Outcome {
+        let keys = reader.keys;
         for skipped in keys.skipped() {
             note(
                 output.format(),
@@ -119,13 +201,19 @@ impl Check {
             ))
             .into());
         }
-        let bytes = &input::read_full(path, "receipt")?;
-        let since = self.since.as_deref().map(read_checkpoint).transpose()?;
+        let proof = input::open_proof(path)?;
+        let since = self.held_file().map(|file| {
+            read_checkpoint(file).map_err(|error| match file.exists() {
+                true => error,
+                false => error.note("for a period, give a day such as 2026-03-01"),
+            })
+        });
+        let since = since.transpose()?;
         let reader = Reader {
             now_us: Some(Host::real().clock.wall_us()),
             collection: self.collection.as_deref(),
             complete_until_us: self.of_answer.complete_until_us()?,
-            ..Reader::new(keys)
+            ..reader
         };
         let options = CheckOptions {
             since: since.as_deref(),
@@ -133,6 +221,19 @@ impl Check {
             key: self.key.as_deref(),
             witnesses_min: self.witnesses,
             known: None,
+        };
+        let bytes = &match proof {
+            Proof::Whole(bytes) => bytes,
+            #[cfg(feature = "server")]
+            Proof::Period(source) => {
+                return self.run_on_period(
+                    source,
+                    Case { path, bytes: &[], reader, options },
+                    output,
+                );
+            }
+            #[cfg(not(feature = "server"))]
+            Proof::Period(_) => return Err(no_periods().into()),
         };
         let case = Case { path, bytes, reader, options };
         if blockdb::proof::answer::is_answer(bytes) {
@@ -146,7 +247,7 @@ impl Check {
     }
 
     fn run_on_receipt(&self, case: Case<'_>, output: &mut Output) -> Outcome {
-        self.of_answer.refuse()?;
+        self.of_answer.refuse(self.period_start())?;
         let receipt = receipt::parse(case.bytes, case.path)?;
         let signed = TlogProof::parse(&receipt.proof).map(|proof| proof.checkpoint);
         let state = self.open_state(case.reader.keys)?;
@@ -173,6 +274,9 @@ impl Check {
         }
         let assessment = &checked.assessment;
         verdict::show(output, assessment, facts(&checked))?;
+        self.export(assessment, output, || {
+            Ok(checked.body_matches.then(|| Ok(checked.record.clone())).into_iter())
+        })?;
         if assessment.is_proven() && output.is_json() {
             output.line(&json_line(&checked, existed_before))?;
         } else if assessment.is_proven() && checked.body_matches {
@@ -238,6 +342,11 @@ fn write_checker(path: &Path, output: &mut Output) -> Outcome {
 #[cfg(not(feature = "server"))]
 fn write_checker(_: &Path, _: &mut Output) -> Outcome {
     Err(Error::new(Code::Unsupported, "this build has no checker; use one with the server").into())
+}
+
+#[cfg(not(feature = "server"))]
+pub fn no_periods() -> Error {
+    Error::new(Code::Unsupported, "this build cannot read a period file; use one with the server")
 }
 
 /// What a receipt shows apart from its verdict.

@@ -1,23 +1,26 @@
-//! `evidence`: writes records, their receipts and a checker into one HTML file.
+//! `evidence`: writes records, their receipts and a checker into one HTML file, or a period of any size into a period file.
 
 use std::path::{Path, PathBuf};
 
+use blockdb::api::witnessed::Made;
 use blockdb::hosting::collections::FieldPath;
 use blockdb::hosting::system::Host;
 use blockdb::proof::VerifierKeys;
 use blockdb::proof::answer::followed;
-use blockdb::{Code, Db, LogBound, Timestamp};
-use blockdb_evidence::{Selection, collect};
+use blockdb::proof::period::times_of;
+use blockdb::{Code, Db, Document, Error, LogBound, Timestamp};
+use blockdb_evidence::{PeriodWriter, Selection, collect_for};
 use blockdb_transfer::files::check_output;
 use blockdb_transfer::similar;
 use clap::Args;
 
 use crate::args::{Cli, Moment};
+use crate::commands::proofs::prove::{delivered, recipient};
 use crate::commands::records::find::parse_filter;
 use crate::commands::records::source::Source;
-use crate::exit::Outcome;
+use crate::exit::{Failure, Outcome};
 use crate::files;
-use crate::output::{Output, note, note_types};
+use crate::output::{Output, note, note_types, progress_bar};
 use crate::period::LogPeriod;
 
 #[derive(Args, Debug)]
@@ -26,16 +29,22 @@ Example:
   blockdb evidence orders --filter '{\"customer\": \"c-4\"}' -o case-17.html
   blockdb evidence people --filter '{\"$key\": \"ada\"}' --all-revisions -o ada.html
   blockdb evidence orders --since 2026-03-01 --until 2026-03-31 -o march.html
+  blockdb evidence orders --since 2026-03-01 --until 2026-03-31 -o march.period
   blockdb check case-17.html --verifier-key auditor.key
 
-The file contains the whole records that find shows with the same arguments, at most 5,000 and
-20 MiB. It opens offline in a browser, and checks itself with the reader's verifier key. Give that
-key to the reader separately. Records that are not signed yet are signed first, as by prove.
+A period without a filter has every revision and erasure in it, and the proof
+that none is missing. FILE.period has any size, and is for blockdb check.
+FILE.html holds at most 5,000 records and 20 MiB. It also opens offline in a
+browser, and checks itself with the reader's verifier key. Other names get a
+page if the records fit.
 
-For a period without a filter, or if the collection can prove the filter as for prove --filter,
-the file also proves that no other record matches, or that none does. Otherwise a note gives the
-reason. This proof is not possible with --as-of, or with a --limit that leaves records out.
-The command waits some seconds for the witnesses of a server.")]
+With a filter, the page has the records that find shows. If the collection can
+prove the filter as for prove --filter, the file also proves that no other
+record matches, or that none does. Otherwise a note gives the reason. This proof
+is not possible with --as-of, or with a --limit that leaves records out.
+
+Records that are not signed yet are signed first, as by prove. The command
+waits some seconds for the witnesses of a server.")]
 pub struct Evidence {
     /// Name of the collection
     name: String,
@@ -55,10 +64,10 @@ pub struct Evidence {
     period: LogPeriod,
     #[command(flatten)]
     moment: Moment,
-    /// The reader's file of verifier keys: add a proof that the log only grew since its checkpoint
+    /// The reader's file: make a proof that their check accepts, with their witnesses and from their checkpoint
     #[arg(long, value_name = "FILE")]
     verifier_key: Option<PathBuf>,
-    /// HTML file to write, or - for standard output; an existing file is overwritten
+    /// FILE.html or FILE.period to write, or - for standard output; an existing file is overwritten
     #[arg(short, long = "out", value_name = "FILE|-")]
     out: PathBuf,
 }
@@ -94,38 +103,112 @@ impl Evidence {
             all_revisions: self.all_revisions,
         };
         let keys = self.verifier_key.as_ref().map(VerifierKeys::from_file).transpose()?;
+        let extension = path.and_then(Path::extension).map(|it| it.to_ascii_lowercase());
+        let is_named = |name: &str| extension.as_ref().is_some_and(|it| it == name);
+        let period = whole_period(&selection)?;
+        let page = (!is_named("period")).then(|| self.page(cli, &selection, keys.as_ref()));
+        let may_stream = period.is_some() && !is_named("html") && !is_named("htm");
+        let evidence = match page {
+            Some(Err(Failure::Error(error))) if error.code() == Code::TooLarge && may_stream => {
+                note(
+                    cli.output,
+                    "the period is too large for a page, so this is a period file, which `blockdb check` reads",
+                );
+                self.period_file(cli, period, keys.as_ref(), path, output)?
+            }
+            None => self.period_file(cli, period, keys.as_ref(), path, output)?,
+            Some(page) => {
+                let page = page?;
+                match path {
+                    Some(path) => files::write(path, page.html.as_bytes())?,
+                    None => output.raw(page.html.as_bytes())?,
+                }
+                page
+            }
+        };
+        let evidence =
+            delivered(Made { lacks_witnesses: evidence.lacks_witnesses, proof: evidence }, cli);
+        if let Some(period) = evidence.period.as_ref().filter(|it| it.is_unfinished()) {
+            let end = Timestamp::from_micros(period.time_us);
+            note(
+                cli.output,
+                &format!(
+                    "the file ends at {end}, before the end of the period, so a reader who requires the whole period refuses it"
+                ),
+            );
+        }
+        path.map_or(Ok(()), |path| self.summarize(evidence, path, cli, output))
+    }
+
+    /// Writes the period file for the filter `period`, to `path` or to standard output.
+    fn period_file(
+        &self,
+        cli: &Cli,
+        period: Option<Document>,
+        keys: Option<&VerifierKeys>,
+        path: Option<&Path>,
+        output: &mut Output,
+    ) -> Outcome<blockdb_evidence::Evidence> {
+        let filter = period.ok_or_else(|| Error::invalid("a period file has all that was stored between --since and --until; give at least one of them, and no filter, sort, limit, earlier state or other time than --time '$time'"))?;
+        if path.is_none() && output.is_terminal() {
+            return Err(Error::invalid("a period file is binary and cannot be shown in a terminal: write it with -o FILE.period").into());
+        }
+        let bar = progress_bar(0, "{bar:30} {percent}% of the period, {eta} left");
+        let progress = |done, total| {
+            bar.set_length(total);
+            bar.set_position(done);
+        };
+        let write = |db: &Db| {
+            let writer = PeriodWriter::begin(db, &self.name, &filter, recipient(db, keys))?;
+            match path {
+                Some(path) => files::write_with(path, |file| writer.write(file, path, &progress)),
+                None => writer.write(output.writer(), Path::new("standard output"), &progress),
+            }
+        };
+        let written = cli.signed(|_| Ok(None), write);
+        bar.finish_and_clear();
+        written
+    }
+
+    /// Makes the HTML file.
+    fn page(
+        &self,
+        cli: &Cli,
+        selection: &Selection,
+        keys: Option<&VerifierKeys>,
+    ) -> Outcome<blockdb_evidence::Evidence> {
         let collect = |db: &Db| {
             let now = Timestamp::from_micros(Host::real().clock.wall_us());
-            let mut made = collect(db, &self.name, &selection, now)?;
-            if let Some(keys) = &keys {
-                made.html = blockdb_evidence::connect(made.html, &db.collection(&self.name), keys)?;
-            }
-            Ok::<_, blockdb::Error>(made)
+            collect_for(db, &self.name, selection, now, recipient(db, keys))
         };
         let explain = |db: &Db, made| {
             let source = Source::of(db, &self.name, cli.output)?;
             source.note_missing(LogBound::Open, self.moment.read()?)?;
-            let made = self.explain(db, &selection, made, cli)?;
+            let made = self.explain(db, selection, made, cli)?;
             source.note_other_writers(&made.without_commit);
             Ok::<_, blockdb::Error>(made)
         };
         // A missing signature or statement needs write access.
         let already = |db: &Db| match collect(db) {
-            Err(error) if error.code() == Code::ReadOnly => Ok(None),
+            // The witnesses must be asked after a writer has added the leaves of this proof.
+            Err(error) if matches!(error.code(), Code::ReadOnly | Code::Unverified) => Ok(None),
             Ok(made) if made.unanswered.as_ref().is_some_and(|why| why.code == Code::ReadOnly) => {
                 Ok(None)
             }
             made => explain(db, made).map(Some),
         };
-        let evidence =
-            cli.signed_now(already, |made| made.is_stale, |db| explain(db, collect(db)))?;
-        if evidence.lacks_witnesses {
-            let lack = "the witnesses have not signed in time, so a reader who requires them refuses this file; make it again later";
-            note(cli.output, lack);
-        }
+        cli.signed_now(already, |made| made.is_stale, |db| explain(db, collect(db)))
+    }
+
+    /// Prints what the file at `path` contains.
+    fn summarize(
+        &self,
+        evidence: blockdb_evidence::Evidence,
+        path: &Path,
+        cli: &Cli,
+        output: &mut Output,
+    ) -> Outcome {
         let is_complete = evidence.unanswered.is_none();
-        let Some(path) = path else { return Ok(output.raw(evidence.html.as_bytes())?) };
-        files::write(path, evidence.html.as_bytes())?;
         if output.is_json() {
             let (records, fingerprints) = (evidence.records, evidence.fingerprints);
             let file = path.to_string_lossy();
@@ -144,16 +227,27 @@ impl Evidence {
             false => Vec::from_iter(evidence.witnesses).join(", "),
         };
         rows.push(vec!["witnesses".to_owned(), witnesses]);
-        if is_complete {
+        if let Some(period) = &evidence.period {
+            let end = Timestamp::from_micros(period.time_us);
+            rows.push(vec![
+                "complete".to_owned(),
+                format!("the file has every revision and erasure of the period, up to {end}"),
+            ]);
+            if period.erased.records() > 0 {
+                rows.push(vec!["erased".to_owned(), period.erased.records().to_string()]);
+            }
+        } else if is_complete {
             let says = "the file has the proof that no other record matches";
             rows.push(vec!["complete".to_owned(), says.to_owned()]);
         }
         output.rows(&[], rows)?;
         output.flush()?;
-        note(
-            cli.output,
-            "the reader needs the output of `blockdb verifier-key`; send it over another channel",
-        );
+        if self.verifier_key.is_none() {
+            note(
+                cli.output,
+                "the reader needs the output of `blockdb verifier-key`; send it over another channel",
+            );
+        }
         Ok(())
     }
 
@@ -190,4 +284,11 @@ impl Evidence {
         }
         made
     }
+}
+
+/// The filter of a selection that asks for all records of a period, and for nothing else.
+fn whole_period(selection: &Selection) -> blockdb::Result<Option<Document>> {
+    let Selection { filter, sort, limit, as_of, as_of_seq, .. } = selection;
+    let is_whole = sort.is_empty() && limit.is_none() && as_of.is_none() && as_of_seq.is_none();
+    Ok(Some(Document::from_value(filter)?).filter(|it| is_whole && times_of(it).is_some()))
 }

@@ -1,5 +1,7 @@
 //! Commands that sign, prove and verify the logs.
 
+#[cfg(feature = "server")]
+pub mod auditor;
 pub mod check;
 pub mod checkpoint;
 #[cfg(feature = "server")]

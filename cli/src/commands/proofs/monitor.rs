@@ -15,6 +15,7 @@ use clap::Args;
 use serde_json::json;
 
 use crate::args::Cli;
+use crate::commands::proofs::auditor::{self, Folder};
 use crate::commands::proofs::verdict;
 use crate::commands::proofs::verifier_key::trust;
 use crate::exit::{Failure, Outcome};
@@ -24,9 +25,13 @@ use crate::output::{Output, printable};
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Example:
+  blockdb monitor
   blockdb monitor https://db.example.com:7420 --verifier-key auditor.key --once
   blockdb monitor https://db.example.com:7420 --verifier-key auditor.key \\
     --webhook https://hooks.example.com/alarms --patience 3600
+
+Without a verifier key, it uses the folder of blockdb auditor init, in which
+blockdb auditor accept settles restores, drops and alarms.
 
 Run it on a machine that the administrator of the server does not control. Each round verifies that
 all logs only grew since the last round, and that their new leaves hash to the signed roots. A log
@@ -49,17 +54,18 @@ auditor. Exit status: 0 everything is verified, 1 something could not be verifie
 respond, or the monitor failed, 2 wrong usage, 3 alarm: a log contradicts itself or its signatures,
 or a rule was broken, 4 alarm: a server or a log is missing for too long.")]
 pub struct Monitor {
-    /// URL of the server
-    url: String,
+    /// URL of the server; by default the database of the auditor's folder
+    url: Option<String>,
     /// Trusted verifier key, or a file with one key per line; repeat it for several
-    #[arg(long, value_name = "KEY|FILE", env = "BLOCKDB_VERIFIER_KEY", required = true)]
+    #[arg(long, value_name = "KEY|FILE", env = "BLOCKDB_VERIFIER_KEY", requires = "url")]
     verifier_key: Vec<OsString>,
     /// Minimum number of the witnesses in the verifier keys that must have cosigned each log
     #[arg(long, value_name = "N", default_value_t = 0)]
     witnesses: usize,
-    /// Folder for the checkpoints, alarms and evidence of the monitor, created if it is missing
-    #[arg(long, value_name = "DIR", default_value = "./blockdb-monitor")]
-    folder: PathBuf,
+    /// Folder for the checkpoints, alarms and evidence of the monitor, created if it is missing [default: ./blockdb-auditor, or
+    /// ./blockdb-monitor with --verifier-key]
+    #[arg(long, value_name = "DIR", env = "BLOCKDB_AUDITOR")]
+    folder: Option<PathBuf>,
     /// Folder for a backup of the verified data, which each round extends
     #[arg(long, value_name = "DIR")]
     copy: Option<PathBuf>,
@@ -92,10 +98,10 @@ pub struct Monitor {
 
 impl Monitor {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
-        check_output(&self.folder)?;
         self.copy.as_deref().map(check_output).transpose()?;
-        let mut options = MonitorOptions::new(&self.url, self.keys()?, &self.folder);
-        options.connect = cli.connect_options()?;
+        let mut options = self.source(cli)?;
+        check_output(&options.folder)?;
+        options.witnesses_min = self.witnesses;
         options.copy = self.copy.clone();
         options.sign_as = self.sign_as.clone();
         options.patience = Duration::from_secs(self.patience.into());
@@ -121,6 +127,20 @@ impl Monitor {
             verdict::show(output, &assessment, Vec::new())?;
         }
         monitor.complaint().map_or(Ok(()), |error| Err(Failure::Alarm(error)))
+    }
+
+    /// The database, the keys and the folder.
+    fn source(&self, cli: &Cli) -> Result<MonitorOptions> {
+        let Some(url) = self.url.as_ref().filter(|_| !self.verifier_key.is_empty()) else {
+            let folder = Folder { folder: self.folder.clone() }
+                .open()
+                .map_err(|error| error.note("or give a URL and --verifier-key"))?;
+            return auditor::monitor_options(cli, &folder, self.url.clone());
+        };
+        let folder = self.folder.clone().unwrap_or_else(|| "./blockdb-monitor".into());
+        let mut options = MonitorOptions::new(url, self.keys()?, folder);
+        options.connect = cli.connect_options()?;
+        Ok(options)
     }
 
     /// All trusted keys, with the rules of their files and of `--witnesses`.

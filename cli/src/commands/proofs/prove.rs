@@ -5,6 +5,7 @@ mod answer;
 use std::path::{Path, PathBuf};
 
 use blockdb::api::trust::{held_in_state, is_state};
+use blockdb::api::witnessed::{Made, Recipient};
 use blockdb::proof::{Receipt, VerifierKeys};
 use blockdb::{Code, Error, ProveOptions};
 use blockdb_transfer::steps::source_name;
@@ -48,6 +49,9 @@ pub struct Prove {
     /// Checkpoint that the auditor has stored, or their file of keys or state: add a proof that the log only grew since then
     #[arg(long, value_name = "FILE")]
     since: Option<PathBuf>,
+    /// The reader's file: make a proof that their check accepts, with their witnesses and from their checkpoint
+    #[arg(long, value_name = "FILE", conflicts_with = "since")]
+    verifier_key: Option<PathBuf>,
     /// Add the header of the record's block, and its proof
     #[arg(long)]
     block: bool,
@@ -102,8 +106,12 @@ impl Prove {
     }
 
     fn make(&self, cli: &Cli, key: &str, options: &ProveOptions) -> Outcome<Vec<u8>> {
+        let keys = self.readers_keys()?;
         let prove = |db: &blockdb::Db| {
-            db.collection(&self.name).prove_with(key, options).map_err(|error| match error.code() {
+            let recipient = recipient(db, keys.as_ref());
+            recipient.receipt(&db.collection(&self.name), key, options).map_err(|error| match error
+                .code()
+            {
                 Code::NotFound if db.is_beside_writer() => error.note(
                     "another process has the database open, and this command only sees the \
                          records in closed blocks",
@@ -112,14 +120,37 @@ impl Prove {
             })
         };
         if self.cose {
-            return cli.write(|db| Ok(prove(db)?));
+            return Ok(delivered(cli.write(|db| Ok(prove(db)?))?, cli));
         }
         let already = |db: &blockdb::Db| match prove(db) {
             Err(error) if error.code() == Code::ReadOnly => Ok(None),
             proven => proven.map(Some),
         };
-        cli.signed(already, prove)
+        Ok(delivered(cli.signed(already, prove)?, cli))
     }
+
+    fn readers_keys(&self) -> blockdb::Result<Option<VerifierKeys>> {
+        self.verifier_key.as_ref().map(VerifierKeys::from_file).transpose()
+    }
+}
+
+/// The reader with these `keys`, for whom `db` makes a proof.
+pub fn recipient<'a>(db: &blockdb::Db, keys: Option<&'a VerifierKeys>) -> Recipient<'a> {
+    Recipient { keys, is_served: !db.is_embedded() }
+}
+
+/// Returns the proof, after a note if it lacks the witnesses.
+pub fn delivered<T>(made: Made<T>, cli: &Cli) -> T {
+    if made.lacks_witnesses {
+        let advice = Recipient { keys: None, is_served: cli.url().is_some() }.advice();
+        note(
+            cli.output,
+            &format!(
+                "the witnesses have not signed this file, so a reader who requires them refuses it; {advice}"
+            ),
+        );
+    }
+    made.proof
 }
 
 /// Reads a stored checkpoint as text. Editors and shells may have changed the encoding, the line ends and the end of the

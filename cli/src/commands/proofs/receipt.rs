@@ -90,19 +90,6 @@ pub fn read(path: &Path) -> blockdb::Result<(Vec<u8>, proof::Receipt)> {
     parse(&bytes, path).map(|receipt| (bytes, receipt))
 }
 
-/// Reads a receipt, an answer, or the answer of an evidence file. Nothing in it is verified.
-pub fn read_or_answer(path: &Path) -> blockdb::Result<Vec<u8>> {
-    let bytes = input::read_full(path, "receipt")?;
-    #[cfg(feature = "server")]
-    if !proof::answer::is_answer(&bytes) && blockdb_evidence::is_html(&bytes) {
-        return blockdb_evidence::answer_of(&bytes);
-    }
-    if !proof::answer::is_answer(&bytes) {
-        parse(&bytes, path)?;
-    }
-    Ok(bytes)
-}
-
 /// Parses the content of the file `path`. A damaged or different file is an invalid argument, because only a readable
 /// receipt can be forged.
 pub fn parse(bytes: &[u8], path: &Path) -> blockdb::Result<proof::Receipt> {

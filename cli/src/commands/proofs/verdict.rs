@@ -7,19 +7,22 @@ use blockdb::proof::Assessment;
 use crate::exit::{Failure, Outcome};
 use crate::output::{Output, note};
 
-/// Prints one table: the verdict, each requirement with the worst first, and then `facts`. It prints nothing in JSON.
+/// Prints one table: the verdict, a line for each topic, `facts`, and the footnote. It prints nothing in JSON.
 pub fn show(output: &mut Output, assessment: &Assessment, facts: Vec<(&str, String)>) -> Outcome {
     if output.is_json() {
         return Ok(());
     }
-    let mut rows = vec![("verdict", assessment.summary())];
+    let lines = assessment.lines();
+    let mut rows = vec![("verdict", assessment.headline())];
     rows.extend(
-        assessment
-            .in_order()
-            .map(|it| (it.topic.as_str(), format!("{}: {}", it.standing.label(), it.text))),
+        lines.iter().map(|it| (it.topic.as_str(), format!("{}: {}", it.rank.label(), it.text))),
     );
-    let rows = rows.into_iter().chain(facts).map(|(name, text)| vec![name.to_owned(), text]);
-    match output.rows(&[], rows.collect()) {
+    rows.extend(facts);
+    rows.extend(
+        Some(assessment.footnote()).filter(|it| !it.is_empty()).map(|it| ("as always", it)),
+    );
+    let rows = rows.into_iter().map(|(name, text)| vec![name.to_owned(), text]);
+    match output.sentences(rows.collect()) {
         // A closed pipe would end the command with 0.
         Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(()),
         shown => Ok(shown?),
@@ -30,7 +33,8 @@ pub fn show(output: &mut Output, assessment: &Assessment, facts: Vec<(&str, Stri
 /// A closed pipe does not hide the status.
 pub fn finish(output: &mut Output, assessment: &Assessment) -> Outcome {
     let flushed = output.flush();
-    for warning in assessment.warnings() {
+    // A terminal has just shown them in the verdict.
+    for warning in assessment.warnings().filter(|_| output.is_json() || !output.is_terminal()) {
         note(output.format(), &warning.text);
     }
     assessment.to_result().map_err(Failure::Alarm)?;

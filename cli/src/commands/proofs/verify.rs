@@ -1,13 +1,15 @@
 //! `verify`: re-hashes all data and compares it with the stored hashes and signatures. It writes nothing to the
 //! database. Faults are printed on stdout. If there are any, the command fails with exit status 3.
 
+mod expected;
+
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
-use blockdb::proof::Standing;
 use blockdb::proof::keys::KeptCheckpoint;
+use blockdb::proof::{Standing, VerifierKeys};
 use blockdb::{
-    Code, ErasedBy, Error, Fault, Interrupted, NotCompared, Reason, Result, VerifyOptions,
+    Code, Db, ErasedBy, Error, Fault, Interrupted, NotCompared, Reason, Result, VerifyOptions,
     VerifyReport,
 };
 use blockdb_transfer::steps::source_name;
@@ -16,8 +18,9 @@ use indicatif::{HumanBytes, HumanCount};
 use serde::Serialize;
 
 use crate::args::{Cli, quoted};
+#[cfg(feature = "server")]
+use crate::commands::proofs::auditor::{self, Folder};
 use crate::commands::proofs::published::{self, Compared, Published, is_place};
-use crate::commands::proofs::receipt;
 use crate::commands::proofs::verdict;
 use crate::commands::proofs::verifier_key::trust;
 use crate::exit::{Failure, Outcome};
@@ -25,10 +28,12 @@ use crate::input;
 use crate::interrupt;
 use crate::output::{Output, printable, progress_bar};
 
+/// How the warning begins that published checkpoints make obsolete.
+const NOTHING_REMEMBERED: &str = "nothing is remembered";
 const HEADINGS: [&str; 7] =
     ["collection", "blocks", "leaves", "signed", "records", "bytes", "root"];
 
-#[derive(Args, Debug)]
+#[derive(Args, Debug, Default)]
 #[command(after_help = "\
 Example:
   blockdb verify
@@ -36,6 +41,9 @@ Example:
   blockdb verify --against packages.checkpoint --verifier-key auditor.key
   blockdb verify --against s3://audit/checkpoints
   blockdb verify packages --from 1200
+
+With the folder of blockdb auditor init, verify needs no option. It runs one
+round of the monitor, which remembers the database, and then hashes all of it.
 
 Every document, leaf, block and tile is hashed again. Block chain, Merkle tree and tables are
 compared with the ledger, and the ledger with the signatures. Nothing is written, and a running
@@ -57,7 +65,7 @@ pub struct Verify {
     #[arg(long, value_name = "FILE|LOCATION")]
     against: Option<PathBuf>,
     /// Receipt that you have stored: its leaf must still be in the log. If its record was erased, the report says when
-    /// and why. Or a completeness proof: its query must give the same result on the log
+    /// and why. Or a completeness proof: its query must give the same result on the log. Or an evidence or period file
     #[arg(long, value_name = "FILE")]
     expect: Option<PathBuf>,
     /// Start at this block. Earlier blocks are not read; their hashes in the tiles are trusted
@@ -69,23 +77,26 @@ pub struct Verify {
     /// Minimum number of the witnesses in the verifier keys that must have cosigned each log
     #[arg(long, value_name = "N", requires = "verifier_key")]
     witnesses: Option<usize>,
+    #[cfg(feature = "server")]
+    #[command(flatten)]
+    auditor: Folder,
 }
 
 impl Verify {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
-        let options = self.options()?;
+        let mut options = self.options()?;
         // Listed before the database is opened, because a server may publish more meanwhile.
         let published = self.against.as_deref().filter(|place| is_place(place));
         let published = published.map(Published::list).transpose()?;
-        let db = cli.open_files()?;
+
         let progress =
             progress_bar(0, "{bar:30} {human_pos} of {human_len} leaves, {per_sec}, {eta} left");
-        let report = db.verify(&options, &|done, total| {
+        let report = self.verify(cli, &mut options, &|done, total| {
             progress.set_length(total);
             progress.set_position(done);
         });
         progress.finish_and_clear();
-        let mut report = report?;
+        let (mut report, db) = report?;
         let compared = match published.filter(|_| report.interrupted.is_none()) {
             Some(published) => published.check(&db, &options).map(Some),
             None => Ok(None),
@@ -107,10 +118,11 @@ impl Verify {
                     format!("not compared: {what}"),
                 );
             }
-            report
-                .assessment
-                .requirements
-                .retain(|it| it.topic != "history" || it.is_required || it.is_warning);
+            report.assessment.requirements.retain(|it| {
+                it.topic != "history"
+                    || it.is_required
+                    || it.is_warning && !it.text.starts_with(NOTHING_REMEMBERED)
+            });
             report.assessment.require(
                 "history",
                 Standing::Proven,
@@ -170,6 +182,46 @@ impl Verify {
         }
     }
 
+    /// The command without options, for the auditor with this folder.
+    #[cfg(feature = "server")]
+    pub fn of_folder(auditor: Folder) -> Verify {
+        Verify { auditor, ..Verify::default() }
+    }
+
+    /// Verifies the database, with the auditor's folder if there is one. `options` gets the keys that were used.
+    fn verify(
+        &self,
+        cli: &Cli,
+        options: &mut VerifyOptions,
+        progress: &(dyn Fn(u64, u64) + Sync),
+    ) -> Result<(VerifyReport, Db)> {
+        #[cfg(feature = "server")]
+        if let Some(folder) = self.auditor.find(self.verifier_key.is_some())? {
+            let database = (!cli.has_default_db).then(|| auditor::database(cli)).transpose()?;
+            let is_own =
+                database.is_none() || database.as_ref() == folder.address().map(|it| &it.database);
+            // The check of a backup or of another database must not raise an alarm in a folder that only happens to be there.
+            if is_own || self.auditor.folder.is_some() {
+                let monitor = auditor::monitor_options(
+                    cli,
+                    &folder,
+                    database.filter(|_| cli.has_db_argument || folder.address().is_none()),
+                )?;
+                let keys = folder.file()?;
+                expected::add(self.expect.as_deref(), || Ok(keys.clone()), options)?;
+                options.verifier_keys = Some(keys);
+                return folder.verify(monitor, options, progress);
+            }
+            let unused = "the auditor's folder is for another database or address, so its keys and its memory are not used; --folder uses them";
+            crate::output::note(cli.output, unused);
+        }
+        let db = cli.open_files()?;
+        let given = options.verifier_keys.clone();
+        let keys = || given.map_or_else(|| VerifierKeys::parse(&db.verifier_key()?), Ok);
+        expected::add(self.expect.as_deref(), keys, options)?;
+        Ok((db.verify(options, progress)?, db))
+    }
+
     fn options(&self) -> Result<VerifyOptions> {
         let keys = self.verifier_key.as_deref().map(|keys| trust(Some(keys), None));
         let against = self.against.as_deref().filter(|file| !is_place(file));
@@ -183,7 +235,7 @@ impl Verify {
             threads: 0,
             verifier_keys,
             against,
-            expect: self.expect.as_deref().map(receipt::read_or_answer).transpose()?,
+            expect: None,
             from_block: self.from,
             stop: Some(interrupt::watch()?),
         })
@@ -218,6 +270,8 @@ fn again(cli: &Cli, asked: &Verify, at: &Interrupted) -> String {
         ("verifier-key", asked.verifier_key.as_ref().map(|it| it.to_string_lossy().into_owned())),
         ("against", asked.against.as_ref().map(|it| it.display().to_string())),
         ("expect", asked.expect.as_ref().map(|it| it.display().to_string())),
+        #[cfg(feature = "server")]
+        ("folder", asked.auditor.folder.as_ref().map(|it| it.display().to_string())),
         ("witnesses", asked.witnesses.map(|it| it.to_string())),
     ];
     for (option, value) in options {
@@ -300,7 +354,14 @@ fn summary(report: &VerifyReport, is_claim: bool) -> String {
         HumanCount(report.records_per_second as u64),
         match report.faults.len() {
             0 if report.assessment.standing() == Standing::Failed =>
-                "but signed checkpoints contradict them".to_owned(),
+                match report.assessment.deciding().is_some_and(|it| it.topic == "rules") {
+                    true => "but a removal has broken a rule".to_owned(),
+                    false => "but signed checkpoints contradict them".to_owned(),
+                },
+            0 if report.assessment.standing() == Standing::Open
+                && report.interrupted.is_none()
+                && report.not_compared.is_none() =>
+                "but a required proof is missing".to_owned(),
             0 => "no fault".to_owned(),
             count => counted(count as u64, "fault"),
         }

@@ -17,8 +17,9 @@ Example:
 The output lists collections and positions. It contains no keys, documents or reasons. Store it
 outside of the database after each erasure, because an older backup still has these documents.
 
-With --since or --until it prints a table instead: the time, the actor and the number of records of
-each erasure in the period. A restore always needs the whole file.")]
+With --since or --until it prints a table instead: the time, the actor, the
+reason and the number of records of each erasure in the period. A restore
+always needs the whole file.")]
 #[command(mut_args(describe_period))]
 pub struct Erasures {
     #[command(flatten)]
@@ -59,7 +60,7 @@ impl Erasures {
         }
         // These times have a fixed width.
         erasures.sort_by(|a, b| a.timestamp.cmp(&b.timestamp));
-        let headings = ["collection", "seq", "timestamp", "records", "actor"];
+        let headings = ["collection", "seq", "timestamp", "records", "actor", "reason"];
         Ok(output.list(&erasures, &headings, |erasure| {
             vec![
                 erasure.collection.clone(),
@@ -67,6 +68,7 @@ impl Erasures {
                 erasure.timestamp.clone(),
                 erasure.records.to_string(),
                 erasure.actor.clone().unwrap_or_default(),
+                erasure.reason.clone().unwrap_or_default(),
             ]
         })?)
     }

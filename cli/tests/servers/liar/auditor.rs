@@ -10,6 +10,10 @@ const AUDITED: &str = "--auditor seen/auditor.key --audits seen/audits";
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Audit {
     Verify,
+    /// `verify` with a folder that has seen the genuine database.
+    Remembering,
+    /// A period file with all payments.
+    Period,
     /// A monitor that has only the file.
     NewMonitor,
     /// A monitor with a copy, which has seen the genuine database.
@@ -23,7 +27,9 @@ pub enum Audit {
 }
 
 impl Audit {
-    pub const ALL: [Audit; 6] = [
+    pub const ALL: [Audit; 8] = [
+        Audit::Remembering,
+        Audit::Period,
         Audit::Verify,
         Audit::NewMonitor,
         Audit::Monitor,
@@ -51,6 +57,15 @@ impl Auditor<'_> {
             |options: &str| shell.run(&format!("blockdb monitor {url} {FILE} --once {options}"));
         let (request, options) = match audit {
             Audit::Verify => return shell.run(&format!("blockdb --db {url} verify {FILE}")),
+            Audit::Remembering => {
+                return shell.run(&format!("blockdb --db {url} verify --folder remembers"));
+            }
+            Audit::Period => {
+                let make = format!(
+                    "blockdb --db {url} evidence payments --since 2020-01-01 {file} -o all.period"
+                );
+                return shell.run(&format!("{make} && blockdb check all.period {FILE} --collection payments --since 2020-01-01"));
+            }
             Audit::NewMonitor => return monitor("--folder new"),
             Audit::Monitor => return monitor("--folder seen --copy copy --sign-as audit.example"),
             Audit::Receipt => (format!("prove payments {key} {since}"), format!("--key {key}")),

@@ -39,7 +39,7 @@ fn pay(collection: &Collection, numbers: std::ops::Range<u64>, dice: &mut Dice) 
     collection.insert_many(numbers.map(payment).collect::<Vec<_>>()).unwrap();
 }
 
-fn copy(from: &Path, to: &Path) {
+pub fn copy(from: &Path, to: &Path) {
     if from.is_dir() {
         std::fs::create_dir(to).unwrap();
         for entry in std::fs::read_dir(from).unwrap().map(Result::unwrap) {
@@ -80,6 +80,10 @@ impl Truth {
         let auditor = Auditor { shell: &shell, url: &server.url, key: &key, passes_file: true };
         let ran = auditor.run(Audit::Monitor);
         assert_eq!(ran.status, 0, "{ran:?}");
+        shell.ok(&format!(
+            "blockdb --db {} auditor init --verifier-key auditor.key --folder remembers",
+            server.url
+        ));
         Truth { server, shell, key, before }
     }
 }
@@ -149,7 +153,7 @@ impl Lie {
         };
         let (data, key) = (shell.path("data"), truth.key.as_str());
         copy(&truth.shell.path(folder), &data);
-        for name in ["auditor.key", "seen", "copy"] {
+        for name in ["auditor.key", "seen", "copy", "remembers"] {
             copy(&truth.shell.path(name), &shell.path(name));
         }
 
@@ -202,18 +206,24 @@ impl Lie {
     }
 
     pub fn demand(self, audit: Audit, manner: &Manner) -> Demand {
-        use Audit::{Answer, Evidence, Monitor, NewMonitor, Receipt, Verify};
+        use Audit::{Answer, Evidence, Monitor, NewMonitor, Period, Receipt, Remembering, Verify};
         match (self, audit) {
             (Lie::Honest, _) => Demand::Success,
             // This monitor has read the genuine leaves, and is shown no others.
             (_, Monitor) if *manner == Manner::ReplaysCheckpoints => Demand::Nothing,
             (Lie::Withholds, Monitor) => Demand::Nothing,
-            (Lie::RollsBackOther | Lie::HidesOther, Receipt | Answer | Evidence) => Demand::Nothing,
-            (Lie::Erases, Verify | Receipt | Answer | Evidence) => Demand::Disclosure,
+            (Lie::RollsBackOther | Lie::HidesOther, Period | Receipt | Answer | Evidence) => {
+                Demand::Nothing
+            }
+            (Lie::Erases, Period | Receipt | Answer | Evidence) => Demand::Disclosure,
             (Lie::Withholds, Receipt) => Demand::Disclosure,
             // An audit of statements needs a copy of the documents.
-            (Lie::StatesFalsely, Verify | NewMonitor | Receipt) => Demand::Nothing,
-            (Lie::AnswersOtherQuestion, Verify | NewMonitor | Monitor) => Demand::Nothing,
+            (Lie::StatesFalsely, Verify | Remembering | Period | NewMonitor | Receipt) => {
+                Demand::Nothing
+            }
+            (Lie::AnswersOtherQuestion, Verify | Remembering | Period | NewMonitor | Monitor) => {
+                Demand::Nothing
+            }
             _ => Demand::Refusal,
         }
     }

@@ -80,7 +80,7 @@ fn an_honest_server_is_proven_also_after_a_rotation_of_its_key() {
         for arguments in BROUGHT {
             let ran = expect(verify(&shell, db, arguments), 0, "clean: 5 records");
             assert!(
-                ran.stdout.contains("proven here") && !ran.stdout.contains("own word"),
+                ran.stdout.contains("\tproven: ") && !ran.stdout.contains("own word"),
                 "{ran:?}"
             );
         }

@@ -123,9 +123,9 @@ impl Collection {
         })
     }
 
-    /// Returns the leaves of a server's log from `first_seq` up to `end_seq` (exclusive), each of them verified. They include
+    /// Returns the leaves of the log from `first_seq` up to `end_seq` (exclusive), each of them verified. They include
     /// block headers and changes of settings. A missing document is checked as in [`Collection::scan_verified`]. `end_seq` must not be beyond the end of the log. Errors are those of
-    /// [`Collection::get_verified`], and `unsupported` for a database folder.
+    /// [`Collection::get_verified`].
     pub fn leaves_verified(&self, first_seq: u64, end_seq: u64) -> Result<VerifiedLeaves> {
         self.trust.require_key()?;
         self.engine.leaves_verified(&self.name, first_seq, end_seq, &self.trust)

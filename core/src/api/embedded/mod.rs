@@ -32,6 +32,7 @@ use crate::api::engine::{
 use crate::api::find::{Explain, FindQuery, Page};
 use crate::api::guarded::Guardable;
 use crate::api::incoming::Incoming;
+use crate::api::leaves::VerifiedLeaves;
 use crate::api::operation::Execution;
 use crate::api::operation_list::{OperationList, OperationResults};
 use crate::api::place::{LogBound, Span};
@@ -253,6 +254,28 @@ impl Engine for Embedded {
         trust: &Arc<Trust>,
     ) -> Result<Records> {
         verified::scan(self.on(name), after, until, trust)
+    }
+
+    fn leaves_verified(
+        &self,
+        name: &str,
+        first_seq: u64,
+        end_seq: u64,
+        trust: &Arc<Trust>,
+    ) -> Result<VerifiedLeaves> {
+        verified::leaves(self.on(name), first_seq..end_seq, trust)
+    }
+
+    fn visit_leaves(
+        &self,
+        (name, origin): (&str, &str),
+        seqs: std::ops::Range<u64>,
+        trust: &Arc<Trust>,
+        visit: &mut dyn FnMut(Vec<crate::proof::Leaf>) -> Result<()>,
+    ) -> Result<()> {
+        let mut batches = verified::leaves(self.on(name), seqs, trust)?;
+        trust.require_log(origin, name)?;
+        batches.try_for_each(|batch| visit(batch?.into_iter().map(|it| it.leaf).collect()))
     }
 
     fn embedded(&self) -> Option<&Arc<Database>> {

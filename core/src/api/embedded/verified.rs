@@ -5,17 +5,19 @@
 //! A log cannot prove that a key does not exist, or that a revision is the newest one.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::sync::Arc;
 
 use crate::api::embedded::places::first_after;
 use crate::api::embedded::target::Target;
 use crate::api::engine::Records;
+use crate::api::leaves::{VerifiedLeaf, VerifiedLeaves};
 use crate::api::place::{LogBound, Place};
 use crate::api::record::Record;
 use crate::api::trust::Trust;
 use crate::api::trust::omissions::{ProvenErasures, refuse_withheld};
 use crate::database::Database;
-use crate::database::proofs::{Proven, consistency_of};
+use crate::database::proofs::{Proven, as_hashed, consistency_of};
 use crate::error::{Code, Error, Result};
 use crate::ledger::{LedgerIter, Slot, StoredLeaf, hash_leaves};
 use crate::proof::{self, Checkpoint, LeafKind, Positions};
@@ -71,25 +73,7 @@ pub fn scan(
     let after = after.map_or(LogBound::Open, |seq| LogBound::Place(Place::Seq(seq)));
     let first = first_after(target.database, &view, after, 0)?;
     let end = until.map_or(view.end_seq, |until| until.saturating_add(1)).min(view.end_seq);
-    let scan = match end.checked_sub(1).filter(|last| first <= *last) {
-        None => None,
-        Some(last) => {
-            let (view, note) = target.database.prover().signed_beyond(&view, last)?;
-            let checkpoint = observe(target.database, trust, &view, &note)?.checkpoint().clone();
-            let leaves = view.collection.ledger.iter(first, true);
-            Some(VerifiedScan {
-                database: target.database.clone(),
-                trust: trust.clone(),
-                view,
-                checkpoint,
-                leaves,
-                next: first,
-                end,
-                erasures: ProvenErasures::default(),
-                proven: BTreeSet::new(),
-            })
-        }
-    };
+    let scan = VerifiedScan::begin(target, &view, first..end, trust)?;
     let name = target.name.to_owned();
     let chunks = scan.into_iter().flatten();
     Ok(Box::new(chunks.flat_map(move |chunk| {
@@ -102,6 +86,26 @@ pub fn scan(
         let records = records.filter_map(move |leaf| Record::from_leaf(&name, leaf).transpose());
         records.chain(error.map(Err))
     })))
+}
+
+/// Returns the leaves of a range of the log, verified.
+pub fn leaves(target: Target<'_>, seqs: Range<u64>, trust: &Arc<Trust>) -> Result<VerifiedLeaves> {
+    let view = target.database.shard.current().by_name(target.name)?.clone();
+    if seqs.end > view.end_seq {
+        return Err(violation(format!("the leaves from {} on are missing", view.end_seq)));
+    }
+    let id = view.collection.id.0;
+    let verified = move |stored: &StoredLeaf| {
+        let opening = match &stored.slot {
+            Slot::Live { salt, .. } if stored.kind != LeafKind::BlockHeader => {
+                stored.body().map(|body| (*salt, body))
+            }
+            _ => None,
+        };
+        Ok(VerifiedLeaf { leaf: as_hashed(stored, id)?, opening })
+    };
+    let chunks = VerifiedScan::begin(target, &view, seqs, trust)?.into_iter().flatten();
+    Ok(Box::new(chunks.map(move |chunk| chunk?.iter().map(verified).collect())))
 }
 
 /// Iterates over verified leaves in chunks.
@@ -119,6 +123,30 @@ struct VerifiedScan {
 }
 
 impl VerifiedScan {
+    /// Returns `None` for an empty range.
+    fn begin(
+        target: Target<'_>,
+        view: &View,
+        seqs: Range<u64>,
+        trust: &Arc<Trust>,
+    ) -> Result<Option<VerifiedScan>> {
+        if seqs.is_empty() {
+            return Ok(None);
+        }
+        let (view, note) = target.database.prover().signed_beyond(view, seqs.end - 1)?;
+        Ok(Some(VerifiedScan {
+            database: target.database.clone(),
+            trust: trust.clone(),
+            checkpoint: observe(target.database, trust, &view, &note)?.checkpoint().clone(),
+            leaves: view.collection.ledger.iter(seqs.start, true),
+            view,
+            next: seqs.start,
+            end: seqs.end,
+            erasures: ProvenErasures::default(),
+            proven: BTreeSet::new(),
+        }))
+    }
+
     fn chunk(&mut self) -> Result<Vec<StoredLeaf>> {
         let count = CHUNK_LEAVES.min(self.end - self.next);
         let mut leaves = Vec::with_capacity(count as usize);

@@ -11,14 +11,17 @@ use crate::access::{Guard, Permission};
 use crate::api::info::IndexInfo;
 use crate::database::Database;
 use crate::database::proofs::answers::AnswerRequest;
+pub use crate::database::proofs::period_file::PeriodCursor;
 use crate::document::Document;
 use crate::error::{Code, Result};
 use crate::proof::answer::{Form, Question};
+use crate::proof::period;
 
 /// The operations of this file.
 pub const OPERATIONS: &[Offer] = &[
     Offer::generic::<ProveFind>(),
     Offer::generic::<MakeProvable>(),
+    Offer::generic::<ProvePeriod>(),
     // Over HTTP, a client gets the answer instead, and checks it itself.
     Offer::typed(
         on_collection(
@@ -138,6 +141,68 @@ impl Operation for ProveFind {
             false => on.database.prover().prove_find(&self.collection, &request)?,
         };
         Ok(AnswerPiece { answer: Base64(bytes), next_cursor })
+    }
+}
+
+/// Returns a piece of a period file.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ProvePeriod {
+    /// The name of the collection.
+    pub collection: String,
+    /// A range of `$time`.
+    pub filter: Document,
+    /// Use the last checkpoint that witnesses have cosigned.
+    #[serde(default)]
+    pub last: bool,
+    /// The cursor of the piece before.
+    #[serde(default)]
+    pub cursor: Option<PeriodCursor>,
+}
+
+/// A piece of a period file.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(inline)]
+pub struct PeriodPiece {
+    /// The first piece has the head. The others have frames, except for the last one, which is empty.
+    pub bytes: Base64,
+    /// The cursor of the next piece.
+    pub cursor: PeriodCursor,
+}
+
+impl Answer for PeriodPiece {}
+
+impl ProvePeriod {
+    /// Requests the piece from the database of `collection`.
+    pub fn request(&self, collection: &crate::api::collection::Collection) -> Result<PeriodPiece> {
+        collection.perform(self)
+    }
+}
+
+impl Operation for ProvePeriod {
+    type Answer = PeriodPiece;
+
+    const FACTS: Facts = on_collection("prove_period", "Returns a piece of the proof of a period.")
+        .needs(Permission::Prove)
+        .writes_once()
+        .unlisted();
+
+    fn collection(&self) -> Option<&str> {
+        Some(&self.collection)
+    }
+
+    fn check_limits(&self, _: &Database, guard: &Guard) -> Result<()> {
+        guard.check_listing(Self::FACTS.name, &self.collection)
+    }
+
+    fn run(&self, on: &Context<'_>) -> Result<PeriodPiece> {
+        let prover = on.database.prover();
+        let Some(mut cursor) = self.cursor.clone() else {
+            let (head, cursor) = prover.begin_period(&self.collection, &self.filter, self.last)?;
+            return Ok(PeriodPiece { bytes: Base64(period::encode(&head)), cursor });
+        };
+        let frames = prover.continue_period(&self.collection, &self.filter, &mut cursor)?;
+        Ok(PeriodPiece { bytes: Base64(frames), cursor })
     }
 }
 

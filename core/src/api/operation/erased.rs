@@ -55,6 +55,9 @@ pub struct ErasureInfo {
     pub actor: Option<String>,
     /// The number of erased records.
     pub records: u64,
+    /// The stated reason. A caller sees it with the permission `prove`, because proofs contain it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
     /// The key, if keys were requested. Personal keys are erased too.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
@@ -94,6 +97,8 @@ impl Operation for ListErased {
         let end_seq = first_behind(on.database, &view, LogBound::parse_given(until)?, u64::MAX)?;
         let of_key = self.key.as_ref().map(|key| view.revisions(key.as_bytes())).transpose()?;
         let (mut page, mut left) = (ErasedPage::default(), PAGE_RECORDS_MAX);
+        let shows_reasons =
+            on.guard.is_none_or(|it| it.principal.may(Permission::Prove, &self.collection));
         let erasures = view.collection.erasures.load_full();
         let leaves = first_seq.max(self.from_erasure)..view.end_seq;
         for leaf in erasures.leaves.iter().filter(|leaf| leaves.contains(&leaf.seq)) {
@@ -115,6 +120,7 @@ impl Operation for ListErased {
                 timestamp: Timestamp::from_micros(stored.time_us).to_string(),
                 actor: stored.actor,
                 records: erasure.records,
+                reason: shows_reasons.then(|| erasure.reason.clone()),
                 key: None,
                 revisions: Vec::new(),
             };

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use super::collections::also_needs;
 use super::subjects::ExportSubject;
 use super::{Answer, Context, Facts, Offer, Operation, on_collection, on_database};
-use crate::access::{Guard, Permission};
+use crate::access::{Guard, Needs, Permission};
 use crate::collection::descriptor::Hold;
 use crate::database::Database;
 use crate::database::erasure::records::EraseOptions;
@@ -229,13 +229,19 @@ impl Operation for Holds {
     type Answer = HoldList;
 
     const FACTS: Facts = on_collection("holds", "Lists the legal holds.")
-        .needs(Permission::Configure)
         .http("GET /collections/{collection}/holds")
         .route_id("listHolds")
         .command("hold");
 
     fn collection(&self) -> Option<&str> {
         Some(&self.collection)
+    }
+
+    /// An auditor must see the holds to judge erasures, and an operator to manage them.
+    fn check_limits(&self, _: &Database, guard: &Guard) -> Result<()> {
+        let may = |permission| guard.principal.may(permission, &self.collection);
+        let needed = if may(Permission::Audit) { Permission::Audit } else { Permission::Configure };
+        guard.check(Self::FACTS.name, Needs::One(needed), Some(&self.collection))
     }
 
     fn run(&self, on: &Context<'_>) -> Result<HoldList> {

@@ -59,7 +59,7 @@ pub use config::verifier_keys_from_file;
 pub use file::keep_evidence;
 #[cfg(feature = "client")]
 pub(crate) use file::read_bounded;
-pub use state::{held_in_state, is_state};
+pub use state::{held_in_state, is_state, notes_in_state};
 
 /// How often the held checkpoint may change while one note is compared with it. It changes only if another
 /// handle stores a larger one, so more changes than this are not expected.

@@ -110,6 +110,11 @@ pub fn held_in_state(text: &str, path: &Path, origin: &str) -> Result<Option<Str
     Ok(held.map(|stored| stored.note.to_owned()))
 }
 
+/// The notes of a state file. Their signatures are not verified.
+pub fn notes_in_state(bytes: &[u8], path: &Path) -> Result<Vec<String>> {
+    Ok(parse(bytes, path)?.iter().map(|stored| stored.note.to_owned()).collect())
+}
+
 fn check_header(lines: &mut Lines<'_, '_>) -> Result<()> {
     let header = lines.next("a header")?;
     let version = header.strip_prefix(STATE).and_then(|rest| rest.strip_prefix(' '));

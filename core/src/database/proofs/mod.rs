@@ -10,9 +10,11 @@
 
 pub mod answers;
 pub(super) mod cosigned;
+mod erased;
 pub mod export_tlog;
 pub mod keyring;
 mod period;
+pub mod period_file;
 pub mod range;
 pub(super) mod replacement;
 pub mod timestamps;
@@ -230,7 +232,8 @@ impl Prover<'_> {
         let held = options.since.as_deref().map(held_size).transpose()?;
         let (view, leaf) = self.leaf_to_prove(name, key, options.revision)?;
         let note = view.collection.note.load_full().filter(|note| note.signed.size > leaf.seq);
-        let Some(note) = note else { return Ok(None) };
+        // The erasure of a record can need a new signature.
+        let Some(note) = note.filter(|_| !leaf.is_erased()) else { return Ok(None) };
         self.receipt(Proven::new(view, leaf, note)?, held, options).map(Some)
     }
 
@@ -240,7 +243,11 @@ impl Prover<'_> {
         held: Option<Checkpoint>,
         options: &ProveOptions,
     ) -> Result<Receipt> {
-        let proven = self.with_replacement(self.below_cosigned(self.checked(proven)?)?)?;
+        let proven = match self.with_erasure(&proven)? {
+            Some(erased) => self.checked(erased)?,
+            None => self.below_cosigned(self.checked(proven)?)?,
+        };
+        let proven = self.with_replacement(proven)?;
         let proven = &Timestamps { scope: self.scope, shard: self.shard }.add_to(proven)?;
         let Proven { leaf, leaf_bytes, path, note, view } = proven;
         let text = TlogProof::new(leaf.seq, path.clone(), note.text.clone())?;
@@ -363,6 +370,13 @@ fn encoded(view: &View, leaf: &StoredLeaf) -> Result<Vec<u8>> {
     let mut bytes = Vec::with_capacity(192);
     leaf.encode(view.collection.id.0, &mut bytes)?;
     Ok(bytes)
+}
+
+/// A stored leaf of the collection `id`, with the fields that are hashed.
+pub(crate) fn as_hashed(leaf: &StoredLeaf, id: [u8; 16]) -> Result<proof::Leaf> {
+    let mut bytes = Vec::with_capacity(192);
+    leaf.encode(id, &mut bytes)?;
+    proof::Leaf::decode(&bytes)
 }
 
 /// The consistency proof between two sizes of the ledger.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 
 use super::answers::{AnswerRequest, cannot_refresh};
 use super::{Proven, Prover, damaged, encoded};
@@ -16,6 +17,7 @@ use crate::proof::multi::multi_path;
 use crate::proof::{Checkpoint, Erasure, LeafKind, Opening, Positions};
 use crate::shard::environment::Durability;
 use crate::shard::maps::StatementWriter;
+use crate::shard::signing::SignedNote;
 use crate::shard::state::View;
 use crate::shard::two_phase::Reach;
 
@@ -24,28 +26,15 @@ impl Prover<'_> {
     /// that witnesses have cosigned, and nothing is written.
     pub fn prove_period(&self, name: &str, request: &AnswerRequest<'_>) -> Result<Vec<u8>> {
         self.scope.check_open()?;
-        let (question, env) = (&request.question, &self.shard.env);
+        let question = &request.question;
         let is_plain = question.form != Form::Totals && request.since.or(request.cursor).is_none();
         let times = period::times_of(&question.filter).filter(|_| is_plain).ok_or_else(|| {
             Error::invalid(
                 "the proof of a period takes a filter with only a range of $time, and no totals, since or cursor",
             )
         })?;
-        let settled = || self.shard.readers().settled_view(name, Reach::Collection);
-        let view = settled()?;
-        let is_current = question.as_of_seq.is_none_or(|seq| seq.saturating_add(2) >= view.end_seq);
-        if is_current && !request.last && !env.read_only && env.durability != Durability::None {
-            let since_us = times.end().saturating_add(1).min(env.times.now_us() - FRESH_US);
-            match StatementWriter::new(self.shard, &view).mark_time(since_us) {
-                Err(error) if cannot_refresh(&error) => {}
-                marked => marked?,
-            }
-        }
-        let view = settled()?;
-        let (view, note) = match request.last.then(|| self.last_witnessed(name)).transpose()? {
-            Some(Some(note)) => (view, note),
-            _ => self.signed_beyond(&view, view.end_seq - 1)?,
-        };
+        let (view, note) =
+            self.signed_after(name, *times.end(), question.as_of_seq, request.last)?;
         let end_seq = note.signed.size.min(view.end_seq);
         let shown = Shown::of(&view.clone().before(end_seq), question, &times)?.leaves;
         let positions: Vec<u64> = shown.keys().copied().collect();
@@ -65,6 +54,35 @@ impl Prover<'_> {
         Period::of(&head, &checkpoint)
             .map_err(|error| damaged(&view, last_seq).note(error.detail()))?;
         Ok(period::encode(&head))
+    }
+
+    /// The checkpoint for a period that ends at `end_us`. A quiet log gets a leaf with the present time first, which shows that no
+    /// record is missing up to it.
+    pub(super) fn signed_after(
+        &self,
+        name: &str,
+        end_us: i64,
+        as_of_seq: Option<u64>,
+        last: bool,
+    ) -> Result<(View, Arc<SignedNote>)> {
+        let env = &self.shard.env;
+        let settled = || self.shard.readers().settled_view(name, Reach::Collection);
+        let view = settled()?;
+        let is_current = as_of_seq.is_none_or(|seq| seq.saturating_add(2) >= view.end_seq);
+        if is_current && !last && !env.read_only && env.durability != Durability::None {
+            let now_us = env.times.now_us();
+            let since_us = if end_us < now_us { end_us + 1 } else { now_us - FRESH_US };
+            match StatementWriter::new(self.shard, &view).mark_time(since_us) {
+                Err(error) if cannot_refresh(&error) => {}
+                marked => marked?,
+            }
+        }
+        let witnessed = if last { self.last_witnessed(name)? } else { None };
+        let view = settled()?;
+        match witnessed {
+            Some(note) => Ok((view, note)),
+            None => self.signed_beyond(&view, view.end_seq - 1),
+        }
     }
 }
 
@@ -93,7 +111,15 @@ impl Shown {
             if is_record && leaf.seq >= asked_end {
                 break;
             }
-            shown.add(view, &leaf, None)?;
+            let opening = match &leaf.slot {
+                Slot::Live { salt, body }
+                    if leaf.kind == LeafKind::Erasure && times.contains(&leaf.time_us) =>
+                {
+                    Some(Opening { salt: *salt, body: body.to_vec() })
+                }
+                _ => None,
+            };
+            shown.add(view, &leaf, opening)?;
             if leaf.time_us > *times.end() {
                 break;
             } else if !is_record || leaf.time_us < *times.start() {
@@ -146,7 +172,7 @@ impl Shown {
             return Ok(());
         }
         let detail = format!(
-            "the leaves of the period exceed {} MiB; divide it into shorter ones",
+            "the leaves of the period exceed {} MiB, the limit of a page",
             PERIOD_BYTES_MAX >> 20
         );
         Err(Error::new(Code::TooLarge, detail))

@@ -171,7 +171,7 @@ impl Iterator for ProvenRange {
 }
 
 /// An upper bound for the size of a leaf with its document in a message.
-fn message_bytes(leaf: &StoredLeaf) -> usize {
+pub(super) fn message_bytes(leaf: &StoredLeaf) -> usize {
     let texts =
         [leaf.key.as_deref(), leaf.txn.as_deref(), leaf.actor.as_deref().map(str::as_bytes)];
     let texts: usize = texts.into_iter().flatten().map(<[u8]>::len).sum();

@@ -165,6 +165,19 @@ impl Verification<'_> {
         if let Err(error) = self.note_future(view, report) {
             add_error(name, &collection.dir, error, &mut faults)?;
         }
+        if let Some(keys) = &self.options.verifier_keys
+            && let Some(origin) = run.keys.origin(view)
+            && faults.is_empty()
+            && now.descriptor.status == Status::Live
+            && let Err(error) = erasures.judge(
+                &origin,
+                keys,
+                self.shard.env.host.clock.wall_us(),
+                &mut report.assessment,
+            )
+        {
+            add_error(name, &collection.dir, error, &mut faults)?;
+        }
         let (mut removals, (gone, gone_bytes)) = (erasures.removals, erasures.gone);
         let asked = (summary.records, self.options.has_evidence());
         if let Err(error) = self.note_drop(now, asked, &mut removals, report) {
@@ -231,7 +244,7 @@ impl Verification<'_> {
             let (name, at) = (&view.descriptor.name, Timestamp::from_micros(tombstone.dropped_us));
             let purged = if purge.is_some() { ", and its documents were purged" } else { "" };
             let text = format!("the collection {name:?} was dropped at {at}{purged}");
-            report.assessment.mention("history", Standing::Open, text);
+            report.assessment.mention("drops", Standing::Open, text);
         }
         if size > tombstone.size {
             report.not_checked.push(format!(

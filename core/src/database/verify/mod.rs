@@ -18,6 +18,7 @@ mod collection;
 mod erasures;
 pub(super) mod folder;
 pub(super) mod indexes;
+pub(crate) mod judge;
 mod kept;
 pub(super) mod keys;
 pub(crate) mod maps;

@@ -5,7 +5,7 @@ use crate::database::verify::{Fault, VerifyOptions, VerifyReport};
 use crate::error::{Reason, Result};
 use crate::proof::Standing::{Claimed, Failed, Open, Proven};
 use crate::proof::answer::is_answer;
-use crate::proof::{Assessment, RemovalKind};
+use crate::proof::{Assessment, RemovalKind, Requirement};
 
 /// The number of collections that a sentence names.
 const NAMED_MAX: usize = 5;
@@ -68,8 +68,10 @@ impl VerifyReport {
         }
         // A server must not add sentences to the verdict of its client.
         let earlier = std::mem::take(&mut self.assessment.requirements);
+        let is_finding =
+            |it: &Requirement| it.is_warning || ["holds", "restores"].contains(&&*it.topic);
         for warning in
-            earlier.into_iter().filter(|it| it.is_warning && source != ReportSource::Server)
+            earlier.into_iter().filter(|it| is_finding(it) && source != ReportSource::Server)
         {
             if !verdict.requirements.contains(&warning) {
                 verdict.requirements.push(warning);
@@ -117,10 +119,10 @@ impl VerifyReport {
         }
         let claims = options.claims()?;
         match claims.iter().filter(|it| it.argument != EXPECT).count() {
-            0 if claims.is_empty() => verdict.limit(
+            0 if claims.is_empty() => verdict.mention(
                 "history",
                 Open,
-                "no checkpoint was given, so an older copy would pass too",
+                "nothing is remembered of earlier runs, so an older copy of the database would pass too; `blockdb auditor init` makes a folder that remembers",
             ),
             0 => {}
             _ if self.assessment.requirements.iter().any(|it| it.topic == ACCEPTANCE) => {}
@@ -143,7 +145,7 @@ impl VerifyReport {
                 Proven,
                 "the log gives the same result, and its statement was audited",
             ),
-            Some(false) => verdict.require("receipt", Proven, "its leaf is in the log"),
+            Some(false) => verdict.require("receipt", Proven, "its record is in the log"),
             None => {}
         }
         Ok(())

@@ -18,9 +18,12 @@ use super::{Level, Monitor, MonitorOptions};
 
 /// The files in the monitor's folder: the secret key, the public key, the signed notes, and the newest right statements.
 const SECRET: &str = "auditor.secret";
-const PUBLIC: &str = "auditor.key";
+const PUBLIC: &str = "audits.key";
 const NOTES: &str = "audits";
 const NEWEST: &str = "audited.json";
+/// Scripts can expect the public key under this name too. Auditors also give it to their own file, so it is never replaced.
+const PUBLIC_ALIAS: &str = "auditor.key";
+
 /// A key has about 400 bytes at most.
 const KEY_BYTES_MAX: usize = 4 << 10;
 
@@ -72,11 +75,7 @@ impl Audits {
                 ));
             }
             let key = audits.key_of(host, name)?;
-            replace_file(
-                &*host.vfs,
-                &audits.folder.join(PUBLIC),
-                format!("{}\n", key.verifier()).as_bytes(),
-            )?;
+            audits.publish(host, &key)?;
             let has_notes = read_found(&*host.vfs, &audits.folder.join(NOTES), 1)?
                 .is_some_and(|it| !it.is_empty());
             let due = audits.newest.values().filter(|it| !(it.is_signed && has_notes));
@@ -89,6 +88,25 @@ impl Audits {
             audits.store(host)?;
         }
         Ok(audits)
+    }
+
+    /// Writes the public key, without replacing a file that has other content.
+    fn publish(&self, host: &Host, key: &SigningKey) -> Result<()> {
+        let line = format!("{}\n", key.verifier());
+        for name in [PUBLIC, PUBLIC_ALIAS] {
+            let path = self.folder.join(name);
+            match read_found(&*host.vfs, &path, KEY_BYTES_MAX)? {
+                None => replace_file(&*host.vfs, &path, line.as_bytes())?,
+                Some(other) if name == PUBLIC && other != line.as_bytes() => {
+                    return Err(Error::invalid(format!(
+                        "{} is not the public key of this monitor, and is not overwritten; move it away",
+                        path.display()
+                    )));
+                }
+                Some(_) => {}
+            }
+        }
+        Ok(())
     }
 
     fn key_of(&self, host: &Host, name: &str) -> Result<SigningKey> {

@@ -9,6 +9,8 @@ use blockdb::{Code, Error, Result};
 
 use super::state::{State, VERSION};
 
+const STATE: &str = "monitor.json";
+
 /// The folder of the monitor.
 pub struct Memory {
     pub host: Host,
@@ -25,13 +27,13 @@ impl Memory {
         std::fs::create_dir_all(folder).map_err(|error| {
             Error::invalid(format!("the folder {} cannot be created: {error}", folder.display()))
         })?;
-        let (host, path, lock) = (Host::real(), folder.join("monitor.json"), folder.join("lock"));
+        let (host, path, lock) = (Host::real(), folder.join(STATE), folder.join("lock"));
         let lock =
             host.vfs.lock(&lock, "blockdb monitor\n").map_err(|error| match error.kind() {
                 std::io::ErrorKind::WouldBlock => Error::new(
                     Code::Locked,
                     format!(
-                        "another monitor uses the folder {}; name another one",
+                        "another monitor uses the folder {}; stop it first, or name another one",
                         folder.display()
                     ),
                 ),
@@ -53,6 +55,11 @@ impl Memory {
     pub fn now_us(&self) -> i64 {
         self.clock.wall_us()
     }
+}
+
+/// The last stored state, for a reader without the lock.
+pub fn read_state(folder: &Path) -> Result<State> {
+    read(&folder.join(STATE))
 }
 
 /// Only a missing file means a new monitor. After any other error, an empty state would accept a rewritten log.

@@ -6,25 +6,30 @@ use std::time::Duration;
 
 use blockdb::hosting::system::{Clock, Host};
 use blockdb::proof::{Acceptance, LogName, VerifierKeys};
-use blockdb::{ConnectOptions, Error, Result};
+use blockdb::{ConnectOptions, Db, Error, Options, Result};
 
 /// Options of [`Monitor::open`](super::Monitor::open).
 #[derive(Clone)]
 #[non_exhaustive]
 pub struct MonitorOptions {
-    /// The URL of the server.
+    /// The URL of the server. With the folder of an auditor, it can also be the folder of a database.
     pub url: String,
     /// The trusted keys, with their rules about witnesses and accepted logs, and the checkpoints that the logs must contain.
+    /// Those in the folder of an auditor are added.
     pub keys: VerifierKeys,
+    /// The number of witnesses that must have signed, if that is more than the keys require.
+    pub witnesses_min: usize,
     /// The folder with the memory of the monitor. It is created if it is missing.
     pub folder: PathBuf,
     /// The token and the certificate authority. The token needs the permissions `read` and `prove`, and `audit` for a copy.
     /// The monitor sets the verifier keys and the state file.
     pub connect: ConnectOptions,
+    /// How the folder of a database is opened. It is only read.
+    pub open: Options,
     /// A backup folder for an own copy of the data, which each round extends.
     pub copy: Option<PathBuf>,
     /// The name of the key with which the monitor signs each statement that it has found right. This needs `copy`. The folder then has
-    /// the public key in `auditor.key`, and the signatures in `audits`.
+    /// the public key in `audits.key`, and the signatures in `audits`.
     pub sign_as: Option<String>,
     /// The time after which a missing server or log is an alarm.
     pub patience: Duration,
@@ -50,6 +55,8 @@ impl MonitorOptions {
             keys,
             folder: folder.into(),
             connect: ConnectOptions::new(),
+            open: blockdb_storage::options(),
+            witnesses_min: 0,
             copy: None,
             sign_as: None,
             patience: Duration::from_secs(Self::PATIENCE_S.into()),
@@ -57,6 +64,14 @@ impl MonitorOptions {
             ignore: Vec::new(),
             erasure_delay: None,
             clock: Host::real().clock,
+        }
+    }
+
+    /// Connects to the server, or opens the folder of the database for reading.
+    pub fn open_database(&self) -> Result<Db> {
+        match self.url.contains("://") {
+            true => self.connect.connect(&self.url),
+            false => self.open.clone().create(false).read_only(true).open(&self.url),
         }
     }
 
@@ -72,10 +87,7 @@ impl MonitorOptions {
 
     /// Accepts the log after each one that was dropped on purpose. It need not continue the dropped one.
     pub(super) fn accept_successors(&mut self) -> Result<()> {
-        let successors = self.ignored_logs().map(|origin| {
-            let log = LogName::of(origin);
-            LogName { number: log.number.saturating_add(1), ..log }.to_string()
-        });
+        let successors = self.ignored_logs().map(|origin| successor(origin));
         for origin in successors.collect::<Vec<_>>() {
             self.keys.accept(Acceptance::of(&origin))?;
         }
@@ -86,4 +98,10 @@ impl MonitorOptions {
     pub(super) fn ignored_logs(&self) -> impl Iterator<Item = &String> {
         self.ignore.iter().filter(|ignored| ignored.contains('/'))
     }
+}
+
+/// The origin of the next log with the name of `origin`.
+pub(super) fn successor(origin: &str) -> String {
+    let log = LogName::of(origin);
+    LogName { number: log.number.saturating_add(1), ..log }.to_string()
 }

@@ -1,10 +1,12 @@
 //! One round of a monitor: asks the server for a checkpoint of each collection, and verifies the new leaves. It runs on a
 //! thread of its own and reports by messages, because a server can delay its answers for ever.
 
+mod explaining;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::PathBuf;
-use std::sync::Arc;
+
 use std::sync::mpsc::Sender;
 
 use blockdb::api::leaves::{SEARCHED_AT_ONCE, VerifiedLeaf};
@@ -12,17 +14,17 @@ use blockdb::api::witnessed::WitnessWait;
 use blockdb::hosting::CollectionId;
 use blockdb::hosting::backups::{Finding, Mirror};
 use blockdb::hosting::collections::SYSTEM_NAME;
-use blockdb::hosting::system::Clock;
+use blockdb::hosting::judge::{Judge, Judged, Reading, Sources, Watches, judge_time, kept};
+
 use blockdb::proof::answer::Statement;
 use blockdb::proof::keys::KeptCheckpoint;
-use blockdb::proof::{Checkpoint, LogName, Progress, VerifierKeys};
+use blockdb::proof::{Checkpoint, Leaf, LogName, Progress};
 use blockdb::{
-    BackupReport, Code, Collection, CollectionInfo, ConnectOptions, Db, Error, Observed, Options,
-    Result, Timestamp,
+    BackupReport, Code, Collection, CollectionInfo, Db, Error, Observed, Options, Result, Timestamp,
 };
 
-use super::judge::{Judge, Judged, Reading, Sources, judge_time};
-use super::rules::{Watches, kept};
+use super::MonitorOptions;
+use super::roots::Roots;
 
 /// Leaves that are verified before the progress is stored.
 const SLICE_LEAVES: u64 = 1 << 20;
@@ -33,13 +35,24 @@ const LEAF_BYTES: u64 = 200;
 /// The subject of failures of the copy. Names of collections have no spaces.
 const COPY: &str = "the copy";
 
+/// Receives verified leaves.
+type Visit<'a> = &'a mut dyn FnMut(Vec<Leaf>) -> Result<()>;
+
 /// A message of a round.
 #[derive(Debug)]
 pub enum Found {
     /// The server has answered the request of a checkpoint.
     Signed,
-    /// The server also signs with a newer key than the trusted ones. `id` is its id in one of the logs.
-    NewerKey { id: u32 },
+    /// The server also signs with a newer key than the trusted ones. `line` is that key, as the operator knows it.
+    NewerKey { line: String },
+    /// The server lists a collection that the user ignores.
+    Ignored { collection: String },
+    /// This log does not continue the verified one of its name.
+    Replacing { origin: String },
+    /// The server does not list the collection of this known log.
+    Missing { origin: String },
+    /// A witness has signed a log at this time.
+    Witnessed { time_us: i64 },
     /// The server has sent leaves with this number of bytes, and they are right.
     Progress { bytes: u64 },
     /// The first `size` leaves of a log are verified. `is_newest` if its checkpoint has no more.
@@ -67,21 +80,16 @@ pub enum Found {
 }
 
 /// The task of a round.
-#[derive(Debug)]
 pub struct Task {
-    pub url: String,
     /// With the verifier keys and the state file.
-    pub options: ConnectOptions,
-    /// The keys in `options`.
-    pub keys: VerifierKeys,
+    pub options: MonitorOptions,
+    /// Whether the folder is that of an auditor. The round then also follows the reserved logs, and keeps the roots of all.
+    pub is_of_auditor: bool,
     /// The number of verified leaves of each log, by origin.
     pub sizes: BTreeMap<String, u64>,
     /// Whether the state file exists. The checkpoints in `keys` can be older than `sizes`.
     pub has_checkpoints: bool,
-    /// Names of collections that are not verified.
-    pub ignored: Vec<String>,
-    /// The folder of the copy.
-    pub copy: Option<PathBuf>,
+
     /// The rules and the waiting removals of each collection.
     pub watches: Watches,
     /// The time for which the copy keeps all removed documents.
@@ -90,8 +98,6 @@ pub struct Task {
     pub listed_us: i64,
     /// When the round has begun.
     pub begun_us: i64,
-    /// The clock of the monitor.
-    pub clock: Arc<dyn Clock>,
 }
 
 /// A round in progress.
@@ -110,7 +116,7 @@ struct Running<'a> {
 impl Task {
     /// Runs the round. It ends early when the receiver of its messages is gone.
     pub fn run(&self, found: &Sender<Found>) {
-        let listed = self.options.connect(&self.url).and_then(|db| Ok((db.collections("")?, db)));
+        let listed = self.options.open_database().and_then(|db| Ok((db.collections("")?, db)));
         let ended = listed.and_then(|(listed, db)| {
             let judge = Judge {
                 watches: self.watches.clone(),
@@ -142,7 +148,16 @@ impl Running<'_> {
         let mut copied = self.open_copy();
         // All checkpoints come first, so that the witnesses sign them at the same time.
         let mut signed = Vec::new();
-        for info in listed.iter().filter(|info| !self.task.ignored.contains(&info.name)) {
+        let mut reserved = self.db.collections("_")?;
+        let mut followed = listed.to_vec();
+        if self.task.is_of_auditor {
+            followed.extend(reserved.iter().cloned());
+        }
+        for info in &followed {
+            if self.task.options.ignore.contains(&info.name) {
+                self.report(Found::Ignored { collection: info.name.clone() })?;
+                continue;
+            }
             signed.push((info, self.db.collection(&info.name).checkpoint_verified()));
             self.report(Found::Signed)?;
         }
@@ -150,12 +165,12 @@ impl Running<'_> {
         let own = newest.clone().next().map(|it| database_of(it.checkpoint.checkpoint()));
         let is_kept = |own: &&str| self.kept().any(|it| database_of(&it.checkpoint) == *own);
         self.database = own.filter(is_kept).map(str::to_owned);
-        if let Some(id) = newest.find_map(|observed| observed.checkpoint.newer_key_id()) {
-            self.report(Found::NewerKey { id })?;
+        if newest.any(|observed| observed.checkpoint.newer_key_id().is_some()) {
+            let line = self.newer_key()?.unwrap_or_else(|| "that it does not list".to_owned());
+            self.report(Found::NewerKey { line })?;
         }
         // `_system` shows which collections exist, so a second history of it can hide one.
-        let needs_witnesses = self.task.keys.witnesses_min() > 0;
-        let mut reserved = self.db.collections("_")?;
+        let needs_witnesses = self.task.options.keys.witnesses_min() > 0;
         if reserved.is_empty() {
             self.report(Found::Limited("the token cannot read _system"))?;
         }
@@ -171,11 +186,15 @@ impl Running<'_> {
             .map(|info| self.db.collection(&info.name))
             .map(|it| (it.checkpoint_verified(), it))
             .collect();
-        let wait = WitnessWait::begin(true);
+        let wait = WitnessWait::begin(!self.db.is_embedded());
         for (observed, collection) in reserved {
             // The copy reports a checkpoint that it cannot verify.
             let Ok(observed) = observed else { continue };
-            match wait.require(&collection, &self.task.keys, observed.checkpoint.checkpoint()) {
+            match wait.require(
+                &collection,
+                &self.task.options.keys,
+                observed.checkpoint.checkpoint(),
+            ) {
                 Ok(()) => {}
                 // A witness can accept only some logs of a database.
                 Err(error) if self.copy.is_none() && error.code() == Code::Unverified => {
@@ -190,13 +209,26 @@ impl Running<'_> {
             let verified = observed.and_then(|observed| {
                 let collection = self.db.collection(&info.name);
                 self.compare_with_file(&info.name, &observed)?;
-                wait.require(&collection, &self.task.keys, observed.checkpoint.checkpoint())?;
+                if !info.name.starts_with('_') {
+                    wait.require(
+                        &collection,
+                        &self.task.options.keys,
+                        observed.checkpoint.checkpoint(),
+                    )?;
+                    self.report_witnesses(&collection)?;
+                }
                 self.verify_leaves(info, &observed)
             });
             let collection = info.name.clone();
-            self.report(verified.unwrap_or_else(|error| Found::Failed { collection, error }))?;
+            self.report(match verified {
+                Ok(verified) => verified,
+                Err(error) => {
+                    Found::Failed { error: self.explain(&collection, error)?, collection }
+                }
+            })?;
         }
-        self.compare_unlisted(listed)?;
+        self.report_missing(&followed)?;
+        self.compare_unlisted(&followed)?;
         if copied.is_ok() {
             let ignored = self.copy_ignored(listed);
             copied = self.finish_copy().and_then(|report| ignored.map(|()| report));
@@ -214,13 +246,13 @@ impl Running<'_> {
         let is_own = |it: &&KeptCheckpoint| {
             self.database.as_deref().is_none_or(|own| database_of(&it.checkpoint) == own)
         };
-        self.task.keys.checkpoints().iter().filter(is_own)
+        self.task.options.keys.checkpoints().iter().filter(is_own)
     }
 
     /// Checks that the log of the collection `name` contains the checkpoints that the auditor's file has of it. `shown` is its newest
     /// checkpoint.
     fn compare_with_file(&self, name: &str, shown: &Observed) -> Result<()> {
-        let (keys, shown) = (&self.task.keys, shown.checkpoint.checkpoint());
+        let (keys, shown) = (&self.task.options.keys, shown.checkpoint.checkpoint());
         for kept in self.kept().filter(|kept| kept.checkpoint != *shown) {
             let log = LogName::of(&kept.checkpoint.origin);
             if log.collection() == name && !keys.separates(log, LogName::of(&shown.origin)) {
@@ -235,14 +267,16 @@ impl Running<'_> {
 
     /// Compares the checkpoints in the auditor's file whose collections the server has not listed: reserved ones, and missing ones.
     fn compare_unlisted(&self, listed: &[CollectionInfo]) -> Result<()> {
-        let (kept, ignored) = (self.kept(), &self.task.ignored);
+        let (kept, ignored) = (self.kept(), &self.task.options.ignore);
         let origins = kept.map(|it| &it.checkpoint.origin).filter(|it| !ignored.contains(it));
         for name in origins.map(|it| LogName::of(it).collection()).collect::<BTreeSet<_>>() {
             if listed.iter().map(|info| &info.name).chain(ignored).all(|other| other != name) {
                 let shown = self.db.collection(name).checkpoint_verified();
                 if let Err(mut error) = shown.and_then(|shown| self.compare_with_file(name, &shown))
                 {
-                    if matches!(error.code(), Code::PermissionDenied | Code::CollectionNotFound) {
+                    if !self.task.is_of_auditor
+                        && matches!(error.code(), Code::PermissionDenied | Code::CollectionNotFound)
+                    {
                         error = error.note("your file has a checkpoint of it; if your token is not for it, add --ignore");
                     }
                     self.report(Found::Failed { collection: name.to_owned(), error })?;
@@ -276,7 +310,8 @@ impl Running<'_> {
         let (origin, newest) = (&checkpoint.origin, checkpoint.size);
         let id = id_of(info)?;
         let copied = self.copy.as_ref().map(|copy| copy.size(id));
-        let is_only_copied = info.name.starts_with('_') || self.task.ignored.contains(&info.name);
+        let is_only_copied = info.name.starts_with('_') && !self.task.is_of_auditor
+            || self.task.options.ignore.contains(&info.name);
         let stored = self.task.sizes.get(origin).copied().filter(|_| !is_only_copied);
         let is_continued = self.task.has_checkpoints && observed.progress.is_some();
         let known = match stored {
@@ -297,18 +332,31 @@ impl Running<'_> {
         }
         // The last leaf of the copy is read again. It shows whether the copy has the same history.
         let size = copied.map_or(known, |copied| copied.saturating_sub(1).min(known));
+        let leaves = |seqs, visit: Visit<'_>| collection.visit_leaves(origin, seqs, visit);
         let mut size =
-            size.min(self.judge.resume(id, &collection, origin, newest, is_continued)?);
+            size.min(self.judge.resume(id, &info.name, &leaves, origin, newest, is_continued)?);
+        let mut roots = self
+            .task
+            .is_of_auditor
+            .then(|| Roots::open(&self.task.options.folder, origin))
+            .transpose()?;
+        if let Some(roots) = &mut roots {
+            if !is_continued {
+                roots.forget();
+            }
+            size = size.min(roots.size());
+        }
         loop {
             let end_seq = newest.min(size + SLICE_LEAVES);
             let mut reading = self.judge.begin(id, &info.name);
-            let read = self.read(&collection, origin, size..end_seq, &mut reading);
+            let read = self.read(&collection, origin, size..end_seq, &mut reading, &mut roots);
             if read.is_ok() && end_seq == newest {
                 reading.note_end(self.task.begun_us);
             }
             // The copy also has the leaves before a failure.
             let judged = self.judge(&collection, origin, reading);
             read.and(judged)?;
+            roots.iter_mut().try_for_each(|roots| roots.store(checkpoint))?;
             size = end_seq;
             let verified = Found::Verified {
                 collection: info.name.clone(),
@@ -332,6 +380,7 @@ impl Running<'_> {
         origin: &str,
         seqs: Range<u64>,
         reading: &mut Reading,
+        roots: &mut Option<Roots>,
     ) -> Result<()> {
         for leaves in collection.leaves_verified(seqs.start, seqs.end)? {
             let leaves = leaves?;
@@ -343,7 +392,8 @@ impl Running<'_> {
                 false => leaves.iter().map(|leaf| LEAF_BYTES + body(leaf)).sum(),
             };
             for verified in leaves {
-                reading.note(&verified)?;
+                reading.note(&verified.leaf, verified.opening.as_ref().map(|(_, body)| body))?;
+                roots.iter_mut().for_each(|roots| roots.add(&verified.leaf));
                 if self.copy.as_ref().is_some_and(|copy| copy.is_contradicted_by(&verified.leaf)) {
                     self.close_outdated_copy(origin);
                 }
@@ -364,10 +414,11 @@ impl Running<'_> {
     fn judge(&mut self, collection: &Collection, origin: &str, reading: Reading) -> Result<()> {
         let found = self.found;
         let progress = |leaves| report(found, Found::Progress { bytes: leaves * LEAF_BYTES });
-        let (copy, now_us) = (self.copy.as_ref(), self.task.clock.wall_us());
+        let (copy, now_us) = (self.copy.as_ref(), self.task.options.clock.wall_us());
+        let leaves = |seqs, visit: Visit<'_>| collection.visit_leaves(origin, seqs, visit);
         let judged = self
             .judge
-            .conclude(reading, &Sources { collection, origin, copy, now_us, progress: &progress });
+            .conclude(reading, &Sources { leaves: &leaves, copy, now_us, progress: &progress });
         let reported = judged.and_then(|judged| self.report(Found::Judged(judged)));
         if reported.is_err() && self.copy.take().is_some() {
             let detail = format!(
@@ -383,8 +434,9 @@ impl Running<'_> {
     /// failure.
     fn copy_ignored(&mut self, listed: &[CollectionInfo]) -> Result<()> {
         let (task, mut copied) = (self.task, Ok(()));
-        for info in
-            listed.iter().filter(|info| task.copy.is_some() && task.ignored.contains(&info.name))
+        for info in listed
+            .iter()
+            .filter(|info| task.options.copy.is_some() && task.options.ignore.contains(&info.name))
         {
             copied = copied.and(self.verify(info).map(drop).map_err(|error| {
                 let name = &info.name;
@@ -398,7 +450,7 @@ impl Running<'_> {
     }
 
     fn open_copy(&mut self) -> Result<Option<BackupReport>> {
-        if let Some(dir) = &self.task.copy {
+        if let Some(dir) = &self.task.options.copy {
             let system = self.db.collection(SYSTEM_NAME).describe().map_err(|error| {
                 error.note("a copy needs a token with the permission `audit`, to read _system")
             })?;
@@ -427,7 +479,7 @@ impl Running<'_> {
         let Some(copy) = &self.copy else { return Ok(()) };
         let id = id_of(info)?;
         let mut report = |findings: Vec<Finding>| {
-            let (log, now_us) = (copy.log(id), self.task.clock.wall_us());
+            let (log, now_us) = (copy.log(id), self.task.options.clock.wall_us());
             let findings = findings.into_iter().map(|it| judge_time(it, &log, now_us));
             let findings = findings.collect::<Result<_>>()?;
             self.report(Found::Audited { collection: info.name.clone(), findings })
@@ -466,7 +518,7 @@ impl Running<'_> {
                 listed.iter().try_for_each(|info| self.audit(info))?;
                 let Some(copy) = self.copy.take() else { return Ok(None) };
                 let (report, state) = copy.finish_keeping(kept(&self.judge.watches))?;
-                if let Some((copy, state)) = self.task.copy.clone().zip(state) {
+                if let Some((copy, state)) = self.task.options.copy.clone().zip(state) {
                     self.report(Found::Kept { copy, state })?;
                 }
                 return Ok(Some(report));

@@ -3,11 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use blockdb::hosting::judge::Watches;
 use blockdb::proof::{Assessment, LogName, Standing};
 use blockdb::{Code, Error, Timestamp};
 use serde::{Deserialize, Serialize};
-
-use super::rules::Watches;
 
 /// The subject of failures that concern no single log. Names of collections have no spaces.
 pub const SERVER: &str = "the server";
@@ -123,6 +122,11 @@ impl State {
         let unchecked = self.logs.remove(origin).map(|log| log.unchecked).unwrap_or_default();
         self.logs
             .insert(origin.to_owned(), Log { collection: collection.to_owned(), size, unchecked });
+    }
+
+    /// Whether the last round has verified the log `origin`.
+    pub fn is_verified(&self, origin: &str) -> bool {
+        self.logs.contains_key(origin) && !self.failures.contains_key(origin)
     }
 
     /// Stores that the statements at `seqs` could not be audited. The webhook gets a message, but no alarm stays open.
@@ -306,17 +310,18 @@ impl State {
         for Alarm { kind, subject, detail, since, .. } in open() {
             let (topic, standing) = match kind {
                 Kind::Contradiction => ("history", Standing::Failed),
-                Kind::Retention => ("erasures", Standing::Failed),
+                Kind::Retention => ("rules", Standing::Failed),
                 Kind::Absence | Kind::Unchecked | Kind::Erasure => ("history", Standing::Open),
             };
+            let subject = LogName::of(subject).collection();
             assessment.require(topic, standing, format!("{subject}, since {since}: {detail}"));
         }
         for (subject, failure) in &self.failures {
-            if open().all(|alarm| alarm.subject != *subject) {
+            if open().all(|alarm| alarm.subject != *subject || alarm.detail != failure.why) {
                 assessment.require(
                     "history",
                     Standing::Open,
-                    format!("{subject}: {}", failure.why),
+                    format!("{}: {}", LogName::of(subject).collection(), failure.why),
                 );
             }
         }

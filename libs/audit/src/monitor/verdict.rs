@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use blockdb::proof::{Assessment, Standing};
+use blockdb::hosting::judge::{Event, Judged, describe_replacement};
+use blockdb::proof::{Assessment, LogName, Standing};
 use blockdb::{Error, Result, Timestamp};
 
-use super::judge::{Event, Judged};
-use super::{Level, Monitor};
+use super::{Level, Monitor, Purpose};
 
 impl Monitor {
     /// The verdict of the last round, with the alarms that are still open.
@@ -30,16 +30,32 @@ impl Monitor {
     }
 
     /// Ends the verdict of a round that has verified `logs` logs.
-    pub(super) fn conclude_verdict(&mut self, logs: usize, leaves: u64) {
+    pub(super) fn conclude_verdict(&mut self, logs: usize, is_first: bool) -> Result<()> {
         let (mut verdict, keys) = (std::mem::take(&mut self.found), &self.options.keys);
-        let text = format!("{logs} logs are verified, with {leaves} new leaves");
+        let has_losses = self
+            .settings
+            .as_ref()
+            .is_some_and(|it| !it.accepted.replacing.is_empty() || !it.accepted.dropped.is_empty());
+        let text = match is_first {
+            false if has_losses => {
+                "the database still has all that you have verified before, apart from the losses that you have accepted"
+            }
+            true => {
+                "this is the first state that your folder remembers, and later ones must continue it"
+            }
+            false => "the database still has all that you have verified before",
+        };
         verdict.require("history", Standing::Proven, text);
         if logs == 0 {
             verdict.mention("history", Standing::Open, "no collection was verified");
         } else if keys.witnesses_min() > 0 {
             let required = keys.witnesses_min();
-            let text =
-                format!("the required witnesses ({required}) have signed {logs} of the logs");
+            let last =
+                self.witnessed_us.map(|it| format!(", last at {}", Timestamp::from_micros(it)));
+            let text = format!(
+                "the required witnesses ({required}) have signed the verified collections{}",
+                last.unwrap_or_default()
+            );
             verdict.require("witnesses", Standing::Proven, text);
         } else if keys.witness_count() > 0 {
             let text = "the witnesses in your file were not checked; add the line `witnesses 1` to require one";
@@ -53,11 +69,43 @@ impl Monitor {
             verdict.limit("erasures", Standing::Proven, text);
         }
         if self.memory.state.watches.values().flat_map(|it| &it.waiting).any(|it| it.has_alarm) {
-            let text =
-                "a reported removal is still open; examine it, and then add --acknowledge once";
+            let how = if self.settings.is_some() {
+                "run `blockdb auditor accept`"
+            } else {
+                "add --acknowledge once"
+            };
+            let text = format!("a reported removal is still open; examine it, and then {how}");
             verdict.require("erasures", Standing::Open, text);
         }
+        let state = &self.memory.state;
+        for watch in state.watches.values().filter(|it| state.is_verified(&it.origin)) {
+            let log = LogName::of(&watch.origin);
+            if log.number > 1 && !log.collection().starts_with('_') {
+                let is_accepted = keys.separates(LogName { number: log.number - 1, ..log }, log);
+                let add = if is_accepted { Assessment::limit } else { Assessment::mention };
+                add(
+                    &mut verdict,
+                    "restores",
+                    Standing::Open,
+                    describe_replacement(log.collection(), watch),
+                );
+            }
+        }
+        if let Some(settings) = &mut self.settings {
+            settings.sift(&mut verdict);
+            if self.purpose != Purpose::Check {
+                settings.store(&self.options.folder)?;
+            }
+        }
+        // A monitor that keeps running prints no verdict, so its log names each replaced log once.
+        for warning in verdict
+            .warnings()
+            .filter(|it| it.topic == "restores" && !self.concluded.requirements.contains(it))
+        {
+            self.log(Level::Warning, &warning.text);
+        }
         self.concluded = verdict;
+        Ok(())
     }
 
     /// Stores, logs and raises the result for some leaves.
@@ -67,7 +115,7 @@ impl Monitor {
         let (mut broken, mut lawful) = (BTreeMap::new(), BTreeMap::new());
         for (name, event) in events {
             match event {
-                Event::Happened(text) => {
+                Event::Happened(text) | Event::Released(text) => {
                     self.log(Level::Info, &format!("{name}: {text}"));
                     self.found.limit("erasures", Standing::Proven, format!("{name}: {text}"));
                     lawful.entry(name).or_insert((text, 0)).1 += 1;
@@ -102,6 +150,20 @@ impl Monitor {
             raised.extend(self.memory.state.note_broken_rule(name, detail, self.memory.now_us()));
         }
         if is_urgent { self.announce(&raised) } else { Ok(()) }
+    }
+
+    /// Warns of a key rotation. `line` is the new key.
+    pub(super) fn note_newer_key(&mut self, line: &str) {
+        let how = if self.settings.is_some() {
+            " with `blockdb auditor init --verifier-key KEY`"
+        } else {
+            ""
+        };
+        let text = format!(
+            "the server also signs with the key {line}, which is not in your verifier keys: it has begun a \
+             key rotation; confirm the new key with its operator, and add it{how} before the old one stops signing"
+        );
+        self.note_open("keys", text, false);
     }
 
     /// Logs something that the round has not proven. It prevents success if it `is_required`.

@@ -54,9 +54,17 @@ pub fn assess(
             reader.assess_result(&mut assessment, verdict, asked)?
         }
         (Completeness::Period(verdict), _) => {
-            reader.assess_period(&mut assessment, verdict, asked.is_some())
+            reader.assess_period(&mut assessment, verdict, asked.is_some());
+            verdict.period.require(&mut assessment, asked.unwrap_or_default());
         }
-        (Completeness::NotClaimed, None) => assessment.incomplete(),
+        (Completeness::NotClaimed, None) => {
+            let text = "the file does not prove that these records are all: others may match, and later revisions may exist";
+            assessment.limit("coverage", Standing::Open, text);
+            if file.remarks.as_of.is_some() {
+                let text = "its maker says that the file shows an earlier state, so its records can have changed since";
+                assessment.mention("coverage", Standing::Open, text);
+            }
+        }
         (Completeness::NotClaimed, Some(_)) => {
             let text = "the records are proven, but the file has no completeness proof, so it does not show that they are all";
             assessment.require("completeness", Standing::Open, text);
@@ -78,6 +86,14 @@ fn assess_signers(
     reader: &Reader<'_>,
     completeness: &Completeness,
 ) -> Result<()> {
+    let mut warned = Assessment::default();
+    notes(file, completeness)?.iter().for_each(|note| warned.signers(reader.keys, note));
+    assessment.requirements.extend(warned.requirements.pop());
+    Ok(())
+}
+
+/// The signed checkpoints of all proofs of a file.
+pub fn notes(file: &EvidenceFile, completeness: &Completeness) -> Result<BTreeSet<String>> {
     let mut notes = BTreeSet::new();
     for receipt in &file.receipts {
         notes.insert(TlogProof::parse(&Receipt::read(receipt)?.proof)?.checkpoint);
@@ -87,10 +103,7 @@ fn assess_signers(
         (Completeness::Period(_), Some(proof)) => Some(period::decode(proof)?.checkpoint),
         _ => None,
     });
-    let mut warned = Assessment::default();
-    notes.iter().for_each(|note| warned.signers(reader.keys, note));
-    assessment.requirements.extend(warned.requirements.pop());
-    Ok(())
+    Ok(notes)
 }
 
 /// The larger of the anchor and the checkpoint of the answer. A checkpoint that is consistent with it is consistent with both.

@@ -1,5 +1,6 @@
 //! Evidence files of provable collections.
 
+use blockdb::api::witnessed::Recipient;
 use blockdb::proof::answer::{Answer, AnswerVerdict, Form};
 use blockdb::proof::{CheckOptions, Receipt};
 use blockdb::{Code, CollectionOptions, Document, EraseOptions, ProveFindOptions, Timestamp, doc};
@@ -48,6 +49,8 @@ fn large() -> Selection {
 fn page(file: &EvidenceFile) -> String {
     evidence_page(&file.remarks, file.answer.as_deref(), &file.receipts)
 }
+
+const ANYONE: Recipient<'_> = Recipient { keys: None, is_served: false };
 
 #[test]
 fn a_file_has_the_answer_to_a_range_a_key_a_history_and_an_earlier_position() {
@@ -113,11 +116,11 @@ fn after_writes_between_the_query_and_the_answer_the_file_has_the_records_of_the
     for (key, total) in [("o-2", 5), ("o-4", 50), ("o-5", 26)] {
         shop.orders.put(key, doc! { "total": total }, None).unwrap();
     }
-    let evidence = complete(&shop.db, "orders", &large(), found, (NOW, false)).unwrap();
+    let evidence = complete(&shop.db, "orders", &large(), found, NOW, ANYONE).unwrap();
     assert_eq!(evidence.unanswered, None);
     assert_eq!(shop.shown(&evidence.html), ["o-4/1", "o-1/2", "o-5/1"]);
 
-    let evidence = complete(&shop.db, "orders", &limited, within_limit, (NOW, false)).unwrap();
+    let evidence = complete(&shop.db, "orders", &limited, within_limit, NOW, ANYONE).unwrap();
     assert!(evidence.unanswered.unwrap().detail.contains("the limit"));
     assert_eq!(shop.shown(&evidence.html), ["o-1/2", "o-2/1"]);
 }

@@ -9,6 +9,7 @@ mod columns;
 mod extended_json;
 mod format;
 mod gaps;
+mod given;
 mod layout;
 mod options;
 mod packed;
@@ -36,6 +37,7 @@ use salvage::Salvage;
 use selection::Selected;
 
 pub use format::FileFormat;
+pub use given::write_records;
 pub use options::ExportOptions;
 pub use table::write_table;
 

@@ -26,7 +26,7 @@ use super::replacement::Replacement;
 use super::tlog_proof::TlogProof;
 use super::{Cosigner, Hash, hash_leaf, violation};
 use crate::bugs::bug;
-use crate::error::{Code, Error, Result};
+use crate::error::{Code, Error, Reason, Result};
 use crate::text::refuse_file_name;
 
 /// Requirements of the caller in addition to a valid receipt.
@@ -246,7 +246,8 @@ fn check_leaf<'a>(
 
 fn expect_key(key: &str, options: CheckOptions<'_>) -> Result<()> {
     match options.key.filter(|expected| *expected != key) {
-        Some(expected) => Err(violation(format!("expected the key {expected:?}, found {key:?}"))),
+        Some(expected) => Err(violation(format!("expected the key {expected:?}, found {key:?}"))
+            .with_reason(Reason::OtherQuestion)),
         None => Ok(()),
     }
 }

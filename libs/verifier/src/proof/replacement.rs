@@ -68,6 +68,22 @@ impl Replacement {
         }
     }
 
+    /// How the log began, for a reader who does not know the names of logs.
+    pub fn in_words(&self) -> String {
+        match self {
+            Replacement::Restored { time, .. } => format!(
+                "the collection was restored from a backup at {time}, which loses what was stored after that backup"
+            ),
+            Replacement::Recovered { time, .. } => format!(
+                "the collection was recovered from one replica at {time}, which can lose the last records before that"
+            ),
+            Replacement::Created { .. } => {
+                "the collection began empty, in the place of an earlier one of its name".to_owned()
+            }
+            Replacement::Unknown => "the collection was restored or created again".to_owned(),
+        }
+    }
+
     /// Reads the statement in the signed `note` of `checkpoint`. `None` for the first log of a name.
     pub(super) fn of(note: &str, checkpoint: &Checkpoint) -> Result<Option<Self>> {
         let log = LogName::of(&checkpoint.origin);

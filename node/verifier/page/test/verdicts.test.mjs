@@ -10,8 +10,7 @@ import {
   choose,
   close,
   path,
-  read,
-  withPage,
+  read, state, withPage,
   write,
 } from './browser.mjs'
 
@@ -40,11 +39,11 @@ evidence('true', 'connected.html', '--verifier-key', 'auditor.key')
 evidence('true', 'period.html', '--since', '1h', '--verifier-key', 'auditor.key')
 
 const CASES = [
-  ['period.html', 'auditor.key', 'proven', 0, /No other record matches: .* needs no audit/],
+  ['period.html', 'auditor.key', 'proven', 0, /The file has every record and revision stored/],
   ['connected.html', 'auditor.key', 'proven', 0, /The log only grew since your checkpoint/],
   ['plain.html', 'auditor.key', 'open', 1, /It is not compared with your checkpoint/],
   ['fork.html', 'auditor.key', 'other-history', 3, /contradicts your checkpoint/],
-  ['fork.html', 'named.key', 'warned', 0, /^The witness w1\.example has not signed/],
+  ['fork.html', 'named.key', 'warned', 0, /warning below\s+Warning The witness w1\.example has not signed/],
   ['fork.html', 'required.key', 'open', 1, /proof is missing[^]*but 1 are required/],
 ]
 
@@ -85,3 +84,24 @@ test('a file that is complete up to a time in the future is not proven', () =>
     assert.match(await page.locator('#verdict').innerText(), /in the future/)
     assert.doesNotMatch(await page.locator('main').innerText(), /^Complete up to/m)
   }))
+
+test('a page requires the collection, the period and the filter that its reader has asked for', async () => {
+  evidence('true', 'march.html', '--since', '2001-03-01', '--until', '2001-03-31')
+  evidence('true', 'unfinished.html', '--since', '2001-03-01', '--until', '2999-03-31')
+  const march = { since: '2001-03-01', until: '2001-03-31' }
+  for (const [file, asked, expected] of [
+    ['march.html', { ...march, collection: 'pay' }, 'proven'],
+    ['march.html', { ...march, collection: 'orders' }, 'other-query'],
+    ['march.html', { ...march, until: '2001-03-31+01:00' }, 'other-query'],
+    ['march.html', { since: 'March' }, 'unclear'],
+    ['unfinished.html', { ...march, until: '2999-03-31' }, 'open'],
+    ['plain.html', { filter: '{}' }, 'proven'],
+    ['plain.html', { filter: '{"$key": "p-1"}' }, 'other-query'],
+  ]) {
+    await withPage(file, async page => {
+      await choose(page, 'key', 'log.key')
+      for (const [name, text] of Object.entries(asked)) await page.fill(`[name=${name}]`, text)
+      assert.equal(await state(page), expected, `${file} ${JSON.stringify(asked)}`)
+    })
+  }
+})

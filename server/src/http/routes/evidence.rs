@@ -1,12 +1,17 @@
 //! The route that returns records with their receipts as one HTML file.
 
+use std::collections::BTreeMap;
+
 use axum::http::header::{CACHE_CONTROL, CONTENT_DISPOSITION};
 use axum::http::{HeaderName, Method};
+use blockdb::api::witnessed::Recipient;
 use blockdb::hosting::system::Host;
+use blockdb::proof::VerifierKeys;
 use blockdb::{Code, Error, Result, Timestamp};
-use blockdb_evidence::{Selection, collect_served};
+use blockdb_evidence::{Selection, collect_for};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::json;
+use serde_json::value::RawValue;
 
 use super::queries::{Fields, Query, filter};
 use crate::app::App;
@@ -41,6 +46,7 @@ pub fn routes() -> Vec<Route> {
             "as_of?": or_null(schema::time()),
             "as_of_seq?": schema::optional_count(),
             "all_revisions?": flag(),
+            "verifier_key?": or_null(schema::text()),
         })))
         .gives_as(200, "The evidence file, as an attachment.", "text/html", schema::text())
         .fails(&[
@@ -49,6 +55,8 @@ pub fn routes() -> Vec<Route> {
             Code::Conflict,
             Code::ReadOnly,
             Code::Unsupported,
+            Code::Unverified,
+            Code::IntegrityViolation,
         ]),
     ]
 }
@@ -76,14 +84,32 @@ fn selection(body: &str) -> Result<Selection> {
     })
 }
 
+/// Reads the selection, and the field `verifier_key` with the text of the reader's file.
+fn request(body: &str) -> Result<(Selection, Option<VerifierKeys>)> {
+    let mut fields: BTreeMap<String, &RawValue> = parse(body)?;
+    let Some(file) = fields.remove("verifier_key") else { return Ok((selection(body)?, None)) };
+    let text: Option<String> = parse(file.get())?;
+    let keys = text
+        .map(|text| VerifierKeys::of_file("verifier_key".as_ref(), Some(text.as_bytes())))
+        .transpose()?;
+    let query = serde_json::to_string(&fields).expect("the fields were read from JSON");
+    Ok((selection(&query)?, keys))
+}
+
 async fn make_evidence(mut call: Call) -> Answer {
     let (body, name) = (call.text().await?, call.path("collection"));
-    let selection = call.convert(body.len(), move || selection(&body)).await?;
+    let (selection, keys) = call.convert(body.len(), move || request(&body)).await?;
     let now = Timestamp::from_micros(Host::real().clock.wall_us());
     let evidence = call
         .run(move |app: &App| {
-            let asks_witnesses = app.attesting().is_some_and(|it| !it.witnesses.load().is_empty());
-            collect_served(&app.db, &name, &selection, now, asks_witnesses)
+            let is_served = app.attesting().is_some_and(|it| !it.witnesses.load().is_empty());
+            collect_for(
+                &app.db,
+                &name,
+                &selection,
+                now,
+                Recipient { keys: keys.as_ref(), is_served },
+            )
         })
         .await?;
     let response = typed("text/html; charset=utf-8", evidence.html);

@@ -22,6 +22,12 @@ use crate::output::{Columns, Output};
 /// The options that only an answer can satisfy.
 #[derive(Args, Debug)]
 pub struct Required {
+    /// End of the required period. A day counts to its end
+    #[arg(long, value_name = "TIME", value_parser = parsed(When::parse))]
+    until: Option<When>,
+    /// Time zone in which days begin, such as Europe/Zurich [default: UTC]
+    #[arg(long, value_name = "ZONE")]
+    time_zone: Option<String>,
     /// Required filter of a completeness proof
     #[arg(long, value_name = "JSON", conflicts_with = "key")]
     filter: Option<String>,
@@ -29,7 +35,7 @@ pub struct Required {
     #[arg(long, requires = "key", conflicts_with_all = ["history", "totals", "sum"])]
     newest: bool,
     /// Require all revisions of the key; with --filter or --key, the default is the newest ones
-    #[arg(long, conflicts_with_all = ["totals", "sum"])]
+    #[arg(long, visible_alias = "all-revisions", conflicts_with_all = ["totals", "sum"])]
     history: bool,
     /// Require totals instead of records
     #[arg(long)]
@@ -43,7 +49,7 @@ pub struct Required {
     /// Time up to which the result must be complete, such as 15m, 2026-03-31 (to its end, in UTC) or 2026-03-31T12:00:00Z
     #[arg(long, value_name = "TIME", value_parser = parsed(When::parse))]
     complete_until: Option<When>,
-    /// Public key of a monitor, or its file auditor.key, that must have audited the proof's statement
+    /// Public key of a monitor, or its file audits.key, that must have audited the proof's statement
     #[arg(long, value_name = "KEY|FILE", requires = "audits")]
     auditor: Option<String>,
     /// The file audits of this monitor
@@ -55,8 +61,10 @@ pub struct Required {
 }
 
 impl Required {
-    pub fn is_given(&self) -> bool {
-        self.filter.is_some()
+    /// `since` is the beginning of the required period.
+    pub fn is_given(&self, since: Option<When>) -> bool {
+        since.or(self.until).is_some()
+            || self.filter.is_some()
             || self.newest
             || self.history
             || self.totals
@@ -68,10 +76,10 @@ impl Required {
     }
 
     /// Fails if one is given for a receipt. It must not look as if it held.
-    pub fn refuse(&self) -> blockdb::Result<()> {
-        match self.is_given() {
+    pub fn refuse(&self, since: Option<When>) -> blockdb::Result<()> {
+        match self.is_given(since) {
             true => Err(Error::invalid(
-                "--newest, --filter, --history, --totals, --sum, --as-of-seq, --complete-until, --auditor and --expect need a completeness proof, and this file is not one; \
+                "a period, --newest, --filter, --history, --totals, --sum, --as-of-seq, --complete-until, --auditor and --expect need a completeness proof, and this file is not one; \
                  request it with `blockdb prove --filter` or `--newest`",
             )),
             false => Ok(()),
@@ -80,7 +88,7 @@ impl Required {
 
     /// The time of `--complete-until`.
     pub fn complete_until_us(&self) -> blockdb::Result<Option<i64>> {
-        let (_, until) = Period::new(None, self.complete_until, None).times()?;
+        let (_, until) = Period::new(None, self.complete_until, self.time_zone.clone()).times()?;
         Ok(until.map(|time| time.micros()))
     }
 
@@ -88,10 +96,18 @@ impl Required {
     pub fn with_options<T>(
         &self,
         keys: &VerifierKeys,
+        since: Option<When>,
         log: CheckOptions<'_>,
         check: impl FnOnce(AnswerOptions<'_>) -> Outcome<T>,
     ) -> Outcome<T> {
-        let filter = self.filter.as_deref().map(parse_filter).transpose()?;
+        let mut filter = self.filter.as_deref().map(parse_filter).transpose()?;
+        let period = Period::new(since, self.until, self.time_zone.clone());
+        // A period has all its revisions.
+        let history = self.history
+            || !period.is_open() && filter.is_none() && !self.totals && self.sum.is_none();
+        if !period.is_open() {
+            filter = Some(period.narrow_object(filter.unwrap_or_default())?);
+        }
         let filter = filter.as_ref().map(Document::from_value).transpose()?;
         let (auditor, receipt) = (self.auditor()?, self.receipt(keys)?);
         let options = AnswerOptions {
@@ -103,7 +119,7 @@ impl Required {
             auditor: auditor.as_ref().map(|(key, audits)| Auditor { key, audits }),
             expect: receipt.as_ref(),
         };
-        check(options.with_form(self.history, self.totals)?)
+        check(options.with_form(history, self.totals)?)
     }
 
     /// The auditor's key and audits.
@@ -149,7 +165,7 @@ impl Check {
         let state = self.open_state(reader.keys)?;
         let has_state = state.as_ref().is_some_and(|state| state.knows(&head.checkpoint));
         let (verdict, mut assessment) =
-            self.of_answer.with_options(reader.keys, options, |options| {
+            self.of_answer.with_options(reader.keys, self.period_start(), options, |options| {
                 Reader { has_state, ..reader }.answer(bytes, options).map_err(refusal)
             })?;
         let mut stored = None;
@@ -165,9 +181,11 @@ impl Check {
         verdict::show(output, &assessment, facts(&verdict))?;
         let mut checked = CheckedAnswer::assessed(verdict, assessment);
         checked.since = checked.since.or(stored.map(progress_word));
+        let is_exported = self
+            .export(&checked.assessment, output, || Ok(checked.records.iter().cloned().map(Ok)))?;
         if checked.assessment.is_proven() && output.is_json() {
             output.line(&checked.to_json())?;
-        } else if checked.assessment.is_proven() && !checked.records.is_empty() {
+        } else if checked.assessment.is_proven() && !checked.records.is_empty() && !is_exported {
             output.records_with(Columns::WithActor, checked.records.into_iter().map(Ok))?;
         }
         verdict::finish(output, &checked.assessment)
@@ -181,18 +199,13 @@ pub(super) fn refusal(error: Error) -> Failure {
     if error.code() != Code::IntegrityViolation || is_of_checkpoint {
         return Failure::of_receipt(error);
     }
-    Failure::Alarm(match error.reason() == Some(Reason::OtherQuestion) {
-        true => {
-            error.note("give the same options as for `prove`, or request a proof of your query")
-        }
-        false => error,
-    })
+    Failure::Alarm(error)
 }
 
 /// The question of an answer, and its result.
 pub(super) fn facts(verdict: &AnswerVerdict) -> Vec<(&'static str, String)> {
     let AnswerVerdict { claim, checkpoint, records, totals, .. } = verdict;
-    let as_of = claim.question.as_of_seq.map(|seq| format!(", as of leaf {seq}"));
+    let as_of = claim.question.as_of_seq.map(|seq| format!(", as of seq {seq}"));
     let (filter, as_of) = (&claim.question.filter, as_of.unwrap_or_default());
     let asked = match claim.question.form {
         Form::History => "all revisions",
@@ -210,8 +223,7 @@ pub(super) fn facts(verdict: &AnswerVerdict) -> Vec<(&'static str, String)> {
     for found in records {
         if let Err((seq, reason)) = &found.content {
             let (key, revision) = (&found.key, found.leaf.revision.unwrap_or(1));
-            facts
-                .push(("erased", format!("{key:?}, revision {revision}, by leaf {seq}: {reason}")));
+            facts.push(("erased", format!("{key:?}, revision {revision}, at seq {seq}: {reason}")));
         }
     }
     facts.extend(verdict.replaces.as_ref().map(|began| ("log replaces", began.to_string())));

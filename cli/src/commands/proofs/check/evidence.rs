@@ -17,24 +17,13 @@ const REFUSED: &str = "this file proves nothing; keep it, and ask its sender";
 impl Check {
     /// Prints the verdict, and the records if the data is proven. The page around them can still show others.
     pub(super) fn run_on_evidence(&self, case: Case<'_>, output: &mut Output) -> Outcome {
-        if self.since.is_some() || self.state.is_some() {
-            let detail = "an evidence file is only compared with a checkpoint in the file of your verifier keys; add yours there, \
-                          and check it without --since, --state and BLOCKDB_STATE";
-            return Err(Error::invalid(detail).into());
-        }
+        self.refuse_checkpoints()?;
         let Case { bytes, reader, options, .. } = case;
-        let mut evidence = self.of_answer.with_options(reader.keys, options, |asked| {
-            let asked = self.of_answer.is_given().then_some(asked);
-            blockdb_evidence::assess(bytes, &reader, options, asked).map_err(|error| {
-                match (error.code(), error.reason()) {
-                    (_, Some(Reason::OtherQuestion | Reason::OtherHistory)) => {
-                        answer::refusal(error)
-                    }
-                    (Code::IntegrityViolation, _) => Failure::Alarm(error.note(REFUSED)),
-                    _ => error.into(),
-                }
-            })
-        })?;
+        let mut evidence =
+            self.of_answer.with_options(reader.keys, self.period_start(), options, |asked| {
+                let asked = self.of_answer.is_given(self.period_start()).then_some(asked);
+                blockdb_evidence::assess(bytes, &reader, options, asked).map_err(refusal)
+            })?;
         let stamps = self.stamps(&evidence.receipts)?;
         if let Some((time, authority)) = stamps.iter().max_by_key(|(time, _)| time.micros()) {
             evidence.assessment.stamped(*time, authority);
@@ -47,6 +36,9 @@ impl Check {
         if !records.first().map_or(&assessment, |first| &first.assessment).is_proven() {
             return verdict::finish(output, &assessment);
         }
+        let shown = records.iter().filter(|checked| checked.body_matches);
+        let is_exported =
+            self.export(&assessment, output, || Ok(shown.clone().map(|it| Ok(it.record.clone()))))?;
         if output.is_json() {
             let complete = match &findings.completeness {
                 Completeness::Stated(verdict) => Some(json_field(verdict)),
@@ -65,11 +57,21 @@ impl Check {
                 let assessment = serde_json::json!(assessment);
                 output.line(&format!("{{{field},\"assessment\":{assessment}}}"))?;
             }
-        } else if !records.is_empty() {
+        } else if !records.is_empty() && !is_exported {
             let shown = records.into_iter().filter(|checked| checked.body_matches);
             output.records_with(Columns::WithActor, shown.map(|checked| Ok(checked.record)))?;
         }
         verdict::finish(output, &assessment)
+    }
+
+    /// Fails if the user gives a checkpoint in a way that only receipts and completeness proofs support.
+    pub(super) fn refuse_checkpoints(&self) -> Outcome {
+        if self.held_file().is_some() || self.state.is_some() {
+            let detail = "an evidence file is only compared with the auditor's folder, or with a checkpoint in the file of your verifier keys; \
+              check it without a file in --since, --state and BLOCKDB_STATE";
+            return Err(Error::invalid(detail).into());
+        }
+        Ok(())
     }
 
     /// For each receipt, the time before which its record existed and the authority. Empty if no authority is given.
@@ -85,6 +87,16 @@ impl Check {
             confirmed => Ok(confirmed?),
         };
         receipts.iter().map(confirm).collect()
+    }
+}
+
+/// The failure for an error in the check of an evidence file or a period file.
+pub(super) fn refusal(error: Error) -> Failure {
+    match (error.code(), error.reason()) {
+        (_, Some(Reason::OtherQuestion | Reason::OtherHistory)) => answer::refusal(error),
+        (Code::IntegrityViolation, Some(Reason::UnknownSigner)) => Failure::Refused(error),
+        (Code::IntegrityViolation, _) => Failure::Alarm(error.note(REFUSED)),
+        _ => error.into(),
     }
 }
 
@@ -106,13 +118,13 @@ fn facts(evidence: &CheckedEvidence) -> Vec<(&'static str, String)> {
 }
 
 /// [`json_field`] for a period, which has no statement. `erased` counts only its own records.
-fn json_field_of_period(verdict: &PeriodVerdict) -> String {
+pub(super) fn json_field_of_period(verdict: &PeriodVerdict) -> String {
     let (period, question) = (&verdict.period, &verdict.period.question);
     let others = serde_json::json!({
         "origin": verdict.checkpoint.origin,
         "form": question.form.as_str(),
         "as_of_seq": question.as_of_seq,
-        "count": period.records.len(),
+        "count": period.count,
         "covered": period.seqs.end,
         "time": Timestamp::from_micros(period.time_us).to_string(),
         "statement_seq": null,

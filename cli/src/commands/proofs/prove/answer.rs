@@ -2,12 +2,13 @@
 
 use std::path::Path;
 
+use blockdb::api::witnessed::Made;
 use blockdb::hosting::system::Host;
 use blockdb::proof::answer::Pieces;
 use blockdb::{Code, Db, Document, Error, ProveFindOptions, doc};
 use clap::Args;
 
-use super::Prove;
+use super::{Prove, delivered, recipient};
 use crate::args::Cli;
 use crate::commands::records::find::parse_filter;
 use crate::exit::Outcome;
@@ -71,9 +72,10 @@ impl Prove {
             since,
             last,
         };
+        let keys = self.readers_keys()?;
         let prove = |db: &Db| {
             let collection = db.collection(&self.name);
-            let answer = collection.prove_find(filter.clone(), &options)?;
+            let answer = recipient(db, keys.as_ref()).answer(&collection, &filter, &options)?;
             // A proof of absence that comes only from a type must not be quiet.
             if self.question.filter.is_some() && !filter.to_object().contains("$key") {
                 note_types(&collection.find(filter.clone())?, cli.output);
@@ -84,10 +86,13 @@ impl Prove {
             Err(error) if error.code() == Code::ReadOnly => Ok(None),
             proven => proven.map(Some),
         };
-        let is_stale = |answer: &Vec<u8>| {
-            !last && Pieces(answer).head().is_ok_and(|it| it.is_stale(Host::real().clock.wall_us()))
+        let is_stale = |answer: &Made<Vec<u8>>| {
+            !last
+                && Pieces(&answer.proof)
+                    .head()
+                    .is_ok_and(|it| it.is_stale(Host::real().clock.wall_us()))
         };
-        let answer = cli.signed_now(already, is_stale, prove)?;
+        let answer = delivered(cli.signed_now(already, is_stale, prove)?, cli);
         let Some(path) = out else { return Ok(output.raw(&answer)?) };
         files::write(path, &answer)?;
         note(

@@ -19,7 +19,7 @@ use crate::document::Timestamp;
 use crate::error::{Code, Reason, Result, Storage};
 use crate::ledger::{Ledger, LedgerOptions, LedgerPosition};
 use crate::maps::Expected;
-use crate::proof::{Checkpoint, LeafKind, LogName, Removals, Standing, verify_consistency};
+use crate::proof::{Checkpoint, Leaf, LeafKind, LogName, Removals, Standing, verify_consistency};
 use crate::table::BlockCache;
 use crate::text::hex;
 
@@ -78,6 +78,21 @@ impl LogCheck<'_> {
         };
 
         tally.times.finish(name, Some(self.host.clock.wall_us()), report);
+        if let Some(keys) = &self.options.verifier_keys {
+            let leaves = |seqs, visit: &mut dyn FnMut(Vec<Leaf>) -> Result<()>| {
+                log.read(seqs, &mut |leaves| {
+                    visit(leaves.iter().map(|(leaf, _)| leaf.to_owned()).collect())
+                })
+                .map(drop)
+            };
+            tally.acts.judge(
+                &signed.origin,
+                keys,
+                &leaves,
+                self.host.clock.wall_us(),
+                &mut report.assessment,
+            )?;
+        }
         let mut removals = Removals::default();
         let receipt_seq = continued.iter().find_map(|it| Some(it.leaf.as_ref()?.0));
         for (act, erasure) in &tally.erasures {
@@ -187,6 +202,7 @@ impl LogCheck<'_> {
             })?;
             missing.remove(&later.erased());
             tally.erasures.extend(later.erasures);
+            tally.acts.0.extend(later.acts.0);
             tally.max_days.extend(later.max_days);
         }
         refuse_withheld(&log.name, &missing)

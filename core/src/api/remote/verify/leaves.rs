@@ -10,6 +10,7 @@ use crate::api::remote::client::Remote;
 use crate::api::remote::verified::{self, Opened};
 use crate::api::trust::Trust;
 use crate::collection::{CollectionId, Descriptor};
+use crate::database::verify::judge::Acts;
 use crate::database::verify::times::TimeCheck;
 use crate::document::Document;
 use crate::error::{Error, Result};
@@ -50,6 +51,7 @@ pub struct Tally {
     /// The leaves without a body.
     pub missing: Positions,
     pub times: TimeCheck,
+    pub acts: Acts,
     pub erasures: Vec<(Act, Erasure)>,
     /// The setting `retain_max_days`, by the positions of the leaves that set it.
     pub max_days: BTreeMap<u64, u64>,
@@ -62,6 +64,9 @@ impl Tally {
     pub fn add(&mut self, leaves: &[Opened<'_>], is_system: bool) -> Result<()> {
         for (leaf, opening) in leaves {
             self.times.add(leaf.kind, leaf.seq, leaf.time_us);
+            if let Some((_, body)) = opening.filter(|(_, body)| Acts::needs(leaf.kind, body)) {
+                self.acts.0.push((leaf.to_owned(), body.to_vec().into()));
+            }
             match (leaf.kind, opening) {
                 (LeafKind::BlockHeader, _) => self.blocks += 1,
                 (_, None) => self.missing.push_last(leaf.seq),
@@ -103,6 +108,7 @@ impl Tally {
         self.bytes += next.bytes;
         self.head = next.head.or(self.head);
         self.times.append(next.times);
+        self.acts.0.extend(next.acts.0);
         self.missing.add(&next.missing);
         self.erasures.extend(next.erasures);
         self.max_days.extend(next.max_days);

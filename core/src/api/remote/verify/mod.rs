@@ -328,7 +328,7 @@ impl Found {
             let (verb, size) = (status.as_str(), tombstone.map_or(0, |it| it.size));
             let text =
                 format!("the collection {name:?} was {verb} at {at}{by}, with {size} leaves");
-            report.assessment.mention("erasures", Standing::Open, text.as_str());
+            report.assessment.mention("drops", Standing::Open, text.as_str());
             self.dropped.insert(name, text);
         }
     }

@@ -209,7 +209,7 @@ impl Claim {
             return Ok(());
         }
         let detail = format!(
-            "the result is complete only for {end} leaves, and you need it for {size}; request a new one"
+            "the result is complete only for {end} entries of the log, and you need it for {size}; request a new one"
         );
         Err(Error::new(Code::Unverified, detail))
     }

@@ -26,10 +26,12 @@ impl Fate {
         let text = match self {
             Fate::Shown => "the result has its record".to_owned(),
             Fate::Unrelated => "its record does not match the query".to_owned(),
-            Fate::Erased(seq) => format!("the result has its record, which leaf {seq} has erased"),
+            Fate::Erased(seq) => {
+                format!("the result has its record, which was erased at seq {seq}")
+            }
             Fate::Replaced(seq) => {
                 let text = format!(
-                    "the record of your receipt is not in the result: a later revision in leaf {seq} has replaced it, and only \
+                    "the record of your receipt is not in the result: a later revision with seq {seq} has replaced it, and only \
                      the history of its key shows both"
                 );
                 return assessment.mention("receipt", Standing::Open, text);

@@ -56,8 +56,11 @@ impl Gap {
 
     /// Adds it to a verdict, as a warning if it `matters` to the result.
     pub fn assess(&self, assessment: &mut Assessment, matters: bool) {
-        let add = if matters { Assessment::mention } else { Assessment::limit };
-        add(assessment, "completeness", Standing::Open, format!("the collection has {self}"));
+        let text = format!("the collection has {self}");
+        match matters {
+            true => assessment.mention("completeness", Standing::Open, text),
+            false => assessment.limit("coverage", Standing::Open, text),
+        }
     }
 }
 

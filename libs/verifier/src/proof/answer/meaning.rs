@@ -39,7 +39,7 @@ impl Claim {
             let text = format!(
                 "the collection follows PostgreSQL, and has its commits up to {time}; later ones may not be stored yet"
             );
-            assessment.limit("completeness", Standing::Open, text);
+            assessment.limit("coverage", Standing::Open, text);
         }
         for (field, other) in &self.other_types {
             let text = format!(

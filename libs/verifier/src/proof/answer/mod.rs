@@ -23,6 +23,7 @@ mod amount;
 mod audited;
 mod check;
 mod definition;
+mod erased;
 mod expected;
 mod facts;
 mod file;
@@ -39,6 +40,8 @@ pub use amount::{Amount, Sum, Totals};
 pub use audited::{Audited, Auditor};
 pub use check::{AnswerOptions, AnswerVerdict, Checker, Claim, OTHER_QUESTION, check_answer};
 pub use definition::{Definition, Kinds};
+pub use erased::erasure_line;
+pub(crate) use erased::proven_erasure;
 pub use expected::Fate;
 pub use facts::LogFacts;
 pub use file::{

@@ -1,21 +1,29 @@
 //! The proof of all records of a period. Commit times never decrease, so a period is a range of the log. The proof has each leaf of
 //! this range and its two neighbours, and so needs no map, no statement and no audit.
 //!
-//! It has no documents, because receipts carry them. For a record without a receipt, it has the leaf that erases or replaces it.
+//! The form in this file is for pages. It has no documents, because receipts carry them. For a record without a receipt, it has the
+//! leaf that erases or replaces it. [`stream`] has the form of any size.
+
+pub mod stream;
+mod tally;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Range, RangeInclusive};
 
+use self::tally::Tally;
 use super::followed::Gap;
 use super::page::Log;
-use super::{ANSWER_MARK, AnswerOptions, Form, Head, OTHER_QUESTION, Pieces, Question, ShownLeaf};
+use super::{ANSWER_MARK, AnswerOptions, Form, Head, OTHER_QUESTION, Pieces, Question};
 use crate::document::{Document, Timestamp, Value};
 use crate::error::{Code, Error, Reason, Result};
+use crate::proof::assessment::counted;
 use crate::proof::check::{check_origin, check_witnesses, collection_of, in_part};
 use crate::proof::{
-    Assessment, Checkpoint, Cosigner, Erasure, Leaf, LeafKind, LeafRef, RemovalKind, Removals,
-    Replacement, Standing, VerifiedCheckpoint, VerifierKeys, violation,
+    Assessment, Checkpoint, Cosigner, Leaf, LeafKind, LeafRef, RemovalKind, Removals, Replacement,
+    Standing, VerifiedCheckpoint, VerifierKeys, violation,
 };
+
+const DAY_US: i64 = 86_400_000_000;
 
 /// The first bytes of the proof: the text `blockdb/period@1`.
 const PERIOD_MARK: &[u8] = b"\x70blockdb/period@1";
@@ -83,8 +91,14 @@ pub struct Period {
     pub time_us: i64,
     /// Whether the log continues after the period, so that no record can be added to it.
     pub is_closed: bool,
-    /// The positions of the records whose documents the reader must get.
+    /// The positions of the records whose documents the reader must get. Empty for a period file, which has the documents.
     pub records: BTreeSet<u64>,
+    /// The number of records with a document.
+    pub count: u64,
+    /// The erasures of earlier records that were made in the period.
+    pub erased_earlier: Removals,
+    /// The number of erasures in the period that the proof does not describe.
+    pub unopened_erasures: u64,
     /// The records of the period that are erased.
     pub erased: Removals,
     /// The number of its records that are left out because a later revision replaces them.
@@ -129,17 +143,7 @@ pub fn check_period(
     let checkpoint = verified.checkpoint();
     check_origin(checkpoint, options.log).map_err(in_checkpoint)?;
     let period = Period::of(&head, checkpoint).map_err(|error| in_part("period", error))?;
-    let Question { filter, form, as_of_seq } = &head.question;
-    let is_named = options.filter.is_some() || options.as_of_seq.is_some();
-    if options.filter.is_some_and(|it| range_of(it, time_or_day) != times_of(filter))
-        || options.log.key.is_some()
-        || options.sum.is_some()
-        || options.form.is_some_and(|expected| expected != *form)
-        || is_named && options.as_of_seq != *as_of_seq
-    {
-        let detail = format!("{OTHER_QUESTION}: it has {}", period.asked());
-        return Err(Error::because(Reason::OtherQuestion, detail));
-    }
+    period.compare(options)?;
     options.expect.into_iter().try_for_each(|receipt| period.expect(&head, &receipt.leaf))?;
     check_witnesses(&verified, options.log.witnesses_min.max(keys.witnesses_min()))?;
     Ok(PeriodVerdict {
@@ -155,93 +159,55 @@ impl Period {
     /// Checks the leaves of `head` against `checkpoint`, which the caller has verified.
     pub fn of(head: &Head, checkpoint: &Checkpoint) -> Result<Period> {
         let question = &head.question;
-        let times = times_of(&question.filter);
-        let times = times.ok_or_else(|| violation("its filter is not a range of $time"))?;
+        let mut tally = Tally::new(question)?;
         let log = Log { size: checkpoint.size, root: checkpoint.root };
         let (leaves, _) = log.check(&head.leaves, &head.path)?;
-        if !leaves.is_sorted_by_key(|leaf| leaf.time_us) {
-            return Err(violation("the times of the log decrease"));
+        let mut inside: BTreeMap<u64, &LeafRef<'_>> = BTreeMap::new();
+        for (leaf, shown) in leaves.iter().zip(&head.leaves) {
+            if tally.add(leaf, shown.opening.as_ref().map(|it| &it.body[..]))? {
+                tally.note_lacking(leaf);
+                inside.insert(leaf.seq, leaf);
+            }
         }
-        if leaves[0].seq > 0 && leaves[0].time_us >= *times.start() {
-            return Err(violation(
-                "its first leaf is not before the period, so records can be missing",
-            ));
-        }
+        let records = tally.lacking().collect();
+        let mut period = Period { records, ..tally.finish()? };
 
-        // The range ends at a gap, at a record after `as_of_seq`, or with the first leaf after the period.
+        // Earlier versions have left out the records that a later revision replaces.
         let last_seq = question.as_of_seq.unwrap_or(u64::MAX);
-        let is_later = |leaf: &LeafRef<'_>| leaf.kind == LeafKind::Record && leaf.seq > last_seq;
-        let continues = |pair: &&[LeafRef<'_>]| {
-            pair[0].time_us <= *times.end() && pair[0].seq + 1 == pair[1].seq && !is_later(&pair[1])
-        };
-        let range = &leaves[..=leaves.windows(2).take_while(continues).count()];
-        let last = &range[range.len() - 1];
-        let is_closed = last.time_us > *times.end();
-        let inside =
-            range.iter().filter(|it| it.kind == LeafKind::Record && times.contains(&it.time_us));
-        let mut open: BTreeMap<u64, &LeafRef<'_>> = inside.map(|leaf| (leaf.seq, leaf)).collect();
-
-        let mut erased = Removals::default();
-        for (leaf, ShownLeaf { opening, .. }) in leaves.iter().zip(&head.leaves) {
-            let Some(opening) = opening.as_ref().filter(|_| leaf.kind == LeafKind::Erasure) else {
-                continue;
-            };
-            let body = Document::from_canonical(opening.body.clone().into())?;
-            let (erasure, before) = (Erasure::from_document(&body, leaf.seq)?, open.len());
-            let mut youngest_us = None;
-            for (first, last) in erasure.positions.runs() {
-                while let Some((&seq, record)) = open.range(first..=last).next() {
-                    youngest_us = Some(record.time_us);
-                    open.remove(&seq);
-                }
-            }
-            if open.len() < before {
-                let records = (before - open.len()) as u64;
-                erased.add_erasure(
-                    &Erasure { records, ..erasure },
-                    (leaf.time_us, leaf.actor),
-                    None,
-                    |_| youngest_us,
-                );
-            }
-        }
-        let (before, mut replaced_later) = (open.len(), 0);
         for next in leaves.iter().filter(|it| it.kind == LeafKind::Record && it.seq <= last_seq) {
             let replaces =
-                |seq: &u64| *seq < next.seq && open.get(seq).is_some_and(|it| it.key == next.key);
-            if let Some(seq) =
-                next.prev_seq.filter(replaces).filter(|_| question.form == Form::Records)
+                |seq: &u64| *seq < next.seq && inside.get(seq).is_some_and(|it| it.key == next.key);
+            if let Some(seq) = next.prev_seq.filter(replaces)
+                && question.form == Form::Records
+                && period.records.remove(&seq)
             {
-                open.remove(&seq);
-                replaced_later += u64::from(next.seq > last.seq || !times.contains(&next.time_us));
+                period.count -= 1;
+                period.replaced += 1;
+                period.replaced_later += u64::from(!inside.contains_key(&next.seq));
             }
         }
-        let [first_time, last_time] = [*times.start(), *times.end()].map(Timestamp::from_micros);
-        let mut gaps = Vec::new();
-        for (leaf, shown) in leaves.iter().zip(&head.leaves) {
-            if let (Some(opening), LeafKind::Record) = (&shown.opening, leaf.kind) {
-                let body = leaf.key_and_document(&opening.body)?.1.to_vec();
-                gaps = Gap::of_record(&Document::from_canonical(body.into())?)?;
+        Ok(period)
+    }
+
+    /// Refuses the proof of another period or query than the one in `options`, with [`Reason::OtherQuestion`].
+    pub fn compare(&self, options: AnswerOptions<'_>) -> Result<()> {
+        let Question { filter, as_of_seq, .. } = &self.question;
+        let is_named = options.filter.is_some() || options.as_of_seq.is_some();
+        let wanted = options.filter.map(|it| range_of(it, time_or_day));
+        let is_other_period = wanted.as_ref().is_some_and(|it| *it != times_of(filter));
+        if is_other_period
+            || options.log.key.is_some()
+            || options.sum.is_some()
+            || options.form == Some(Form::Totals)
+            || is_named && options.as_of_seq != *as_of_seq
+        {
+            let mut detail = format!("{OTHER_QUESTION}: it has {}", self.asked());
+            if let Some(times) = wanted.flatten().filter(|_| is_other_period) {
+                detail += &format!(", and you have asked for those stored{}", in_words(&times));
             }
+            return Err(Error::because(Reason::OtherQuestion, detail));
         }
-        gaps.retain(|gap| gap.overlaps(first_time, last_time));
-        Ok(Period {
-            gaps,
-            question: question.clone(),
-            seqs: leaves[0].seq..last.seq + 1,
-            // The leaf after the range can have the same time as the last one.
-            time_us: if is_closed { *times.end() } else { last.time_us.saturating_sub(1) },
-            is_closed,
-            replaced: (before - open.len()) as u64,
-            replaced_later,
-            began_us: Some(leaves[0].time_us).filter(|it| it >= times.start()),
-            cut_us: range[1..]
-                .iter()
-                .find(|it| it.kind == LeafKind::Incarnation)
-                .map(|it| it.time_us),
-            records: open.into_keys().collect(),
-            erased,
-        })
+        Ok(())
     }
 
     /// Requires the leaf of a receipt, if its time is in the period.
@@ -274,44 +240,48 @@ impl Period {
         }
     }
 
+    /// The commit times of the question.
+    pub fn times(&self) -> RangeInclusive<i64> {
+        times_of(&self.question.filter).unwrap_or(i64::MIN..=i64::MAX)
+    }
+
+    /// Whether the question has an end that the proof does not reach.
+    pub fn is_unfinished(&self) -> bool {
+        !self.is_closed && *self.times().end() < i64::MAX
+    }
+
     /// The question in words.
     pub fn asked(&self) -> String {
-        let Question { filter, form, as_of_seq } = &self.question;
-        let which = if *form == Form::History { "all revisions" } else { "the records" };
-        let as_of = as_of_seq.map(|seq| format!(", as of leaf {seq}")).unwrap_or_default();
-        let (first, last) = times_of(filter).map_or((i64::MIN, i64::MAX), |it| it.into_inner());
-        let end = |word: &str, time_us: i64| match time_us {
-            i64::MIN | i64::MAX => String::new(),
-            _ => format!(" {word} {}", Timestamp::from_micros(time_us)),
-        };
-        format!("{which} committed{}{}{as_of}", end("from", first), end("until", last))
+        let as_of = self.question.as_of_seq.map(|seq| format!(", as of seq {seq}"));
+        format!("the records stored{}{}", in_words(&self.times()), as_of.unwrap_or_default())
     }
 
     /// Adds these facts to a verdict.
     pub fn assess(&self, assessment: &mut Assessment) {
         let time = Timestamp::from_micros(self.time_us);
-        let text = format!(
-            "no other record matches: {}, up to {time}; the log itself shows this, so it needs no audit",
-            self.asked()
-        );
-        assessment.require("completeness", Standing::Proven, text);
-        if !self.is_closed && times_of(&self.question.filter).is_some_and(|it| *it.end() < i64::MAX)
-        {
-            let text = format!("the period ends after {time}, so later records can belong to it");
-            assessment.mention("time", Standing::Open, text);
+        let reached = *self.times().start()..=self.time_us;
+        if !reached.is_empty() {
+            let but = if self.erased.0.is_empty() { "" } else { ", except the erased ones" };
+            let text =
+                format!("the file has every record and revision stored{}{but}", in_words(&reached));
+            assessment.require("completeness", Standing::Proven, text);
+        }
+        if self.is_unfinished() || reached.is_empty() {
+            assessment.mention("completeness", Standing::Open, self.early_end());
+        } else if !self.is_closed && self.question.as_of_seq.is_some() {
+            let text =
+                format!("the file shows the earlier state of {time}, and ignores later records");
+            assessment.mention("completeness", Standing::Open, text);
+        } else if !self.is_closed {
+            assessment.limit(
+                "coverage",
+                Standing::Open,
+                format!("the file ends at {time}, and says nothing about later records"),
+            );
         }
         self.gaps.iter().for_each(|gap| gap.assess(assessment, true));
         if self.replaced > 0 {
-            let text = format!(
-                "{} records of the period are left out, because later revisions replace them; a file of all revisions has them",
-                self.replaced
-            );
-            let add = if self.replaced_later > 0 { Assessment::mention } else { Assessment::limit };
-            add(assessment, "completeness", Standing::Open, text);
-        }
-        if self.question.form == Form::Records {
-            let text = "a revision after the period can have replaced a record of it";
-            assessment.limit("completeness", Standing::Open, text);
+            assessment.mention("completeness", Standing::Open, self.left_out());
         }
         for removal in &self.erased.0 {
             let doubt = match removal.kind {
@@ -320,11 +290,68 @@ impl Period {
                 }
                 _ => "",
             };
-            assessment.limit(
+            assessment.mention(
                 "erasures",
                 Standing::Open,
-                format!("of the period, {removal}{doubt}"),
+                format!("the period lacks the content of {removal}{doubt}"),
             );
         }
+        for removal in &self.erased_earlier.0 {
+            assessment.limit(
+                "erasures",
+                Standing::Proven,
+                format!("from before the period, {removal}"),
+            );
+        }
+        if self.unopened_erasures > 0 {
+            let text = format!(
+                "the file does not describe {} made in the period",
+                counted(self.unopened_erasures, "erasure")
+            );
+            assessment.limit("erasures", Standing::Open, text);
+        }
     }
+
+    /// Adds what the reader has `asked` for and the proof does not reach.
+    pub fn require(&self, assessment: &mut Assessment, asked: AnswerOptions<'_>) {
+        let is_short = self.is_unfinished() || self.time_us < *self.times().start();
+        if asked.filter.is_some() && asked.as_of_seq.is_none() && is_short {
+            assessment.demand("completeness", self.early_end());
+        }
+        if asked.form == Some(Form::History) && self.replaced > 0 {
+            assessment.demand("completeness", self.left_out());
+        }
+    }
+
+    fn early_end(&self) -> String {
+        format!(
+            "the file ends at {}, before the end of the period, so later records of the period can be missing; ask for a new file when the period is over",
+            Timestamp::from_micros(self.time_us)
+        )
+    }
+
+    fn left_out(&self) -> String {
+        format!(
+            "the file leaves out {} of the period, because later revisions replace them; a new file has them",
+            counted(self.replaced, "record")
+        )
+    }
+}
+
+/// The ends of a period, each after a space. Whole days in UTC are written without a time.
+fn in_words(times: &RangeInclusive<i64>) -> String {
+    let mut words = String::new();
+    let mut has_day = false;
+    for (word, time_us, of_day_us) in
+        [("from", *times.start(), 0), ("through", *times.end(), DAY_US - 1)]
+    {
+        if time_us == i64::MIN || time_us == i64::MAX {
+            continue;
+        }
+        let time = Timestamp::from_micros(time_us).to_string();
+        let day = time.split_once('T').filter(|_| time_us.rem_euclid(DAY_US) == of_day_us);
+        has_day = day.is_some();
+        words += &format!(" {word} {}", day.map_or(&time[..], |(day, _)| day));
+    }
+    if has_day { words + " (UTC)" } else { words }
 }

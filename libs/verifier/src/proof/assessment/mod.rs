@@ -1,6 +1,8 @@
 //! The verdict that commands, packages and pages show. A check adds one [`Requirement`] for each thing that it has looked at, and only
 //! [`Assessment`] decides what they add up to.
 
+mod display;
+mod memory;
 mod notes;
 mod offline;
 mod reader;
@@ -9,8 +11,10 @@ pub mod removals;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::error::{Code, Error, Result};
+use crate::error::{Code, Error, Reason, Result};
 
+pub use display::{Line, Rank, counted};
+pub use memory::{Memory, Recalled};
 pub use reader::{Reader, Shown, relation, require_collection};
 
 /// How far a signed time may be ahead of the reader's clock.
@@ -99,6 +103,25 @@ impl Assessment {
         self.add(topic, standing, text.into());
     }
 
+    /// Adds something that the reader has asked for and that is not proven. It replaces a warning with the same text.
+    pub fn demand(&mut self, topic: &str, text: String) {
+        self.requirements.retain(|it| it.text != text);
+        self.require(topic, Standing::Open, text);
+    }
+
+    /// The verdict about a file for another query, collection or key than the reader's. `None` for all other errors.
+    pub fn of_other_question(error: &Error) -> Option<Assessment> {
+        (error.reason() == Some(Reason::OtherQuestion)).then(|| {
+            let mut assessment = Assessment::default();
+            let text = format!(
+                "{}; this is not a sign of forgery, so ask for the right file",
+                error.detail()
+            );
+            assessment.require("query", Standing::Open, text);
+            assessment
+        })
+    }
+
     fn add(&mut self, topic: &str, standing: Standing, text: String) -> &mut Requirement {
         let (topic, place) = (topic.to_owned(), self.requirements.len());
         let (is_required, is_warning) = (false, false);
@@ -116,11 +139,11 @@ impl Assessment {
         self.worst_first().find(|it| it.is_required || it.standing == Standing::Failed)
     }
 
-    /// The verdict in one sentence. A success begins with its first warning.
+    /// The verdict in one sentence. A success has its first warning.
     pub fn summary(&self) -> String {
         match (self.standing(), self.warnings().next()) {
             (Standing::Proven, None) => "proven".to_owned(),
-            (Standing::Proven, Some(it)) => format!("{}; what you asked for is proven", it.text),
+            (Standing::Proven, Some(it)) => format!("proven only with this warning: {}", it.text),
             (Standing::Claimed, _) => "not proven here, only claimed by the server".to_owned(),
             (Standing::Open, _) => "not proven".to_owned(),
             (Standing::Failed, _) => "failed".to_owned(),

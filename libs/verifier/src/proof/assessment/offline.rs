@@ -4,7 +4,7 @@
 use super::{Assessment, FUTURE_US_MAX, Reader, Shown, Standing};
 use crate::document::Timestamp;
 use crate::error::Result;
-use crate::proof::answer::{AnswerOptions, AnswerVerdict, Pieces, check_answer};
+use crate::proof::answer::{AnswerOptions, AnswerVerdict, Pieces, check_answer, proven_erasure};
 use crate::proof::period::PeriodVerdict;
 use crate::proof::{
     CheckOptions, Checkpoint, LogName, Note, Receipt, Replacement, TlogProof, Verdict, check,
@@ -38,8 +38,20 @@ impl Reader<'_> {
         let (proof, replaces) = (receipt.since.as_ref(), verdict.replaces.as_ref());
         let shown = Shown { checkpoint, witnesses, proof, replaces };
         let (mut assessment, since) = self.assess_log(shown, witnesses.len(), options)?;
-        assessment.signers(self.keys, &TlogProof::parse(&receipt.proof)?.checkpoint);
-        assessment.records(std::slice::from_ref(&verdict));
+        let note = TlogProof::parse(&receipt.proof)?.checkpoint;
+        assessment.signers(self.keys, &note);
+        match proven_erasure(&note, checkpoint, verdict.leaf.seq)? {
+            Some(text) => {
+                let time = Timestamp::from_micros(verdict.leaf.time_us);
+                assessment.require(
+                    "records",
+                    Standing::Proven,
+                    format!("the record was stored at {time}"),
+                );
+                assessment.limit("erasures", Standing::Proven, text);
+            }
+            None => assessment.records(std::slice::from_ref(&verdict)),
+        }
         assessment.incomplete();
         assessment.own_clock();
         Ok((Verdict { since, ..verdict }, assessment))
@@ -77,45 +89,49 @@ impl Reader<'_> {
         verdict: &AnswerVerdict,
         asked: Option<AnswerOptions<'_>>,
     ) -> Result<()> {
-        let (claim, size) = (&verdict.claim, verdict.checkpoint.size);
-        let (time, covered) = (Timestamp::from_micros(claim.time_us), claim.covered);
-        let end = match claim.earlier_position() {
-            Some(seq) => format!("leaf {seq}, and ignores the later ones of {size}"),
-            None if covered == size => format!("{time}, for all {size} signed leaves"),
-            None => format!("{time}, for {covered} of {size} signed leaves"),
-        };
+        let claim = &verdict.claim;
+        let options = asked.unwrap_or_default();
+        let time = Timestamp::from_micros(claim.time_us);
+        let end = claim.earlier_position().map_or(time.to_string(), |seq| format!("seq {seq}"));
+        if let Some(seq) = claim.earlier_position().filter(|seq| options.as_of_seq != Some(*seq)) {
+            let text = format!(
+                "the file shows an earlier state than that of {time}: it ignores all that was stored after seq {seq}, so matching records can be missing"
+            );
+            assessment.mention("completeness", Standing::Open, text);
+        }
         let until_us = claim.earlier_position().is_none().then_some(claim.time_us);
         if self.assess_time(assessment, until_us) {
             let text = format!("the operator has signed that the result is complete up to {end}");
             assessment.require("completeness", Standing::Proven, text);
         }
-        let options = asked.unwrap_or_default();
         if let Some(note) = self.held(&verdict.checkpoint.origin, options.log.since) {
             let held = Checkpoint::parse_text(Note::parse(note)?.text())?.size;
-            match (claim.require_for(held, options.as_of_seq), asked) {
+            // A result stays true for its own time. The newest revision of a key, and a named checkpoint, ask for the present.
+            let is_kept =
+                self.keys.checkpoints().iter().any(|it| it.checkpoint == verdict.checkpoint);
+            let is_of_its_time = (self.memory.is_some()
+                || is_kept && verdict.checkpoint.size < held)
+                && options.log.since.or(options.log.key).is_none()
+                && claim.earlier_position().is_none();
+            match (claim.require_for(held, options.as_of_seq), asked.filter(|_| !is_of_its_time)) {
                 (Ok(()), _) => {}
                 (Err(_), None) => {
                     let text = format!(
-                        "the result does not cover the {held} leaves of your checkpoint, so later records can be missing"
+                        "the result is of {time}, and your checkpoint is newer, so later records can be missing"
                     );
                     assessment.mention("time", Standing::Open, text);
                 }
                 (Err(old), Some(_)) => assessment.require("time", Standing::Open, old.detail()),
             }
         }
-        let seq = claim.statement.seq;
+
         match &verdict.auditor {
             Some(name) => {
-                let text = format!(
-                    "{name} has built the maps again from the log, and signed the statement in leaf {seq}"
-                );
+                let text = format!("{name} has audited the index behind this result");
                 assessment.require("audit", Standing::Proven, text);
             }
             None => {
-                let text = format!(
-                    "none is shown, so completeness is the operator's signed word; `verify` or `monitor --copy` audits the \
-                     statement in leaf {seq}, and witnesses do not"
-                );
+                let text = "completeness is the operator's signed word until `verify --expect` or `monitor --copy` audits it";
                 assessment.limit("audit", Standing::Claimed, text);
             }
         }
@@ -123,11 +139,13 @@ impl Reader<'_> {
             let log = LogName::of(&verdict.checkpoint.origin);
             let is_accepted = self.keys.separates(LogName { number: 1, ..log }, log);
             let is_new = matches!(began, Replacement::Created { .. }) && !is_accepted;
-            let add = if is_new { Assessment::mention } else { Assessment::limit };
-            let text = format!(
-                "further records can be in an earlier log, because this one replaces {began}"
-            );
-            add(assessment, "completeness", Standing::Open, text);
+            if is_new {
+                let text = format!(
+                    "further records can be in an earlier log, because {}",
+                    began.in_words()
+                );
+                assessment.mention("completeness", Standing::Open, text);
+            }
         }
         claim.assess(assessment);
         verdict.expected.iter().for_each(|fate| fate.assess(assessment));
@@ -164,17 +182,16 @@ impl Reader<'_> {
             add(assessment, "completeness", Standing::Open, text);
         }
         if let Some(time) = period.cut_us.map(Timestamp::from_micros) {
-            let text = format!("{doubt} was restored or recovered at {time}");
+            let text = format!(
+                "the collection was restored or recovered at {time}, so records of the period can be lost"
+            );
             assessment.mention("completeness", Standing::Open, text);
         }
         let held =
             self.keys.checkpoint_for(&verdict.checkpoint.origin).map(|it| it.checkpoint.size);
         let is_open = !period.is_closed && period.question.as_of_seq.is_none();
-        if let Some(held) = held.filter(|held| is_open && period.seqs.end < *held) {
-            let text = format!(
-                "the period is complete only for {} leaves, and your checkpoint has {held}; request a new file",
-                period.seqs.end
-            );
+        if is_open && !period.is_unfinished() && held.is_some_and(|held| period.seqs.end < held) {
+            let text = "your checkpoint is newer than the end of the file, so later records can be missing; ask for a new file, or for a period with an end";
             let add = if is_asked { Assessment::require } else { Assessment::mention };
             add(assessment, "time", Standing::Open, text);
         }
@@ -208,26 +225,24 @@ impl Reader<'_> {
 impl Assessment {
     /// Adds the records that receipts have proven.
     pub fn records(&mut self, records: &[Verdict]) {
-        match records {
-            [Verdict { leaf, .. }] => {
-                let text = format!("the record is leaf {} of this log, and is unchanged", leaf.seq);
-                self.require("records", Standing::Proven, text);
-            }
-            _ => self.unchanged(records.len()),
-        }
+        self.unchanged(records.len());
         let absent = records.iter().filter(|it| !it.body_matches);
-        let absent: Vec<String> = absent.map(|it| format!("leaf {}", it.leaf.seq)).collect();
+        let absent: Vec<String> = absent.map(|it| it.leaf.seq.to_string()).collect();
         if !absent.is_empty() {
-            let text = format!("erased or withheld for {}", absent.join(", "));
-            self.limit("documents", Standing::Open, text);
+            let text = format!(
+                "the content is erased or withheld for seq {}, and the file does not show which",
+                absent.join(", ")
+            );
+            self.mention("documents", Standing::Open, text);
         }
     }
 
-    fn unchanged(&mut self, count: usize) {
+    /// Adds that `count` records are genuine.
+    pub fn unchanged(&mut self, count: usize) {
         let text = match count {
             0 => return,
-            1 => "the record is in this log, and is unchanged".to_owned(),
-            _ => format!("all {count} records are in this log, and are unchanged"),
+            1 => "the record is genuine and unchanged".to_owned(),
+            _ => format!("all {count} records are genuine and unchanged"),
         };
         self.require("records", Standing::Proven, text);
     }

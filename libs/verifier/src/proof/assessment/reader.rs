@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use super::{Assessment, Standing};
+use super::{Assessment, Memory, Recalled, Standing};
 use crate::error::{Reason, Result};
 use crate::proof::check::{check_origin, check_since, in_part};
 use crate::proof::history::{needs_proof, succession};
 use crate::proof::{
-    CheckOptions, Checkpoint, ConsistencyProof, Cosigner, LogName, Progress, Replacement,
+    CheckOptions, Checkpoint, ConsistencyProof, Cosigner, KeyKind, LogName, Progress, Replacement,
     VerifiedCheckpoint, VerifierKeys, violation,
 };
 
@@ -24,6 +24,8 @@ pub struct Reader<'a> {
     pub complete_until_us: Option<i64>,
     /// Whether the caller compares the file with a stored checkpoint of this collection afterwards.
     pub has_state: bool,
+    /// The history that the reader has verified.
+    pub memory: Option<&'a dyn Memory>,
 }
 
 /// A verified checkpoint in a file.
@@ -42,7 +44,14 @@ pub struct Shown<'a> {
 impl<'a> Reader<'a> {
     /// A reader without a clock, who requires only what `keys` require.
     pub fn new(keys: &'a VerifierKeys) -> Self {
-        Reader { keys, now_us: None, collection: None, complete_until_us: None, has_state: false }
+        Reader {
+            keys,
+            now_us: None,
+            collection: None,
+            complete_until_us: None,
+            has_state: false,
+            memory: None,
+        }
     }
 
     /// Begins the assessment of a file with its log. `signed` is the smallest number of witnesses on its checkpoints. Also returns the
@@ -53,7 +62,7 @@ impl<'a> Reader<'a> {
         signed: usize,
         options: CheckOptions<'_>,
     ) -> Result<(Assessment, Option<Progress>)> {
-        let Checkpoint { origin, size, .. } = shown.checkpoint;
+        let origin = &shown.checkpoint.origin;
         let log = LogName::of(origin);
         require_collection(self.collection, log.collection())?;
         let replaced = options.origin.map(LogName::of);
@@ -64,13 +73,34 @@ impl<'a> Reader<'a> {
             })?;
         }
         let mut assessment = Assessment::default();
-        let text = format!("your key has signed {size} leaves of the log {origin}");
+        let text =
+            format!("the collection {:?} is signed with the key that you trust", log.collection());
         assessment.require("signature", Standing::Proven, text);
+        let is_of_other = |name: &str| {
+            name.contains('/') && !origin.starts_with(name) && !name.starts_with(log.database())
+        };
+        if options.origin.is_none()
+            && self.keys.iter().any(|key| key.kind() == KeyKind::Log && is_of_other(key.name()))
+        {
+            let text = format!(
+                "you trust the keys of several databases, and this file is of {}",
+                log.database().trim_end_matches('/')
+            );
+            assessment.mention("database", Standing::Open, text);
+        }
+        if let Some(began) = shown.replaces {
+            assessment.limit("restores", Standing::Open, began.in_words());
+        }
         assessment.witnesses(self.keys, options.witnesses_min, signed);
         self.name_witnesses(&mut assessment, shown.witnesses, signed);
         let required = options.witnesses_min.max(self.keys.witnesses_min());
         let is_guarded = self.has_state || (1..=signed).contains(&required);
         let compared = self.assess_history(&mut assessment, shown, options.since, is_guarded)?;
+        if let Some(memory) = self.memory {
+            for text in memory.warnings(origin)? {
+                assessment.mention("alarms", Standing::Open, text);
+            }
+        }
         let is_continued = |log| compared.iter().any(|(held, _)| LogName::of(&held.origin) == log);
         if let Some(expected) = replaced.filter(|expected| !is_continued(*expected)) {
             let text = format!(
@@ -111,12 +141,42 @@ impl<'a> Reader<'a> {
         is_guarded: bool,
     ) -> Result<Option<(Checkpoint, Progress)>> {
         let origin = &shown.checkpoint.origin;
+        let newest = self.keys.checkpoint_for(origin);
+        let mut is_connected = false;
+        let mut is_contained = false;
         for kept in self.keys.checkpoints_of(origin) {
-            self.compare(&kept.note, shown)?;
+            let (_, progress) = self.compare(&kept.note, shown)?;
+            is_connected |= progress.is_some() && Some(kept) == newest;
+            is_contained |= matches!(progress, Some(Progress::Same | Progress::Behind));
+        }
+        let mut advice = "send your checkpoint with the request for a new file".to_owned();
+        if let Some(memory) = self.memory {
+            match memory.recall(shown.checkpoint, !is_connected && !is_contained)? {
+                Recalled::Same => is_contained = true,
+                Recalled::Other => {
+                    let detail = format!(
+                        "the file is of another history of {origin} than the one that you have verified, and the operator has signed both; keep the file and your folder, which prove this"
+                    );
+                    return Err(violation(detail).with_reason(Reason::OtherHistory));
+                }
+                Recalled::Unknown(text) => advice = text,
+            }
+        }
+        // A file that only continues an earlier checkpoint can have left the history before the newest one, so it does not count.
+        if is_contained && !is_connected && since.is_none() {
+            assessment.require(
+                "history",
+                Standing::Proven,
+                "the file is a part of the history that you have verified",
+            );
+            return Ok(None);
         }
         let Some(note) = self.held(origin, since) else {
-            if shown.witnesses.is_empty() && !self.has_state {
-                let text = "without a checkpoint of this log or a witness, a second history is not noticed";
+            if self.memory.is_some() && !is_guarded {
+                let text = format!("you have never verified this collection; {advice}");
+                assessment.mention("history", Standing::Open, text);
+            } else if shown.witnesses.is_empty() && !self.has_state {
+                let text = "nothing is remembered of this collection, so a second history is not noticed (`blockdb auditor init` begins to remember)";
                 assessment.limit("history", Standing::Open, text);
             }
             return Ok(None);
@@ -130,10 +190,7 @@ impl<'a> Reader<'a> {
         let has_signed_both = |one: &&Cosigner| {
             held.origin == *origin && verified.witnesses().iter().any(|it| it.name == one.name)
         };
-        let text = format!(
-            "it is not compared with your checkpoint: it has no consistency proof between its {} leaves and your {}",
-            shown.checkpoint.size, held.size
-        );
+        let text = "it is not compared with your checkpoint, so it can be of a second history";
         match (since, shown.witnesses.iter().find(has_signed_both)) {
             (None, Some(Cosigner { name, .. })) => {
                 let text =
@@ -142,7 +199,7 @@ impl<'a> Reader<'a> {
             }
             (None, None) if is_guarded => assessment.mention("history", Standing::Open, text),
             _ => {
-                let text = format!("{text}; send your checkpoint with the request for a new file");
+                let text = format!("{text}; {advice}");
                 assessment.require("history", Standing::Open, text);
             }
         }
@@ -189,7 +246,7 @@ pub fn relation(progress: Progress, whose: &str) -> String {
     match progress {
         Progress::Ahead => format!("the log only grew since {whose} checkpoint"),
         Progress::Behind => format!("the file is older than {whose} checkpoint of the same log"),
-        Progress::Same => format!("the log has the size and the root of {whose} checkpoint"),
+        Progress::Same => format!("the log is the same as at {whose} checkpoint"),
     }
 }
 
@@ -210,7 +267,7 @@ impl Assessment {
         } else if required > 0 {
             self.require("witnesses", Standing::Proven, count);
         } else if known == 0 {
-            self.limit("witnesses", Standing::Open, "none are configured");
+            self.limit("witnesses", Standing::Open, "no witness is required");
         } else if signed == known {
             self.mention("witnesses", Standing::Proven, count);
         } else {

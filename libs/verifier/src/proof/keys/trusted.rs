@@ -198,6 +198,12 @@ impl VerifierKeys {
         self.require_witnesses(self.witness_count())
     }
 
+    /// Removes the keys of the witnesses, and requires none.
+    pub fn remove_witnesses(&mut self) {
+        self.keys.retain(|key| key.kind != KeyKind::Witness);
+        self.witnesses_min = 0;
+    }
+
     /// The checkpoints in the file, in its order. The logs must continue them.
     pub fn checkpoints(&self) -> &[KeptCheckpoint] {
         &self.checkpoints

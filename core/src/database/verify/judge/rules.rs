@@ -3,12 +3,14 @@
 
 use std::collections::BTreeMap;
 
-use blockdb::hosting::CollectionId;
-use blockdb::hosting::backups::Kept;
-use blockdb::hosting::collections::{HOLDS, Hold};
-use blockdb::proof::{Hash, LeafKind, Positions};
-use blockdb::{Code, Document, Error, Result, Value};
 use serde::{Deserialize, Serialize};
+
+use crate::collection::CollectionId;
+use crate::collection::descriptor::{HOLDS, Hold};
+use crate::database::backup::mirror::Kept;
+use crate::document::{Document, Value};
+use crate::error::{Code, Error, Result};
+use crate::proof::{Hash, LeafKind, Positions};
 
 /// The memory about all collections, by their ids.
 pub type Watches = BTreeMap<String, Watch>;
@@ -30,11 +32,18 @@ pub struct Watch {
     /// The records from each of these positions on were written after this time. There is one only where commit times are too early.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub written_after: Vec<(u64, i64)>,
+    /// The rules after the judged leaves.
     pub rules: Rules,
+    /// Whether the drop of the collection was judged.
     pub is_dropped: bool,
+    /// Whether its purge was reported.
     pub is_purged: bool,
+    /// The removals that the copy does not follow yet.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub waiting: Vec<Waiting>,
+    /// A sentence about the last restore or recovery of the log.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restored: Option<String>,
 }
 
 /// The rules that protect records at one position of a log.
@@ -96,6 +105,7 @@ impl Rules {
         Ok(before.into_keys().filter(|name| !self.holds.contains_key(name)).collect())
     }
 
+    /// The legal holds.
     pub fn holds(&self) -> Result<Vec<Hold>> {
         let read = |json: &String| Hold::from_object(&Document::from_json(json)?.try_to_object()?);
         self.holds.values().map(read).collect()

@@ -1,13 +1,11 @@
 //! Judges the drop of a collection. A server does not send a dropped log, so only the memory and the copy know its records.
 
-use blockdb::Result;
-use blockdb::hosting::CollectionId;
-use blockdb::hosting::backups::CopiedLog;
-use blockdb::hosting::collections::{Descriptor, Status};
-use blockdb::proof::Leaf;
-
+use super::rules::{Waiting, Watch};
 use super::{Event, MINIMUM_ERROR_US, Sources, after, too_young, when};
-use crate::monitor::rules::{Waiting, Watch};
+use crate::collection::{CollectionId, Descriptor, Status};
+use crate::database::backup::mirror::CopiedLog;
+use crate::error::Result;
+use crate::proof::Leaf;
 
 /// Takes over the erased records that the copy keeps of a dropped log which the monitor has never judged, because its memory was
 /// lost. They stay for the minimum age, and until the owner has acknowledged the alarm.
@@ -51,11 +49,12 @@ pub fn judge_drop(
         descriptor.tombstone.as_ref().map_or(0, |it| it.size),
         log.as_ref().map_or(0, CopiedLog::records),
     );
-    let what = |verb: &str| {
-        format!(
+    let what = |verb: &str| match from.copy {
+        Some(_) => format!(
             "the collection was {verb} {}, with {leaves} leaves; the monitor has copied {copied} records",
             when(leaf)
-        )
+        ),
+        None => format!("the collection was {verb} {}", when(leaf)),
     };
     if !std::mem::replace(&mut watch.is_dropped, true) {
         // The monitor cannot read the end of the log. It can have raised the minimum after an erasure, and released holds.

@@ -1,24 +1,35 @@
-//! Judges the new leaves of a log by the clock of the monitor: it reports each removal, and compares it with the rules that the log
+//! Judges the new leaves of a log by the clock of the auditor, for `verify` and the monitor: it reports each removal, and compares it with the rules that the log
 //! had at this leaf.
 //!
 //! The leaves of erased records need another request. So [`Reading::note`] only collects the removals while leaves arrive, and
 //! [`Judge::conclude`] judges them afterwards.
 
 mod drops;
+mod rules;
+mod whole;
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
-use blockdb::api::leaves::VerifiedLeaf;
-use blockdb::hosting::CollectionId;
-use blockdb::hosting::backups::{CopiedLog, Finding, Mirror};
-use blockdb::hosting::collections::{Descriptor, Filter, Hold, SYSTEM_NAME};
-use blockdb::proof::assessment::FUTURE_US_MAX;
-use blockdb::proof::assessment::removals::{ENTRIES_MAX, expiry_days};
-use blockdb::proof::{Erasure, Leaf, LeafKind, Positions, Removals, hash_leaf};
-use blockdb::{Code, Collection, Document, Error, Result, Timestamp};
+use bytes::Bytes;
 
 use self::drops::{adopt_kept, judge_drop};
-use super::rules::{Rules, Waiting, Watch, Watches};
+pub use self::rules::{Rules, Waiting, Watch, Watches, kept};
+pub(crate) use self::whole::Acts;
+use crate::collection::descriptor::Hold;
+use crate::collection::query::Filter;
+use crate::collection::{CollectionId, Descriptor, SYSTEM_NAME};
+use crate::database::backup::mirror::{CopiedLog, Mirror};
+use crate::document::{Document, Timestamp};
+use crate::error::{Code, Error, Result};
+use crate::maps::audit::Finding;
+use crate::proof::assessment::removals::{ENTRIES_MAX, expiry_days};
+use crate::proof::assessment::{FUTURE_US_MAX, counted};
+use crate::proof::{Erasure, Leaf, LeafKind, Positions, Removals, hash_leaf};
+
+/// Passes the verified leaves of a range of one log to a function, in batches.
+pub type ReadLeaves<'a> =
+    &'a dyn Fn(Range<u64>, &mut dyn FnMut(Vec<Leaf>) -> Result<()>) -> Result<()>;
 
 const DAY_US: i64 = 86_400_000_000;
 /// The errors of its clock that a database accepts at once: for a minimum age, and for expiry (docs/guides/retention.md). A removal
@@ -31,8 +42,10 @@ const GAP_MAX: u64 = 256;
 /// Something that the owner of the monitor must learn.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Event {
-    /// A removal, or the release of a hold.
+    /// A removal.
     Happened(String),
+    /// The end of a legal hold.
+    Released(String),
     /// A removal that a rule forbids.
     Broken(String),
     /// Something that the monitor should check and cannot, with its topic.
@@ -44,6 +57,7 @@ pub enum Event {
 /// The result for some leaves of one log. The monitor stores both parts at once.
 #[derive(Debug, Default)]
 pub struct Judged {
+    /// The memory about each collection.
     pub watches: Watches,
     /// Each with the name of its collection.
     pub events: Vec<(String, Event)>,
@@ -58,6 +72,8 @@ pub struct Reading {
     erasures: Vec<(Leaf, Erasure, Rules)>,
     /// The records of a system collection that describe a dropped collection.
     drops: Vec<(Leaf, Descriptor)>,
+    /// The leaf of the last restore or recovery.
+    restore: Option<Leaf>,
     events: Vec<Event>,
     latest_us: i64,
     /// The first record that is older than the one before it.
@@ -71,7 +87,7 @@ impl Reading {
     }
 
     /// Follows the next leaf. Leaves that were judged before are ignored.
-    pub fn note(&mut self, VerifiedLeaf { leaf, opening }: &VerifiedLeaf) -> Result<()> {
+    pub fn note(&mut self, leaf: &Leaf, body: Option<&Bytes>) -> Result<()> {
         let violation =
             |what: &str| Error::new(Code::IntegrityViolation, format!("leaf {} {what}", leaf.seq));
         if leaf.collection != self.id.0 {
@@ -81,8 +97,7 @@ impl Reading {
         if leaf.seq < self.watch.next_seq {
             return Ok(());
         }
-        let body =
-            || opening.as_ref().map(|(_, body)| Document::from_canonical(body.clone())).transpose();
+        let body = || body.map(|body| Document::from_canonical(body.clone())).transpose();
         match leaf.kind {
             LeafKind::BlockHeader => self.watch.head = hash_leaf(&leaf.encode()),
             LeafKind::Record => {
@@ -118,9 +133,12 @@ impl Reading {
                     let erasure = Erasure::from_document(&body, leaf.seq)?;
                     self.erasures.push((leaf.clone(), erasure, self.watch.rules.clone()));
                 }
+                if kind == LeafKind::Incarnation {
+                    self.restore = Some(leaf.clone());
+                }
                 for hold in self.watch.rules.follow(kind, &body)? {
                     let text = format!("the legal hold {hold:?} has ended {}", when(leaf));
-                    self.events.push(Event::Happened(text));
+                    self.events.push(Event::Released(text));
                 }
             }
         }
@@ -134,6 +152,7 @@ impl Reading {
 
 /// The memory of a round about all collections.
 pub struct Judge {
+    /// The memory about each collection.
     pub watches: Watches,
     /// The time for which the copy keeps all removed documents.
     pub delay_us: i64,
@@ -143,9 +162,11 @@ pub struct Judge {
 
 /// What [`Judge::conclude`] reads.
 pub struct Sources<'a> {
-    pub collection: &'a Collection,
-    pub origin: &'a str,
+    /// The log.
+    pub leaves: ReadLeaves<'a>,
+    /// The copy of a monitor, which has the removed documents.
     pub copy: Option<&'a Mirror>,
+    /// The time of the auditor's clock.
     pub now_us: i64,
     /// Gets the number of leaves that the server has sent.
     pub progress: &'a dyn Fn(u64) -> Result<()>,
@@ -166,17 +187,18 @@ impl Judge {
     pub fn resume(
         &mut self,
         id: CollectionId,
-        collection: &Collection,
+        name: &str,
+        read: ReadLeaves<'_>,
         origin: &str,
         size: u64,
         is_continued: bool,
     ) -> Result<u64> {
-        let read_us = if collection.name().starts_with('_') { 0 } else { self.listed_us };
+        let read_us = if name.starts_with('_') { 0 } else { self.listed_us };
         let watch =
             self.watches.entry(id.to_string()).or_insert(Watch { read_us, ..Watch::default() });
         let mut is_same = is_continued && watch.origin == origin;
         if !is_same && (1..=size).contains(&watch.next_seq) {
-            collection.visit_leaves(origin, watch.next_seq - 1..watch.next_seq, &mut |leaves| {
+            read(watch.next_seq - 1..watch.next_seq, &mut |leaves| {
                 is_same = leaves.iter().all(|leaf| hash_leaf(&leaf.encode()) == watch.head);
                 Ok(())
             })?;
@@ -191,6 +213,7 @@ impl Judge {
         Ok(watch.next_seq)
     }
 
+    /// Begins to read the next leaves of a collection.
     pub fn begin(&self, id: CollectionId, name: &str) -> Reading {
         let watch = self.watches.get(&id.to_string()).cloned().unwrap_or_default();
         let (name, erasures, drops, events) = (name.to_owned(), Vec::new(), Vec::new(), Vec::new());
@@ -201,6 +224,7 @@ impl Judge {
             erasures,
             drops,
             events,
+            restore: None,
             latest_us: i64::MIN,
             backdated_seq: None,
         }
@@ -209,6 +233,9 @@ impl Judge {
     /// Judges the removals of `reading`. After an error, nothing is remembered.
     pub fn conclude(&mut self, reading: Reading, from: &Sources<'_>) -> Result<Judged> {
         let Reading { id, name, mut watch, erasures, drops, mut events, .. } = reading;
+        if let Some(leaf) = &reading.restore {
+            watch.restored = Some(describe_restore(leaf, from)?);
+        }
         let (mut judged, mut removals) = (Judged::default(), vec![Removals::default()]);
         let (log, mut undecided) = (from.copy.map(|copy| copy.log(id)), 0);
         for (leaf, erasure, rules) in &erasures {
@@ -234,7 +261,9 @@ impl Judge {
                 Some(_) => {
                     Event::Unchecked("erasures", format!("{text} the copy has never had them"))
                 }
-                None => Event::Doubtful("erasures", format!("{text} that needs --copy")),
+                None => {
+                    Event::Doubtful("erasures", format!("{text} that needs a monitor with --copy"))
+                }
             });
         }
         if is_future(reading.latest_us, from.now_us) {
@@ -273,6 +302,26 @@ impl Judge {
     }
 }
 
+/// Says which time the restore with this leaf has cut out of its log.
+fn describe_restore(leaf: &Leaf, from: &Sources<'_>) -> Result<String> {
+    let mut kept_us = leaf.time_us;
+    (from.leaves)(leaf.seq.saturating_sub(1)..leaf.seq, &mut |before| {
+        kept_us = before.last().map_or(kept_us, |it| it.time_us);
+        Ok(())
+    })?;
+    Ok(format!(
+        "was restored at {} to its state of {}, so any record that was stored between these times is lost",
+        time(leaf.time_us),
+        time(kept_us)
+    ))
+}
+
+/// The sentence about a log that is not the first one of the collection `name`.
+pub fn describe_replacement(name: &str, watch: &Watch) -> String {
+    let created = "began empty after a drop or a restore, so an earlier collection of this name can have had other records";
+    format!("{name:?} {}", watch.restored.as_deref().unwrap_or(created))
+}
+
 /// What the rules need to know about the records of one erasure.
 #[derive(Default)]
 struct Erased {
@@ -301,29 +350,24 @@ impl Erased {
         let holds = holds.collect::<Result<Vec<_>>>()?;
         let widened = erasure.positions.runs().iter().map(|(first, last)| (*first, last + GAP_MAX));
         for (first, last) in Positions::from_runs(widened).runs() {
-            from.collection.visit_leaves(
-                from.origin,
-                *first..last - GAP_MAX + 1,
-                &mut |leaves| {
-                    let is_erased = |it: &&Leaf| {
-                        it.kind == LeafKind::Record && erasure.positions.contains(it.seq)
-                    };
-                    for record in leaves.iter().filter(is_erased) {
-                        erased.youngest_us = erased.youngest_us.max(Some(record.time_us));
-                        erased.last_seq = Some(record.seq);
-                        let mut is_undecided = false;
-                        for scope in &holds {
-                            let covers = scope.covers(record, log)?;
-                            erased
-                                .holds
-                                .extend((covers == Some(true)).then(|| scope.hold.name.clone()));
-                            is_undecided |= covers.is_none();
-                        }
-                        erased.undecided += u64::from(is_undecided);
+            (from.leaves)(*first..last - GAP_MAX + 1, &mut |leaves| {
+                let is_erased =
+                    |it: &&Leaf| it.kind == LeafKind::Record && erasure.positions.contains(it.seq);
+                for record in leaves.iter().filter(is_erased) {
+                    erased.youngest_us = erased.youngest_us.max(Some(record.time_us));
+                    erased.last_seq = Some(record.seq);
+                    let mut is_undecided = false;
+                    for scope in &holds {
+                        let covers = scope.covers(record, log)?;
+                        erased
+                            .holds
+                            .extend((covers == Some(true)).then(|| scope.hold.name.clone()));
+                        is_undecided |= covers.is_none();
                     }
-                    (from.progress)(leaves.len() as u64)
-                },
-            )?;
+                    erased.undecided += u64::from(is_undecided);
+                }
+                (from.progress)(leaves.len() as u64)
+            })?;
         }
         Ok(erased)
     }
@@ -375,8 +419,8 @@ impl Erased {
             has_alarm: rule.is_some() || doubt.is_some(),
         };
         let what = format!(
-            "the erasure of {} records in leaf {}, {}",
-            erasure.records,
+            "the erasure of {} at seq {}, {}",
+            counted(erasure.records, "record"),
             leaf.seq,
             when(leaf)
         );

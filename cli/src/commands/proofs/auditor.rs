@@ -1,0 +1,248 @@
+//! `auditor`: sets up the folder of an auditor, and changes it. The work is done by [`AuditorFolder`].
+
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+
+use blockdb::proof::{KeyKind, VerifierKeys};
+use blockdb::{Error, Result};
+use blockdb_audit::monitor::{Address, AuditorFolder, MonitorOptions};
+use blockdb_transfer::files::check_output;
+use clap::{Args, Subcommand};
+use serde_json::json;
+
+use crate::args::Cli;
+use crate::commands::proofs::verifier_key::trust;
+use crate::commands::proofs::verify::Verify;
+use crate::exit::Outcome;
+use crate::output::{Output, note, printable};
+
+const FOLDER_DEFAULT: &str = "./blockdb-auditor";
+
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Example:
+  blockdb auditor init --db https://db.example.com:7420 \\
+      --token-file auditor.token --verifier-key verifier.key
+  blockdb verify
+  blockdb check march.period --since 2026-03-01 --until 2026-03-31
+
+The folder holds the keys, the required witnesses, the verified history, and
+the restores and drops that you have accepted. verify, monitor and check use it
+without further options. Keep it where the operator cannot change it.")]
+pub struct Auditor {
+    #[command(subcommand)]
+    act: Act,
+}
+
+#[derive(Subcommand, Debug)]
+enum Act {
+    /// Make the folder, and verify the database for the first time
+    Init(Init),
+    /// Accept the restores, drops and alarms of the last verdict
+    #[command(after_help = "\
+Example:
+  blockdb auditor accept
+
+Run it when the operator has explained what verify has reported. It prints what
+it has accepted. Later restores and drops are reported again.")]
+    Accept(Folder),
+    /// Print the auditor's file, for pages and for makers of proofs
+    #[command(after_help = "\
+Example:
+  blockdb auditor export > auditor.key
+
+The file has the keys, the required witnesses and the newest checkpoints, and
+no secret. A reader gives it to a page, and the operator to --verifier-key of
+evidence or prove.")]
+    Export(Folder),
+}
+
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Example:
+  blockdb auditor init --db https://db.example.com:7420 \\
+      --token-file auditor.token --verifier-key verifier.key
+  blockdb auditor init --verifier-key rotated.key
+
+The folder remembers --db, and the locations of --token-file and --ca. Without
+a database, it serves only to check received files. Run the command again to
+add a key, or to change the witnesses, the address or the token. The verified
+history stays.")]
+struct Init {
+    /// Keys of the database, which you have got over a channel that you trust
+    #[arg(long, value_name = "KEY|FILE", env = "BLOCKDB_VERIFIER_KEY")]
+    verifier_key: Option<OsString>,
+    /// Require the witnesses in this file, which their owner has given you; can be repeated
+    #[arg(long, value_name = "FILE")]
+    witness_keys: Vec<PathBuf>,
+    #[command(flatten)]
+    folder: Folder,
+}
+
+/// The option that names the folder of an auditor.
+#[derive(Args, Clone, Debug, Default)]
+pub struct Folder {
+    /// The auditor's folder [default: ./blockdb-auditor]
+    #[arg(long, value_name = "DIR", env = "BLOCKDB_AUDITOR")]
+    pub folder: Option<PathBuf>,
+}
+
+impl Folder {
+    fn path(&self) -> &Path {
+        self.folder.as_deref().unwrap_or(Path::new(FOLDER_DEFAULT))
+    }
+
+    pub fn open(&self) -> Result<AuditorFolder> {
+        AuditorFolder::open(self.path())?.ok_or_else(|| {
+            Error::invalid(format!(
+                "{} is not the folder of an auditor; make it with `blockdb auditor init`",
+                self.path().display()
+            ))
+        })
+    }
+
+    /// The folder that a command uses. The default one counts only if it exists, and if the user gives no keys.
+    pub fn find(&self, has_keys: bool) -> Result<Option<AuditorFolder>> {
+        match (&self.folder, has_keys) {
+            (Some(_), true) => Err(Error::invalid(
+                "both a verifier key and the auditor's folder are given; use one, or add the key with `blockdb auditor init`",
+            )),
+            (None, true) => Ok(None),
+            (None, false) if !self.path().exists() => Ok(None),
+            (_, false) => self.open().map(Some),
+        }
+    }
+}
+
+impl Auditor {
+    pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
+        match &self.act {
+            Act::Init(init) => init.run(cli, output),
+            Act::Accept(folder) => {
+                let accepted = folder.open()?.accept()?;
+                if output.is_json() {
+                    return Ok(output.object(&json!({ "accepted": accepted }))?);
+                }
+                if accepted.is_empty() {
+                    note(cli.output, "the last verdict has reported nothing to accept");
+                }
+                Ok(accepted
+                    .iter()
+                    .try_for_each(|it| output.line(&format!("accepted: {}", printable(it))))?)
+            }
+            Act::Export(folder) => {
+                let file = folder.open()?.file()?.to_string();
+                Ok(match output.is_json() {
+                    true => output.object(&json!({ "file": file })),
+                    false => output.raw(file.as_bytes()),
+                }?)
+            }
+        }
+    }
+}
+
+impl Init {
+    fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
+        let path = self.folder.path();
+        check_output(path)?;
+        let earlier = AuditorFolder::open(path)?;
+        let given = self.verifier_key.as_deref().map(|it| trust(Some(it), None)).transpose()?;
+        let keys = given.as_ref().map(|it| it.keys());
+        let trusted = earlier.as_ref().map(AuditorFolder::file).transpose()?;
+        let trusted = trusted.as_ref().or(keys).ok_or_else(|| {
+            Error::invalid("--verifier-key is missing; ask the operator for the output of `blockdb verifier-key`, over a channel that you trust")
+        })?;
+        let mut witnesses = Vec::new();
+        for file in &self.witness_keys {
+            witnesses.extend(VerifierKeys::from_file(file)?.iter().cloned());
+        }
+        let address = address(cli, earlier.as_ref().and_then(AuditorFolder::address))?;
+        if let Some(address) = &address {
+            // A wrong key or address would leave an alarm in the folder.
+            let mut options = MonitorOptions::new(&address.database, VerifierKeys::new(), path);
+            options.connect = address.connect_options()?;
+            options.open = cli.options()?;
+            let listed = VerifierKeys::parse(&options.open_database()?.verifier_key()?)?;
+            for keys in [Some(trusted), keys].into_iter().flatten() {
+                let mut own = keys.iter().filter(|key| key.kind() == KeyKind::Log);
+                if !own.any(|key| listed.iter().any(|it| it.public_bytes() == key.public_bytes())) {
+                    let detail = format!(
+                        "your keys are not those of the database at {}; each database needs its own key and its own --folder",
+                        address.database
+                    );
+                    return Err(Error::invalid(detail).into());
+                }
+            }
+        }
+
+        let folder = AuditorFolder::init(path, keys, &witnesses, address)?;
+        note(cli.output, &format!("the auditor's folder is {}", path.display()));
+        if folder.address().is_none() {
+            note(cli.output, "it has no database, so it only checks received files; --db adds one");
+            return Ok(());
+        }
+        Verify::of_folder(Folder { folder: Some(path.to_owned()) }).run(cli, output)
+    }
+}
+
+/// The database of the command line, in the form that a folder remembers.
+pub fn database(cli: &Cli) -> Result<String> {
+    if let Some(url) = cli.url() {
+        return Ok(url.trim_end_matches('/').to_owned());
+    }
+    let path: PathBuf = absolute(cli.folder()?)?.components().collect();
+    let text = path.to_str().map(str::to_owned);
+    text.ok_or_else(|| {
+        Error::invalid(format!("the name of the folder {} is not Unicode", path.display()))
+    })
+}
+
+fn absolute(path: &Path) -> Result<PathBuf> {
+    std::path::absolute(path).map_err(|error| Error::storage("find", path, error))
+}
+
+/// The `earlier` address with the changes of the command line.
+fn address(cli: &Cli, earlier: Option<&Address>) -> Result<Option<Address>> {
+    // This refuses a token in the place of its file.
+    cli.connect_options()?;
+    let database = match earlier {
+        Some(earlier) if !cli.has_db_argument => earlier.database.clone(),
+        None if cli.has_default_db && !cli.has_database() => return Ok(None),
+        _ => database(cli)?,
+    };
+    let file = |given: &Option<PathBuf>, variable: &str| {
+        let named = std::env::var_os(variable).map(PathBuf::from).filter(|it| it.is_file());
+        given.clone().or(named).as_deref().map(absolute).transpose()
+    };
+    Ok(Some(Address {
+        database,
+        token_file: file(&cli.token_file, "BLOCKDB_TOKEN")?
+            .or(earlier.and_then(|it| it.token_file.clone())),
+        ca: file(&cli.ca, "BLOCKDB_CA")?.or(earlier.and_then(|it| it.ca.clone())),
+    }))
+}
+
+/// The options for rounds with `folder`. `database` and the command line take precedence over what the folder remembers.
+pub fn monitor_options(
+    cli: &Cli,
+    folder: &AuditorFolder,
+    database: Option<String>,
+) -> Result<MonitorOptions> {
+    let mut address = match (folder.address(), database) {
+        (Some(own), None) => own.clone(),
+        (Some(own), Some(database)) if own.database == database => own.clone(),
+        // Another server does not get the remembered token.
+        (_, Some(database)) => Address { database, token_file: None, ca: None },
+        (None, None) => {
+            return Err(Error::invalid(
+                "the auditor's folder has no database; add it with `blockdb auditor init --db URL`",
+            ));
+        }
+    };
+    cli.connect_options()?;
+    address.token_file = cli.token_file.clone().or(address.token_file);
+    address.ca = cli.ca.clone().or(address.ca);
+    let mut options = folder.monitor_options(&address)?;
+    options.open = cli.options()?;
+    Ok(options)
+}

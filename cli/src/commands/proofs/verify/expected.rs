@@ -1,0 +1,46 @@
+//! `verify --expect`, which takes every file that `check` takes.
+
+use std::path::Path;
+
+use blockdb::proof::VerifierKeys;
+use blockdb::proof::answer::is_answer;
+use blockdb::{Result, VerifyOptions};
+
+use crate::commands::proofs::receipt;
+use crate::input::{self, Proof};
+
+/// Adds the file at `path` to `options`. A file of many records is checked with `keys` here. A log that contains its checkpoints then
+/// contains all its records.
+#[cfg_attr(not(feature = "server"), allow(unused_variables))]
+pub fn add(
+    path: Option<&Path>,
+    keys: impl FnOnce() -> Result<VerifierKeys>,
+    options: &mut VerifyOptions,
+) -> Result<()> {
+    let Some(path) = path else { return Ok(()) };
+    match input::open_proof(path)? {
+        Proof::Whole(bytes) if is_answer(&bytes) => options.expect = Some(bytes),
+        #[cfg(feature = "server")]
+        Proof::Whole(bytes) if blockdb_evidence::is_html(&bytes) => {
+            let expected = blockdb_evidence::expectation(&bytes, &keys()?)?;
+            match expected.answer {
+                Some(answer) => options.expect = Some(answer),
+                None => options.against.get_or_insert_default().push_str(&expected.notes),
+            }
+        }
+        Proof::Whole(bytes) => {
+            receipt::parse(&bytes, path)?;
+            options.expect = Some(bytes);
+        }
+        #[cfg(feature = "server")]
+        Proof::Period(source) => {
+            let keys = keys()?.without_requirements().into_owned();
+            let file = blockdb_evidence::PeriodReader::open(source, &keys)?;
+            let checked = file.assess(&blockdb::proof::Reader::new(&keys), Default::default())?;
+            options.against.get_or_insert_default().push_str(&checked.note);
+        }
+        #[cfg(not(feature = "server"))]
+        Proof::Period(_) => return Err(crate::commands::proofs::check::no_periods()),
+    }
+    Ok(())
+}

@@ -1,0 +1,142 @@
+//! The operator answers a request with a genuine file that shows less than the auditor has asked for.
+
+use blockdb::proof::period::stream::{END_FRAME, STREAM_MARK};
+use blockdb::proof::{Reader, VerifierKeys};
+use blockdb::{AnswerOptions, Code, Db, doc};
+use blockdb_evidence::PeriodReader;
+
+use crate::shell::Shell;
+
+#[track_caller]
+fn check(shell: &Shell, arguments: &str, status: i32, words: &str) {
+    let ran = shell.run(&format!("blockdb check {arguments}"));
+    assert!(
+        ran.status == status && (ran.stdout.contains(words) || ran.stderr.contains(words)),
+        "{arguments}: {ran:?}"
+    );
+}
+
+fn audited(shell: Shell) -> Shell {
+    shell.ok("blockdb create pay --revisions && blockdb verifier-key > log.key");
+    shell.ok("blockdb auditor init --verifier-key log.key");
+    shell
+}
+
+/// Stores a payment, and returns its time.
+fn pay(shell: &Shell, key: &str, amount: u32) -> String {
+    shell.ok(&format!(r#"blockdb put pay {key} '{{"customer":17,"amount":{amount}}}'"#));
+    shell.json(&format!("get pay {key}"), 0)[0]["timestamp"].as_str().unwrap().to_owned()
+}
+
+#[test]
+fn a_period_has_each_revision_and_erasure_and_must_have_ended() {
+    for shell in [Shell::new(), Shell::served()].map(audited) {
+        pay(&shell, "earlier", 1);
+        let since = pay(&shell, "revised", 999_999);
+        pay(&shell, "revised", 20);
+        shell.ok("blockdb erase pay earlier --reason 'request 1' --yes");
+        let period = format!("--since {since} --until {}", pay(&shell, "erased", 3));
+        pay(&shell, "revised", 777_777);
+        shell.ok("blockdb erase pay erased --reason 'request 2' --yes");
+        for file in ["a.html", "a.period"] {
+            shell.ok(&format!("blockdb evidence pay {period} -o {file}"));
+            let verdict = shell.ok(&format!("blockdb check {file} {period} --export a.csv"));
+            let first = verdict.lines().nth(1).unwrap();
+            assert!(first.contains("request 1") && first.contains("request 2"), "{verdict}");
+            let table = String::from_utf8(shell.read("a.csv")).unwrap();
+            assert!(
+                table.lines().count() == 3
+                    && table.contains(",999999")
+                    && !table.contains(",777777"),
+                "{table}"
+            );
+            check(&shell, &format!("{file} --since 2020-01-01"), 1, "not a sign of forgery");
+            shell.ok(&format!("blockdb verify --expect {file}"));
+
+            let unfinished = "--since 2020-01-01 --until 2999-12-31";
+            shell.ok(&format!("blockdb evidence pay {unfinished} -o {file}"));
+            check(
+                &shell,
+                &format!("{file} {unfinished} --export none.csv"),
+                1,
+                "before the end of the period",
+            );
+            assert!(!shell.path("none.csv").exists());
+        }
+        shell.ok("blockdb prove pay erased -o receipt");
+        check(&shell, "receipt", 0, "the content of the record was erased at");
+        assert!(shell.ok("blockdb erasures --since 2020-01-01").contains("request 2"));
+    }
+}
+
+#[test]
+fn an_earlier_state_is_the_first_line_of_the_verdict() {
+    let shell = audited(Shell::new());
+    shell.ok("blockdb index create pay by_customer customer --provable");
+    pay(&shell, "p-1", 5);
+    shell.ok(r#"blockdb evidence pay --filter '{"customer":17}' --as-of-seq 1 -o a.html"#);
+    check(
+        &shell,
+        "a.html --verifier-key log.key",
+        0,
+        "warning below\ncompleteness\twarning: the file shows an earlier state",
+    );
+    check(&shell, r#"a.html --filter '{"customer":17}'"#, 1, "another query");
+}
+
+#[test]
+fn the_folder_tells_an_earlier_file_from_a_fork_without_the_database() {
+    let shell = audited(Shell::new());
+    shell.ok("blockdb auditor export > sent.key && cp -R data fork");
+    pay(&shell, "p-1", 1000);
+    shell.ok("blockdb --db fork put pay p-1 '{}'");
+    for db in ["data", "fork"] {
+        shell.ok(&format!(
+            "blockdb --db {db} prove pay p-1 --verifier-key sent.key -o {db}.receipt"
+        ));
+    }
+    pay(&shell, "p-2", 5);
+    shell.ok("blockdb verify && mv data gone");
+    check(&shell, "data.receipt", 0, "verdict\tproven\n");
+    check(&shell, "fork.receipt", 3, "another history");
+}
+
+#[test]
+fn a_large_period_is_not_proven_without_any_of_its_parts_or_with_a_changed_byte() {
+    let shell = Shell::new();
+    let db = Db::open(shell.path("data")).unwrap();
+    let events = db.create_collection("events", Default::default()).unwrap();
+    events.insert_many((0..9000_i64).map(|n| (format!("e-{n}"), doc! { "n": n }))).unwrap();
+    db.close().unwrap();
+    let make = "blockdb evidence events --since 2020-01-01 --until now";
+    assert!(shell.run(&format!("{make} -o a.html")).stderr.contains("FILE.period"));
+    shell.ok(&format!("blockdb erase events e-7 --reason asked --yes && {make} -o proof"));
+
+    let keys = VerifierKeys::parse(&shell.ok("blockdb verifier-key")).unwrap();
+    let assess = |file: &[u8], filter| {
+        let asked = AnswerOptions { filter, ..AnswerOptions::default() };
+        let checked = PeriodReader::open(file, &keys)?.assess(&Reader::new(&keys), asked)?;
+        checked.assessment.to_result().map(|()| checked.verdict.period)
+    };
+    let file = shell.read("proof");
+    let period = assess(&file, None).unwrap();
+    assert_eq!((period.count, period.erased.records()), (8999, 1));
+    let filter = Some(&period.question.filter);
+    assess(&file, filter).unwrap();
+
+    let mut start = STREAM_MARK.len();
+    while start < file.len() {
+        let length = u32::from_be_bytes(file[start..start + 4].try_into().unwrap());
+        let end = start + END_FRAME.len() + length as usize;
+        assert!(
+            assess(&[&file[..start], &file[end..]].concat(), filter).is_err(),
+            "without {start}"
+        );
+        assert!(assess(&[&file[..end], &file[start..]].concat(), filter).is_err(), "twice {start}");
+        assert_eq!(assess(&file[..start], filter).unwrap_err().code(), Code::Unverified);
+        let mut changed = file.clone();
+        changed[end - 1] ^= 1;
+        assert!(assess(&changed, filter).is_err(), "changed {start}");
+        start = end;
+    }
+}

@@ -1,0 +1,216 @@
+//! The one way to make a proof for a reader. Receipts, completeness proofs, evidence and period files wait for the witnesses here, and
+//! get the consistency proof from the reader's checkpoint.
+
+use super::{LOOK, WitnessWait, size_and_witness};
+use crate::api::answers::ProveFindOptions;
+use crate::api::collection::Collection;
+use crate::api::operation::witnesses::LastCosigned;
+use crate::api::place::LogBound;
+use crate::database::proofs::ProveOptions;
+use crate::document::Document;
+use crate::error::{Code, Error, Result};
+use crate::host::supervision;
+use crate::proof::answer::Pieces;
+use crate::proof::history::{compare_in_history, needs_proof};
+use crate::proof::{
+    Checkpoint, ConsistencyProof, Receipt, TlogProof, VerifiedCheckpoint, VerifierKeys,
+};
+
+/// The reader for whom a proof is made.
+#[derive(Clone, Copy, Debug)]
+pub struct Recipient<'a> {
+    /// The reader's file, with its required witnesses and its checkpoints. `None` if the maker does not have it.
+    pub keys: Option<&'a VerifierKeys>,
+    /// Whether a server runs that asks the witnesses, so that waiting can help.
+    pub is_served: bool,
+}
+
+/// A new proof.
+#[derive(Clone, Debug)]
+pub struct Made<T> {
+    /// The proof.
+    pub proof: T,
+    /// Whether witnesses have signed this log earlier, but not this proof. The recipient is not known to require them.
+    pub lacks_witnesses: bool,
+}
+
+impl Recipient<'_> {
+    /// Makes a receipt. Errors are those of [`Collection::prove_with`] and [`Recipient::witnessed`].
+    pub fn receipt(
+        &self,
+        collection: &Collection,
+        key: &str,
+        options: &ProveOptions,
+    ) -> Result<Made<Vec<u8>>> {
+        let mut options =
+            ProveOptions { since: self.since(collection, &options.since)?, ..options.clone() };
+        self.witnessed(collection, |_| {
+            let bytes = collection.prove_with(key, &options)?;
+            let receipt = Receipt::decode(&bytes)?;
+            // A newer revision would lack the witnesses again.
+            options.revision = crate::proof::decode_leaf(&receipt.leaf)?.revision;
+            Ok((bytes, TlogProof::parse(&receipt.proof)?.checkpoint))
+        })
+    }
+
+    /// Makes a completeness proof. Errors are those of [`Collection::prove_find`] and [`Recipient::witnessed`].
+    pub fn answer(
+        &self,
+        collection: &Collection,
+        filter: &Document,
+        options: &ProveFindOptions,
+    ) -> Result<Made<Vec<u8>>> {
+        let mut options =
+            ProveFindOptions { since: self.since(collection, &options.since)?, ..options.clone() };
+        self.witnessed(collection, |last| {
+            options.last |= last;
+            let answer = collection.prove_find(filter.clone(), &options)?;
+            let note = Pieces(&answer).head()?.checkpoint;
+            Ok((answer, note))
+        })
+    }
+
+    /// Calls `make`, which returns a proof and its signed checkpoint. If that lacks the witnesses, this waits for them, and calls
+    /// `make(true)` for a proof of the state that they have signed.
+    ///
+    /// Errors: `unverified` if the recipient would refuse the proof, because its keys or its witnesses have not signed.
+    pub fn witnessed<T>(
+        &self,
+        collection: &Collection,
+        mut make: impl FnMut(bool) -> Result<(T, String)>,
+    ) -> Result<Made<T>> {
+        let (proof, note) = make(false)?;
+        if self.has_witnesses(&note)? {
+            return Ok(Made { proof, lacks_witnesses: false });
+        }
+        let (size, _) = size_and_witness(&note)?;
+        let cosigned = self.wait(&WitnessWait::begin(self.is_served), collection, size)?;
+        // Without a server, each new proof can add a leaf with the time. So the last witnessed state serves if it has all records.
+        let is_usable = match cosigned {
+            Some(cosigned) if cosigned >= size => true,
+            Some(cosigned) if self.required() > 0 && !self.is_served => collection
+                .changes(cosigned.saturating_sub(1), LogBound::Open)?
+                .next()
+                .transpose()?
+                .is_none(),
+            _ => false,
+        };
+        if is_usable {
+            match make(true) {
+                Ok((proof, note)) if self.has_witnesses(&note)? => {
+                    return Ok(Made { proof, lacks_witnesses: false });
+                }
+                // The witnessed state can be from before an erasure, or before the first statement.
+                Err(error) if error.code() != Code::PreconditionFailed => return Err(error),
+                _ => {}
+            }
+        }
+        match self.required() {
+            0 => Ok(Made { proof, lacks_witnesses: cosigned.is_some() }),
+            _ => Err(self.unwitnessed()),
+        }
+    }
+
+    /// The error for a proof that lacks required witnesses.
+    pub fn unwitnessed(&self) -> Error {
+        let detail = format!(
+            "the witnesses that the reader requires have not signed this state of the collection; {}",
+            self.advice()
+        );
+        Error::new(Code::Unverified, detail)
+    }
+
+    /// What the maker can do about missing witnesses.
+    pub fn advice(&self) -> &'static str {
+        match self.is_served {
+            true => "check that the server reaches them, and make the file again",
+            false => {
+                "run `blockdb witness ask`, and make the file again with the reader's file as --verifier-key"
+            }
+        }
+    }
+
+    /// The consistency proof between the recipient's checkpoint and `shown`. `None` if it needs none. Fails with
+    /// `integrity_violation` if they are not of one history.
+    pub fn connection(
+        &self,
+        collection: &Collection,
+        shown: &Checkpoint,
+    ) -> Result<Option<ConsistencyProof>> {
+        let Some(kept) = self.keys.and_then(|keys| keys.checkpoint_for(&shown.origin)) else {
+            return Ok(None);
+        };
+        let held = &kept.checkpoint;
+        let refused =
+            |error: Error| error.within("the log is not shown to continue the reader's checkpoint");
+        let proof = needs_proof(held, shown)
+            .then(|| collection.consistency(held.size.min(shown.size), held.size.max(shown.size)));
+        let proof = proof.transpose().map_err(|error| match error.code() {
+            Code::NotFound | Code::InvalidArgument => {
+                refused(Error::new(Code::IntegrityViolation, error.detail()))
+            }
+            _ => error,
+        })?;
+        let proof = proof.map(|proof| ConsistencyProof { held_size: held.size, ..proof });
+        compare_in_history(held, shown, proof.as_ref()).map_err(refused)?;
+        Ok(proof)
+    }
+
+    /// The checkpoint that is `named`, or else that of the recipient.
+    fn since(&self, collection: &Collection, named: &Option<String>) -> Result<Option<String>> {
+        match self.keys.filter(|_| named.is_none()) {
+            Some(keys) => Ok(keys.checkpoint_for(&collection.origin()?).map(|it| it.note.clone())),
+            None => Ok(named.clone()),
+        }
+    }
+
+    fn required(&self) -> usize {
+        self.keys.map_or(0, VerifierKeys::witnesses_min)
+    }
+
+    /// Whether the required witnesses have signed `note`, or without such, whether any witness has.
+    fn has_witnesses(&self, note: &str) -> Result<bool> {
+        let verified = self
+            .keys
+            .map(|keys| VerifiedCheckpoint::verify(note, keys))
+            .transpose()
+            .map_err(|error| {
+                let detail = format!(
+                    "the reader's keys are of another database, or from before a key rotation: {}",
+                    error.detail()
+                );
+                Error::new(Code::Unverified, detail)
+            })?;
+        match verified.filter(|_| self.required() > 0) {
+            Some(verified) => Ok(verified.witnesses().len() >= self.required()),
+            None => Ok(size_and_witness(note)?.1),
+        }
+    }
+
+    /// Waits until the witnesses have signed `size` leaves. Returns how many they have signed, or `None` if none.
+    #[allow(clippy::disallowed_methods, reason = "this delay is never replayed")]
+    pub(super) fn wait(
+        &self,
+        wait: &WitnessWait,
+        collection: &Collection,
+        size: u64,
+    ) -> Result<Option<u64>> {
+        let operation = LastCosigned { collection: collection.name().to_owned() };
+        loop {
+            let cosigned = match collection.perform(&operation)?.note {
+                Some(note) if self.has_witnesses(&note)? => Some(size_and_witness(&note)?.0),
+                _ => None,
+            };
+            let is_unexpected = cosigned.is_none() && self.required() == 0;
+            if is_unexpected
+                || cosigned >= Some(size)
+                || wait.host.clock.monotonic_us() >= wait.until_us
+            {
+                return Ok(cosigned);
+            }
+            supervision::rest();
+            supervision::check()?;
+            std::thread::sleep(LOOK);
+        }
+    }
+}

@@ -1,0 +1,215 @@
+//! The one folder of an auditor. Rounds of the monitor write it, and checks of received files read it.
+
+use std::path::{Path, PathBuf};
+use std::sync::atomic::AtomicBool;
+
+use blockdb::api::trust::notes_in_state;
+use blockdb::hosting::system::{Host, read_found};
+use blockdb::proof::assessment::{self, Recalled};
+use blockdb::proof::{Checkpoint, KeyKind, LogName, VerifierKey, VerifierKeys};
+use blockdb::{Code, Error, Result};
+
+use super::memory::{self, Memory};
+use super::roots::Roots;
+use super::settings::{Address, Settings};
+use super::state::Kind;
+use super::{CHECKPOINTS, Monitor, MonitorOptions, Purpose};
+
+/// The folder with the keys, the required witnesses, the verified history, and the accepted restores and drops of one database.
+#[derive(Clone, Debug)]
+pub struct AuditorFolder {
+    pub(super) path: PathBuf,
+    pub(super) settings: Settings,
+}
+
+impl AuditorFolder {
+    /// Reads the folder without locking it. Returns `None` if [`AuditorFolder::init`] has not made it.
+    pub fn open(path: &Path) -> Result<Option<AuditorFolder>> {
+        Ok(Settings::read(path)?.map(|settings| AuditorFolder { path: path.to_owned(), settings }))
+    }
+
+    /// Makes the folder, or changes it. `keys` are added to the trusted ones. `witnesses`, if there are any, replace the earlier ones
+    /// and are all required. The verified history stays.
+    pub fn init(
+        path: &Path,
+        keys: Option<&VerifierKeys>,
+        witnesses: &[VerifierKey],
+        address: Option<Address>,
+    ) -> Result<AuditorFolder> {
+        let _locked = Memory::open(path, Host::real().clock)?;
+        let mut settings = Settings::read(path)?.unwrap_or_default();
+        let mut all = VerifierKeys::parse(
+            &(keys.map(ToString::to_string).unwrap_or_default() + &settings.keys),
+        )?;
+        let checkpoints = all.checkpoints().to_vec();
+        all.retain_checkpoints(|_| false);
+
+        if !witnesses.is_empty() {
+            all.remove_witnesses();
+        }
+
+        // Each line is kept once.
+        let text = all.to_string();
+        let mut lines: Vec<&str> = Vec::new();
+        for line in text.lines() {
+            if !lines.contains(&line) {
+                lines.push(line);
+            }
+        }
+        let mut trusted = VerifierKeys::parse(&lines.join("\n"))?;
+        if trusted.iter().all(|key| key.kind() != KeyKind::Log) {
+            return Err(Error::invalid(
+                "the keys lack that of the database; give all lines that `blockdb verifier-key` prints",
+            ));
+        }
+        if !witnesses.is_empty() {
+            trusted.add_witnesses(witnesses)?;
+        }
+        for kept in checkpoints {
+            if !trusted.checkpoints().contains(&kept) {
+                trusted.keep(&kept.note)?;
+            }
+        }
+        settings.keys = trusted.to_string();
+        settings.address = address.or(settings.address);
+        settings.store(path)?;
+        Ok(AuditorFolder { path: path.to_owned(), settings })
+    }
+
+    /// Its location.
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// How the database is reached. `None` for an auditor who only receives files.
+    pub fn address(&self) -> Option<&Address> {
+        self.settings.address.as_ref()
+    }
+
+    /// The auditor's file: the keys, the witnesses, the accepted logs and the newest verified checkpoints. It has no secret.
+    pub fn file(&self) -> Result<VerifierKeys> {
+        let mut keys = self.settings.trusted()?;
+        let path = self.path.join(CHECKPOINTS);
+        if let Some(bytes) = read_found(&*Host::real().vfs, &path, usize::MAX)? {
+            for note in notes_in_state(&bytes, &path)? {
+                if keys.checkpoints().iter().all(|it| it.note != note) {
+                    keys.keep(&note).map_err(|error| error.within(path.display().to_string()))?;
+                }
+            }
+        }
+        Ok(keys)
+    }
+
+    /// The options of a monitor that remembers the database at `address` in this folder.
+    pub fn monitor_options(&self, address: &Address) -> Result<MonitorOptions> {
+        let mut options = MonitorOptions::new(&address.database, VerifierKeys::new(), &self.path);
+        options.connect = address.connect_options()?;
+        Ok(options)
+    }
+
+    /// Accepts the restores, drops and broken rules that the last verdict has reported, and closes its alarms. Returns a sentence about
+    /// each. A log that still contradicts itself raises its alarm again.
+    pub fn accept(&mut self) -> Result<Vec<String>> {
+        let mut memory = Memory::open(&self.path, Host::real().clock)?;
+        if let Some(current) = Settings::read(&self.path)? {
+            self.settings = current;
+        }
+        let reported = std::mem::take(&mut self.settings.reported);
+        let name = |origin: &str| format!("{:?}", LogName::of(origin).collection());
+        let mut sentences = Vec::new();
+        sentences.extend(reported.replacing.iter().map(|it| {
+            format!("{} continues without all that you have verified, as {it}", name(it))
+        }));
+        sentences.extend(
+            reported.dropped.iter().map(|it| format!("the collection {} is gone", name(it))),
+        );
+        sentences.extend(reported.warnings.iter().cloned());
+        for alarm in memory.state.alarms.iter().filter(|it| it.is_open && it.kind != Kind::Absence)
+        {
+            let log = LogName::of(&alarm.subject);
+            if reported.replacing.iter().all(|it| LogName::of(it).collection() != log.collection())
+            {
+                sentences.push(format!(
+                    "the alarm of {} about {} is closed, and returns if its cause stays",
+                    alarm.raised_at,
+                    name(&alarm.subject)
+                ));
+            }
+        }
+        self.settings.accepted.replacing.extend(reported.replacing);
+        self.settings.accepted.dropped.extend(reported.dropped);
+        self.settings.accepted.warnings.extend(reported.warnings);
+        self.settings.trusted()?;
+        self.settings.store(&self.path)?;
+        memory.state.acknowledge();
+        memory.store()?;
+        Ok(sentences)
+    }
+
+    /// Compares a checkpoint with the roots of its log, or with those of the log that has replaced it.
+    fn has_had(&self, checkpoint: &Checkpoint) -> Result<Option<bool>> {
+        if let Some(known) = Roots::open(&self.path, &checkpoint.origin)?.has_had(checkpoint)? {
+            return Ok(Some(known));
+        }
+        let log = LogName::of(&checkpoint.origin);
+        for origin in memory::read_state(&self.path)?.logs.keys() {
+            let later = LogName::of(origin);
+            if later.name == log.name
+                && later.number > log.number
+                && Roots::open(&self.path, origin)?.has_had(checkpoint)? == Some(true)
+            {
+                return Ok(Some(true));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Runs one round. Returns its worst problem.
+    fn catch_up(&self, address: &Address) -> Result<()> {
+        let mut monitor = Monitor::open(self.monitor_options(address)?, |_, _| {})?;
+        monitor.purpose = Purpose::Check;
+        monitor.run_once(&AtomicBool::new(false))?;
+        monitor.complaint().map_or(Ok(()), Err)
+    }
+}
+
+impl assessment::Memory for AuditorFolder {
+    fn recall(&self, checkpoint: &Checkpoint, is_needed: bool) -> Result<Recalled> {
+        let mut known = self.has_had(checkpoint)?;
+        let mut why = "the database does not show this state".to_owned();
+        if let Some(address) = self.address().filter(|_| known.is_none() && is_needed) {
+            match self.catch_up(address) {
+                Ok(()) => {}
+                Err(error) if error.code() == Code::Locked => why =
+                    "your monitor has not reached this state, so check again after its next round"
+                        .to_owned(),
+                Err(error) => {
+                    why = format!("the database could not be verified now ({})", error.detail())
+                }
+            }
+            known = self.has_had(checkpoint)?;
+        }
+        Ok(match known {
+            Some(true) => Recalled::Same,
+            Some(false) => Recalled::Other,
+            None => Recalled::Unknown(format!(
+                "{why}; run `blockdb verify`, or send the output of `blockdb auditor export` with the request for a new file"
+            )),
+        })
+    }
+
+    fn warnings(&self, origin: &str) -> Result<Vec<String>> {
+        let log = LogName::of(origin);
+        let state = memory::read_state(&self.path)?;
+        let open = state.alarms.iter().filter(|it| it.is_open && it.kind != Kind::Absence);
+        let open = open.filter(|it| LogName::of(&it.subject).collection() == log.collection());
+        let mut warnings: Vec<_> = open
+            .map(|it| format!("your folder has an open alarm about this collection: {}", it.detail))
+            .collect();
+        let keys = self.settings.trusted()?;
+        if keys.successor(log).is_some() {
+            warnings.push("this file is from before a restore or a drop that you have accepted, so the database can lack its records today".to_owned());
+        }
+        Ok(warnings)
+    }
+}

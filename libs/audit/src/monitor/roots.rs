@@ -1,0 +1,149 @@
+//! The root of a verified log at the end of each block. A database signs only such states. So these roots show offline whether any
+//! checkpoint of that log, however old, belongs to the verified history.
+//!
+//! Each log has two files in the subfolder `roots`. `NAME.roots` has the sizes and the roots. `NAME.json` is replaced after it, and
+//! says how many of them are valid.
+
+use std::path::{Path, PathBuf};
+
+use blockdb::hosting::system::{Access, Host, found, read_found, replace_file};
+use blockdb::hosting::text::hex;
+use blockdb::proof::batch::LeafBatch;
+use blockdb::proof::{Checkpoint, Frontier, Hash, Leaf, LeafKind, hash_leaf};
+use blockdb::{Error, Result};
+use serde::{Deserialize, Serialize};
+
+/// A size in 8 bytes, big-endian, and a root.
+const ENTRY_BYTES: usize = 40;
+/// The leaves that are hashed together.
+const BATCH_LEAVES: usize = 1024;
+const REPAIR: &str = "remove the subfolder roots, which the next `blockdb verify` writes again";
+
+/// The content of `NAME.json`.
+#[derive(Default, Serialize, Deserialize)]
+struct Stored {
+    entries: u64,
+    size: u64,
+    peaks: Vec<Hash>,
+}
+
+/// The roots of one log.
+pub struct Roots {
+    host: Host,
+    /// Of both files, without the extension.
+    path: PathBuf,
+    entries: u64,
+    tree: Frontier,
+    /// The leaves after those in `tree`.
+    batch: LeafBatch,
+    /// The entries that are not stored yet.
+    added: Vec<u8>,
+}
+
+impl Roots {
+    pub fn open(folder: &Path, origin: &str) -> Result<Roots> {
+        let host = Host::real();
+        // The server chooses the origin, so it must not become a path.
+        let path = folder.join("roots").join(hex(&hash_leaf(origin.as_bytes())));
+        let json = path.with_extension("json");
+        let damaged = |what: String| Error::corrupt(&json, 0, format!("{what}; {REPAIR}"));
+        let stored: Stored = match read_found(&*host.vfs, &json, usize::MAX)? {
+            Some(bytes) => serde_json::from_slice(&bytes).map_err(|it| damaged(it.to_string()))?,
+            None => Stored::default(),
+        };
+        let tree = Frontier::from_peaks(stored.size, stored.peaks)
+            .map_err(|it| damaged(it.to_string()))?;
+        Ok(Roots {
+            host,
+            path,
+            entries: stored.entries,
+            tree,
+            batch: LeafBatch::default(),
+            added: Vec::new(),
+        })
+    }
+
+    /// Begins again with the first leaf.
+    pub fn forget(&mut self) {
+        self.entries = 0;
+        self.tree = Frontier::new();
+    }
+
+    /// The number of leaves that were added.
+    pub fn size(&self) -> u64 {
+        self.tree.size() + self.batch.len() as u64
+    }
+
+    /// Adds a verified leaf, unless it was added before.
+    pub fn add(&mut self, leaf: &Leaf) {
+        if leaf.seq != self.size() {
+            return;
+        }
+        self.batch.push(&leaf.as_ref());
+        if leaf.kind == LeafKind::BlockHeader || self.batch.len() == BATCH_LEAVES {
+            let mut hashes = Vec::new();
+            self.batch.hash_into(&mut hashes);
+            self.tree.extend(&hashes);
+        }
+        if leaf.kind == LeafKind::BlockHeader {
+            self.added.extend(self.tree.size().to_be_bytes());
+            self.added.extend(self.tree.root());
+        }
+    }
+
+    /// Stores the new roots durably. `signed` is a verified checkpoint of the log.
+    #[allow(clippy::disallowed_methods, reason = "the folder of an auditor, not of a database")]
+    pub fn store(&mut self, signed: &Checkpoint) -> Result<()> {
+        let path = self.path.with_extension("roots");
+        if self.tree.size() == signed.size && self.tree.root() != signed.root {
+            return Err(Error::corrupt(
+                &path,
+                0,
+                format!("your remembered roots are damaged; {REPAIR}"),
+            ));
+        }
+        if self.added.is_empty() {
+            return Ok(());
+        }
+        let vfs = &*self.host.vfs;
+        let append = || {
+            path.parent().map(std::fs::create_dir_all).transpose()?;
+            let file = found(vfs.open(&path, Access::ReadWrite))?;
+            let file = file.map_or_else(|| vfs.create(&path, false), Ok)?;
+            file.write_all_at(&self.added, self.entries * ENTRY_BYTES as u64)?;
+            file.sync_data()
+        };
+        append().map_err(|error| Error::storage("write", &path, error))?;
+        self.entries += (std::mem::take(&mut self.added).len() / ENTRY_BYTES) as u64;
+        let stored = Stored {
+            entries: self.entries,
+            size: self.tree.size(),
+            peaks: self.tree.peaks().to_vec(),
+        };
+        let json = serde_json::to_vec(&stored).expect("numbers always serialize");
+        replace_file(vfs, &self.path.with_extension("json"), &json)
+    }
+
+    /// Whether the log has had the size and the root of `checkpoint`. `None` if fewer leaves are stored.
+    pub fn has_had(&self, checkpoint: &Checkpoint) -> Result<Option<bool>> {
+        if !(1..=self.tree.size()).contains(&checkpoint.size) {
+            return Ok(None);
+        }
+        let path = self.path.with_extension("roots");
+        let failed = |error| Error::storage("read", &path, error).note(REPAIR);
+        let file = self.host.vfs.open(&path, Access::Read).map_err(failed)?;
+        let mut places = 0..self.entries;
+        while !places.is_empty() {
+            let middle = places.start.midpoint(places.end);
+            let mut entry = [0; ENTRY_BYTES];
+            file.read_exact_at(&mut entry, middle * ENTRY_BYTES as u64).map_err(failed)?;
+            let (size, root) = entry.split_at(8);
+            match size.cmp(&checkpoint.size.to_be_bytes()) {
+                std::cmp::Ordering::Less => places.start = middle + 1,
+                std::cmp::Ordering::Greater => places.end = middle,
+                std::cmp::Ordering::Equal => return Ok(Some(root == checkpoint.root)),
+            }
+        }
+        Ok(Some(false))
+    }
+}

@@ -1,0 +1,97 @@
+//! Finds out what an auditor can do about a failure of a round: accept a restore or a drop, or confirm a new key.
+
+use blockdb::proof::{Checkpoint, KeyKind, LogName, VerifiedCheckpoint, VerifierKey, VerifierKeys};
+use blockdb::{Code, Collection, CollectionInfo, Error, Reason, Result};
+
+use super::{Found, Running};
+
+impl Running<'_> {
+    /// The logs that the auditor has verified, or has a checkpoint of.
+    fn known_logs(&self) -> impl Iterator<Item = &String> {
+        self.task.sizes.keys().chain(self.kept().map(|it| &it.checkpoint.origin))
+    }
+
+    /// Reports the known logs whose collections the server has not `listed`.
+    pub(super) fn report_missing(&self, listed: &[CollectionInfo]) -> Result<()> {
+        for origin in self.known_logs().filter(|it| !self.task.options.ignore.contains(it)) {
+            if listed.iter().all(|it| it.name != LogName::of(origin).collection()) {
+                self.report(Found::Missing { origin: origin.clone() })?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Reports when the required witnesses have signed the newest checkpoint. An older copy of a database has old signatures.
+    pub(super) fn report_witnesses(&self, collection: &Collection) -> Result<()> {
+        let keys = &self.task.options.keys;
+        if keys.witnesses_min() > 0
+            && let Some(note) = collection.last_checkpoint()?
+        {
+            for witness in VerifiedCheckpoint::verify(&note, keys)?.witnesses() {
+                let time_us =
+                    i64::try_from(witness.time_s).ok().and_then(|it| it.checked_mul(1_000_000));
+                time_us
+                    .filter(|it| *it > 0)
+                    .map_or(Ok(()), |time_us| self.report(Found::Witnessed { time_us }))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The line of the server's newest key, if the auditor trusts only earlier ones of its list.
+    pub(super) fn newer_key(&self) -> Result<Option<String>> {
+        let listed = VerifierKeys::parse(&self.db.verifier_key()?)?;
+        let is_trusted = |key: &VerifierKey| {
+            self.task.options.keys.iter().any(|it| it.public_bytes() == key.public_bytes())
+        };
+        let newest = listed.iter().find(|key| key.kind() == KeyKind::Log);
+        Ok(newest
+            .filter(|key| !is_trusted(key) && listed.iter().any(is_trusted))
+            .map(ToString::to_string))
+    }
+
+    /// Words the failure of the collection `name` for an auditor with a folder. If the server does not help with this, `error` stays.
+    pub(super) fn explain(&self, name: &str, error: Error) -> Result<Error> {
+        if !self.task.is_of_auditor || error.code() != Code::IntegrityViolation {
+            return Ok(error);
+        }
+        if error.reason() == Some(Reason::UnknownSigner)
+            && let Ok(Some(line)) = self.newer_key()
+        {
+            let detail = format!(
+                "it is signed with a new key; if the operator confirms it, run `blockdb auditor init --verifier-key {line}`"
+            );
+            return Ok(Error::new(Code::Unverified, detail));
+        }
+        let Ok(shown) = self.signed(name) else { return Ok(error) };
+        let log = LogName::of(&shown.origin);
+        let is_shorter = self.task.sizes.get(&shown.origin).is_some_and(|size| shown.size < *size);
+        if is_shorter || self.task.options.ignore.contains(&shown.origin) {
+            let detail = "the database is an older copy, which lacks entries that you have verified; keep your folder, which proves this";
+            return Ok(Error::new(Code::IntegrityViolation, detail));
+        }
+        if error.reason() != Some(Reason::OtherHistory) {
+            return Ok(error);
+        }
+        let known = self.known_logs().map(|it| LogName::of(it)).filter(|it| it.name == log.name);
+        if log.collection() != name || known.map(|it| it.number).max().unwrap_or(1) >= log.number {
+            return Ok(error);
+        }
+        self.report(Found::Replacing { origin: shown.origin.clone() })?;
+        let detail = match name.starts_with('_') {
+            true => {
+                "a restore has lost the newest entries of this log of the database itself, as most restores do"
+            }
+            false => {
+                "it lacks entries that you have verified: it was restored from an earlier backup, or dropped and created again"
+            }
+        };
+        Ok(Error::because(Reason::OtherHistory, detail))
+    }
+
+    /// The newest checkpoint of a collection, with a valid signature. It is not compared with the verified history.
+    fn signed(&self, name: &str) -> Result<Checkpoint> {
+        let note = self.db.collection(name).checkpoint()?;
+        Ok(VerifiedCheckpoint::verify(&note, &self.task.options.keys)?.checkpoint().clone())
+    }
+}

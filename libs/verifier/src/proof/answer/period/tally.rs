@@ -1,0 +1,205 @@
+//! Decides what the verified leaves of a period prove. Both forms of its proof pass their leaves through here, in the order of the log.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::{Range, RangeInclusive};
+
+use super::{Period, times_of};
+use crate::document::{Document, Timestamp};
+use crate::error::Result;
+use crate::proof::answer::Question;
+use crate::proof::answer::followed::{GAPS_KEY, Gap};
+use crate::proof::{Erasure, LeafKind, LeafRef, Removals, violation};
+
+/// Neighbouring records share one time within this span. It only decides whether their erasure is called an expiry.
+const RUN_US_MAX: i64 = 60_000_000;
+
+/// Neighbouring records whose documents are not in the proof.
+#[derive(Clone, Copy, Debug)]
+struct Lacking {
+    last_seq: u64,
+    time_us: i64,
+}
+
+/// The findings about the leaves so far. Only records without a document need memory.
+#[derive(Debug)]
+pub(super) struct Tally {
+    question: Question,
+    times: RangeInclusive<i64>,
+    /// The leaves that are shown without a gap.
+    seqs: Range<u64>,
+    first_us: i64,
+    /// The time of the last leaf of `seqs`.
+    last_us: i64,
+    /// The position after the last leaf of all, and the time of that leaf.
+    next_seq: u64,
+    latest_us: i64,
+    /// The records of the period that no erasure has named.
+    count: u64,
+    /// By their first position.
+    lacking: BTreeMap<u64, Lacking>,
+    erased: Removals,
+    erased_earlier: Removals,
+    unopened_erasures: u64,
+    cut_us: Option<i64>,
+    gaps: Vec<Gap>,
+}
+
+impl Tally {
+    pub fn new(question: &Question) -> Result<Tally> {
+        let times = times_of(&question.filter);
+        Ok(Tally {
+            question: question.clone(),
+            times: times.ok_or_else(|| violation("its filter is not a range of $time"))?,
+            seqs: 0..0,
+            first_us: i64::MIN,
+            last_us: i64::MIN,
+            next_seq: 0,
+            latest_us: i64::MIN,
+            count: 0,
+            lacking: BTreeMap::new(),
+            erased: Removals::default(),
+            erased_earlier: Removals::default(),
+            unopened_erasures: 0,
+            cut_us: None,
+            gaps: Vec::new(),
+        })
+    }
+
+    /// Adds the next leaf with its verified body. Returns whether it is a record of the period.
+    pub fn add(&mut self, leaf: &LeafRef<'_>, body: Option<&[u8]>) -> Result<bool> {
+        let is_inside = self.extend(leaf)? && self.times.contains(&leaf.time_us);
+        match (leaf.kind, body) {
+            (LeafKind::Erasure, Some(body)) => self.add_erasure(leaf, body, is_inside)?,
+            (LeafKind::Erasure, None) => self.unopened_erasures += u64::from(is_inside),
+            (LeafKind::Record, Some(body)) => {
+                let (key, document) = leaf.key_and_document(body)?;
+                if key == GAPS_KEY {
+                    self.gaps =
+                        Gap::of_record(&Document::from_canonical(document.to_vec().into())?)?;
+                }
+            }
+            _ => {}
+        }
+        let is_record = is_inside && leaf.kind == LeafKind::Record;
+        self.count += u64::from(is_record);
+        Ok(is_record)
+    }
+
+    /// Returns whether `leaf` continues the range. It ends at a gap, at a record after `as_of_seq`, or with the first leaf after the period.
+    fn extend(&mut self, leaf: &LeafRef<'_>) -> Result<bool> {
+        if leaf.seq < self.next_seq {
+            return Err(violation("its leaves are not in the order of the log"));
+        }
+        if leaf.time_us < self.latest_us {
+            return Err(violation("the times of the log decrease"));
+        }
+        self.next_seq = leaf.seq + 1;
+        self.latest_us = leaf.time_us;
+        if self.seqs.is_empty() {
+            if leaf.seq > 0 && leaf.time_us >= *self.times.start() {
+                return Err(violation(
+                    "its first leaf is not before the period, so records can be missing",
+                ));
+            }
+            self.seqs.start = leaf.seq;
+            self.first_us = leaf.time_us;
+        } else {
+            let is_later = leaf.kind == LeafKind::Record
+                && self.question.as_of_seq.is_some_and(|seq| leaf.seq > seq);
+            if self.is_closed() || leaf.seq != self.seqs.end || is_later {
+                return Ok(false);
+            }
+            if leaf.kind == LeafKind::Incarnation {
+                self.cut_us.get_or_insert(leaf.time_us);
+            }
+        }
+        self.seqs.end = leaf.seq + 1;
+        self.last_us = leaf.time_us;
+        Ok(true)
+    }
+
+    fn is_closed(&self) -> bool {
+        self.last_us > *self.times.end()
+    }
+
+    /// Notes that the proof has no document for `record`, which was just added.
+    pub fn note_lacking(&mut self, record: &LeafRef<'_>) {
+        if let Some(run) = self.lacking.values_mut().next_back()
+            && run.last_seq + 1 == record.seq
+            && record.time_us.saturating_sub(run.time_us) <= RUN_US_MAX
+        {
+            run.last_seq = record.seq;
+        } else {
+            self.lacking
+                .insert(record.seq, Lacking { last_seq: record.seq, time_us: record.time_us });
+        }
+    }
+
+    /// The records without a document that no erasure has named.
+    pub fn lacking(&self) -> impl Iterator<Item = u64> + '_ {
+        self.lacking.iter().flat_map(|(first_seq, run)| *first_seq..=run.last_seq)
+    }
+
+    fn add_erasure(&mut self, leaf: &LeafRef<'_>, body: &[u8], is_inside: bool) -> Result<()> {
+        let mut erasure =
+            Erasure::from_document(&Document::from_canonical(body.to_vec().into())?, leaf.seq)?;
+        let mut explained = 0;
+        let mut youngest_us = None;
+        for &(first, last) in erasure.positions.runs() {
+            while let Some((&start, &run)) = self.lacking.range(..=last).next_back()
+                && run.last_seq >= first
+            {
+                self.lacking.remove(&start);
+                if start < first {
+                    self.lacking.insert(start, Lacking { last_seq: first - 1, ..run });
+                }
+                if run.last_seq > last {
+                    self.lacking.insert(last + 1, run);
+                }
+                explained += run.last_seq.min(last) - start.max(first) + 1;
+                youngest_us = youngest_us.max(Some(run.time_us));
+            }
+        }
+        self.count -= explained;
+
+        let act = (leaf.time_us, leaf.actor);
+        let others = erasure.records.saturating_sub(explained);
+        if explained > 0 {
+            erasure.records = explained;
+            self.erased.add_erasure(&erasure, act, None, |_| youngest_us);
+        }
+        if is_inside && erasure.positions.first().is_some_and(|seq| seq <= self.seqs.start) {
+            erasure.records = others;
+            self.erased_earlier.add_erasure(&erasure, act, None, |_| None);
+        }
+        Ok(())
+    }
+
+    /// The result. The caller must account for [`Tally::lacking`].
+    pub fn finish(mut self) -> Result<Period> {
+        if self.seqs.is_empty() {
+            return Err(violation("it has no leaf"));
+        }
+        let first = Timestamp::from_micros(*self.times.start());
+        let last = Timestamp::from_micros(*self.times.end());
+        self.gaps.retain(|gap| gap.overlaps(first, last));
+        let is_closed = self.is_closed();
+        Ok(Period {
+            question: self.question,
+            seqs: self.seqs,
+            // The leaf after the range can have the same time as the last one.
+            time_us: if is_closed { last.micros() } else { self.last_us.saturating_sub(1) },
+            is_closed,
+            records: BTreeSet::new(),
+            count: self.count,
+            erased: self.erased,
+            erased_earlier: self.erased_earlier,
+            unopened_erasures: self.unopened_erasures,
+            replaced: 0,
+            replaced_later: 0,
+            began_us: Some(self.first_us).filter(|it| *it >= first.micros()),
+            cut_us: self.cut_us,
+            gaps: self.gaps,
+        })
+    }
+}
