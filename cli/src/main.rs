@@ -39,7 +39,7 @@ fn main() -> ExitCode {
         Err(error) => return exit::usage(&error),
     };
     #[cfg(feature = "server")]
-    if let Err(error) = cli.find_server_folder() {
+    if let Err(error) = cli.find_audited_database().and_then(|()| cli.find_server_folder()) {
         return exit::finish(Err(error.into()), &cli);
     }
     // A short query can spend half of its time while Linux fills pages of 2 MiB with zeros. A refusal only costs this time.

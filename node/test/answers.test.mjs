@@ -93,7 +93,7 @@ test('a check warns of a witness that has not signed, and fails if it is require
   ]) {
     assert.equal(judge(file, { verifierKey: own }).assessment.summary, 'proven')
     const warned = once(process, 'warning')
-    assert.match(judge(file, { verifierKey }).assessment.summary, /^the witness .* has not signed/)
+    assert.match(judge(file, { verifierKey }).assessment.summary, /warning: the witness .* has not/)
     assert.equal((await warned)[0].name, 'ProofWarning')
     const required = { verifierKey: `${verifierKey}\nwitnesses 1` }
     assert.throws(() => judge(file, required), { code: 'unverified' })

@@ -124,7 +124,7 @@ def test_a_check_warns_of_a_witness_that_has_not_signed(
             blockdb.check_answer(answer, verifier_key=keys).assessment,
         ]
     assert [warning.filename for warning in caught] == [__file__] * 2
-    assert all(it and it.summary.startswith("the witness") for it in assessments)
+    assert all(it and "warning: the witness" in it.summary for it in assessments)
     with pytest.raises(blockdb.Unverified):
         blockdb.check(receipt, verifier_key=f"{keys}\nwitnesses 1")
 

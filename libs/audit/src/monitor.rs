@@ -21,6 +21,7 @@
 //! ```
 
 mod audits;
+mod checked;
 mod folder;
 mod memory;
 mod options;

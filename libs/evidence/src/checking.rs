@@ -19,6 +19,8 @@ pub struct CheckedEvidence {
     pub receipts: Vec<Vec<u8>>,
     /// Its answer, as `check_answer` takes it.
     pub answer: Option<Vec<u8>>,
+    /// The signed checkpoints of its proofs.
+    pub notes: Vec<String>,
     /// The maker's description, which is not proven.
     pub remarks: Remarks,
     /// Whether the HTML around the data is a page that BlockDB writes. If not, a browser may show other records.
@@ -73,12 +75,14 @@ fn assess_data(
     let file = EvidenceFile::read(html)?;
     let (findings, assessment) = assessing::assess(&file, reader, options, asked)?;
     let Findings { records, anchor, fingerprints, completeness } = findings;
+    let notes = assessing::notes(&file, &completeness)?.into_iter().collect();
     let records = records.into_iter().map(|record| Checked::of(record, assessment.clone()));
     let records = records.collect::<Result<_>>()?;
     Ok(CheckedEvidence {
         findings: Findings { records, anchor, fingerprints, completeness },
         is_page_known: pages::is_known(&file.page_hash),
         receipts: file.receipts,
+        notes,
         answer: file.answer,
         remarks: file.remarks,
         assessment,

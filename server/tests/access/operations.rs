@@ -74,7 +74,7 @@ collection.indexes            + + + + + +
 collection.erase              - - - - - +
 collection.hold               - - - + - -
 collection.release            - - - - - -
-collection.holds              - - - + - -
+collection.holds              - - + + - -
 collection.due                + + + + + +
 collection.export_tlog        + + + - - -
 transaction.insert            - + - - - -

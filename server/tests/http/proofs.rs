@@ -55,6 +55,11 @@ fn evidence_is_an_attachment_with_the_whole_records_that_find_returns() {
     let found: Vec<_> = checked.findings.records.iter().map(|it| &it.record.key).collect();
     assert_eq!(found, ["e-3", "e-2"]);
     assert!(checked.is_page_known);
+    let file = server.get("/v1/auditor-file");
+    events.insert(("later", doc! { "n": 5 })).unwrap();
+    let connected = server.post(path, &json!({ "verifier_key": file.text() }).to_string());
+    let keys = VerifierKeys::parse(file.text()).unwrap();
+    blockdb_evidence::check(&connected.body, &keys, CheckOptions::default()).unwrap();
     assert_eq!(server.post(path, r#"{"filter": {"n": 9}}"#).problem(404).0, "not_found");
     assert!(server.post(path, r#"{"fields": ["n"]}"#).problem(400).1.contains("`fields`"));
 }

@@ -1,19 +1,20 @@
 //! `auditor`: sets up the folder of an auditor, and changes it. The work is done by [`AuditorFolder`].
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
 
-use blockdb::proof::{KeyKind, VerifierKeys};
-use blockdb::{Error, Result};
+use blockdb::proof::{KeyKind, VerifierKey, VerifierKeys};
+use blockdb::{Code, Error, Reason, Result};
 use blockdb_audit::monitor::{Address, AuditorFolder, MonitorOptions};
 use blockdb_transfer::files::check_output;
 use clap::{Args, Subcommand};
 use serde_json::json;
 
-use crate::args::Cli;
+use crate::args::{Cli, Command};
 use crate::commands::proofs::verifier_key::trust;
 use crate::commands::proofs::verify::Verify;
-use crate::exit::Outcome;
+use crate::exit::{Failure, Outcome};
+use crate::input;
 use crate::output::{Output, note, printable};
 
 const FOLDER_DEFAULT: &str = "./blockdb-auditor";
@@ -131,7 +132,7 @@ impl Auditor {
                     .try_for_each(|it| output.line(&format!("accepted: {}", printable(it))))?)
             }
             Act::Export(folder) => {
-                let file = folder.open()?.file()?.to_string();
+                let file = folder.open()?.export()?.to_string();
                 Ok(match output.is_json() {
                     true => output.object(&json!({ "file": file })),
                     false => output.raw(file.as_bytes()),
@@ -146,16 +147,17 @@ impl Init {
         let path = self.folder.path();
         check_output(path)?;
         let earlier = AuditorFolder::open(path)?;
-        let given = self.verifier_key.as_deref().map(|it| trust(Some(it), None)).transpose()?;
-        let keys = given.as_ref().map(|it| it.keys());
-        let trusted = earlier.as_ref().map(AuditorFolder::file).transpose()?;
-        let trusted = trusted.as_ref().or(keys).ok_or_else(|| {
-            Error::invalid("--verifier-key is missing; ask the operator for the output of `blockdb verifier-key`, over a channel that you trust")
-        })?;
         let mut witnesses = Vec::new();
         for file in &self.witness_keys {
             witnesses.extend(VerifierKeys::from_file(file)?.iter().cloned());
         }
+        let given = self.verifier_key.as_deref().map(|it| read_keys(it, &witnesses)).transpose()?;
+        let keys = given.as_ref();
+        let trusted = earlier.as_ref().map(AuditorFolder::file).transpose()?;
+        let trusted = trusted.as_ref().or(keys).ok_or_else(|| {
+            Error::invalid("--verifier-key is missing; ask the operator for the output of `blockdb verifier-key`, over a channel that you trust")
+        })?;
+
         let address = address(cli, earlier.as_ref().and_then(AuditorFolder::address))?;
         if let Some(address) = &address {
             // A wrong key or address would leave an alarm in the folder.
@@ -182,6 +184,65 @@ impl Init {
             return Ok(());
         }
         Verify::of_folder(Folder { folder: Some(path.to_owned()) }).run(cli, output)
+    }
+}
+
+/// Reads `--verifier-key`. The file of `blockdb init` requires witnesses whose keys come separately.
+fn read_keys(given: &OsStr, witnesses: &[VerifierKey]) -> Result<VerifierKeys> {
+    let path = Path::new(given);
+    if witnesses.is_empty() || !path.is_file() {
+        return Ok(trust(Some(given), None)?.keys().clone());
+    }
+    let mut text = input::read_text(path, "verifier key")?;
+    text.extend(witnesses.iter().map(|key| format!("\n{key}")));
+    VerifierKeys::of_file(path, Some(text.as_bytes()))
+}
+
+/// Words the refusal of a file for an auditor with a folder, who edits no file of keys.
+pub fn advised(failure: Failure, folder: &AuditorFolder) -> Failure {
+    let (Failure::Alarm(error) | Failure::Refused(error)) = &failure else { return failure };
+    Failure::Alarm(match error.reason() {
+        Some(Reason::UnknownSigner) => Error::new(
+            Code::Unverified,
+            "the file proves nothing, because it is signed with a key that you do not trust; if the operator confirms a new key, add it with `blockdb auditor init --verifier-key KEY`",
+        ),
+        Some(Reason::OtherHistory) if folder.address().is_some() => {
+            match error.detail().split_once("; if the operator has explained") {
+                Some((found, _)) => Error::because(
+                    Reason::OtherHistory,
+                    format!(
+                        "{}; `blockdb verify` shows when, and `blockdb auditor accept` then accepts it",
+                        found.trim_start_matches("since: ")
+                    ),
+                ),
+                None => return failure,
+            }
+        }
+        Some(Reason::OtherHistory) => Error::because(Reason::OtherHistory, error.detail())
+            .note("then give that file to `blockdb auditor init --verifier-key`"),
+        _ => return failure,
+    })
+}
+
+impl Cli {
+    /// Gives the database of the auditor's folder to the commands that an auditor needs, if they would have none.
+    pub fn find_audited_database(&mut self) -> Result<()> {
+        let is_for_auditors = matches!(
+            self.command,
+            Command::Hold(_) | Command::Erasures(_) | Command::Evidence(_) | Command::Prove(_)
+        );
+        if !is_for_auditors || !self.has_default_db || self.has_database() {
+            return Ok(());
+        }
+        let named = std::env::var_os("BLOCKDB_AUDITOR").filter(|it| !it.is_empty());
+        let folder = Folder { folder: named.map(PathBuf::from) }.find(false)?;
+        if let Some(address) = folder.as_ref().and_then(AuditorFolder::address).cloned() {
+            self.db = address.database.into();
+            self.has_default_db = false;
+            self.token_file = self.token_file.take().or(address.token_file);
+            self.ca = self.ca.take().or(address.ca);
+        }
+        Ok(())
     }
 }
 

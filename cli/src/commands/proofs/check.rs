@@ -27,7 +27,7 @@ use clap::Args;
 
 use crate::args::quoted;
 #[cfg(feature = "server")]
-use crate::commands::proofs::auditor::Folder;
+use crate::commands::proofs::auditor::{self, Folder};
 use crate::commands::proofs::prove::read_checkpoint;
 use crate::commands::proofs::verifier_key::trust;
 use crate::commands::proofs::{checkpoint, receipt, verdict};
@@ -111,6 +111,25 @@ struct Case<'a> {
     bytes: &'a [u8],
     reader: Reader<'a>,
     options: CheckOptions<'a>,
+    /// Stores a signed checkpoint in the auditor's folder, if there is one.
+    remember: Remember<'a>,
+}
+
+type Remember<'a> = &'a dyn Fn(&str) -> blockdb::Result<()>;
+
+impl Case<'_> {
+    /// Remembers the checkpoint `signed` of a file that is proven, and that is known to be of the user's history.
+    fn keep(&self, signed: &str, assessment: &Assessment, output: &Output) {
+        if assessment.is_proven()
+            && assessment.warnings().all(|it| it.topic != "history")
+            && let Err(error) = (self.remember)(signed)
+        {
+            note(
+                output.format(),
+                &format!("your folder does not remember this file: {}", error.detail_with_place()),
+            );
+        }
+    }
 }
 
 impl Check {
@@ -175,16 +194,24 @@ impl Check {
         #[cfg(feature = "server")]
         if let Some(folder) = self.auditor.find(self.verifier_key.is_some())? {
             let keys = folder.file()?;
-            let memory = folder.address().map(|_| &folder as _);
-            return self.check_as(Reader { memory, ..Reader::new(&keys) }, path, output);
+            let reader = Reader { memory: Some(&folder), ..Reader::new(&keys) };
+            return self
+                .check_as(reader, &|note| folder.remember(note), path, output)
+                .map_err(|it| auditor::advised(it, &folder));
         }
         trust
             .require_key()
             .map_err(|error| error.note("or make a folder with `blockdb auditor init`"))?;
-        self.check_as(Reader::new(trust.keys()), path, output)
+        self.check_as(Reader::new(trust.keys()), &|_| Ok(()), path, output)
     }
 
-    fn check_as(&self, reader: Reader<'_>, path: &Path, output: &mut Output) -> Outcome {
+    fn check_as(
+        &self,
+        reader: Reader<'_>,
+        remember: Remember<'_>,
+        path: &Path,
+        output: &mut Output,
+    ) -> Outcome {
         let keys = reader.keys;
         for skipped in keys.skipped() {
             note(
@@ -228,14 +255,14 @@ impl Check {
             Proof::Period(source) => {
                 return self.run_on_period(
                     source,
-                    Case { path, bytes: &[], reader, options },
+                    Case { path, bytes: &[], reader, options, remember },
                     output,
                 );
             }
             #[cfg(not(feature = "server"))]
             Proof::Period(_) => return Err(no_periods().into()),
         };
-        let case = Case { path, bytes, reader, options };
+        let case = Case { path, bytes, reader, options, remember };
         if blockdb::proof::answer::is_answer(bytes) {
             return self.run_on_answer(case, output);
         }
@@ -259,6 +286,7 @@ impl Check {
             Some(Reason::OtherQuestion) => Failure::Alarm(error),
             _ => Failure::of_receipt(error),
         })?;
+        let signed = signed?;
         let mut existed_before = None;
         if checked.assessment.is_proven() {
             if let Some((time, authority)) = self.existed_before(&receipt)? {
@@ -268,11 +296,12 @@ impl Check {
             }
             if let Some(state) = &state {
                 let (proof, replaces) = (receipt.since.as_ref(), checked.replaces.as_ref());
-                let progress = state.observe(&signed?, proof, replaces, &mut checked.assessment)?;
+                let progress = state.observe(&signed, proof, replaces, &mut checked.assessment)?;
                 checked.since = checked.since.or(progress.map(progress_word));
             }
         }
         let assessment = &checked.assessment;
+        case.keep(&signed, assessment, output);
         verdict::show(output, assessment, facts(&checked))?;
         self.export(assessment, output, || {
             Ok(checked.body_matches.then(|| Ok(checked.record.clone())).into_iter())

@@ -35,6 +35,9 @@ fn verifiers_and_monitors_of_an_earlier_build_accept_a_log_with_statements() {
         }
         if n == 2 {
             shell.ok(&format!("{newer} erase payments p-1 --reason 'request 17' --yes"));
+            // The receipt carries the erasure in a line that the earlier program ignores.
+            shell.ok(&format!("{newer} prove payments p-1 -o erased.receipt"));
+            shell.ok(&format!("{older} check erased.receipt --verifier-key log.key"));
         }
         shell.ok(&format!("{newer} prove payments p-{n} --since held --block -o p.receipt"));
         shell.ok(&format!("{older} check p.receipt --verifier-key log.key --since held"));

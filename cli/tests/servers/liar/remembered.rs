@@ -125,6 +125,20 @@ fn an_erasure_that_breaks_a_rule_fails_until_it_is_accepted() {
 }
 
 #[test]
+fn an_erasure_in_the_pause_of_a_legal_hold_is_a_warning() {
+    in_each_way(|scene| {
+        let hold = "blockdb hold set scratch case-7 --key a";
+        scene.shell.ok(&format!(
+            "blockdb insert scratch --key a '{{}}' && {hold} && blockdb hold release scratch case-7"
+        ));
+        scene.shell.ok(&format!("blockdb erase scratch a --reason tidy --yes && {hold}"));
+        scene.expect(0, "warning: scratch: the legal hold");
+        scene.accept();
+        scene.expect(0, PLAIN);
+    });
+}
+
+#[test]
 fn a_new_key_is_named_as_the_operator_knows_it_and_is_no_alarm() {
     in_each_way(|scene| {
         scene.shell.ok("blockdb key rotate --overlap-days 0 && blockdb insert payments '{}'");

@@ -95,10 +95,42 @@ fn the_folder_tells_an_earlier_file_from_a_fork_without_the_database() {
             "blockdb --db {db} prove pay p-1 --verifier-key sent.key -o {db}.receipt"
         ));
     }
+    // Both continue all that the auditor has seen so far. The next run shows which of them was false.
+    check(&shell, "fork.receipt", 0, "only grew");
     pay(&shell, "p-2", 5);
-    shell.ok("blockdb verify && mv data gone");
+    let ran = shell.run("blockdb verify");
+    assert!(
+        ran.status == 3 && ran.stdout.contains("that you have checked is of another history"),
+        "{ran:?}"
+    );
+    shell.ok("mv data gone");
     check(&shell, "data.receipt", 0, "verdict\tproven\n");
     check(&shell, "fork.receipt", 3, "another history");
+    shell.ok("blockdb auditor export > later.key");
+    check(&shell, "data.receipt --verifier-key later.key", 0, "verdict\tproven\n");
+    check(&shell, "fork.receipt --verifier-key later.key", 3, "a fork");
+}
+
+#[test]
+#[cfg(unix)]
+fn a_folder_without_a_database_remembers_the_files_that_it_has_checked() {
+    let shell = Shell::new();
+    shell.ok("blockdb create pay --revisions && blockdb verifier-key > log.key");
+    shell.ok("BLOCKDB_DB= blockdb auditor init --verifier-key log.key");
+    pay(&shell, "p-1", 5);
+    shell.ok("cp -R data older");
+    pay(&shell, "p-2", 1000);
+    let make = "evidence pay --since 2020-01-01";
+    shell.ok(&format!("blockdb {make} -o a.period && blockdb --db older {make} -o older.period"));
+    check(&shell, "a.period", 0, "your first file");
+    let ran = shell.run("blockdb check older.period");
+    assert!(matches!(ran.status, 1 | 3), "{ran:?}");
+    pay(&shell, "p-3", 5);
+    shell.ok(&format!(
+        "blockdb auditor export > sent.key && blockdb {make} --verifier-key sent.key -o b.period"
+    ));
+    check(&shell, "b.period", 0, "only grew");
+    check(&shell, "a.period", 0, "a part of the history");
 }
 
 #[test]

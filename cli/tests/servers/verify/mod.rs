@@ -116,7 +116,7 @@ fn the_keys_of_one_log_do_not_make_the_other_logs_corrupt() {
         expect(
             verify(&shell, db, "--verifier-key orders.key --against orders.checkpoint"),
             0,
-            "open: ",
+            "warning: ",
         );
     }
 }

@@ -197,7 +197,12 @@ impl Recipient<'_> {
     ) -> Result<Option<u64>> {
         let operation = LastCosigned { collection: collection.name().to_owned() };
         loop {
-            let cosigned = match collection.perform(&operation)?.note {
+            let note = match collection.perform(&operation) {
+                // An earlier server cannot say what its witnesses have signed.
+                Err(error) if error.code() == Code::Unsupported && self.required() == 0 => None,
+                last => last?.note,
+            };
+            let cosigned = match note {
                 Some(note) if self.has_witnesses(&note)? => Some(size_and_witness(&note)?.0),
                 _ => None,
             };

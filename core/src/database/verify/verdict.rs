@@ -69,7 +69,7 @@ impl VerifyReport {
         // A server must not add sentences to the verdict of its client.
         let earlier = std::mem::take(&mut self.assessment.requirements);
         let is_finding =
-            |it: &Requirement| it.is_warning || ["holds", "restores"].contains(&&*it.topic);
+            |it: &Requirement| it.is_warning || ["retention", "restores"].contains(&&*it.topic);
         for warning in
             earlier.into_iter().filter(|it| is_finding(it) && source != ReportSource::Server)
         {

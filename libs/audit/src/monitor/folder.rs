@@ -15,6 +15,8 @@ use super::settings::{Address, Settings};
 use super::state::Kind;
 use super::{CHECKPOINTS, Monitor, MonitorOptions, Purpose};
 
+const SEND: &str = "send the output of `blockdb auditor export` with the request for a new file";
+
 /// The folder with the keys, the required witnesses, the verified history, and the accepted restores and drops of one database.
 #[derive(Clone, Debug)]
 pub struct AuditorFolder {
@@ -97,6 +99,10 @@ impl AuditorFolder {
                 }
             }
         }
+        // Without a database, the checked files are all that the auditor knows.
+        if self.address().is_none() {
+            self.add_checked(&mut keys)?;
+        }
         Ok(keys)
     }
 
@@ -147,7 +153,7 @@ impl AuditorFolder {
     }
 
     /// Compares a checkpoint with the roots of its log, or with those of the log that has replaced it.
-    fn has_had(&self, checkpoint: &Checkpoint) -> Result<Option<bool>> {
+    pub(super) fn has_had(&self, checkpoint: &Checkpoint) -> Result<Option<bool>> {
         if let Some(known) = Roots::open(&self.path, &checkpoint.origin)?.has_had(checkpoint)? {
             return Ok(Some(known));
         }
@@ -175,9 +181,15 @@ impl AuditorFolder {
 
 impl assessment::Memory for AuditorFolder {
     fn recall(&self, checkpoint: &Checkpoint, is_needed: bool) -> Result<Recalled> {
+        let Some(address) = self.address() else {
+            return Ok(match self.file()?.checkpoint_for(&checkpoint.origin) {
+                Some(_) => Recalled::Unknown(SEND.to_owned()),
+                None => Recalled::First,
+            });
+        };
         let mut known = self.has_had(checkpoint)?;
         let mut why = "the database does not show this state".to_owned();
-        if let Some(address) = self.address().filter(|_| known.is_none() && is_needed) {
+        if known.is_none() && is_needed {
             match self.catch_up(address) {
                 Ok(()) => {}
                 Err(error) if error.code() == Code::Locked => why =
@@ -192,9 +204,7 @@ impl assessment::Memory for AuditorFolder {
         Ok(match known {
             Some(true) => Recalled::Same,
             Some(false) => Recalled::Other,
-            None => Recalled::Unknown(format!(
-                "{why}; run `blockdb verify`, or send the output of `blockdb auditor export` with the request for a new file"
-            )),
+            None => Recalled::Unknown(format!("{why}; run `blockdb verify`, or {SEND}")),
         })
     }
 

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 const NAME: &str = "auditor.json";
 const VERSION: u32 = 1;
 /// The topics whose warnings are about events in the past. They would stay for ever, so an auditor can accept them.
-const PAST_TOPICS: [&str; 3] = ["rules", "restores", "drops"];
+const PAST_TOPICS: [&str; 4] = ["checked files", "rules", "restores", "drops"];
 
 /// How an auditor reaches the database.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

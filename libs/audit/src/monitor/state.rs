@@ -124,6 +124,11 @@ impl State {
             .insert(origin.to_owned(), Log { collection: collection.to_owned(), size, unchecked });
     }
 
+    /// Whether the last round could not verify something.
+    pub fn has_failures(&self) -> bool {
+        !self.failures.is_empty()
+    }
+
     /// Whether the last round has verified the log `origin`.
     pub fn is_verified(&self, origin: &str) -> bool {
         self.logs.contains_key(origin) && !self.failures.contains_key(origin)
@@ -314,7 +319,7 @@ impl State {
                 Kind::Absence | Kind::Unchecked | Kind::Erasure => ("history", Standing::Open),
             };
             let subject = LogName::of(subject).collection();
-            assessment.require(topic, standing, format!("{subject}, since {since}: {detail}"));
+            assessment.require(topic, standing, format!("{subject}, noticed at {since}: {detail}"));
         }
         for (subject, failure) in &self.failures {
             if open().all(|alarm| alarm.subject != *subject || alarm.detail != failure.why) {

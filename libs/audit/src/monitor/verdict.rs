@@ -53,10 +53,12 @@ impl Monitor {
             let last =
                 self.witnessed_us.map(|it| format!(", last at {}", Timestamp::from_micros(it)));
             let text = format!(
-                "the required witnesses ({required}) have signed the verified collections{}",
+                "the required witnesses ({required}) have signed the collections{}",
                 last.unwrap_or_default()
             );
-            verdict.require("witnesses", Standing::Proven, text);
+            if !self.memory.state.has_failures() {
+                verdict.require("witnesses", Standing::Proven, text);
+            }
         } else if keys.witness_count() > 0 {
             let text = "the witnesses in your file were not checked; add the line `witnesses 1` to require one";
             verdict.mention("witnesses", Standing::Open, text);
@@ -119,6 +121,10 @@ impl Monitor {
                     self.log(Level::Info, &format!("{name}: {text}"));
                     self.found.limit("erasures", Standing::Proven, format!("{name}: {text}"));
                     lawful.entry(name).or_insert((text, 0)).1 += 1;
+                }
+                Event::Shortened(text) => {
+                    self.log(Level::Info, &format!("{name}: {text}"));
+                    self.found.limit("retention", Standing::Proven, format!("{name}: {text}"));
                 }
                 Event::Broken(text) => broken.entry(name).or_insert((text, 0)).1 += 1,
                 Event::Unchecked(topic, text) => {

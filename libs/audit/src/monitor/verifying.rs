@@ -27,9 +27,10 @@ impl AuditorFolder {
             own.run_once(&options.stop.clone().unwrap_or_default())?;
             verdict = own.assessment();
             // The report lists all removals and ended holds, and not only the new ones.
-            verdict
-                .requirements
-                .retain(|it| it.is_required || it.is_warning && it.topic != "completeness");
+            verdict.requirements.retain(|it| {
+                it.is_required
+                    || it.is_warning && !["completeness", "erasures"].contains(&&*it.topic)
+            });
         }
         let state = memory::read_state(&self.path)?;
         let mut keys = self.file()?;
@@ -60,6 +61,7 @@ impl AuditorFolder {
             .as_ref()
             .and_then(|it| it.settings.clone())
             .unwrap_or_else(|| self.settings.clone());
+        self.assess_checked(&mut report.assessment)?;
         settings.sift(&mut report.assessment);
         if own.is_some() {
             settings.store(&self.path)?;
@@ -81,7 +83,7 @@ impl AuditorFolder {
             }
         }
         let has_alarm = state.alarms.iter().any(|it| it.is_open && it.kind != Kind::Absence);
-        if has_alarm || settings.reported != Events::default() {
+        if has_alarm && !state.has_failures() || settings.reported != Events::default() {
             verdict.limit("next step", Standing::Open, "ask the operator, and if the explanation satisfies you, run `blockdb auditor accept`");
         }
         report.assessment = verdict;

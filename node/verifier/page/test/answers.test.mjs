@@ -56,8 +56,8 @@ test('the page and the command say up to when a file is complete, and on what th
     )
     assert.ok((await textOf(page, '.answer')).includes(`{"customer":"${SHOWN}\\u202e"}`))
     const claims = await textOf(page, '.claims')
-    assert.match(claims, /monitor --copy” audits .* witnesses do not/)
-    assert.match(claims, /Erasures\. .*1 /)
+    assert.match(await textOf(page, '#verdict'), /As always: .*monitor --copy” audits it/)
+    assert.match(claims, /^Note The collection has 1 erased/)
     assert.equal(await page.locator('article').count(), 2)
     assert.equal(await page.locator('img').count(), 0)
     await assertAccessible(page)
@@ -65,8 +65,8 @@ test('the page and the command say up to when a file is complete, and on what th
     const { status, stdout } = check('case.html')
     assert.equal(status, 0)
     assert.match(stdout, /^question\tthe newest revisions for \{"customer":/m)
-    assert.match(stdout, /^completeness\tproven here: .* up to 2/m)
-    assert.match(stdout, /^audit\tclaimed by the server: .*signed word/m)
+    assert.match(stdout, /^completeness\tproven: .* up to 2/m)
+    assert.match(stdout, /^as always\t.*signed word/m)
     const [line] = check('case.html', '--output', 'json').stdout.split('\n')
     const { filter, count, erased } = JSON.parse(line).complete
     assert.deepEqual([filter, count, erased], [{ customer: MARKUP }, 2, 1])
@@ -81,10 +81,10 @@ test('a file without an answer does not claim completeness, and the command says
   return withPage('checker.html', async page => {
     await choose(page, 'key', 'auditor.key')
     for (const file of files) {
-      assert.match(check(file).stdout, /^completeness\topen/m)
+      assert.match(check(file).stdout, /^coverage\tnote/m)
       assert.equal(await choose(page, 'file', file), 'proven')
       assert.doesNotMatch(await textOf(page, 'main'), /complete up to/i)
-      assert.match(await textOf(page, '.claims'), /Other records may match/)
+      assert.match(await textOf(page, '.claims'), /others may match/)
     }
     write(
       'fewer.html',
@@ -116,7 +116,11 @@ test('the checker shows plain answers, and evidence that no record matches', () 
         /2 matching records[^]*12\.6 in/,
       ],
     ]) {
-      assert.equal(await choose(page, 'file', file), 'proven', file)
+      assert.equal(
+        await choose(page, 'file', file),
+        file === 'early.answer' ? 'warned' : 'proven',
+        file,
+      )
       assert.match(await textOf(page, '.answer'), expected)
       assert.equal(await page.locator('article').count(), 0)
     }

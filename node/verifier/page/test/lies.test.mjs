@@ -13,10 +13,10 @@ blockdb('--db', 'data', 'insert', 'any', '{}')
 blockdb('--db', 'data', 'evidence', 'any', '-o', 'any.html')
 const paged = data => read('any.html').replace(/^blockdb\/evidence@\d\n[^<]*/m, () => data)
 
-// A page takes no question and no audit. So it must show what its reader has to compare.
+// This reader enters no query, and a page takes no audit. So it must show what its reader has to compare.
 const SHOWN = {
   StatesFalsely: /operator's signed word/,
-  Withholds: /other records may match/i,
+  Withholds: /others may match/,
   AnswersForOtherCollection: /accounts/,
 }
 

@@ -10,7 +10,9 @@ import {
   choose,
   close,
   path,
-  read, state, withPage,
+  read,
+  state,
+  withPage,
   write,
 } from './browser.mjs'
 
@@ -43,7 +45,13 @@ const CASES = [
   ['connected.html', 'auditor.key', 'proven', 0, /The log only grew since your checkpoint/],
   ['plain.html', 'auditor.key', 'open', 1, /It is not compared with your checkpoint/],
   ['fork.html', 'auditor.key', 'other-history', 3, /contradicts your checkpoint/],
-  ['fork.html', 'named.key', 'warned', 0, /warning below\s+Warning The witness w1\.example has not signed/],
+  [
+    'fork.html',
+    'named.key',
+    'warned',
+    0,
+    /warning below\s+Warning The witness w1\.example has not signed/,
+  ],
   ['fork.html', 'required.key', 'open', 1, /proof is missing[^]*but 1 are required/],
 ]
 

@@ -146,7 +146,7 @@ impl Required {
 
 impl Check {
     pub(super) fn run_on_answer(&self, case: Case<'_>, output: &mut Output) -> Outcome {
-        let Case { path, bytes, reader, options } = case;
+        let Case { path, bytes, reader, options, .. } = case;
         #[cfg(feature = "server")]
         if self.timestamp_authority.is_some() {
             return Err(Error::invalid(
@@ -178,6 +178,7 @@ impl Check {
                 assessment.require("time", Standing::Open, old.detail());
             }
         }
+        case.keep(&head.checkpoint, &assessment, output);
         verdict::show(output, &assessment, facts(&verdict))?;
         let mut checked = CheckedAnswer::assessed(verdict, assessment);
         checked.since = checked.since.or(stored.map(progress_word));

@@ -30,6 +30,7 @@ impl Check {
         }
         let committed = evidence.findings.records.iter().map(|it| it.record.timestamp);
         evidence.assessment.dated(committed.zip(stamps.iter().map(|(time, _)| *time)));
+        evidence.notes.iter().for_each(|note| case.keep(note, &evidence.assessment, output));
         verdict::show(output, &evidence.assessment, facts(&evidence))?;
         let CheckedEvidence { findings, assessment, .. } = evidence;
         let mut records = findings.records;

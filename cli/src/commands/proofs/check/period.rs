@@ -43,11 +43,12 @@ impl Check {
         let checked = checked?;
 
         let assessment = &checked.assessment;
+        case.keep(&checked.note, assessment, output);
         self.export(assessment, output, || {
             let file = PeriodReader::open(new_bar().wrap_read(files::open(path)?), reader.keys)?;
             Ok(file.records(&checked.verdict))
         })?;
-        let mut facts = Vec::new();
+        let mut facts = vec![("collection", checked.verdict.collection.clone())];
         if checked.verdict.period.count == 0 {
             facts.push(("records", "the file has none".to_owned()));
         }

@@ -326,8 +326,9 @@ impl Found {
             let by = act.actor.map(|actor| format!(" by {actor:?}")).unwrap_or_default();
             let at = Timestamp::from_micros(act.time_us);
             let (verb, size) = (status.as_str(), tombstone.map_or(0, |it| it.size));
-            let text =
-                format!("the collection {name:?} was {verb} at {at}{by}, with {size} leaves");
+            let text = format!(
+                "the collection {name:?} was {verb} at {at}{by}, with {size} entries in its log"
+            );
             report.assessment.mention("drops", Standing::Open, text.as_str());
             self.dropped.insert(name, text);
         }

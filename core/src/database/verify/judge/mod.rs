@@ -46,6 +46,8 @@ pub enum Event {
     Happened(String),
     /// The end of a legal hold.
     Released(String),
+    /// A change that lets records expire earlier.
+    Shortened(String),
     /// A removal that a rule forbids.
     Broken(String),
     /// Something that the monitor should check and cannot, with its topic.
@@ -84,6 +86,37 @@ impl Reading {
     /// Notes that the log was read to its end, in a round that has begun at `begun_us`.
     pub fn note_end(&mut self, begun_us: i64) {
         self.watch.read_us = begun_us;
+    }
+
+    /// Follows a leaf that can change the rules, and reports each change that makes an erasure easier.
+    fn follow_rules(&mut self, leaf: &Leaf, body: &Document) -> Result<()> {
+        let Watch { rules, ended_holds, .. } = &mut self.watch;
+        let days_before = rules.max_days;
+        for hold in rules.follow(leaf.kind, body)? {
+            let text = format!("the legal hold {hold:?} has ended {}", when(leaf));
+            self.events.push(Event::Released(text));
+            ended_holds.insert(hold, 0);
+        }
+        for hold in rules.holds.keys() {
+            if let Some(erased @ 1..) = ended_holds.remove(hold) {
+                let text = format!(
+                    "the legal hold {hold:?} was released, and after the erasure of {} it was set again {}",
+                    counted(erased, "record"),
+                    when(leaf)
+                );
+                self.events.push(Event::Doubtful("rules", text));
+            }
+        }
+        if leaf.seq > 0 && rules.max_days > 0 && (days_before == 0 || rules.max_days < days_before)
+        {
+            let text = format!(
+                "records were set to expire after {} {}",
+                counted(rules.max_days, "day"),
+                when(leaf)
+            );
+            self.events.push(Event::Shortened(text));
+        }
+        Ok(())
     }
 
     /// Follows the next leaf. Leaves that were judged before are ignored.
@@ -131,15 +164,15 @@ impl Reading {
                     body()?.ok_or_else(|| violation("is not a record, but its body is erased"))?;
                 if kind == LeafKind::Erasure {
                     let erasure = Erasure::from_document(&body, leaf.seq)?;
+                    for erased in self.watch.ended_holds.values_mut() {
+                        *erased = erased.saturating_add(erasure.records);
+                    }
                     self.erasures.push((leaf.clone(), erasure, self.watch.rules.clone()));
                 }
                 if kind == LeafKind::Incarnation {
                     self.restore = Some(leaf.clone());
                 }
-                for hold in self.watch.rules.follow(kind, &body)? {
-                    let text = format!("the legal hold {hold:?} has ended {}", when(leaf));
-                    self.events.push(Event::Released(text));
-                }
+                self.follow_rules(leaf, &body)?;
             }
         }
         self.latest_us = self.latest_us.max(leaf.time_us);

@@ -44,6 +44,9 @@ pub struct Watch {
     /// A sentence about the last restore or recovery of the log.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restored: Option<String>,
+    /// The legal holds that have ended, each with the number of records that were erased since.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub ended_holds: BTreeMap<String, u64>,
 }
 
 /// The rules that protect records at one position of a log.

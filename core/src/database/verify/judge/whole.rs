@@ -48,14 +48,14 @@ impl Acts {
                 Event::Broken(text) => {
                     verdict.mention("rules", Standing::Failed, format!("{name}: {text}"))
                 }
-                Event::Unchecked(_, text) => {
+                Event::Unchecked(_, text) | Event::Doubtful("rules", text) => {
                     verdict.mention("rules", Standing::Open, format!("{name}: {text}"))
                 }
-                Event::Released(text) => {
-                    verdict.limit("holds", Standing::Proven, format!("{name}: {text}"))
+                Event::Released(text) | Event::Shortened(text) => {
+                    verdict.limit("retention", Standing::Proven, format!("{name}: {text}"))
                 }
                 Event::Doubtful(_, text) => {
-                    verdict.limit("holds", Standing::Open, format!("{name}: {text}"))
+                    verdict.limit("retention", Standing::Open, format!("{name}: {text}"))
                 }
             }
         }

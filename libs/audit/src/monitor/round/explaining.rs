@@ -67,7 +67,7 @@ impl Running<'_> {
         let log = LogName::of(&shown.origin);
         let is_shorter = self.task.sizes.get(&shown.origin).is_some_and(|size| shown.size < *size);
         if is_shorter || self.task.options.ignore.contains(&shown.origin) {
-            let detail = "the database is an older copy, which lacks entries that you have verified; keep your folder, which proves this";
+            let detail = "the database is an older copy, which lacks entries that you have verified; the operator must bring the newer data back";
             return Ok(Error::new(Code::IntegrityViolation, detail));
         }
         if error.reason() != Some(Reason::OtherHistory) {

@@ -15,6 +15,8 @@ pub enum Recalled {
     Other,
     /// The log was not verified so far. The text says what the reader can do.
     Unknown(String),
+    /// The reader knows logs only from their files, and this is the first file of its collection.
+    First,
 }
 
 /// The memory of a reader, such as the folder of an auditor.

@@ -115,7 +115,7 @@ impl Assessment {
             let mut assessment = Assessment::default();
             let text = format!(
                 "{}; this is not a sign of forgery, so ask for the right file",
-                error.detail()
+                error.detail().trim_start_matches("leaf: ")
             );
             assessment.require("query", Standing::Open, text);
             assessment

@@ -149,7 +149,7 @@ impl<'a> Reader<'a> {
             is_connected |= progress.is_some() && Some(kept) == newest;
             is_contained |= matches!(progress, Some(Progress::Same | Progress::Behind));
         }
-        let mut advice = "send your checkpoint with the request for a new file".to_owned();
+        let mut advice = None;
         if let Some(memory) = self.memory {
             match memory.recall(shown.checkpoint, !is_connected && !is_contained)? {
                 Recalled::Same => is_contained = true,
@@ -159,7 +159,11 @@ impl<'a> Reader<'a> {
                     );
                     return Err(violation(detail).with_reason(Reason::OtherHistory));
                 }
-                Recalled::Unknown(text) => advice = text,
+                Recalled::Unknown(text) => advice = Some(text),
+                Recalled::First => {
+                    let text = "this is your first file of this collection, so only later ones can be compared with it";
+                    assessment.limit("coverage", Standing::Open, text);
+                }
             }
         }
         // A file that only continues an earlier checkpoint can have left the history before the newest one, so it does not count.
@@ -172,10 +176,10 @@ impl<'a> Reader<'a> {
             return Ok(None);
         }
         let Some(note) = self.held(origin, since) else {
-            if self.memory.is_some() && !is_guarded {
-                let text = format!("you have never verified this collection; {advice}");
-                assessment.mention("history", Standing::Open, text);
-            } else if shown.witnesses.is_empty() && !self.has_state {
+            if let Some(advice) = advice.filter(|_| !is_guarded) {
+                let text = format!("you have never verified this collection: {advice}");
+                assessment.require("history", Standing::Open, text);
+            } else if self.memory.is_none() && shown.witnesses.is_empty() && !self.has_state {
                 let text = "nothing is remembered of this collection, so a second history is not noticed (`blockdb auditor init` begins to remember)";
                 assessment.limit("history", Standing::Open, text);
             }
@@ -199,6 +203,11 @@ impl<'a> Reader<'a> {
             }
             (None, None) if is_guarded => assessment.mention("history", Standing::Open, text),
             _ => {
+                let advice = advice.as_deref().unwrap_or(match since.is_none() && shown.checkpoint.size < held.size {
+true => "the file is older than your key file, so use the key file for which it was made, or one that the auditor has exported after checking it",
+false if since.is_none() => "send your key file with the request for a new file",
+false => "send your checkpoint with the request for a new file",
+});
                 let text = format!("{text}; {advice}");
                 assessment.require("history", Standing::Open, text);
             }
