@@ -107,7 +107,9 @@ fn overview(root: &Command) -> StyledStr {
     for (title, names) in HEADINGS {
         let mut commands = commands_of(root, names).peekable();
         if commands.peek().is_some() {
-            lines.push(format!("\n{heading}{title}:{heading:#}"));
+            // The first steps need no empty line after them, which keeps the overview within its length.
+            let gap = if title == HEADINGS[0].0 { "" } else { "\n" };
+            lines.push(format!("{gap}{heading}{title}:{heading:#}"));
         }
         for command in commands {
             let (name, about) = (command.get_name(), about(command));

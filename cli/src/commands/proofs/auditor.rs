@@ -206,18 +206,11 @@ pub fn advised(failure: Failure, folder: &AuditorFolder) -> Failure {
             Code::Unverified,
             "the file proves nothing, because it is signed with a key that you do not trust; if the operator confirms a new key, add it with `blockdb auditor init --verifier-key KEY`",
         ),
-        Some(Reason::OtherHistory) if folder.address().is_some() => {
-            match error.detail().split_once("; if the operator has explained") {
-                Some((found, _)) => Error::because(
-                    Reason::OtherHistory,
-                    format!(
-                        "{}; `blockdb verify` shows when, and `blockdb auditor accept` then accepts it",
-                        found.trim_start_matches("since: ")
-                    ),
-                ),
-                None => return failure,
-            }
-        }
+        Some(Reason::OtherHistory) if folder.address().is_some() => Error::because(
+            Reason::OtherHistory,
+            "the file is of another history than the one that you have verified; `blockdb verify` shows whether a restore or a drop \
+             explains this; otherwise keep the file and your folder, which prove that the operator has signed both",
+        ),
         Some(Reason::OtherHistory) => Error::because(Reason::OtherHistory, error.detail())
             .note("then give that file to `blockdb auditor init --verifier-key`"),
         _ => return failure,

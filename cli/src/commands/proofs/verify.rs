@@ -28,8 +28,6 @@ use crate::input;
 use crate::interrupt;
 use crate::output::{Output, printable, progress_bar};
 
-/// How the warning begins that published checkpoints make obsolete.
-const NOTHING_REMEMBERED: &str = "nothing is remembered";
 const HEADINGS: [&str; 7] =
     ["collection", "blocks", "leaves", "signed", "records", "bytes", "root"];
 
@@ -111,6 +109,10 @@ impl Verify {
         }
         let published = compared.as_ref().ok().and_then(Option::as_ref);
         if let Some(found) = published {
+            // Without checkpoints, the run has warned that an older copy would pass. The published ones exclude that.
+            if options.verifier_keys.as_ref().is_none_or(|keys| keys.checkpoints().is_empty()) {
+                report.assessment.requirements.retain(|it| it.topic != "history" || it.is_required);
+            }
             for what in found.not_checked.iter().filter(|_| options.verifier_keys.is_some()) {
                 report.assessment.mention(
                     "history",
@@ -118,11 +120,7 @@ impl Verify {
                     format!("not compared: {what}"),
                 );
             }
-            report.assessment.requirements.retain(|it| {
-                it.topic != "history"
-                    || it.is_required
-                    || it.is_warning && !it.text.starts_with(NOTHING_REMEMBERED)
-            });
+
             report.assessment.require(
                 "history",
                 Standing::Proven,

@@ -139,7 +139,7 @@ fn an_erasure_in_the_pause_of_a_legal_hold_is_a_warning() {
 }
 
 #[test]
-fn a_new_key_is_named_as_the_operator_knows_it_and_is_no_alarm() {
+fn a_new_key_is_named_as_the_operator_knows_it_and_raises_no_alarm() {
     in_each_way(|scene| {
         scene.shell.ok("blockdb key rotate --overlap-days 0 && blockdb insert payments '{}'");
         let keys = scene.shell.ok("blockdb verifier-key");

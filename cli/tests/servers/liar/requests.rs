@@ -85,7 +85,7 @@ fn an_earlier_state_is_the_first_line_of_the_verdict() {
 }
 
 #[test]
-fn the_folder_tells_an_earlier_file_from_a_fork_without_the_database() {
+fn the_folder_distinguishes_an_earlier_file_from_a_fork_without_the_database() {
     let shell = audited(Shell::new());
     shell.ok("blockdb auditor export > sent.key && cp -R data fork");
     pay(&shell, "p-1", 1000);

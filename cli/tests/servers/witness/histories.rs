@@ -343,7 +343,7 @@ fn required_witnesses_expose_a_refused_history_to_readers_that_remember_nothing(
     };
     assert_eq!(read("o-2"), (Ok(()), Some(2)));
     assert_eq!(watched.verify("--witnesses 1").status, 0);
-    let says_signed = |ran: &Ran| format!("{ran:?}").contains("have signed 1 of the logs");
+    let says_signed = |ran: &Ran| ran.stdout.contains("proven: the required witnesses");
     let ran = watched.monitor("--witnesses 1");
     assert!(ran.status == 0 && says_signed(&ran), "{ran:?}");
     watched.insert_forged(3..4);
@@ -500,5 +500,5 @@ fn published_checkpoints_that_were_not_compared_are_in_the_verdict() {
     watched.shell.ok("blockdb drop orders --purge --yes && blockdb create other");
     watched.publish_log("other");
     let ran = watched.verify("--against audit");
-    assert!(ran.stdout.contains("open: not compared: "), "{ran:?}");
+    assert!(ran.stdout.contains("warning: not compared: "), "{ran:?}");
 }
