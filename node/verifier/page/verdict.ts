@@ -120,7 +120,7 @@ function question({ complete, log, records }: Report): Child {
   const result = resultOf(complete, records.length)
   const sum = complete.sum !== null && ` Their sum is ${complete.sum[1]}.`
   const parts = [
-    'The sender has queried ',
+    `The sender has queried ${complete.form === 'history' ? 'all' : 'only the newest'} revisions of `,
     element('code', visible(log.collection)),
     ' for ',
     filter,

@@ -31,7 +31,7 @@ test('an answer gives its question, its records, and up to where it is complete'
   )
   assert.ok(time instanceof Timestamp && time >= records[1].timestamp)
   assert.ok(origin.endsWith('/payments') && covered === size && statementSeq < size)
-  assert.equal(assessment.summary, 'proven')
+  assert.match(assessment.summary, /warning: an erased record can have matched/)
   assert.deepEqual(others, {
     collection: 'payments',
     filter,

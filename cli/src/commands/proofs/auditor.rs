@@ -3,7 +3,7 @@
 use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
 
-use blockdb::proof::{KeyKind, VerifierKey, VerifierKeys};
+use blockdb::proof::{KeyKind, LogName, VerifierKey, VerifierKeys};
 use blockdb::{Code, Error, Reason, Result};
 use blockdb_audit::monitor::{Address, AuditorFolder, MonitorOptions};
 use blockdb_transfer::files::check_output;
@@ -196,6 +196,20 @@ fn read_keys(given: &OsStr, witnesses: &[VerifierKey]) -> Result<VerifierKeys> {
     let mut text = input::read_text(path, "verifier key")?;
     text.extend(witnesses.iter().map(|key| format!("\n{key}")));
     VerifierKeys::of_file(path, Some(text.as_bytes()))
+}
+
+/// The auditor's file, if the database of the command line is that of `folder` at another address.
+pub fn keys_for_copy(cli: &Cli, folder: &AuditorFolder) -> Result<Option<VerifierKeys>> {
+    let file = folder.file()?;
+    let listed = VerifierKeys::parse(&cli.open_files()?.verifier_key()?)?;
+    if !listed.iter().any(|key| file.iter().any(|it| it.name() == key.name())) {
+        note(cli.output, "the auditor's folder is for another database, and is not used");
+        return Ok(None);
+    }
+    note(cli.output, "the auditor's folder has another address, so it is compared but not changed");
+    let mut keys = file.clone();
+    keys.retain_checkpoints(|it| file.successor(LogName::of(&it.checkpoint.origin)).is_none());
+    Ok(Some(keys))
 }
 
 /// Words the refusal of a file for an auditor with a folder, who edits no file of keys.

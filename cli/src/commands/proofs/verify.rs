@@ -210,8 +210,7 @@ impl Verify {
                 options.verifier_keys = Some(keys);
                 return folder.verify(monitor, options, progress);
             }
-            let unused = "the auditor's folder is for another database or address, so its keys and its memory are not used; --folder uses them";
-            crate::output::note(cli.output, unused);
+            options.verifier_keys = auditor::keys_for_copy(cli, &folder)?;
         }
         let db = cli.open_files()?;
         let given = options.verifier_keys.clone();

@@ -3,6 +3,7 @@
 use blockdb::proof::period::stream::{END_FRAME, STREAM_MARK};
 use blockdb::proof::{Reader, VerifierKeys};
 use blockdb::{AnswerOptions, Code, Db, doc};
+use blockdb_audit::monitor::{AuditorFolder, Monitor};
 use blockdb_evidence::PeriodReader;
 
 use crate::shell::Shell;
@@ -70,7 +71,7 @@ fn a_period_has_each_revision_and_erasure_and_must_have_ended() {
 }
 
 #[test]
-fn an_earlier_state_is_the_first_line_of_the_verdict() {
+fn an_earlier_state_or_an_erasure_is_the_first_line_of_the_verdict() {
     let shell = audited(Shell::new());
     shell.ok("blockdb index create pay by_customer customer --provable");
     pay(&shell, "p-1", 5);
@@ -82,6 +83,31 @@ fn an_earlier_state_is_the_first_line_of_the_verdict() {
         "warning below\ncompleteness\twarning: the file shows an earlier state",
     );
     check(&shell, r#"a.html --filter '{"customer":17}'"#, 1, "another query");
+    shell.ok("blockdb erase pay p-1 --reason asked --yes");
+    shell.ok(r#"blockdb evidence pay --filter '{"customer":17}' -o a.html"#);
+    check(
+        &shell,
+        "a.html",
+        0,
+        "warning below\nerasures\twarning: an erased record can have matched",
+    );
+}
+
+#[test]
+fn the_folder_serves_next_to_its_monitor_and_for_a_copy_at_another_address() {
+    let shell = audited(Shell::new());
+    shell.ok("cp -R data older");
+    pay(&shell, "p-1", 5);
+    shell.ok("blockdb prove pay p-1 -o receipt");
+    let folder = AuditorFolder::open(&shell.path("blockdb-auditor")).unwrap().unwrap();
+    let options = folder.monitor_options(folder.address().unwrap()).unwrap();
+    let monitor = Monitor::open(options, |_, _| {}).unwrap();
+    check(&shell, "receipt", 0, "only grew");
+    shell.ok("blockdb verify");
+    drop(monitor);
+    shell.ok("blockdb verify");
+    assert_eq!(shell.run("blockdb --db older verify").status, 3);
+    shell.ok("blockdb verify");
 }
 
 #[test]

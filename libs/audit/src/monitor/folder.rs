@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicBool;
 
 use blockdb::api::trust::notes_in_state;
+use blockdb::api::witnessed::Recipient;
 use blockdb::hosting::system::{Host, read_found};
 use blockdb::proof::assessment::{self, Recalled};
 use blockdb::proof::{Checkpoint, KeyKind, LogName, VerifierKey, VerifierKeys};
@@ -170,6 +171,20 @@ impl AuditorFolder {
         Ok(None)
     }
 
+    /// Whether the database proves that `checkpoint` continues the newest one of its log in this folder. Nothing is written.
+    fn is_continued_by(&self, checkpoint: &Checkpoint, address: &Address) -> Result<bool> {
+        let keys = self.file()?;
+        let held = keys.checkpoint_for(&checkpoint.origin).map(|it| &it.checkpoint);
+        if !held.is_some_and(|it| it.origin == checkpoint.origin && it.size <= checkpoint.size) {
+            return Ok(false);
+        }
+        let db = self.monitor_options(address)?.open_database()?;
+        let collection = db.collection(LogName::of(&checkpoint.origin).collection());
+        Recipient { keys: Some(&keys), is_served: false }
+            .connection(&collection, checkpoint)
+            .map(|_| true)
+    }
+
     /// Runs one round. Returns its worst problem.
     fn catch_up(&self, address: &Address) -> Result<()> {
         let mut monitor = Monitor::open(self.monitor_options(address)?, |_, _| {})?;
@@ -192,9 +207,13 @@ impl assessment::Memory for AuditorFolder {
         if known.is_none() && is_needed {
             match self.catch_up(address) {
                 Ok(()) => {}
-                Err(error) if error.code() == Code::Locked => why =
-                    "your monitor has not reached this state, so check again after its next round"
-                        .to_owned(),
+                Err(error) if error.code() == Code::Locked => {
+                    match self.is_continued_by(checkpoint, address) {
+                        Ok(true) => return Ok(Recalled::Continues),
+                        Ok(false) => why = "your monitor has not reached this state yet".to_owned(),
+                        Err(error) => why = error.detail().to_owned(),
+                    }
+                }
                 Err(error) => {
                     why = format!("the database could not be verified now ({})", error.detail())
                 }

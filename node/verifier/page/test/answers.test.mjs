@@ -49,7 +49,7 @@ test('the page and the command say up to when a file is complete, and on what th
     assert.equal(await state(page), 'needs-key')
     assert.doesNotMatch(await textOf(page, '#verdict'), /complete/i)
     assert.match(await textOf(page, '.answer h2'), /Not proven/)
-    assert.equal(await choose(page, 'key', 'auditor.key'), 'proven')
+    assert.equal(await choose(page, 'key', 'auditor.key'), 'warned')
     assert.match(
       await textOf(page, '#verdict'),
       RegExp(`complete up to ${TIME.source}[^]*signed word`),
@@ -57,7 +57,7 @@ test('the page and the command say up to when a file is complete, and on what th
     assert.ok((await textOf(page, '.answer')).includes(`{"customer":"${SHOWN}\\u202e"}`))
     const claims = await textOf(page, '.claims')
     assert.match(await textOf(page, '#verdict'), /As always: .*monitor --copy” audits it/)
-    assert.match(claims, /^Note The collection has 1 erased/)
+    assert.match(claims, /^Warning An erased record can have matched.* has 1 erased/)
     assert.equal(await page.locator('article').count(), 2)
     assert.equal(await page.locator('img').count(), 0)
     await assertAccessible(page)
@@ -100,7 +100,7 @@ test('the checker shows plain answers, and evidence that no record matches', () 
     const prove = (name, ...args) => (blockdb('prove', 'payments', '-o', name, ...args), name)
     assert.equal(await choose(page, 'file', prove('all.answer', '--filter', '{}')), 'needs-key')
     assert.equal(await choose(page, 'key', 'other.key'), 'invalid')
-    assert.equal(await choose(page, 'key', 'auditor.key'), 'proven')
+    assert.equal(await choose(page, 'key', 'auditor.key'), 'warned')
     assert.equal(await page.locator('article').count(), 3)
     assert.ok((await textOf(page, '.answer')).includes(`revision 1. Reason: ${SHOWN}`))
     assert.equal(await page.locator('img').count(), 0)
@@ -116,11 +116,7 @@ test('the checker shows plain answers, and evidence that no record matches', () 
         /2 matching records[^]*12\.6 in/,
       ],
     ]) {
-      assert.equal(
-        await choose(page, 'file', file),
-        file === 'early.answer' ? 'warned' : 'proven',
-        file,
-      )
+      assert.equal(await choose(page, 'file', file), 'warned', file)
       assert.match(await textOf(page, '.answer'), expected)
       assert.equal(await page.locator('article').count(), 0)
     }

@@ -28,7 +28,7 @@ for (const each of LIES.filter(({ kind }) => kind === 'evidence')) {
       const state = await choose(page, 'key', write('auditor.key', keys))
       const text = await page.locator('main').innerText()
       if (['open', 'other-history', 'invalid'].includes(state)) return assertFits('refusal', each)
-      assert.equal(state, 'proven')
+      assert.equal(state, demand === 'disclosure' ? 'warned' : 'proven')
       if (lie in SHOWN) return assert.match(text, SHOWN[lie])
       assertFits(/erased/.test(text) ? 'disclosure' : 'success', each)
     }))

@@ -114,6 +114,9 @@ fn facts(evidence: &CheckedEvidence) -> Vec<(&'static str, String)> {
             replaces.map(|began| ("log replaces", began.to_string())).into_iter().collect()
         }
     };
+    if findings.records.is_empty() && matches!(findings.completeness, Completeness::Period(_)) {
+        facts.push(("records", "the file has none".to_owned()));
+    }
     facts.extend(findings.fingerprints.iter().map(|key| ("key fingerprint", key.clone())));
     facts
 }

@@ -6,7 +6,8 @@ use serde::Serialize;
 use super::{Assessment, Requirement, Standing};
 
 /// The topics whose sentences are facts about one file or database, also if they are not warnings.
-const FACT_TOPICS: [&str; 5] = ["erasures", "retention", "restores", "coverage", "next step"];
+const FACT_TOPICS: [&str; 6] =
+    ["erasures", "history", "retention", "restores", "coverage", "next step"];
 /// The sentences of a line. The others are counted.
 const SENTENCES_MAX: usize = 8;
 

@@ -11,6 +11,8 @@ use crate::proof::Checkpoint;
 pub enum Recalled {
     /// The verified log has had this state.
     Same,
+    /// It is newer than the verified log, and is proven to continue it.
+    Continues,
     /// The verified log has so many leaves, but never had this state.
     Other,
     /// The log was not verified so far. The text says what the reader can do.

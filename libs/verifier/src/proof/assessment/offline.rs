@@ -148,6 +148,17 @@ impl Reader<'_> {
             }
         }
         claim.assess(assessment);
+        // Only a map of plain keys shows each erased record. Any other result can lack a match that was erased on request.
+        let shows_erased =
+            claim.definition.is_of_keys() && verdict.records.iter().any(|it| it.leaf.key.is_some());
+        let expired = claim.facts.expired.map_or(0, |(records, _)| records);
+        if verdict.records.iter().any(|it| it.content.is_err()) {
+            let text = "the result lacks the content of matching records, because they were erased";
+            assessment.mention("erasures", Standing::Open, text);
+        } else if claim.erased > expired && !shows_erased {
+            let text = "an erased record can have matched, and is then missing in this result";
+            assessment.mention("erasures", Standing::Open, text);
+        }
         verdict.expected.iter().for_each(|fate| fate.assess(assessment));
         Ok(())
     }

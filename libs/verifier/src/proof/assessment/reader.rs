@@ -11,6 +11,8 @@ use crate::proof::{
     VerifiedCheckpoint, VerifierKeys, violation,
 };
 
+const OLDER_THAN_KEY_FILE: &str = "the file is older than your key file, so use the key file for which it was made, or one that the auditor has exported after checking it";
+
 /// The person or program that checks a file. Write it as `Reader { collection, ..Reader::new(keys) }`, because it can get more fields.
 #[derive(Clone, Copy, Debug)]
 pub struct Reader<'a> {
@@ -153,6 +155,15 @@ impl<'a> Reader<'a> {
         if let Some(memory) = self.memory {
             match memory.recall(shown.checkpoint, !is_connected && !is_contained)? {
                 Recalled::Same => is_contained = true,
+                Recalled::Continues if since.is_none() => {
+                    assessment.require(
+                        "history",
+                        Standing::Proven,
+                        relation(Progress::Ahead, "your"),
+                    );
+                    return Ok(None);
+                }
+                Recalled::Continues => {}
                 Recalled::Other => {
                     let detail = format!(
                         "the file is of another history of {origin} than the one that you have verified, and the operator has signed both; keep the file and your folder, which prove this"
@@ -180,7 +191,7 @@ impl<'a> Reader<'a> {
                 let text = format!("you have never verified this collection: {advice}");
                 assessment.require("history", Standing::Open, text);
             } else if self.memory.is_none() && shown.witnesses.is_empty() && !self.has_state {
-                let text = "nothing is remembered of this collection, so a second history is not noticed (`blockdb auditor init` begins to remember)";
+                let text = "nothing is remembered of this collection, so a file from an older or a rewritten copy would pass too (`blockdb auditor init` begins to remember)";
                 assessment.limit("history", Standing::Open, text);
             }
             return Ok(None);
@@ -203,11 +214,12 @@ impl<'a> Reader<'a> {
             }
             (None, None) if is_guarded => assessment.mention("history", Standing::Open, text),
             _ => {
-                let advice = advice.as_deref().unwrap_or(match since.is_none() && shown.checkpoint.size < held.size {
-true => "the file is older than your key file, so use the key file for which it was made, or one that the auditor has exported after checking it",
-false if since.is_none() => "send your key file with the request for a new file",
-false => "send your checkpoint with the request for a new file",
-});
+                let usual = match since {
+                    None if shown.checkpoint.size < held.size => OLDER_THAN_KEY_FILE,
+                    None => "send your key file with the request for a new file",
+                    Some(_) => "send your checkpoint with the request for a new file",
+                };
+                let advice = advice.as_deref().unwrap_or(usual);
                 let text = format!("{text}; {advice}");
                 assessment.require("history", Standing::Open, text);
             }
@@ -276,7 +288,7 @@ impl Assessment {
         } else if required > 0 {
             self.require("witnesses", Standing::Proven, count);
         } else if known == 0 {
-            self.limit("witnesses", Standing::Open, "no witness is required");
+            self.limit("witnesses", Standing::Open, "no witness confirms the history");
         } else if signed == known {
             self.mention("witnesses", Standing::Proven, count);
         } else {
