@@ -343,7 +343,7 @@ fn required_witnesses_expose_a_refused_history_to_readers_that_remember_nothing(
     };
     assert_eq!(read("o-2"), (Ok(()), Some(2)));
     assert_eq!(watched.verify("--witnesses 1").status, 0);
-    let says_signed = |ran: &Ran| ran.stdout.contains("proven: the required witnesses");
+    let says_signed = |ran: &Ran| ran.stdout.contains("\tproven: the required witnesses");
     let ran = watched.monitor("--witnesses 1");
     assert!(ran.status == 0 && says_signed(&ran), "{ran:?}");
     watched.insert_forged(3..4);
