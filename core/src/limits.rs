@@ -156,6 +156,8 @@ pub const LEFT_OUT_RECORDS_MIN: u64 = 20_000;
 pub const SORT_EXAMINED_MAX: u64 = 1000;
 /// Records whose names are compared with a field that a query has not met.
 pub const NAMES_EXAMINED_MAX: usize = 100;
+/// What imports remember about a collection. Each revision of its descriptor contains a copy.
+pub const IMPORT_PROFILE_BYTES_MAX: usize = 256 << 10;
 /// The setting `time_format`. It is interpreted for each value.
 pub const TIME_FORMAT_BYTES_MAX: usize = 100;
 /// Fields of a filter whose unfit values are counted. Each needs a query of its own.

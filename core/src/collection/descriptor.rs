@@ -106,6 +106,8 @@ pub struct Descriptor {
     pub recovered_seq: Option<u64>,
     /// The incarnation before the recoveries since the collection was created or restored.
     pub recovered_from: Option<u64>,
+    /// What imports of files have remembered.
+    pub import_profile: Option<ImportProfile>,
 }
 
 /// A legal hold: records that nobody may erase until it is released. Without keys and filter, it covers all records.
@@ -176,6 +178,18 @@ impl Hold {
     }
 }
 
+/// How files are imported into a collection. The engine stores it, and only the crate `blockdb-transfer` interprets it.
+#[derive(
+    Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize, schemars::JsonSchema,
+)]
+#[schemars(inline)]
+pub struct ImportProfile {
+    /// The profile in JSON. It is empty before the first import.
+    pub text: String,
+    /// The key for hashes of files and rows. It never changes, and is empty for a caller who may not write.
+    pub secret: String,
+}
+
 /// One version of a schema.
 #[derive(Clone, Debug, PartialEq)]
 pub struct SchemaVersion {
@@ -229,6 +243,10 @@ impl Descriptor {
             let indexes = self.indexes.iter().map(|index| Value::Object(index.to_object()));
             object.insert("indexes", Value::Array(indexes.collect()));
             object.insert("next_index_id", Value::Int(i64::from(self.next_index_id)));
+        }
+        if let Some(profile) = &self.import_profile {
+            object.insert("import_profile", profile.text.as_str());
+            object.insert("import_secret", profile.secret.as_str());
         }
         if let Some(seq) = self.postponed_seq {
             object.insert("postponed_erasure", Value::Int(seq as i64));
@@ -303,6 +321,8 @@ impl Descriptor {
             postponed_seq: Some(number(&object, "postponed_erasure")?).filter(|seq| *seq > 0),
             recovered_seq: Some(number(&object, "recovered")?).filter(|seq| *seq > 0),
             recovered_from: Some(number(&object, "recovered_from")?).filter(|it| *it > 0),
+            import_profile: (optional("import_profile").zip(optional("import_secret")))
+                .map(|(text, secret)| ImportProfile { text, secret }),
         })
     }
 

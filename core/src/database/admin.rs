@@ -2,7 +2,7 @@
 //! the system collection and, except for a drop, a leaf in the collection itself. Applying the
 //! entry carries out the operation.
 
-use crate::collection::descriptor::{SchemaVersion, Tombstone};
+use crate::collection::descriptor::{ImportProfile, SchemaVersion, Tombstone};
 use crate::collection::name::{is_reserved, validate_name};
 use crate::collection::schema::Schema;
 use crate::collection::settings::is_confirmed;
@@ -10,7 +10,8 @@ use crate::collection::{CollectionId, CollectionOptions, Descriptor, Status};
 use crate::database::Database;
 use crate::database::confirmation::{check_harmless, check_minimum};
 use crate::document::{Document, Value};
-use crate::error::{Code, Error, Result};
+use crate::error::{Code, Error, Result, check_limit};
+use crate::limits::IMPORT_PROFILE_BYTES_MAX;
 use crate::proof::{self, LeafKind};
 use crate::shard::commit::acts::Act;
 use crate::shard::commit::entry::Actor;
@@ -84,6 +85,7 @@ impl Database {
             postponed_seq: None,
             recovered_seq: None,
             recovered_from: None,
+            import_profile: None,
         };
         let genesis = descriptor.genesis_body(self.shard.env.root_id)?;
         act.record(&descriptor, Some((LeafKind::Genesis, &genesis)))?;
@@ -144,6 +146,31 @@ impl Database {
             self.shard.purges.hurry(&self.shard);
         }
         Ok(descriptor)
+    }
+
+    /// Replaces the import profile if its text is `expected`, and if the secret stays the same. Returns the profile afterwards.
+    pub fn swap_import_profile(
+        &self,
+        name: &str,
+        expected: &str,
+        next: &ImportProfile,
+        actor: &Actor,
+    ) -> Result<ImportProfile> {
+        self.check_writable()?;
+        refuse_system(name, "imported into")?;
+        let bytes = next.text.len() + next.secret.len();
+        check_limit("the size of an import profile in bytes", bytes, IMPORT_PROFILE_BYTES_MAX)?;
+        let act = Act::requested(&self.shard, actor)?;
+        let mut descriptor = Descriptor::clone(&self.shard.snapshot().by_name(name)?.descriptor);
+        let current = descriptor.import_profile.take().unwrap_or_default();
+        let keeps_secret = current.secret.is_empty() || current.secret == next.secret;
+        if current.text != expected || !keeps_secret || current == *next {
+            return Ok(current);
+        }
+        // No write depends on the profile, so writers need not wait.
+        descriptor.import_profile = Some(next.clone());
+        act.record(&descriptor, None)?;
+        Ok(next.clone())
     }
 
     /// Drops a collection: signs it a last time, hides it, frees its name, and records its final

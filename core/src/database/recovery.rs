@@ -368,6 +368,7 @@ fn system_descriptor(database_id: CollectionId, part: Option<PartOf>) -> Descrip
         postponed_seq: None,
         recovered_seq: None,
         recovered_from: None,
+        import_profile: None,
     }
 }
 

@@ -60,7 +60,7 @@ pub mod backups {
 
 /// Names, settings and schemas of collections, and the parts of queries. None of them reads a database.
 pub mod collections {
-    pub use crate::collection::descriptor::{HOLDS, Hold};
+    pub use crate::collection::descriptor::{HOLDS, Hold, ImportProfile};
     pub use crate::collection::name::{is_reserved, validate_name};
     pub use crate::collection::query::words::{Phrase, QUOTES, WORDS};
     pub use crate::collection::query::{

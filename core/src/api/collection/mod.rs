@@ -4,6 +4,7 @@
 mod admin;
 mod answers;
 mod growth;
+mod imports;
 mod proofs;
 pub(super) mod update;
 mod verified;

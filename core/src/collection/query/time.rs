@@ -126,7 +126,7 @@ impl EventTime {
     }
 
     /// Whether a value is a day without a time of day.
-    pub(super) fn is_day(&self, value: &Value) -> bool {
+    pub fn is_day(&self, value: &Value) -> bool {
         matches!(self.written(value), Some(Written::Day(_)))
     }
 
@@ -223,6 +223,9 @@ fn check_format(format: &str) -> Result<()> {
     let text = example.and_then(|example| strtime::format(format, &example).ok());
     match format == SINCE_1970 || text.is_some_and(|text| in_format(format, &text).is_some()) {
         true => Ok(()),
+        false if format.contains("%Z") => Err(Error::invalid(format!(
+            "time_format {format:?} has %Z, but abbreviations of zones are ambiguous; write the letters themselves, and set time_zone"
+        ))),
         false => Err(Error::invalid(format!(
             "time_format {format:?} cannot be read; it needs year, month and day, such as \"%d.%m.%Y %H:%M:%S\""
         ))),

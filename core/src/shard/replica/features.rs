@@ -15,6 +15,7 @@ fn features_of(descriptor: &Descriptor) -> Result<Vec<(Level, &'static str)>> {
     note(settings.columns.is_some(), Level::Archives, "the setting `columns`");
     note(settings.provable, Level::Archives, "a provable collection");
     note(settings.time_field.is_some(), Level::Queries, "the setting `time_field`");
+    note(descriptor.import_profile.is_some(), Level::Imports, "remembering an import");
     for index in &descriptor.indexes {
         let fields = IndexFields::parse(&index.fields)?;
         let has_actor = fields.fields().iter().any(|field| field.target == Target::Actor);

@@ -38,6 +38,7 @@ levels! {
     Archives: "erasures, expiry, columns, word indexes, provable collections, new groups, and moves to the archive",
     OwnedArchives: "records of removals from the archive, new keys for its objects, and their copies in backups",
     Queries: "legal holds with $regex or $cidr, the wider protection of holds, and the setting time_field",
+    Imports: "what collections remember about imports",
 }
 
 impl Level {

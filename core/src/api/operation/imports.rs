@@ -1,0 +1,74 @@
+//! The import profile of a collection. These operations are parts of an import, so a writer needs no further permission.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{Answer, Context, Facts, Offer, Operation, on_collection};
+use crate::access::{Guard, Permission};
+use crate::collection::descriptor::ImportProfile;
+use crate::error::Result;
+
+/// The operations of this file.
+pub const OPERATIONS: &[Offer] =
+    &[Offer::generic::<GetImportProfile>(), Offer::generic::<SwapImportProfile>()];
+
+impl Answer for ImportProfile {
+    /// With the secret, a reader could test guesses of an erased row against its key.
+    fn hide(&mut self, guard: &Guard, collection: Option<&str>) {
+        if !collection.is_some_and(|name| guard.principal.may(Permission::Write, name)) {
+            self.secret.clear();
+        }
+    }
+}
+
+/// Returns the import profile.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct GetImportProfile {
+    /// The name of the collection.
+    pub collection: String,
+}
+
+impl Operation for GetImportProfile {
+    type Answer = ImportProfile;
+
+    const FACTS: Facts =
+        on_collection("import_profile", "Returns how files are imported.").unlisted();
+
+    fn collection(&self) -> Option<&str> {
+        Some(&self.collection)
+    }
+
+    fn run(&self, on: &Context<'_>) -> Result<ImportProfile> {
+        Ok(on.on(&self.collection).view()?.descriptor.import_profile.clone().unwrap_or_default())
+    }
+}
+
+/// Replaces the import profile, unless another import has changed it. Returns the profile afterwards.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct SwapImportProfile {
+    /// The name of the collection.
+    pub collection: String,
+    /// The text that the caller has read.
+    pub expected: String,
+    /// The new profile.
+    pub next: ImportProfile,
+}
+
+impl Operation for SwapImportProfile {
+    type Answer = ImportProfile;
+
+    const FACTS: Facts = on_collection("swap_import_profile", "Remembers how files are imported.")
+        .needs(Permission::Write)
+        .writes_once()
+        .unlisted();
+
+    fn collection(&self) -> Option<&str> {
+        Some(&self.collection)
+    }
+
+    fn run(&self, on: &Context<'_>) -> Result<ImportProfile> {
+        on.database.swap_import_profile(&self.collection, &self.expected, &self.next, on.actor)
+    }
+}
