@@ -98,6 +98,16 @@ def test_a_field_with_several_types_is_named_and_leaves_no_file(
         assert not [path for path in folder.iterdir() if path.is_file()]
 
 
+def test_a_late_time_of_spark_keeps_its_year(folder: Path) -> None:
+    pyarrow = pytest.importorskip("pyarrow")
+    write_table = pytest.importorskip("pyarrow.parquet").write_table
+    table = pyarrow.table({"end": [datetime(9999, 12, 31, tzinfo=UTC)]})
+    path = folder / "file.parquet"
+    write_table(table, path, use_deprecated_int96_timestamps=True, store_schema=False)
+    [(_, document)] = blockdb.read_parquet(path)
+    assert str(document["end"]).startswith("9999-12-31")
+
+
 def test_an_awaited_database_writes_parquet_too(folder: Path) -> None:
     pytest.importorskip("pyarrow")
 

@@ -122,7 +122,8 @@ def read_parquet(path: str | os.PathLike[str], *, time_zone: tzinfo | None = Non
     """
     import pyarrow.parquet
 
-    with pyarrow.parquet.ParquetFile(path) as file:
+    # As nanoseconds, the INT96 times of Spark overflow after the year 2262.
+    with pyarrow.parquet.ParquetFile(path, coerce_int96_timestamp_unit="us") as file:
         for batch in file.iter_batches(batch_size=CHUNK_ROWS):
             columns = [column.to_pylist() for column in batch.columns]
             yield from documents(batch.schema.names, zip(*columns, strict=True), time_zone)
