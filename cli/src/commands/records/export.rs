@@ -172,7 +172,9 @@ fn print(
     if output.is_json() {
         return output.object(&json!({ "exported": exported, "next": next, "seconds": seconds }));
     }
-    output.line(&format!("exported {exported} records to {} in {seconds:.1} s", path.display()))?;
+    let records = if *exported == 1 { "record" } else { "records" };
+    output
+        .line(&format!("exported {exported} {records} to {} in {seconds:.1} s", path.display()))?;
     match next {
         Some(next) => output.line(&format!("to continue from here later: --after {next}")),
         None => Ok(()),
