@@ -23,6 +23,8 @@ pub enum Failure {
     Refused(Error),
     /// A monitor has open alarms, a backup is damaged, or a time stamp or an answer is invalid. The error has its own advice.
     Alarm(Error),
+    /// An input can be read in several ways. The text has the command for each.
+    Doubt(Error, String),
     /// Standard output could not be written.
     Output(std::io::Error),
     /// Input lines were rejected. Each was already reported.
@@ -78,6 +80,7 @@ pub fn finish(outcome: Outcome, cli: &Cli) -> ExitCode {
         }
         Err(Failure::Rejected) => ExitCode::from(1),
         Err(Failure::Error(error)) => tell(&error, advice(&error).as_deref(), format),
+        Err(Failure::Doubt(error, commands)) => tell(&error, Some(&commands), format),
         Err(Failure::Alarm(error)) => tell(&error, None, format),
         Err(Failure::Refused(error)) => tell(&error, Some(REFUSED), format),
     }

@@ -71,6 +71,11 @@ impl Output {
         self.terminal
     }
 
+    /// The number of characters in a line of the terminal.
+    pub fn width(&self) -> usize {
+        Table::new().width().filter(|width| *width > 0).unwrap_or(COLUMNS_DEFAULT).into()
+    }
+
     pub fn flush(&mut self) -> std::io::Result<()> {
         self.out.flush()
     }

@@ -33,6 +33,12 @@ export interface ImportOptions {
   roundDecimals?: boolean
   /** Store values that would be rejected in another form, mostly as text. */
   keepAll?: boolean
+  /** The field with the time of the events, if another one is recognised. `$time` means none. */
+  timeField?: string
+  /** The notation of these times, such as `%d/%m/%Y`, if it is not recognised. */
+  timeFormat?: string
+  /** The zone of times without an offset. The default is UTC. */
+  timeZone?: string
   /** Convert field names that contain a dot to nested objects. */
   expandDots?: boolean
   /** The encoding, such as `windows-1252`, if it is neither UTF-8 nor UTF-16. */

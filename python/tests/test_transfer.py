@@ -149,8 +149,8 @@ def test_no_output_is_written_among_the_files_of_a_database(
 def test_a_refused_file_creates_no_collection_and_the_advice_works(
     anywhere: blockdb.Database, folder: Path
 ) -> None:
-    file = written(folder / "a.json", '{"data": [{"id": "a"}, {"id": "b"}]}')
-    with pytest.raises(blockdb.InvalidArgument, match='use records_at="data"; nothing was stored'):
+    file = written(folder / "a.json", '{"shop": 1, "data": [{"id": "a"}, {"id": "b"}]}')
+    with pytest.raises(blockdb.InvalidArgument, match='add records_at="data".*nothing was stored'):
         anywhere.import_files("c", file, key_field="id")
     assert anywhere.collections() == []
     assert anywhere.import_files("c", file, key_field="id", records_at="data").inserted == 2
@@ -206,7 +206,7 @@ def test_a_preview_describes_the_documents_and_stores_nothing(
         ({"header": -1}, "header must be a whole number from 0, got -1"),
         ({"as_is": "no"}, 'as_is must be True or False, got "no"'),
         ({"types": {"n": int}}, '"bool" or "timestamp", got {"n":"<class \'int\'>"}'),
-        ({"time_zone": timezone.utc}, 'there is no option "time_zone"'),
+        ({"time_zone": "Mars"}, 'unknown time zone "Mars"'),
         ({"encoding": "klingon"}, 'invalid encoding "klingon"'),
         ({"mark_missing": True}, 'mark_missing=True needs on_existing="revise"'),
     ],

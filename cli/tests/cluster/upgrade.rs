@@ -84,9 +84,9 @@ impl Mixed {
         self.shell.ok(&format!("'{}' --db {} {arguments}", self.older, self.urls()))
     }
 
-    /// Whether the earlier build reads all that this one writes. No level was added after the command `init`.
+    /// Whether the earlier build reads all that this one writes. No level was added after `import --time-field`.
     fn has_own_level(&self) -> bool {
-        self.shell.run(&format!("'{}' init --help", self.older)).status == 0
+        self.shell.ok(&format!("'{}' import --help", self.older)).contains("--time-field")
     }
 
     /// The problems that the node `at` lists.
@@ -135,11 +135,20 @@ impl Mixed {
         }
     }
 
+    /// Imports a table with this build, and returns the notes.
+    fn import(&self) -> String {
+        self.shell.write("rows.csv", "text,amount\na,$1.50\n");
+        let ran = self.shell.run(&format!("blockdb --db {} import rows rows.csv", self.url(0)));
+        assert_eq!(ran.status, 0, "{ran:?}");
+        ran.stderr
+    }
+
     /// Checks that node 1, which runs this build, names what waits for node 3, and refuses only what that node cannot read.
     fn check_waiting(&self) {
         let is_named = || self.problems(0).contains("node 3 runs an earlier version");
         wait::until("the status names the earlier node", is_named);
         self.older("cluster transfer-leader 1");
+        assert!(self.import().contains("cannot remember this import"));
         let ran =
             self.shell.run(&format!("blockdb --db {} configure events columns=n", self.urls()));
         match self.has_archive {
@@ -243,6 +252,7 @@ fn nodes_of_an_earlier_build_and_of_this_one_run_in_one_cluster() {
         }
     }
     mixed.await_end_of_upgrade();
+    wait::until("imports are remembered", || mixed.import().contains("was imported before"));
     IS_OVER.store(true, Ordering::Relaxed);
     let acknowledged = writer.join().unwrap();
     let db = Db::connect(&mixed.urls()).unwrap();

@@ -75,7 +75,7 @@ fn import_refuses_what_is_not_json_once_and_stores_nothing() {
         (b"PK\x03\x04\x14\0\0\0", "zip"),
         (b"PAR1\x15\x04\x15", "Parquet"),
         (b"id,payer,amount\n", "--format csv"),
-        (b"{\"name\":\"N\xFA\xF1ez\"}\n{\"name\":\"a\"}\n", "not UTF-8"),
+        (b"{\"name\":\"N\xFA\xF1ez\"}\n{\"name\":\"Zo\xEB\"}\n", "not UTF-8"),
         (b"{\n  blockAddress:{ strandId:\"x\" },\n  blockHash:{{AA==}}\n}\n", "Ion"),
         (b"{\n  \"id\": 1,\n  \"items\": [\n{\"sku\":1},\n{\"sku\":2}\n", "line 1"),
     ];
@@ -118,8 +118,8 @@ fn import_stops_if_no_document_has_the_key_field_and_suggests_names() {
     let of_1000 = ["none of the first 1000 documents has a field \"Id\"", "did you mean \"id\""];
     refused(&shell, "blockdb import c lines --key-field Id --batch 7", &of_1000);
     refused(&shell, "blockdb import c lines --key-field traceId", &["\"trace.id\""]);
-    shell.write("wrapped", "{\"data\":[{\"eventID\":\"a\"},{\"eventID\":\"b\"}]}");
-    refused(&shell, "blockdb import c wrapped --key-field eventID", &["use --records-at data"]);
+    shell.write("wrapped", "{\"shop\":1,\"data\":[{\"eventID\":\"a\"},{\"eventID\":\"b\"}]}");
+    refused(&shell, "blockdb import c wrapped --key-field eventID", &["eventID --records-at data"]);
     shell.ok("blockdb create c > /dev/null; blockdb import c lines --key-field id");
     assert_eq!(shell.ok("blockdb count c").trim(), "2500");
 }
@@ -128,7 +128,7 @@ fn import_stops_if_no_document_has_the_key_field_and_suggests_names() {
 fn the_help_of_import_says_that_repeating_it_without_a_key_field_doubles_the_records() {
     let help =
         Shell::new().ok("blockdb help import").split_whitespace().collect::<Vec<_>>().join(" ");
-    assert!(help.contains("repeating the import doubles the records"), "{help}");
+    assert!(help.contains("imported completely is stored again"), "{help}");
 }
 
 #[test]
@@ -265,7 +265,7 @@ fn import_reads_the_documents_of_known_formats_that_wrap_them() {
     }
     shell.write("unknown", json!({ "next": 2, "data": items }).to_string());
     let ran = shell.run("blockdb import unknown unknown");
-    assert!(ran.status == 0 && ran.stderr.contains("--records-at data"), "{ran:?}");
+    assert!(ran.status == 0 && ran.stdout.starts_with("inserted 2"), "{ran:?}");
     let ran = shell.run("blockdb import c unknown --records-at rows");
     assert!(ran.status == 2 && ran.stderr.contains("no array \"rows\""), "{ran:?}");
 }

@@ -375,9 +375,9 @@ fn cents_can_follow_whole_amounts() {
     shell.write("logs/b.csv", "n,amount\n4,10.5\n5,20.25\n6,19.90\n");
     assert_eq!(import_logs(&shell), [1, 2, 3, 4, 5, 6]);
     assert_eq!(shell.ok("blockdb count events '{\"amount\":19.9}'"), "2\n");
-    shell.write("logs/c.csv", "n,amount\n7,$5\n8,6\n");
+    shell.write("logs/c.csv", "n,amount\n7,005\n8,6\n");
     let ran = shell.run("blockdb import events logs --state s");
     assert!(ran.status == 1 && ran.stderr.contains("from a new file"), "{ran:?}");
-    shell.write("d.csv", "n,amount\n7,$5\n");
+    shell.write("d.csv", "n,amount\n7,005\n");
     assert_eq!(import(&shell, "events d.csv --type amount=float", 0), [1, 0]);
 }

@@ -5,9 +5,9 @@ use serde_json::{Value, json};
 
 use crate::shell::{Shell, objects};
 
-fn stored(input: &Value) -> Vec<Value> {
+fn stored(input: &Value, copies: usize) -> Vec<Value> {
     let shell = Shell::new();
-    shell.write("input", format!("{input}\n"));
+    shell.write("input", format!("{input}\n").repeat(copies));
     shell.ok("blockdb import c input");
     objects(&shell.ok("blockdb export c --documents"))
 }
@@ -20,12 +20,12 @@ fn a_document_with_a_list_that_is_named_as_in_a_known_format_is_stored_whole() {
         json!({ "product": 1, "features": [{ "name": "Feature flags" }] }),
         json!({ "resourceType": "List", "entry": [{ "item": { "reference": "Patient/1" } }] }),
     ] {
-        assert_eq!(stored(&document), [document]);
+        assert_eq!(stored(&document, 2), [document.clone(), document]);
     }
 }
 
 #[test]
 fn a_scan_of_dynamodb_without_texts_is_recognised() {
     let scan = json!({ "Items": [{ "id": { "N": "1" } }, { "id": { "N": "2" } }], "Count": 2 });
-    assert_eq!(stored(&scan), [json!({ "id": 1 }), json!({ "id": 2 })]);
+    assert_eq!(stored(&scan, 1), [json!({ "id": 1 }), json!({ "id": 2 })]);
 }

@@ -77,7 +77,7 @@ fn a_script_creates_a_collection_with_a_similar_name_with_a_note() {
 
 /// Runs a command on a terminal, where the user enters `answer`. Returns the status and what the terminal shows.
 #[cfg(target_os = "linux")]
-fn on_terminal(shell: &Shell, command: &str, answer: &str) -> (i32, String) {
+pub fn on_terminal(shell: &Shell, command: &str, answer: &str) -> (i32, String) {
     shell.write("command", command);
     shell.write("answer", format!("{answer}\n"));
     let ran = shell.run("script -qec 'sh command' /dev/null < answer");
@@ -94,7 +94,7 @@ fn a_terminal_shows_the_named_fields_and_the_text_that_was_found() {
     shell.write("lines", &event);
     shell.ok("blockdb import events lines");
     for (arguments, expected) in [
-        ("find events --fields account,at", "mallory  2026-03-04T09:30:00Z"),
+        ("find events --fields account,at", "mallory  2026-03-04 09:30:00+00:00"),
         ("search events password", "xxx invalid password yyy"),
     ] {
         let (_, shown) = on_terminal(&shell, &format!("stty cols 120; blockdb {arguments}"), "");

@@ -13,4 +13,5 @@ mod import_files;
 mod import_lists;
 mod import_missing;
 mod import_preview;
+mod statements;
 mod tables;

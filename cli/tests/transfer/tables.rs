@@ -225,8 +225,8 @@ fn a_first_row_with_a_date_or_an_amount_does_not_become_the_header() {
         assert_refused("bank.csv", &format!("{value},Bakery\n{value},Fuel\n"), "", "no header");
     }
     assert_eq!(
-        column("3/4/26,Bakery\n3/5/26,Fuel\n", "--columns a,b"),
-        json!(["3/4/26", "3/5/26"])
+        column("3/4/26,Bakery\n3/15/26,Fuel\n", "--columns a,b"),
+        json!(["3/4/26", "3/15/26"])
     );
     assert_eq!(column("a,3/4/26\nx,1\n", "--header 1"), json!(["x"]));
 }
@@ -247,13 +247,13 @@ fn a_declared_number_reads_amounts_and_words_for_missing_values() {
     let text = "id,a\n1,\"$1,200.50\"\n2,-$3.25\n3,($45.00)\n4,$-1\n5,8.00-\n6,NULL\n7,NA\n8,n/a\n";
     let expected = json!([1200.5, -3.25, -45.0, -1.0, -8.0, null, null, null]);
     assert_eq!(column(text, "--type a=float"), expected);
-    assert!(imported(text, "").1.contains("--type a=float"));
+    assert_eq!(column(text, ""), json!([1200.5, -3.25, -45.0, -1, -8.0, null, null, null]));
     assert_eq!(column("id;a\n1;1.200,50 €\n2;EUR 7\n", "--type a=float"), json!([1200.5, 7.0]));
     assert_eq!(column("id,a\n1,£512\n2,#N/A\n", "--type a=int"), json!([512, null]));
     assert!(imported("id,a\n1,$5\n2,€5\n", "--type a=int").1.contains("several currencies"));
     assert_refused("a.csv", "id,a\n1,€1.200\n", "--type a=float", "--decimal");
     let shell = Shell::new();
-    shell.write("a.csv", "id,a\n1,5 CR\n2,5%\n3,(-5)\n4,--5\n5,$5$\n6,-\n");
+    shell.write("a.csv", "id,a\n1,5 MIO\n2,5%\n3,(-5)\n4,--5\n5,$5$\n6,?\n");
     assert_eq!(shell.json("import c a.csv --type a=float", 1)[0]["rejected"], 6);
 }
 
@@ -264,8 +264,7 @@ fn the_answer_to_the_question_about_decimals_gives_numbers() {
     assert_eq!(column(text, "--decimal point"), json!([6718, 12]));
     assert_eq!(column(text, "--decimal comma"), json!([6.718, 12]));
     assert_eq!(column("id;a\n1;6.718\n2;1.000,5\n", "--decimal comma"), json!([6718, 1000.5]));
-    let notes = imported("id,a\n1.5,\"6,718\"\n", "").1;
-    assert!(notes.contains("\"6,718\" in line 2; with --type a=float"), "{notes}");
+    assert_eq!(column("id,a\n1.5,\"6,718\"\n", ""), json!([6718]));
 }
 
 #[test]
@@ -286,7 +285,7 @@ fn named_columns_replace_a_header_with_the_same_name_twice() {
 
 #[test]
 fn rows_can_end_with_a_separator_unless_it_could_be_a_decimal_comma() {
-    let text = "at,text,a\n03/04/2026,Bakery,-8.50,\n03/05/2026,Fuel,-40.25,\n";
+    let text = "at,text,a\n03/04/2026,Bakery,-8.50,\n03/15/2026,Fuel,-40.25,\n";
     assert_eq!(column(text, ""), json!([-8.5, -40.25]));
     assert_eq!(column("text;a\nBakery;-8,50;\n", ""), json!([-8.5]));
     let text = "id,a,note\nx,8,50,\ny,40,25,\n";

@@ -85,6 +85,8 @@ pub const RECORDS_AT: Opt = Opt("records_at", Kind::Text);
 pub const ROUND_DECIMALS: Opt = Opt("round_decimals", Kind::Switch);
 pub const SEPARATOR: Opt = Opt("separator", Kind::Other);
 pub const STATE: Opt = Opt("state", Kind::Other);
+pub const TIME_FIELD: Opt = Opt("time_field", Kind::Text);
+pub const TIME_FORMAT: Opt = Opt("time_format", Kind::Text);
 pub const TYPES: Opt = Opt("types", Kind::Other);
 
 pub const AFTER: Opt = Opt("after", Kind::Other);
@@ -117,7 +119,12 @@ impl Opt {
     pub fn with(self, value: impl Display) -> String {
         let value = value.to_string();
         self.set_to(&match (Caller::here(), self.1) {
-            (Caller::Command, _) | (Caller::Python | Caller::Node, Kind::Number) => value,
+            (Caller::Command, _) => shell_word(&value),
+            (Caller::Python | Caller::Node, Kind::Number) => value,
+            (Caller::Rust, _) if self.0 == ENCODING.0 => format!("Encoding::parse({value:?}).ok()"),
+            (Caller::Rust, _) if self.0 == SEPARATOR.0 => {
+                format!("Some(b'{}')", value.escape_default())
+            }
             (Caller::Rust, Kind::Number) => format!("Some({value})"),
             (Caller::Rust, Kind::Choice(name)) => variant(name, &value),
             (Caller::Rust, Kind::OptionalChoice(name)) => {
@@ -178,7 +185,7 @@ pub fn trailing_column(header: Option<u64>) -> String {
 pub fn configure(collection: &str, settings: &[(&str, Value)]) -> String {
     let caller = Caller::here();
     let setting = |(name, value): &(&str, Value)| match (caller, value) {
-        (Caller::Command, Value::String(text)) => format!("{name}={text}"),
+        (Caller::Command, Value::String(text)) => format!("{name}={}", shell_word(text)),
         (Caller::Python, Value::Bool(true)) => format!("{name}=True"),
         (Caller::Command | Caller::Python, value) => format!("{name}={value}"),
         (Caller::Rust, value) => format!("({name:?}.into(), {value}.into())"),
@@ -211,6 +218,15 @@ pub fn preview() -> &'static str {
 /// Chooses between the text for the command and the one for programs.
 pub fn for_command_or(command: &'static str, programs: &'static str) -> &'static str {
     if Caller::here() == Caller::Command { command } else { programs }
+}
+
+/// A text as one word of a shell command.
+fn shell_word(text: &str) -> String {
+    let is_plain = |it: char| it.is_alphanumeric() || "/.,:_-@%+".contains(it);
+    match !text.is_empty() && text.chars().all(is_plain) {
+        true => text.to_owned(),
+        false => format!("'{}'", text.replace('\'', r"'\''")),
+    }
 }
 
 fn camel_case(name: &str) -> String {

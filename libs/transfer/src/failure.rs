@@ -4,6 +4,9 @@ use std::path::Path;
 
 use blockdb::Error;
 
+/// The end of the error of an import that has not begun to write.
+pub const NOTHING_STORED: &str = "nothing was stored";
+
 /// The reason why an import or an export has failed.
 #[derive(Debug)]
 pub enum Failure {

@@ -80,7 +80,11 @@ fn type_of(value: &Value) -> &'static str {
 }
 
 /// Passes each value that is not an object with fields to `take`, with the names that lead to it.
-fn visit<'d>(object: &'d Object, names: &mut Vec<&'d str>, take: &mut impl FnMut(&[&str], &Value)) {
+pub fn visit<'d>(
+    object: &'d Object,
+    names: &mut Vec<&'d str>,
+    take: &mut impl FnMut(&[&str], &Value),
+) {
     for (name, value) in object.iter() {
         names.push(name);
         match value {

@@ -27,16 +27,17 @@
 //! The feature `parquet` adds the export of Parquet files.
 
 mod advice;
+mod doubt;
+mod event_time;
 mod export;
 mod failure;
 mod import;
 mod input;
 mod observer;
+mod profile;
 mod setup;
 
 // For the command and the packages of other languages. These parts can change in any version.
-#[doc(hidden)]
-pub mod event_time;
 #[doc(hidden)]
 pub mod fields;
 #[doc(hidden)]
@@ -45,6 +46,8 @@ pub mod files;
 pub mod named;
 #[doc(hidden)]
 pub mod period;
+#[doc(hidden)]
+pub mod presentation;
 #[doc(hidden)]
 pub mod similar;
 #[doc(hidden)]
@@ -55,8 +58,9 @@ pub mod typed;
 /// Import and export in steps, for the command: it asks questions and opens the database between them.
 #[doc(hidden)]
 pub mod steps {
+    pub use crate::doubt::{Choice, Doubt, Doubts};
     pub use crate::export::{Export, write_table};
-    pub use crate::failure::Failure;
+    pub use crate::failure::{Failure, NOTHING_STORED};
     pub use crate::import::{Import, Sources};
     pub use crate::input::{
         DOCUMENT_TEXT_BYTES_MAX, documents_in, parse_separator, parse_type, source_name,

@@ -76,9 +76,10 @@ impl Call {
         let expected_types =
             r#"names of columns with "text", "int", "float", "bool" or "timestamp""#;
         let batch = given.whole(advice::BATCH)?.map(|it| it.try_into().unwrap_or(usize::MAX));
+        let on_existing = given.choice(advice::ON_EXISTING, &on_existing)?;
         let options = ImportOptions {
             key_field: given.text(advice::KEY_FIELD)?,
-            on_existing: given.choice(advice::ON_EXISTING, &on_existing)?.unwrap_or_default(),
+            on_existing: on_existing.unwrap_or_default(),
             on_error: given.choice(advice::ON_ERROR, &on_error)?.unwrap_or_default(),
             mark_missing: given.switch(advice::MARK_MISSING)?,
             missing_max: given.whole(advice::MISSING_MAX)?,
@@ -98,6 +99,10 @@ impl Call {
             header: given.whole(advice::HEADER)?,
             columns: given.take(advice::COLUMNS, "a list of names", texts)?.unwrap_or_default(),
             no_quotes: given.switch(advice::NO_QUOTES)?,
+            time_field: given.text(advice::TIME_FIELD)?,
+            time_format: given.text(advice::TIME_FORMAT)?,
+            time_zone: given.text(advice::TIME_ZONE)?,
+            is_on_existing_given: on_existing.is_some(),
             acks: false,
             observer: Some(self.observer.clone()),
             caller: self.caller,

@@ -161,10 +161,10 @@ fn a_rejection_among_many_batches_is_reported_as_if_each_were_written_alone() {
 #[test]
 fn a_refused_file_creates_no_collection_and_the_advice_works() {
     let place = Place::new();
-    let file = place.file("a.json", r#"{"data": [{"id": "a"}, {"id": "b"}]}"#);
+    let file = place.file("a.json", r#"{"shop": 1, "data": [{"id": "a"}, {"id": "b"}]}"#);
     let error = import_files(&place.db, "c", &file, &keyed()).unwrap_err();
     assert_eq!(error.code(), Code::InvalidArgument);
-    assert!(error.detail().contains(r#"use records_at: Some("data".into())"#), "{error}");
+    assert!(error.detail().contains(r#"add records_at: Some("data".into())"#), "{error}");
     assert!(place.db.collections("").unwrap().is_empty());
     let options = ImportOptions { records_at: Some("data".into()), ..keyed() };
     assert_eq!(import_files(&place.db, "c", &file, &options).unwrap().inserted, 2);

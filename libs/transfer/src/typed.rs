@@ -1,4 +1,4 @@
-//! The syntax that people type into the console and `search --query`. It is translated to a filter.
+//! The syntax that people type into the console and into the commands. It is translated to a filter.
 //!
 //! ```text
 //!   any   = all { "OR" all }
@@ -42,6 +42,12 @@ const OPERATORS: [(&str, &str); 11] = [
 pub trait Names {
     /// Whether a record has this field.
     fn has_field(&self, path: &str) -> Result<bool>;
+    /// The fields in which the newest records have numbers.
+    fn number_fields(&self) -> Result<Vec<String>>;
+    /// Whether the imported files have decimal commas.
+    fn has_decimal_comma(&self) -> Result<bool> {
+        Ok(false)
+    }
     /// Whether this field is the event time of the collection.
     fn is_event_time(&self, path: &str) -> Result<bool>;
     /// Whether a record has this key, and a search for `words` would miss the record.
@@ -81,14 +87,47 @@ pub fn parse(text: &str, names: &dyn Names) -> Result<Typed> {
     Ok(Typed { filter, hints: [parser.unknown, parser.hints].concat(), warnings: parser.warnings })
 }
 
-/// The filter for a word or a phrase in all texts. It also finds the record with this key.
+/// The filter for a word or a phrase in all texts. It also finds the record with this key, and the number that an
+/// import makes of such an amount.
 pub fn anywhere(operand: &str, names: &dyn Names) -> Result<Object> {
     let (words, key) =
         (value::spellings(operand, |it| one(WORDS, it)), operand.trim_matches(QUOTES));
+    let mut meanings = vec![words];
+    let mut numbers = value::amounts(key);
+    if let Some(digits) = value::thousands(key)
+        && names.has_decimal_comma()?
+    {
+        numbers.extend(digits.parse().ok().map(Value::Int));
+    }
+    for number in numbers.iter().filter_map(Value::as_f64) {
+        let digits = number.to_string();
+        if number.fract() != 0.0 {
+            meanings.extend((digits != key).then(|| one(WORDS, digits)));
+            continue;
+        }
+        // The word 20 is also in dates and texts, which 20.00 must not find.
+        let signed = one("$in", Value::Array(vec![number.into(), (-number.abs()).into()]));
+        let equal: Vec<Object> = names
+            .number_fields()?
+            .iter()
+            .take(TERMS_MAX)
+            .map(|field| one(field, signed.clone()))
+            .collect();
+        if !equal.is_empty() {
+            meanings.push(joined("$and", vec![one(WORDS, digits), joined("$or", equal)]));
+        }
+    }
+    let words = joined("$or", meanings);
     Ok(match names.has_hidden_key(key, &words)? {
         true => joined("$or", vec![words, one("$key", key)]),
         false => words,
     })
+}
+
+/// Whether a text begins with a field of the collection and an operator, as `customer:ada` does.
+pub fn is_condition(text: &str, names: &dyn Names) -> Result<bool> {
+    let Some((field, value)) = text.split_once([':', '=', '<', '>']) else { return Ok(false) };
+    Ok(is_name(field) && !value.is_empty() && !text.contains(' ') && names.has_field(field)?)
 }
 
 /// Joins filters with `$and` or `$or`.
@@ -152,6 +191,13 @@ impl<'t> Parser<'t> {
         // `--force` is a word.
         let is_word = |it: char| it == '-' || it.is_whitespace();
         let negated = self.rest.strip_prefix('-').filter(|rest| !rest.starts_with(is_word));
+        if let Some(amount) =
+            negated.and_then(|it| it.split(' ').next()).filter(|it| !value::amounts(it).is_empty())
+        {
+            self.warnings.push(format!(
+                "-{amount} leaves out records with {amount}; to find the amount, omit the minus"
+            ));
+        }
         let negated = negated.or(self.condition_after_not()?);
         if negated.is_some() || self.take_keyword("NOT") {
             self.rest = negated.unwrap_or(self.rest);
@@ -291,6 +337,15 @@ impl<'t> Parser<'t> {
             && self.names.is_event_time(field)?
         {
             return Ok(period);
+        }
+        if let Some(digits) = value::thousands(&word)
+            && self.names.has_decimal_comma()?
+            && self.names.number_fields()?.iter().any(|it| it == field)
+        {
+            self.warnings.push(format!(
+                "{word} was read as {digits}, because the files have decimal commas"
+            ));
+            word = digits;
         }
         self.hints.extend(value::hint(field, operator, &word));
         value::condition(field, operator, &word)

@@ -43,6 +43,12 @@ class ImportOptions(TypedDict, total=False):
     """Store every document unchanged, even if the input is a known export format."""
     round_decimals: bool
     """Round decimals that a float cannot represent, instead of rejecting them."""
+    time_field: str
+    """The field with the time of the events, if another one is recognised. `$time` means none."""
+    time_format: str
+    """The notation of these times, such as `%d/%m/%Y`, if it is not recognised."""
+    time_zone: str | tzinfo
+    """The zone of times without an offset. The default is UTC."""
     keep_all: bool
     """Store values that would be rejected in another form, mostly as text."""
     expand_dots: bool

@@ -5,6 +5,7 @@ use std::io::Read;
 
 use blockdb::api::catalogue::{OPERATIONS, Operation};
 use blockdb::api::witness::store;
+use blockdb::hosting::collections::ImportProfile;
 use blockdb::internals::access::BUILT_IN;
 use blockdb::proof::{Note, VerifierKey, WitnessKey};
 use blockdb::{
@@ -410,4 +411,22 @@ fn every_operation_is_allowed_to_the_roles_that_have_its_permission_and_to_no_ot
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
     assert_eq!(expected.len(), OPERATIONS.len(), "rows without an operation");
+}
+
+#[test]
+fn only_writers_change_an_import_profile_and_see_its_secret() {
+    let served = Served::with_master_key();
+    let connect = |role: &str| {
+        served.connect(&served.token(&format!("an-importing-{role}"), role, "*")).unwrap()
+    };
+    let writer = connect("writer").create_collection("bank", Default::default()).unwrap();
+    let reader = connect("reader").collection("bank");
+    let profile = ImportProfile { text: "{}".into(), secret: "secret".into() };
+    let refused = reader.swap_import_profile(String::new(), profile.clone()).unwrap_err();
+    assert_eq!(refused.code(), Code::PermissionDenied);
+    assert_eq!(writer.swap_import_profile(String::new(), profile.clone()).unwrap(), profile);
+    assert_eq!(
+        reader.import_profile().unwrap(),
+        ImportProfile { secret: String::new(), ..profile }
+    );
 }

@@ -6,7 +6,7 @@ use clap::Args;
 use crate::args::Cli;
 use crate::commands::protection::subject;
 use crate::exit::Outcome;
-use crate::output::Output;
+use crate::output::{Output, note};
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -36,6 +36,14 @@ impl Configure {
             changes.push((CONFIRM.to_owned(), true.into()));
         }
         let info = cli.write(|db| Ok(db.collection(&self.name).configure(&changes)?))?;
+        if let Some(field) = &info.settings.time_field
+            && changes.iter().any(|(key, _)| key.starts_with("retain_"))
+        {
+            note(
+                output.format(),
+                &format!("the age of a record counts from its commit time, and not from {field:?}"),
+            );
+        }
         subject::note_lasting_keys(&info, output)?;
         Ok(output.object(&info)?)
     }

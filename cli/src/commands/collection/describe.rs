@@ -1,5 +1,9 @@
-//! `describe`: shows identity, settings and size of a collection.
+//! `describe`: shows identity, settings, size and fields of a collection.
 
+use blockdb::Code;
+use blockdb::hosting::collections::FieldPath;
+use blockdb_transfer::fields;
+use blockdb_transfer::presentation::Presentation;
 use clap::Args;
 
 use crate::args::Cli;
@@ -17,7 +21,36 @@ pub struct Describe {
 
 impl Describe {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
-        let info = cli.open_to_read()?.collection(&self.name).describe()?;
-        Ok(output.object(&info)?)
+        let db = cli.open_to_read()?;
+        let collection = db.collection(&self.name);
+        output.object(&collection.describe()?)?;
+        if output.is_json() || !output.is_terminal() {
+            return Ok(());
+        }
+        let mut found = match fields::describe(&collection) {
+            // An operator may see the settings, but no documents.
+            Err(error) if error.code() == Code::PermissionDenied => return Ok(()),
+            found => found?,
+        };
+        let presentation = Presentation::of(&collection)?;
+        found.fields.sort_by_cached_key(|field| {
+            FieldPath::parse(&field.path)
+                .map_or(usize::MAX, |it| presentation.place(it.likely_names()[0]))
+        });
+        let row = |field: fields::Field| {
+            let mut types = Vec::from_iter(field.types.into_keys()).join(", ");
+            if presentation.time_field().is_some_and(|it| it.as_str() == field.path) {
+                types += " (event time)";
+            }
+            vec![field.path, types, field.count.to_string()]
+        };
+        let counted = if found.complete {
+            "records".to_owned()
+        } else {
+            format!("of the newest {} records", found.records)
+        };
+        output.line("")?;
+        Ok(output
+            .rows(&["field", "type", &counted], found.fields.into_iter().map(row).collect())?)
     }
 }

@@ -2,6 +2,7 @@
 
 use blockdb::hosting::collections::Reading;
 use blockdb::{Aggregate as Query, Document, Period, Result, Tally, Value};
+use blockdb_transfer::presentation::Presentation;
 use blockdb_transfer::similar;
 use blockdb_transfer::spreadsheet::cell::cell as text_of;
 use blockdb_transfer::spreadsheet::restore;
@@ -10,6 +11,7 @@ use clap::Args;
 
 use crate::args::{Cli, Moment, field_list, parsed};
 use crate::commands::records::find::parse_filter;
+use crate::commands::records::query::{TypedQuery, note_query};
 use crate::exit::Outcome;
 use crate::output::{Output, note, note_left_out};
 use crate::period;
@@ -56,6 +58,8 @@ pub struct Aggregate {
     /// Use only records that match this JSON object
     #[arg(long, value_name = "JSON")]
     filter: Option<String>,
+    #[command(flatten)]
+    query: TypedQuery,
     /// Values to sort by; prefix a value with - for descending order
     #[arg(long, value_name = "X,-Y", value_delimiter = ',', allow_hyphen_values = true)]
     sort: Vec<String>,
@@ -103,8 +107,9 @@ impl Aggregate {
         let db = cli.open_to_read()?;
         let collection = db.collection(&self.name);
         super::source::moment(&db, &self.name, self.moment.read()?, output.format())?;
+        let typed = self.query.and(filter, &collection)?;
         let query = Query {
-            filter: self.period.narrow(&collection, filter.clone())?,
+            filter: self.period.narrow(&collection, typed.filter.clone())?,
             by: field_list(&self.by),
             per: self.per.and_then(Per::period),
             per_minute: self.per == Some(Per::Minute),
@@ -132,7 +137,8 @@ impl Aggregate {
             let clock = field.map_or("the commit time".into(), |it| format!("the field {it:?}"));
             note(output.format(), &format!("the periods are those of {clock}"));
         }
-        let mut named = filter;
+        note_query(&typed, !has_matches, output.format());
+        let mut named = typed.filter;
         let fields = [&query.by, &query.sum, &query.min, &query.max, &query.avg, &query.distinct];
         let fields = fields.into_iter().flatten().chain(&self.period.time);
         named.extend(fields.map(|field| (field.as_str(), Value::Null)));
@@ -152,7 +158,8 @@ impl Aggregate {
             }
             return Ok(table.flush()?);
         }
-        let rows = groups.iter().map(|group| shown(&columns, group));
+        let presentation = Presentation::of(&collection)?;
+        let rows = groups.iter().map(|group| shown(&columns, group, &presentation));
         output.rows(&headings, rows.collect::<Result<_>>()?)?;
         output.flush()?;
         Ok(())
@@ -185,9 +192,24 @@ impl Aggregate {
 }
 
 /// The cells of a group on a terminal. It runs no formulas, so texts need no apostrophe.
-fn shown(columns: &[(String, String)], group: &Document) -> Result<Vec<String>> {
-    let text = |cell: String| restore(&cell).map(str::to_owned).unwrap_or(cell);
-    Ok(cells(columns, group)?.into_iter().map(text).collect())
+fn shown(
+    columns: &[(String, String)],
+    group: &Document,
+    presentation: &Presentation,
+) -> Result<Vec<String>> {
+    let text = |(cell, (_, path)): (String, &(String, String))| {
+        let (function, field) = path.split_once('.').unwrap_or_default();
+        let value = group.get(path)?.unwrap_or_default();
+        let is_time = ["min", "max"].contains(&function)
+            && presentation.time_field().is_some_and(|it| it.as_str() == field);
+        let presented = if is_time {
+            presentation.time(field, &value)
+        } else {
+            presentation.amount(field, &value)
+        };
+        Ok(presented.or_else(|| restore(&cell).map(str::to_owned)).unwrap_or(cell))
+    };
+    cells(columns, group)?.into_iter().zip(columns).map(text).collect()
 }
 
 /// The values of a group as cells of a CSV file. Null becomes an empty cell.
@@ -221,6 +243,7 @@ mod tests {
             distinct: Vec::new(),
             filter: None,
             filter_argument: None,
+            query: TypedQuery::default(),
             sort: Vec::new(),
             limit: None,
             all_revisions: false,
@@ -235,6 +258,9 @@ mod tests {
             "sum": { "size": null },
         };
         assert_eq!(cells(&columns, &group).unwrap(), ["7", "'=Ulm", "2026", "2", ""]);
-        assert_eq!(shown(&columns, &group).unwrap(), ["7", "=Ulm", "2026", "2", ""]);
+        assert_eq!(
+            shown(&columns, &group, &Presentation::default()).unwrap(),
+            ["7", "=Ulm", "2026", "2", ""]
+        );
     }
 }

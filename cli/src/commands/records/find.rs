@@ -8,6 +8,7 @@ use serde_json::json;
 
 use crate::args::{Cli, Moment};
 use crate::commands::records::listing::Listing;
+use crate::commands::records::query::{TypedQuery, note_query};
 use crate::commands::records::write::quoted;
 use crate::exit::Outcome;
 use crate::output::{Output, note, note_left_out};
@@ -19,6 +20,7 @@ Example:
   blockdb find packages '{\"section\": \"games\"}' --sort -size --limit 10
   blockdb find events '{\"user\": \"u1\", \"amount_cents\": {\"$gte\": 1000}}' \\
       --sort='-$seq' --explain
+  blockdb find payments --query 'customer:ada amount>100'
   blockdb find people '{\"$actor\": \"ada\"}' --all-revisions --since yesterday
   blockdb find events --sort at --fields at,user --format csv > timeline.csv
 
@@ -42,6 +44,8 @@ pub struct Find {
     /// The filter, as `aggregate` and `export` take it
     #[arg(long = "filter", value_name = "JSON", hide = true, conflicts_with = "filter")]
     filter_option: Option<String>,
+    #[command(flatten)]
+    query: TypedQuery,
     /// Fields to sort by; prefix a field with - for descending order
     #[arg(long, value_name = "F,-G", allow_hyphen_values = true)]
     sort: Option<String>,
@@ -71,21 +75,22 @@ impl Find {
         let db = cli.open_to_read()?;
         let collection = db.collection(&self.name);
         let tally = Tally::default();
-        let filter = self.period.narrow(&collection, filter)?;
+        let typed = self.query.and(filter, &collection)?;
+        let filter = self.period.narrow(&collection, typed.filter.clone())?;
         let find = collection.find(filter.clone())?.tallying(&tally);
         let as_of = super::source::moment(&db, &self.name, self.moment.read()?, output.format())?;
         let mut find = find.all_revisions(self.all_revisions).as_of(as_of);
         if let Some(fields) = &self.sort {
             find = find.sort(fields)?;
         }
-        find = self.listing.narrow(find)?.skip(self.skip.unwrap_or(0));
+        find = self.listing.narrow(&collection, find)?.skip(self.skip.unwrap_or(0));
         if let Some(limit) = self.limit {
             find = find.limit(limit);
         }
         if self.explain {
             return Ok(output.object(&find.explain()?)?);
         }
-        let count = self.listing.write(&find, self.all_revisions, None, output)?;
+        let count = self.listing.write(&collection, &find, self.all_revisions, None, output)?;
         output.flush()?;
         let is_empty = count == 0 && self.limit != Some(0);
         if is_empty && output.is_terminal() {
@@ -98,6 +103,7 @@ impl Find {
         named.extend(sort.paths().map(|path| (path.as_str(), Value::Null)));
         let sentences = similar::unknown_fields_in(&collection, &named, self.all_revisions)?;
         self.period.note(is_empty, output.format());
+        note_query(&typed, is_empty, output.format());
         note_left_out(&tally.take(), &sentences, output.format());
         Ok(())
     }
@@ -116,6 +122,8 @@ pub struct Count {
     /// The filter, as `aggregate` and `export` take it
     #[arg(long = "filter", value_name = "JSON", hide = true, conflicts_with = "filter")]
     filter_option: Option<String>,
+    #[command(flatten)]
+    query: TypedQuery,
     /// Count all revisions of each key, not only the newest one
     #[arg(long)]
     all_revisions: bool,
@@ -131,7 +139,8 @@ impl Count {
         let filter = filter.map(parse_filter).transpose()?.unwrap_or_default();
         let db = cli.open_to_read()?;
         let collection = db.collection(&self.name);
-        let filter = self.period.narrow(&collection, filter)?;
+        let typed = self.query.and(filter, &collection)?;
+        let filter = self.period.narrow(&collection, typed.filter.clone())?;
         let find = collection.find(filter.clone())?.all_revisions(self.all_revisions);
         let tally = Tally::default();
         let as_of = super::source::moment(&db, &self.name, self.moment.read()?, output.format())?;
@@ -142,6 +151,7 @@ impl Count {
         }
         output.flush()?;
         self.period.note(count == 0, output.format());
+        note_query(&typed, count == 0, output.format());
         let named = if count == 0 || output.is_terminal() { filter } else { Object::new() };
         let sentences = similar::unknown_fields_in(&collection, &named, self.all_revisions)?;
         note_left_out(&tally.take(), &sentences, output.format());
@@ -156,7 +166,8 @@ pub fn parse_filter(text: &str) -> Result<Object> {
         let detail = format!("the filter is not a JSON object: {}", error.detail());
         match text.starts_with('{') {
             true => quoted(Error::invalid(detail), text),
-            false => Error::invalid(detail).note("write it as '{\"field\": \"value\"}'"),
+            false => Error::invalid(detail)
+                .note("write it as '{\"field\": \"value\"}', or use --query 'field:value'"),
         }
     })
 }

@@ -11,12 +11,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use blockdb::{Error, OnError};
-use blockdb_transfer::steps::{self, Sources};
+use blockdb_transfer::steps::Sources;
 use blockdb_transfer::{Caller, Encoding, ImportOptions, OnExisting};
 use clap::Args;
 
 use crate::args::Cli;
-use crate::args::quoted;
 use crate::exit::{Failure, Outcome};
 use crate::output::{Output, note};
 use crate::stopwatch::Stopwatch;
@@ -41,6 +40,10 @@ Elasticsearch, CouchDB and DynamoDB, GeoJSON, FHIR bundles and logs of AWS and j
 converted. An unreadable input is rejected before anything is stored. The collection and the
 database are created if they do not exist.
 
+Amounts, the time of the events, lines above the header, totals and the list in pages of JSON are
+recognised. If a file can be read in several ways, nothing is stored: import asks on a terminal, and
+otherwise prints the command for each way. The collection remembers the answers and options.
+
 Documents that arrive slowly through a pipe are stored within a second. The rows of a table in a pipe
 wait for its first 4 MiB, which determine the types, unless --separator and --type '*=text' are
 given.
@@ -51,7 +54,10 @@ stop, the first one ends the import, and nothing of its batch is stored.
 With a key field, an import can be repeated safely: documents that already exist are rejected as
 duplicate_key, and nothing changes. With --on-existing revise, changed documents become the next
 revision, and equal ones change nothing. A row of a table changes only the fields whose cells differ.
-Without a key field, every document gets a new key, so repeating the import doubles the records.
+
+Without a key field, a file whose import was interrupted or rejected rows is continued, also after you
+have corrected it. A file that was imported completely is stored again. For files that overlap, add
+--on-existing skip.
 
 If the input is a complete export of the source, --mark-missing soft-deletes the records that are not
 in it any more. find, count and scan leave them out, and history shows them.
@@ -74,17 +80,22 @@ pub struct Import {
     /// Files, folders or patterns such as 'logs/*.json.gz', or - for standard input
     #[arg(value_name = "FILE|-", required = true)]
     files: Vec<PathBuf>,
-    /// Document field that contains the key; documents without it are rejected
+    /// Document field that contains the key; documents without it are rejected. A key can have several: A,B
     #[arg(long, value_name = "FIELD")]
-    key_field: Option<String>,
-    /// What to do with a document whose key exists. With revise, a new collection keeps revisions
-    #[arg(
-        long,
-        value_enum,
-        default_value_t = Existing::Reject,
-        value_name = "skip|revise|reject"
-    )]
-    on_existing: Existing,
+    key_field: Vec<String>,
+    /// What to do with a document whose key exists [default: reject]. Without keys, skip compares whole rows. With revise, a new
+    /// collection keeps revisions
+    #[arg(long, value_enum, value_name = "skip|revise|reject")]
+    on_existing: Option<Existing>,
+    /// Field with the time of the events, if another one is recognised; $time for none
+    #[arg(long, value_name = "FIELD")]
+    time_field: Option<String>,
+    /// Notation of these times, such as %d/%m/%Y, if it is not recognised
+    #[arg(long, value_name = "FORMAT")]
+    time_format: Option<String>,
+    /// Zone of times without an offset, such as Europe/Zurich [default: UTC]
+    #[arg(long, value_name = "ZONE")]
+    time_zone: Option<String>,
     /// Soft-delete the records whose keys are not in the input. Needs --on-existing revise and a complete input
     #[arg(long, conflicts_with = "state")]
     mark_missing: bool,
@@ -160,16 +171,36 @@ enum Refused {
 
 impl Import {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
-        let console = Arc::new(Console::new(cli.output));
-        let rejected = self.import(cli, &console, output);
-        console.clear();
-        if rejected? == 0 { Ok(()) } else { Err(Failure::Rejected) }
+        let mut options = self.options();
+        let mut is_confirmed = false;
+        loop {
+            let console = Arc::new(Console::new(cli.output));
+            options.observer = Some(console.clone());
+            let sources = self.find(cli, &options, is_confirmed)?;
+            let doubts = sources.doubts();
+            let rejected = self.import(cli, sources, &console, output);
+            console.clear();
+            let doubt = match (rejected, doubts.first()) {
+                (Err(Failure::Error(_)), Some(doubt)) if !output.is_json() => doubt,
+                (rejected, _) => {
+                    return if rejected? == 0 { Ok(()) } else { Err(Failure::Rejected) };
+                }
+            };
+            question::choose(&doubt, &console)?.apply(&mut options);
+            is_confirmed = true;
+        }
     }
 
     /// Imports and prints the result. Returns the number of rejected lines.
-    fn import(&self, cli: &Cli, console: &Arc<Console>, output: &mut Output) -> Outcome<u64> {
+    fn import(
+        &self,
+        cli: &Cli,
+        sources: Sources,
+        console: &Console,
+        output: &mut Output,
+    ) -> Outcome<u64> {
         let clock = Stopwatch::start();
-        let mut import = self.open(cli, console)?;
+        let mut import = sources.open()?;
         // Until here a read from standard input may block, and nothing is stored yet. So Ctrl-C may end the process.
         console.watch_interrupts()?;
         if self.dry_run {
@@ -185,38 +216,19 @@ impl Import {
         if !cli.has_database() {
             import = import.read_ahead()?;
         }
-        let (report, offer) = cli.write_with(cli.writing()?.create(true), |db| {
-            let is_new = db
-                .collection(&self.name)
-                .describe()
-                .is_err_and(|it| it.code() == blockdb::Code::CollectionNotFound);
+        let report = cli.write_with(cli.writing()?.create(true), |db| {
             let report = import.store(db);
             console.clear();
-            let report = report?;
-            let offer = (is_new && report.inserted > 0).then(|| self.offer_event_time(cli, db));
-            Ok((report, offer.flatten()))
+            Ok(report?)
         })?;
         self.print(output, &report, clock.seconds())?;
-        offer.iter().for_each(|sentence| note(cli.output, sentence));
         Ok(report.rejected)
     }
 
-    /// The sentence that offers an event time for a new collection. The import has succeeded, so an error is a sentence, too.
-    fn offer_event_time(&self, cli: &Cli, db: &blockdb::Db) -> Option<String> {
-        let configure = format!("{} configure {}", cli.program, quoted(&self.name));
-        match blockdb_transfer::event_time::offer(&db.collection(&self.name), &configure, quoted) {
-            Err(error) if error.code() == blockdb::Code::PermissionDenied => None,
-            offer => offer.unwrap_or_else(|error| {
-                Some(format!("the time of the events was not looked for: {error}"))
-            }),
-        }
-    }
-
-    /// Finds the files, asks before a new collection, and opens the input.
-    fn open(&self, cli: &Cli, console: &Arc<Console>) -> Outcome<steps::Import> {
-        let options = ImportOptions { observer: Some(console.clone()), ..self.options() };
+    /// Finds the files, and asks before a new collection unless the user has agreed.
+    fn find(&self, cli: &Cli, options: &ImportOptions, is_confirmed: bool) -> Outcome<Sources> {
         let mut sources =
-            Sources::find(&self.name, &self.files, &options, Some(&cli.db), Duration::ZERO)?;
+            Sources::find(&self.name, &self.files, options, Some(&cli.db), Duration::ZERO)?;
         if sources.is_resumed() && !cli.has_database() {
             return Err(Error::invalid(format!(
                 "there is no database in {}, but --state names the state of an earlier import; delete \
@@ -226,16 +238,22 @@ impl Import {
             .into());
         }
         if !self.dry_run && question::can_ask() && cli.has_database() {
-            question::confirm_collection(&cli.open_to_read()?, &self.name)?;
+            if !is_confirmed {
+                question::confirm_collection(&cli.open_to_read()?, &self.name)?;
+            }
             sources.confirm();
         }
-        Ok(sources.open()?)
+        Ok(sources)
     }
 
     fn options(&self) -> ImportOptions {
         ImportOptions {
-            key_field: self.key_field.clone(),
-            on_existing: match self.on_existing {
+            key_field: (!self.key_field.is_empty()).then(|| self.key_field.join(",")),
+            time_field: self.time_field.clone(),
+            time_format: self.time_format.clone(),
+            time_zone: self.time_zone.clone(),
+            is_on_existing_given: self.on_existing.is_some(),
+            on_existing: match self.on_existing.unwrap_or(Existing::Reject) {
                 Existing::Skip => OnExisting::Skip,
                 Existing::Revise => OnExisting::Revise,
                 Existing::Reject => OnExisting::Reject,

@@ -1,8 +1,11 @@
 //! How `find` and `search` show their records: as usual, with a column for each field, with the hits, or as CSV.
 
+mod overview;
+
 use blockdb::hosting::collections::{FieldPath, Reached};
-use blockdb::{Find, Record, Result};
+use blockdb::{Collection, Find, Object, Record, Result};
 use blockdb_transfer::fields::Hits;
+use blockdb_transfer::presentation::{EVENT_TIME, Presentation};
 use blockdb_transfer::spreadsheet::text;
 use blockdb_transfer::steps::write_table;
 use clap::{Args, ValueEnum};
@@ -13,7 +16,7 @@ use crate::output::{Columns, Output};
 
 #[derive(Args, Debug)]
 pub struct Listing {
-    /// Show only these fields of the documents. CSV can also have $key, $seq, $revision, $time and $actor
+    /// Show only these fields of the documents, or $event_time. CSV can also have $key, $seq, $revision, $time and $actor
     #[arg(long, value_name = "A,B", value_delimiter = ',')]
     fields: Vec<String>,
     /// Write a table for spreadsheets, as `export` does
@@ -28,16 +31,33 @@ enum Format {
 
 impl Listing {
     /// Limits `find` to the fields that are shown.
-    pub fn narrow(&self, find: Find) -> Result<Find> {
-        match self.fields.is_empty() || self.format.is_some() {
-            true => Ok(find),
-            false => find.fields(&field_list(&self.fields)),
+    pub fn narrow(&self, collection: &Collection, find: Find) -> Result<Find> {
+        if self.fields.is_empty() || self.format.is_some() {
+            return Ok(find);
         }
+        let mut fields = self.stored_fields(collection)?;
+        fields.sort();
+        fields.dedup();
+        find.fields(&fields)
+    }
+
+    /// The chosen fields, with the field of the event time instead of `$event_time`.
+    fn stored_fields(&self, collection: &Collection) -> Result<Vec<String>> {
+        let stored = |field: String| match field.as_str() {
+            EVENT_TIME => collection.describe()?.settings.time_field.ok_or_else(|| {
+                blockdb::Error::invalid(
+                    "the collection has no event time; configure its time_field",
+                )
+            }),
+            _ => Ok(field),
+        };
+        field_list(&self.fields).into_iter().map(stored).collect()
     }
 
     /// Writes the records, and returns their number. A terminal shows `hits` instead of the documents.
     pub fn write(
         &self,
+        collection: &Collection,
         find: &Find,
         all_revisions: bool,
         hits: Option<&Hits>,
@@ -45,25 +65,36 @@ impl Listing {
     ) -> Outcome<u64> {
         let (fields, records) = (field_list(&self.fields), || find.clone().into_iter());
         if self.format.is_some() {
-            return Ok(write_table(find, &fields, output.writer())?);
+            return Ok(write_table(find, &fields, Presentation::of(collection)?, output.writer())?);
         }
-        if output.is_json() || !output.is_terminal() || (fields.is_empty() && hits.is_none()) {
+        if output.is_json() || !output.is_terminal() {
             let columns = if all_revisions { Columns::WithActor } else { Columns::Usual };
             return output.records_with(columns, records());
         }
-        let paths = fields.iter().map(|it| FieldPath::parse(it)).collect::<Result<Vec<_>>>()?;
+        let presentation = Presentation::of(collection)?;
+        if fields.is_empty() && hits.is_none() {
+            return overview::write(records(), &presentation, all_revisions, output);
+        }
+        let paths = self
+            .stored_fields(collection)?
+            .iter()
+            .map(|it| FieldPath::parse(it))
+            .collect::<Result<Vec<_>>>()?;
         let hits = hits.filter(|_| fields.is_empty());
         let mut headings =
             if all_revisions { vec!["key", "revision", "actor"] } else { vec!["key"] };
         headings.extend(fields.iter().map(String::as_str));
         headings.extend(hits.iter().flat_map(|_| ["seq", "field", "text"]));
+        let time = presentation.time_field().filter(|_| hits.is_some());
+        headings.splice(..0, time.map(FieldPath::as_str));
         let row = |record: Result<Record>| {
             let Record { key, seq, revision, actor, document, .. } = record?;
             let (mut row, object) = (vec![key], document.try_to_object()?);
             if all_revisions {
                 row.extend([revision.to_string(), actor.unwrap_or_default()]);
             }
-            let value = |path| text(&Reached::in_object(&object, path).into_value()).into_owned();
+            let value = |path| shown(&object, path, &presentation);
+            row.splice(..0, time.map(value));
             row.extend(paths.iter().map(value));
             if let Some(hits) = hits {
                 let whole = || (String::new(), document.to_json());
@@ -74,4 +105,22 @@ impl Listing {
         };
         output.cut_rows(&headings, records().map(row))
     }
+}
+
+/// The text of a field on a terminal.
+fn shown(document: &Object, path: &FieldPath, presentation: &Presentation) -> String {
+    let value = Reached::in_object(document, path).into_value();
+    let name = path.as_str();
+    let timed = name.strip_prefix("$time(").and_then(|it| it.strip_suffix(')'));
+    let presented = match presentation.time_field().map(FieldPath::as_str) {
+        Some(field) if field == timed.unwrap_or(name) => presentation.event_time(document),
+        _ if timed.is_some() => presentation.time("time", &value),
+        _ => {
+            // Whole amounts line up with the others.
+            let whole =
+                value.as_i64().and_then(|it| i32::try_from(it).ok()).map(|it| f64::from(it).into());
+            presentation.amount(name, whole.as_ref().unwrap_or(&value))
+        }
+    };
+    presented.unwrap_or_else(|| text(&value).into_owned())
 }

@@ -8,6 +8,7 @@ pub mod find;
 pub mod follow;
 pub mod import;
 mod listing;
+mod query;
 pub mod read;
 pub mod search;
 pub mod source;

@@ -10,6 +10,7 @@ use clap::Args;
 use crate::args::{Cli, Moment, field_list};
 use crate::commands::records::find::parse_filter;
 use crate::commands::records::listing::Listing;
+use crate::commands::records::query::{TypedQuery, note_query};
 use crate::exit::Outcome;
 use crate::output::{Output, note, note_left_out};
 use crate::period::EventPeriod;
@@ -35,11 +36,10 @@ pub struct Search {
     /// Words and phrases that a record must contain
     #[arg(required_unless_present = "query")]
     words: Vec<String>,
-    /// A query as in the console: words, "phrases", field:value, amount > 100, OR, -word
-    #[arg(long, value_name = "TEXT", allow_hyphen_values = true, conflicts_with = "within")]
-    query: Option<String>,
+    #[command(flatten)]
+    query: TypedQuery,
     /// Search only these fields, not all texts
-    #[arg(long = "in", value_name = "A,B", value_delimiter = ',')]
+    #[arg(long = "in", value_name = "A,B", value_delimiter = ',', conflicts_with = "query")]
     within: Vec<String>,
     /// Only records that also match this JSON object
     #[arg(long, value_name = "JSON")]
@@ -66,17 +66,16 @@ impl Search {
         let given = self.filter.as_deref().map(parse_filter).transpose()?;
         let db = cli.open_to_read()?;
         let collection = db.collection(&self.name);
-        let query =
-            self.query.as_deref().map(|text| typed::parse(text, &collection)).transpose()?;
         let mut conditions = self.conditions(&collection)?;
-        conditions.extend(query.iter().map(|query| query.filter.clone()).chain(given));
-        let filter = joined("$and", conditions);
-        let filter = self.period.narrow(&collection, filter)?;
+        conditions.extend(given);
+        let filter = if conditions.is_empty() { Object::new() } else { joined("$and", conditions) };
+        let typed = self.query.and(filter, &collection)?;
+        let filter = self.period.narrow(&collection, typed.filter.clone())?;
         let tally = blockdb::Tally::default();
         let find = collection.find(filter.clone())?.sort("-$seq")?.tallying(&tally);
         let as_of = super::source::moment(&db, &self.name, self.moment.read()?, output.format())?;
         let mut find = find.all_revisions(self.all_revisions).as_of(as_of);
-        find = self.listing.narrow(find)?;
+        find = self.listing.narrow(&collection, find)?;
         if let Some(limit) = self.limit {
             find = find.limit(limit);
         }
@@ -84,14 +83,12 @@ impl Search {
             return Ok(output.object(&find.explain()?)?);
         }
         let hits = Hits::of(&filter);
-        let count = self.listing.write(&find, self.all_revisions, Some(&hits), output)?;
+        let count =
+            self.listing.write(&collection, &find, self.all_revisions, Some(&hits), output)?;
         output.flush()?;
         self.period.note(count == 0, output.format());
-        for warning in query.iter().flat_map(|query| &query.warnings) {
-            note(output.format(), warning);
-        }
-        let hints = query.into_iter().flat_map(|query| query.hints);
-        let hints = hints.chain(self.words.iter().filter_map(|word| typed::word_hint(word)));
+        note_query(&typed, count == 0, output.format());
+        let hints = self.words.iter().filter_map(|word| typed::word_hint(word));
         hints.filter(|_| count == 0).for_each(|hint| note(output.format(), &hint));
         let is_empty = count == 0 && self.limit != Some(0);
         if is_empty && output.is_terminal() {
@@ -110,7 +107,15 @@ impl Search {
             let words = Object::from_iter([(WORDS, operand(argument))]);
             let in_field = |field: &String| Object::from_iter([(field.as_str(), words.clone())]);
             match self.within.is_empty() {
-                true => typed::anywhere(&operand(argument), collection),
+                true => {
+                    let mut meanings = vec![typed::anywhere(&operand(argument), collection)?];
+                    // `user=ada` can be a condition, and a text in a message. A malformed condition is only a text.
+                    if typed::is_condition(argument, collection)? {
+                        meanings
+                            .extend(typed::parse(argument, collection).ok().map(|it| it.filter));
+                    }
+                    Ok(joined("$or", meanings))
+                }
                 false => Ok(joined("$or", fields.iter().map(in_field).collect())),
             }
         };

@@ -16,7 +16,7 @@ fn a_folder_with_columns_goes_back_to_an_earlier_build_and_forward_again() {
     let lines: Vec<String> = (0..20_000).map(order).collect();
     std::fs::write(shell.path("orders.jsonl"), lines.join("\n")).unwrap();
     shell.ok(&format!("{older} create orders --key-field id"));
-    shell.ok("blockdb import orders orders.jsonl");
+    shell.ok("blockdb import orders orders.jsonl --time-field '$time'");
     let with_name = "find . -name '*.col' -exec grep -l name-00123 {} + | wc -l";
     assert_eq!(shell.ok(with_name).trim(), "1");
     // Builds without columns leave these files alone.

@@ -32,6 +32,7 @@ features!(
     scrubs,
     moments,
     settings,
+    imports,
 );
 
 /// The number of features in [`Plan::Pinned`](crate::life::Plan::Pinned). New ones come after these.

@@ -342,7 +342,10 @@ fn an_amount_in_a_text_keeps_its_decimal_point() {
     let shell = with(&[json!({ "id": "p", "sum": "12.50" }), json!({ "id": "q", "sum": "1.10" })]);
     shell.write("a.csv", "id;sum\np;12,50\nq;2,20\nr;70,00\n");
     let (counts, messages) = revise(&shell, "a.csv --decimal comma");
-    assert!(counts == [1, 1, 1, 0] && messages.contains("keeps its comma"), "{messages}");
+    assert!(
+        counts == [1, 1, 1, 0] && messages.contains("is text in this collection"),
+        "{messages}"
+    );
     assert_eq!(stored(&shell, "q")["sum"], "2.20");
     let ran = shell.run("blockdb count a '{\"sum\":{\"$gt\":50}}'");
     assert!(ran.stderr.contains("\"70,00\"; store amounts as numbers"), "{ran:?}");

@@ -7,6 +7,7 @@ use blockdb::hosting::collections::FieldPath;
 use blockdb::{Code, Error, Object, Record, Result, Value};
 
 use crate::advice::FIELDS;
+use crate::presentation::{EVENT_TIME, Presentation};
 use crate::spreadsheet::cell::cell;
 use crate::spreadsheet::headings::{self, ATTRIBUTES, Headings, KEY, Names, REVISION};
 use crate::spreadsheet::protect;
@@ -18,6 +19,7 @@ const COLUMNS_MAX: usize = 16_384;
 #[derive(Debug, Default)]
 pub struct Fields {
     root: Node,
+    presentation: Presentation,
     /// The fields that have a column, in the order of their first occurrence.
     leaves: Vec<Names>,
 }
@@ -30,9 +32,15 @@ struct Node {
 }
 
 impl Fields {
+    pub fn new(presentation: Presentation) -> Self {
+        Fields { presentation, ..Fields::default() }
+    }
+
     /// Adds the new fields of a document.
     pub fn add(&mut self, record: &Record) -> Result<()> {
-        self.root.add(&record.document.try_to_object()?, &mut Vec::new(), &mut self.leaves);
+        let document = record.document.try_to_object()?;
+        self.presentation.fit(&document);
+        self.root.add(&document, &mut Vec::new(), &mut self.leaves);
         match self.leaves.len() + ATTRIBUTES.len() > COLUMNS_MAX {
             true => Err(Error::invalid(format!(
                 "the documents have more fields than a spreadsheet has columns ({COLUMNS_MAX}); choose \
@@ -44,7 +52,8 @@ impl Fields {
 
     /// A column for each field. A table with the attributes has exact headings, because `import` builds objects from
     /// them. A table without them is for other programs, and has plain headings where these are unambiguous.
-    pub fn columns(self, has_attributes: bool) -> Columns {
+    pub fn columns(mut self, has_attributes: bool) -> Columns {
+        self.leaves.sort_by_cached_key(|names| self.presentation.place(&names[0]));
         let mut counts = HashMap::new();
         self.root.count("", &mut counts);
         let heading = |names: &Names| {
@@ -52,8 +61,11 @@ impl Fields {
             let plain = plain.filter(|plain| counts.get(plain) == Some(&1));
             plain.unwrap_or_else(|| headings::exact(names))
         };
-        let attributes = ATTRIBUTES.into_iter().filter(|_| has_attributes).map(str::to_owned);
+        let time = self.presentation.time_field().map(|_| EVENT_TIME);
+        let attributes =
+            time.into_iter().chain(ATTRIBUTES).filter(|_| has_attributes).map(str::to_owned);
         Columns::new(attributes.chain(self.leaves.iter().map(heading)).collect(), false)
+            .shown_as(self.presentation)
     }
 }
 
@@ -105,13 +117,15 @@ pub struct Columns {
     places: Vec<(usize, bool)>,
     /// Whether the user has chosen the columns. Only then, a column can contain an object.
     is_chosen: bool,
+    presentation: Presentation,
 }
 
 impl Columns {
     fn new(headings: Vec<String>, is_chosen: bool) -> Columns {
         let (mut attributes, mut fields, mut places) = (Vec::new(), Vec::new(), Vec::new());
         for (column, heading) in headings.iter().enumerate() {
-            match ATTRIBUTES.into_iter().find(|name| *name == heading.as_str()) {
+            match ATTRIBUTES.into_iter().chain([EVENT_TIME]).find(|name| *name == heading.as_str())
+            {
                 Some(name) => attributes.push((column, name)),
                 None => {
                     fields.push(heading.clone());
@@ -119,7 +133,19 @@ impl Columns {
                 }
             }
         }
-        Columns { headings, attributes, fields: Headings::new(fields), places, is_chosen }
+        Columns {
+            headings,
+            attributes,
+            fields: Headings::new(fields),
+            places,
+            is_chosen,
+            presentation: Presentation::default(),
+        }
+    }
+
+    /// The columns with the event time and the decimals of a collection.
+    pub fn shown_as(self, presentation: Presentation) -> Columns {
+        Columns { presentation, ..self }
     }
 
     /// The columns that the user has chosen.
@@ -129,7 +155,7 @@ impl Columns {
             |name: &&String| FieldPath::parse(name).is_ok_and(|it| it.reading().is_some());
         if let Some(name) = names.iter().find(is_reading) {
             return Err(Error::invalid(format!(
-                "{FIELDS} contains {name:?}, but an export has only stored values; name the field alone"
+                "{FIELDS} contains {name:?}, but an export has only stored values; name the field alone, or {EVENT_TIME}"
             )));
         }
         let mut seen = std::collections::HashSet::new();
@@ -147,17 +173,25 @@ impl Columns {
     /// The chosen fields that no document had.
     pub fn missing(&self) -> impl Iterator<Item = &str> {
         let missing = self.places.iter().filter(|(_, is_found)| !is_found);
-        missing.map(|(column, _)| self.headings[*column].as_str())
+        let time = self
+            .attributes
+            .iter()
+            .map(|it| it.1)
+            .filter(|name| *name == EVENT_TIME && self.presentation.time_field().is_none());
+        missing.map(|(column, _)| self.headings[*column].as_str()).chain(time)
     }
 
     /// Replaces `cells` by those of a record.
     pub fn fill(&mut self, record: &Record, cells: &mut Vec<String>) -> Result<()> {
         cells.clear();
         cells.resize(self.headings.len(), String::new());
-        for (column, name) in &self.attributes {
-            cells[*column] = attribute(name, record);
-        }
         let document = record.document.try_to_object()?;
+        for (column, name) in &self.attributes {
+            cells[*column] = match *name {
+                EVENT_TIME => self.presentation.event_time(&document).unwrap_or_default(),
+                name => attribute(name, record),
+            };
+        }
         let mut written = 0;
         for (field, (column, is_found)) in self.places.iter_mut().enumerate() {
             let Some((_, value)) = self.fields.locate(field, &document) else {
@@ -171,7 +205,10 @@ impl Columns {
             };
             if self.is_chosen || with_columns(value).is_none() {
                 *is_found = true;
-                cells[*column] = cell(value);
+                cells[*column] = self
+                    .presentation
+                    .amount(&self.headings[*column], value)
+                    .unwrap_or_else(|| cell(value));
                 written += 1;
             }
         }

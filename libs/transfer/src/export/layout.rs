@@ -10,6 +10,7 @@ use super::parquet::Parquet;
 use super::selection::Selected;
 use super::{ExportOptions, FileFormat, Stream, Written, extended_json, table};
 use crate::failure::Outcome;
+use crate::presentation::{EVENT_TIME, Presentation};
 use crate::setup::Setup;
 
 /// The arrangement of the records in the file.
@@ -17,7 +18,7 @@ pub(super) enum Layout {
     /// A JSON object per line. The first one also contains the setup of the collection, if it is given.
     Lines { setup: Option<Setup>, line: fn(&Record) -> String },
     /// A CSV table.
-    Table(Columns),
+    Table(Box<Columns>),
     /// A Parquet file.
     #[cfg(feature = "parquet")]
     Parquet(Box<Parquet>),
@@ -28,14 +29,26 @@ impl Layout {
     pub fn new(selected: &mut Selected, options: &ExportOptions) -> Result<Layout> {
         let fields = &options.fields;
         let chosen = (!fields.is_empty()).then(|| Columns::chosen(fields)).transpose()?;
+        let is_table = options.format == FileFormat::Csv;
+        if !is_table && fields.iter().any(|field| field == EVENT_TIME) {
+            return Err(blockdb::Error::invalid(format!(
+                "only CSV has {EVENT_TIME}; name the field with the time"
+            )));
+        }
+        let presentation = match is_table && selected.describe(options)?.is_some() {
+            true => Presentation::of(&selected.collection)?,
+            false => Presentation::default(),
+        };
         Ok(match (options.format, chosen) {
-            (FileFormat::Csv, Some(chosen)) => Layout::Table(chosen),
+            (FileFormat::Csv, Some(chosen)) => {
+                Layout::Table(Box::new(chosen.shown_as(presentation)))
+            }
             (FileFormat::Csv, None) => Layout::Table(selected.survey(|records| {
-                let mut fields = Fields::default();
+                let mut fields = Fields::new(presentation);
                 for record in records {
                     fields.add(&record?)?;
                 }
-                Ok(fields.columns(!options.documents))
+                Ok(Box::new(fields.columns(!options.documents)))
             })?),
             #[cfg(feature = "parquet")]
             (FileFormat::Parquet, chosen) => Layout::Parquet(Box::new(
@@ -93,7 +106,7 @@ impl Layout {
     pub fn notes(&self, has_records: bool) -> Vec<String> {
         let (note, columns) = match self {
             Layout::Lines { .. } => (None, None),
-            Layout::Table(columns) => (None, Some(columns)),
+            Layout::Table(columns) => (None, Some(&**columns)),
             #[cfg(feature = "parquet")]
             Layout::Parquet(file) => (file.note(), file.chosen()),
         };

@@ -7,6 +7,7 @@ use blockdb::{Find, Record, Result};
 use super::Written;
 use super::columns::{Columns, Fields};
 use crate::failure::Outcome;
+use crate::presentation::Presentation;
 use crate::spreadsheet::protect;
 
 /// Without this mark, Excel reads the file in the encoding of the system.
@@ -14,13 +15,18 @@ const BYTE_ORDER_MARK: &str = "\u{FEFF}";
 
 /// Writes the results of a query in their order, and returns their number. Without `fields`, the query runs twice, because
 /// its results determine the columns.
-pub fn write_table(find: &Find, fields: &[String], out: &mut dyn Write) -> Outcome<u64> {
+pub fn write_table(
+    find: &Find,
+    fields: &[String],
+    presentation: Presentation,
+    out: &mut dyn Write,
+) -> Outcome<u64> {
     let mut columns = if fields.is_empty() {
-        let mut all = Fields::default();
+        let mut all = Fields::new(presentation);
         find.iter()?.try_for_each(|record| all.add(&record?))?;
         all.columns(true)
     } else {
-        Columns::chosen(fields)?
+        Columns::chosen(fields)?.shown_as(presentation)
     };
     Ok(write(&mut columns, &mut find.iter()?, out)?.count)
 }

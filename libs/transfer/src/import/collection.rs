@@ -1,24 +1,25 @@
 //! The collection that an import writes to: whether its settings fit the options, and the setup of an export.
 
-use blockdb::{Code, CollectionInfo, CollectionOptions, Db, Error, Result};
+use blockdb::{Code, Collection, CollectionInfo, CollectionOptions, Db, Error, Result};
 
 use super::erased::Erased;
 use super::existing::{Existing, OnExisting};
 use super::missing::ENDED_FIELD;
-use super::parse::Batch;
-use super::run::{Request, SETUP_LEFT_OUT};
+use super::run::{Begun, Request, SETUP_LEFT_OUT};
 use super::store::Store;
 use crate::advice::{KEY_FIELD, configure};
 use crate::setup::Setup;
 use crate::similar;
 
 impl Request {
-    /// Creates the collection for an import that begins with the batch `first`.
-    pub(super) fn create_collection(&self, db: &Db, first: Option<&Batch>) -> Result<()> {
+    /// Creates the collection for an import.
+    pub(super) fn create_collection(&self, db: &Db, begun: &Begun) -> Result<()> {
         let mut options =
             CollectionOptions::new().revisions(self.options.on_existing == OnExisting::Revise);
-        let key_field = first.and_then(|batch| batch.key_field.as_ref());
-        if let Some(field) = key_field.or(self.options.key_field.as_ref()) {
+        let key_field = begun.first.as_ref().and_then(|batch| batch.key_field.as_ref());
+        if let Some(field) =
+            key_field.or(self.options.key_field.as_ref().filter(|it| !it.contains(',')))
+        {
             options = options.key_field(field);
         }
         let name = &self.name;
@@ -27,7 +28,33 @@ impl Request {
         {
             self.messages.note(&format!("the collection {name:?} is new; there is also {other:?}"));
         }
-        db.create_collection(name, options).map(drop)
+        let time = &begun.decision.time;
+        let timed =
+            time.iter().fold(options.clone(), |all, (key, value)| all.set(key, value.clone()));
+        match db.create_collection(name, timed) {
+            // Earlier servers and nodes do not have these settings.
+            Err(error)
+                if !time.is_empty()
+                    && matches!(error.code(), Code::InvalidArgument | Code::PreconditionFailed) =>
+            {
+                db.create_collection(name, options)?;
+                self.messages.note(&format!("the event time was not set: {}", error.detail()));
+                Ok(())
+            }
+            created => created.map(drop),
+        }
+    }
+
+    /// Sets the event time of an existing collection. A time that was only recognised does not stop a writer who cannot set it.
+    pub(super) fn configure_time(&self, collection: &Collection, begun: &Begun) -> Result<()> {
+        let refusals = [Code::PermissionDenied, Code::InvalidArgument, Code::PreconditionFailed];
+        match collection.configure(&begun.decision.time) {
+            Err(error) if !self.options.names_time() && refusals.contains(&error.code()) => {
+                self.messages.note(&format!("the event time was not set: {}", error.detail()));
+                Ok(())
+            }
+            configured => configured.map(drop),
+        }
     }
 
     /// The treatment of existing keys. `None` if their documents are rejected.

@@ -8,7 +8,7 @@ use blockdb::Result;
 use blockdb::hosting::system::Host;
 
 use super::rejected::InputLine;
-use super::sources::Source;
+use super::sources::{Source, is_on_disk};
 use super::state::contents::Contents;
 use crate::input::{self, Documents, Encoding, Place, Structure, TableOptions, WholeFile};
 use crate::{ImportOptions, Observer, Progress, files};
@@ -19,13 +19,13 @@ const SETTLED_US: u64 = 3_600_000_000;
 
 /// All inputs of an import.
 pub struct Inputs {
-    sources: Vec<Source>,
+    pub sources: Vec<Source>,
     /// Whether the user has named several files. Then messages name the file.
     pub are_several: bool,
     encoding: Option<Encoding>,
-    place: Place,
+    pub place: Place,
     /// Each input has a clone, and all clones share the types that are known.
-    tables: TableOptions,
+    pub tables: TableOptions,
     observer: Arc<dyn Observer>,
     /// Number of bytes that were read, and of all inputs.
     bytes: Arc<AtomicU64>,
@@ -59,7 +59,7 @@ impl Inputs {
             contents: None,
         };
         if !are_several && !inputs.sources.is_empty() {
-            inputs.only = Some(inputs.open(0)?);
+            inputs.only = Some(inputs.open_raw(0)?);
         }
         Ok(inputs)
     }
@@ -108,8 +108,7 @@ impl Inputs {
         InputLine { file, name: self.are_several.then(name), number: 0 }
     }
 
-    /// Opens the input at this position.
-    pub fn open(&mut self, file: usize) -> Result<Documents> {
+    fn open_raw(&mut self, file: usize) -> Result<Documents> {
         if let Some(documents) = self.only.take() {
             return Ok(documents);
         }
@@ -119,7 +118,12 @@ impl Inputs {
             let bytes = read.fetch_add(count as u64, Ordering::Relaxed) + count as u64;
             observer.reading(Progress { bytes, bytes_total, file: file + 1, files });
         };
-        let documents = input::open(&self.sources[file].path, self.encoding, on_read)?;
+        input::open(&self.sources[file].path, self.encoding, on_read)
+    }
+
+    /// Opens the input at this position.
+    pub fn open(&mut self, file: usize) -> Result<Documents> {
+        let documents = self.open_raw(file)?;
         let tables = TableOptions {
             may_grow: self.tables.tables.is_some() && may_grow(&self.sources[file].path)?,
             earlier: self.sources[file].table.clone().map(Box::new),
@@ -135,12 +139,8 @@ impl Inputs {
     }
 
     fn tables_of(&self, path: &Path) -> TableOptions {
-        // Opening a descriptor again can continue the same stream.
-        let is_file = path != Path::new("-")
-            && !path.starts_with("/dev/fd")
-            && path != Path::new("/dev/stdin")
-            && path.is_file();
-        let whole = is_file.then(|| WholeFile { path: path.to_owned(), encoding: self.encoding });
+        let whole =
+            is_on_disk(path).then(|| WholeFile { path: path.to_owned(), encoding: self.encoding });
         TableOptions { whole, ..self.tables.clone() }
     }
 

@@ -43,6 +43,11 @@ impl KeyField {
         }
     }
 
+    /// Whether no document was read yet.
+    pub fn is_unused(&self) -> bool {
+        !self.is_found && self.missing == 0
+    }
+
     /// Records that a document has the field.
     pub fn found(&mut self) {
         self.is_found = true;
@@ -80,7 +85,7 @@ impl KeyField {
 }
 
 /// Suggests what the user may have meant by `field`, given the fields of `object`.
-fn advice(field: &str, object: &Object) -> String {
+pub fn advice(field: &str, object: &Object) -> String {
     let arrays = object.iter().filter_map(|(name, value)| match value {
         Value::Array(items) => Some((name, items.first()?)),
         _ => None,

@@ -6,17 +6,19 @@
 //!   sources ──▶ inputs ──thread: parse──▶ batches ──state──▶ store (existing) ──▶ the collection
 //! ```
 //!
-//! The first batch is read before the collection is created, so that an unreadable input leaves nothing behind. `run.rs`
-//! has the steps.
+//! The first batch is read before the collection is created, so that an unreadable or doubtful input leaves nothing behind
+//! (`decision/`). `identity/` recognises stored rows that have no key field. `run.rs` has the steps.
 
 mod batches;
 mod collection;
 mod columns;
+mod decision;
 mod dots;
 mod equality;
 mod erased;
 mod existing;
 mod exports;
+mod identity;
 mod inputs;
 mod keys;
 mod missing;
@@ -46,6 +48,7 @@ use crate::advice::{self, STATE};
 use crate::failure::Outcome;
 
 pub use existing::OnExisting;
+pub use identity::FileEntry;
 pub use options::ImportOptions;
 pub use preview::{ImportPreview, PreviewField, PreviewRecord};
 pub use run::{Import, Sources};
@@ -62,7 +65,7 @@ pub struct ImportReport {
     pub inserted: u64,
     /// Number of documents that became the next revision of an existing key.
     pub revised: u64,
-    /// Number of documents that changed nothing, because their keys exist or their records were erased.
+    /// Number of documents that changed nothing, because they are stored already or their records were erased.
     pub unchanged: u64,
     /// Number of records that `mark_missing` has ended.
     pub ended: u64,
@@ -82,7 +85,7 @@ pub struct ImportReport {
 /// pattern such as `logs/*.json.gz`. `-` is standard input. Folders do not include hidden files and databases.
 ///
 /// Each batch is committed atomically. After an error, earlier batches stay stored, and its message has their number of
-/// records and the first notes. [`ImportOptions::state`] lets the next call continue there.
+/// records and the first notes. The next call continues a file without keys, and with [`ImportOptions::state`] any file.
 ///
 /// Errors: `invalid_argument` for options or files that cannot be used, the code of a rejected document unless
 /// [`ImportOptions::on_error`] skips it, `unavailable` if the observer has cancelled the import, and those of the database.

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use blockdb::hosting::collections::EventTime;
 use blockdb::{Error, InsertMany, OnError, Result};
 
 use super::existing::OnExisting;
@@ -20,10 +21,19 @@ const BATCH_MAX: usize = 100_000;
 #[derive(Clone, Debug)]
 pub struct ImportOptions {
     /// The field that contains the key. Documents without it are rejected. By default it is the key field of the
-    /// collection, or else keys are generated.
+    /// collection, or else keys are generated. A key can have several fields, with commas between them.
     pub key_field: Option<String>,
-    /// What to do with a document whose key exists.
+    /// What to do with a document whose key exists. Without keys, [`OnExisting::Skip`] compares whole documents, and the
+    /// collection remembers this.
     pub on_existing: OnExisting,
+    /// Whether [`OnExisting::Reject`] is meant even if the collection remembers to skip.
+    pub is_on_existing_given: bool,
+    /// The field with the time of the events, or `$time` for none. By default a new collection gets the one that is recognised.
+    pub time_field: Option<String>,
+    /// The notation of these times, as for `strftime`.
+    pub time_format: Option<String>,
+    /// The zone of those times that have no offset.
+    pub time_zone: Option<String>,
     /// What to do with a rejected document. By default the first one ends the import, and nothing of its batch is stored.
     pub on_error: OnError,
     /// Marks records as ended whose keys are not in the input. Needs [`OnExisting::Revise`].
@@ -75,6 +85,10 @@ impl Default for ImportOptions {
     fn default() -> Self {
         ImportOptions {
             key_field: None,
+            is_on_existing_given: false,
+            time_field: None,
+            time_format: None,
+            time_zone: None,
             on_existing: OnExisting::default(),
             on_error: OnError::default(),
             mark_missing: false,
@@ -105,6 +119,7 @@ impl Default for ImportOptions {
 impl ImportOptions {
     /// Returns `invalid_argument` if a value is invalid, or if options contradict each other.
     pub(super) fn check(&self) -> Result<()> {
+        EventTime::new("time", self.time_format.as_deref(), self.time_zone.as_deref())?;
         Err(Error::invalid(if self.mark_missing && self.on_existing != OnExisting::Revise {
             format!("{MARK_MISSING} needs {}", ON_EXISTING.with("revise"))
         } else if self.missing_max.is_some() && !self.mark_missing {
@@ -122,6 +137,11 @@ impl ImportOptions {
         } else {
             return Ok(());
         }))
+    }
+
+    /// Whether an option describes the event time.
+    pub(super) fn names_time(&self) -> bool {
+        self.time_field.is_some() || self.time_format.is_some() || self.time_zone.is_some()
     }
 
     /// The place of the documents in the input.

@@ -1,5 +1,6 @@
 //! Parses the texts of an input into documents. It rejects invalid documents, but does not access the collection.
 
+mod dates;
 mod keep;
 
 use std::sync::Arc;
@@ -9,16 +10,18 @@ use blockdb::{Document, Error, Object, Result};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
+pub use self::dates::DateRewrite;
 use super::batches::Open;
 use super::dots;
 use super::exports::{self, Kind, dynamodb, journald, mongodb};
+use super::identity::{ContentKeys, Hasher};
 use super::keys::KeyField;
 use super::rejected::{InputLine, Rejection};
 use super::row::{Row, Sheet};
 use super::state::position::{Position, Reached};
 use super::times::Times;
 use crate::advice::KEY_FIELD;
-use crate::input::{Cells, Structure};
+use crate::input::{Cells, ESCAPED_NOTE, Structure, escape_invalid};
 use crate::setup::Setup;
 
 /// Options for reading the input.
@@ -38,6 +41,7 @@ pub struct Parse {
     pub expands_dots: bool,
     /// Where the schema of the collection asks for timestamps.
     pub times: Option<Arc<Times>>,
+    pub dates: Option<DateRewrite>,
     /// Maximum number of documents in a batch.
     pub batch: usize,
     /// Whether an unreadable input is rejected like a document, because there are others.
@@ -46,6 +50,10 @@ pub struct Parse {
     pub is_tracked: bool,
     /// Whether a file that has changed since its import is imported again.
     pub repeats: bool,
+    /// Makes keys from several fields, or from whole documents. `None` if the collection has a key field.
+    pub hasher: Option<Hasher>,
+    /// Whether documents without a key get one from their content.
+    pub compares_rows: bool,
 }
 
 /// A document and its position in the input.
@@ -55,6 +63,8 @@ pub struct Item {
     pub line: InputLine,
     /// Its number among the documents of the file, from 1.
     pub number: u64,
+    /// A place in the file that does not depend on options: the line of a row, and otherwise `number`.
+    pub position: u64,
     /// The key, if the input contains it.
     pub key: Option<String>,
     /// The revision number, if the input contains records; otherwise 1.
@@ -97,6 +107,10 @@ pub struct Batch {
     pub rounded: u64,
     /// The field that contains the key.
     pub key_field: Option<String>,
+    /// Whether keys are hashes of several fields, or of whole documents.
+    pub has_content_keys: bool,
+    /// The first table that begins in this batch.
+    pub table: Option<Box<Structure>>,
     /// Notes for the user about the inputs.
     pub notes: Vec<String>,
     /// Names of the formats of the inputs.
@@ -184,6 +198,8 @@ impl Batch {
 pub struct Reading {
     parse: Parse,
     pub keys: KeyField,
+    /// Takes the place of the key field, from the first document without a key on.
+    content_keys: Option<ContentKeys>,
     /// The format; `None` until a document was read.
     pub kind: Option<Kind>,
     /// Number of the text that is added next, from 1.
@@ -200,6 +216,8 @@ pub struct Reading {
 pub struct Parsed {
     kind: Kind,
     content: Content,
+    /// Whether invalid bytes were replaced.
+    is_escaped: bool,
     row: Option<Box<Row>>,
 }
 
@@ -240,6 +258,7 @@ impl Reading {
             action: None,
             has_keys: false,
             sheet: None,
+            content_keys: None,
         }
     }
 
@@ -292,14 +311,16 @@ impl Reading {
             }
             (key, _) => Content::Document { key, document, rounded },
         };
-        Ok(Parsed { kind: Kind::Table, content, row: Some(row) })
+        Ok(Parsed { kind: Kind::Table, content, is_escaped: false, row: Some(row) })
     }
 
     /// Adds the parsed text that begins at `line`. An error ends the input.
     pub fn add(&mut self, open: &mut Open, line: InputLine, parsed: Result<Parsed>) -> Result<()> {
         let added = self.add_parsed(open, line, parsed);
         let batch = &mut open.batch;
-        if batch.key_field.is_none() {
+        if batch.has_content_keys {
+            batch.key_field = None;
+        } else if batch.key_field.is_none() {
             batch.key_field = self.keys.name().map(str::to_owned);
         }
         added
@@ -331,6 +352,9 @@ impl Reading {
             }
         }
         batch.add_format(parsed.kind.name());
+        if parsed.is_escaped {
+            batch.note(ESCAPED_NOTE.to_owned());
+        }
         let is_numbered = matches!(parsed.content, Content::Record { .. });
         let is_partial = matches!(parsed.content, Content::Record { is_partial: true, .. });
         let (key, revision, document, rounded) = match parsed.content {
@@ -351,6 +375,19 @@ impl Reading {
         };
         batch.last_line = line.number;
         // Records contain their key, and bulk actions can contain one. All other documents need the key field.
+        if key.is_none() && self.content_keys.is_none() && self.keys.is_unused() {
+            self.content_keys = ContentKeys::wanted(&self.parse, self.keys.name(), &document);
+        }
+        let key = match (key, &mut self.content_keys) {
+            (None, Some(keys)) => match keys.key_in(batch, &line, &document) {
+                Ok(key) => Some(key),
+                Err(error) => {
+                    batch.rejected.push(Rejection::new(line, &error));
+                    return Ok(());
+                }
+            },
+            (key, _) => key,
+        };
         let key = match key {
             None if self.keys.name().is_some() => match self.keys.key(&document) {
                 Ok(Some(key)) => Some(key),
@@ -374,6 +411,7 @@ impl Reading {
         batch.bytes +=
             row.as_ref().filter(|row| row.fault.is_some()).map_or(0, |row| row.len_bytes());
         batch.items.push(Item {
+            position: if parsed.kind == Kind::Table { line.number } else { number },
             line,
             number,
             key,
@@ -388,6 +426,13 @@ impl Reading {
 
     /// Parses one text of the input. In a bulk request, it may be an action instead of a document.
     pub fn read(&self, text: &[u8]) -> Result<Parsed> {
+        self.read_valid(text).or_else(|error| match escape_invalid(text, r"\\") {
+            Some(text) => Ok(Parsed { is_escaped: true, ..self.read_valid(text.as_bytes())? }),
+            None => Err(error),
+        })
+    }
+
+    fn read_valid(&self, text: &[u8]) -> Result<Parsed> {
         let kind = self.kind.unwrap_or_else(|| Kind::of(text));
         let content = match kind {
             Kind::Records => self.record(text)?,
@@ -423,7 +468,7 @@ impl Reading {
                 Content::Document { key: None, document, rounded }
             }
         };
-        Ok(Parsed { kind, content, row: None })
+        Ok(Parsed { kind, content, is_escaped: false, row: None })
     }
 
     /// Reads a document, and converts values of MongoDB in it.
@@ -461,7 +506,7 @@ impl Reading {
     pub fn read_row(&self, document: Document) -> Result<Parsed> {
         let content =
             Content::Document { key: None, document: self.adapted(document)?, rounded: 0 };
-        Ok(Parsed { kind: Kind::Table, content, row: None })
+        Ok(Parsed { kind: Kind::Table, content, is_escaped: false, row: None })
     }
 
     /// Nests names with dots on request, and converts times if the schema of the collection asks for timestamps.
@@ -469,6 +514,10 @@ impl Reading {
         let document = match self.parse.expands_dots {
             true => dots::expand(document.try_to_object()?)?.try_into()?,
             false => document,
+        };
+        let document = match &self.parse.dates {
+            Some(dates) => dates.apply(document)?,
+            None => document,
         };
         match &self.parse.times {
             Some(times) => times.convert(document),

@@ -100,6 +100,9 @@ impl Request {
         }
         rejected.finish();
         let mut preview = survey.finish();
+        if begun.decision.has_content_keys {
+            preview.key_field.clone_from(&self.options.key_field);
+        }
         preview.ended = self.options.mark_missing.then_some(0);
         if let Some((mut missing, collection)) = missing.zip(collection) {
             let count = missing.count(&collection, &mut rejected)?;

@@ -12,7 +12,7 @@ use super::parse::Parse;
 use super::times::Times;
 use crate::advice::for_command_or;
 use crate::input::{Cells, Column, Type, time, type_option};
-use crate::spreadsheet::headings::{ATTRIBUTES, Headings, KEY, Names, REVISION};
+use crate::spreadsheet::headings::{Headings, KEY, Names, REVISION, is_attribute};
 use crate::spreadsheet::text;
 
 /// Number of digits that a spreadsheet keeps of a number.
@@ -47,7 +47,7 @@ impl Sheet {
         let place =
             |wanted: &str| names.clone().find(|(_, name)| *name == wanted).map(|(at, _)| at);
         let key = if is_export { Some(KEY) } else { parse.key_field.as_deref() };
-        let fields = names.clone().filter(|(_, name)| !(is_export && ATTRIBUTES.contains(name)));
+        let fields = names.clone().filter(|(_, name)| !(is_export && is_attribute(name)));
         let (places, texts): (Vec<usize>, Vec<String>) =
             fields.map(|(place, name)| (place, name.to_owned())).unzip();
         Sheet {

@@ -8,10 +8,12 @@ use blockdb::hosting::collections::validate_name;
 use blockdb::{Code, CollectionInfo, Db, Error, OnError, Result};
 
 use super::batches::Batches;
+use super::decision::{Decision, Glance};
 use super::existing::OnExisting;
+use super::identity::Hasher;
 use super::inputs::Inputs;
 use super::missing::{self, Missing};
-use super::parse::{Batch, Parse};
+use super::parse::{Batch, DateRewrite, Parse};
 use super::preview::ImportPreview;
 use super::rejected::{Rejected, is_about_item};
 use super::sources::{self, Source};
@@ -20,9 +22,11 @@ use super::store::Store;
 use super::times::Times;
 use super::{ImportOptions, ImportReport, columns, thread};
 use crate::advice::{self, KEY_FIELD, ON_EXISTING, STATE};
-use crate::failure::{Failure, Outcome};
+use crate::doubt::Doubts;
+use crate::failure::{Failure, NOTHING_STORED, Outcome};
 use crate::input::{StoredTypes, TableOptions};
 use crate::observer::Messages;
+use crate::profile::StoredProfile;
 
 /// Added to the error that ends an import before the setup of the exported collection is applied.
 pub(super) const SETUP_LEFT_OUT: &str =
@@ -34,7 +38,11 @@ pub(super) struct Request {
     pub name: String,
     pub options: ImportOptions,
     /// The options for tables. Its clones share the types that are known.
-    tables: TableOptions,
+    pub tables: TableOptions,
+    /// What the collection remembers.
+    pub stored: StoredProfile,
+    /// Whether all inputs can be read twice.
+    pub is_on_disk: bool,
     /// Whether the input is standard input.
     pub is_piped: bool,
     /// Whether the user has agreed to a new collection, so that a note about similar names is needless.
@@ -70,6 +78,9 @@ pub(super) struct Begun {
     pub rest: Batches,
     /// The names of the inputs.
     pub files: Vec<String>,
+    pub decision: Decision,
+    /// `None` for a pipe.
+    pub glance: Option<Glance>,
 }
 
 impl Sources {
@@ -104,7 +115,16 @@ impl Sources {
             let are_several = !matches!(&sources[..], [source] if source.path == files[0]);
             let state = options.state.as_deref().map(|path| State::open(path, state_wait));
             let (name, tables, options) = (name.to_owned(), options.tables(), options.clone());
-            let request = Request { name, options, tables, is_piped, is_confirmed: false, messages };
+            let request = Request {
+                name,
+                options,
+                tables,
+                stored: StoredProfile::default(),
+                is_on_disk: sources.iter().all(|source| sources::is_on_disk(&source.path)),
+                is_piped,
+                is_confirmed: false,
+                messages,
+            };
             Ok(Sources { request, sources, are_several, state: state.transpose()? })
         })
     }
@@ -117,6 +137,11 @@ impl Sources {
     /// Notes that the user has agreed to create the collection if it does not exist.
     pub fn confirm(&mut self) {
         self.request.is_confirmed = true;
+    }
+
+    /// Receives the question if the import fails because the input can be read in several ways.
+    pub fn doubts(&self) -> Doubts {
+        self.request.tables.doubts.clone()
     }
 
     pub(super) fn messages(&self) -> Messages {
@@ -149,28 +174,29 @@ impl Sources {
 impl Import {
     /// Reads the first batch for a database that does not exist yet, so that an unreadable input leaves none behind.
     pub fn read_ahead(self) -> Outcome<Import> {
-        let Import { request, input, state, mut rejected } = self;
+        let Import { mut request, input, state, mut rejected } = self;
         let begun = request.options.caller.within(|| request.begin(input, None, &mut rejected))?;
         Ok(Import { request, input: Input::Begun(Box::new(begun)), state, rejected })
     }
 
     /// Stores all documents.
     pub fn store(self, db: &Db) -> Outcome<ImportReport> {
-        let Import { request, input, mut state, mut rejected } = self;
+        let Import { mut request, input, mut state, mut rejected } = self;
         request.options.caller.within(|| {
             let info = request.existing_collection(db)?;
             if let Some(state) = &mut state {
                 state.check(&db.collection(&request.name), info.as_ref())?;
             }
-            let _types = info.as_ref().map(|_| request.use_stored_types(db));
+            let _types = info.as_ref().map(|_| request.read_profile(db)).transpose()?;
             let begun = request.begin(input, info.as_ref(), &mut rejected)?;
+            request.tables.doubts.close();
             let store = request.write(db, info.as_ref(), begun, rejected, state)?;
             store.rejected.finish();
             let existing = store.existing.as_ref();
             Ok(ImportReport {
                 inserted: store.inserted,
                 revised: existing.map_or(0, |existing| existing.revised),
-                unchanged: existing.map_or(0, |existing| existing.unchanged),
+                unchanged: existing.map_or(0, |existing| existing.unchanged) + store.recognised,
                 ended: store.marked,
                 rejected: store.rejected.count(),
                 rounded: store.rounded,
@@ -183,11 +209,11 @@ impl Import {
 
     /// Reads all documents and describes them. `db` is `None` if the database does not exist.
     pub fn preview(self, db: Option<&Db>) -> Outcome<ImportPreview> {
-        let Import { request, input, mut rejected, .. } = self;
+        let Import { mut request, input, mut rejected, .. } = self;
         request.options.caller.within(|| {
             let info = db.map(|db| request.existing_collection(db)).transpose()?.flatten();
             let db = db.filter(|_| info.is_some());
-            let _types = db.map(|db| request.use_stored_types(db));
+            let _types = db.map(|db| request.read_profile(db)).transpose()?;
             let begun = request.begin(input, info.as_ref(), &mut rejected)?;
             Ok(request.preview(db.map(|db| db.collection(&request.name)), begun, rejected)?)
         })
@@ -195,23 +221,29 @@ impl Import {
 }
 
 impl Request {
-    /// Gives the columns of tables the types of the stored fields, until the result is dropped.
-    fn use_stored_types(&self, db: &Db) -> StoredTypes {
+    /// Reads what the collection remembers. Until the result is dropped, columns also get the types of stored fields.
+    fn read_profile(&mut self, db: &Db) -> Result<StoredTypes> {
         let collection = db.collection(&self.name);
-        self.tables.known.set_stored(move || columns::stored_types(&collection))
+        self.stored = StoredProfile::read(&collection)?;
+        let mut types = self.stored.profile.reading.inferred.clone();
+        Ok(self.tables.known.set_stored(move || {
+            types.extend(columns::stored_types(&collection));
+            types
+        }))
     }
 
     /// Starts the reading thread, and waits for the first batch. `info` describes the collection if it exists.
     fn begin(
-        &self,
+        &mut self,
         input: Input,
         info: Option<&CollectionInfo>,
         rejected: &mut Rejected,
     ) -> Outcome<Begun> {
-        let inputs = match input {
+        let mut inputs = match input {
             Input::Unread(inputs) => *inputs,
             Input::Begun(begun) => return Ok(*begun),
         };
+        self.recall(&mut inputs);
         let options = &self.options;
         let own_key_field = || info.and_then(|info| info.settings.key_field.clone());
         let schema = info.and_then(|info| info.schema.as_ref()).filter(|_| !options.as_is);
@@ -223,19 +255,37 @@ impl Request {
             keeps_all: options.keep_all,
             expands_dots: options.expand_dots,
             times: schema.and_then(|schema| Times::of(&schema.source)).map(Arc::new),
+            dates: DateRewrite::of(options, info),
             batch: options.batch,
             skips_inputs: inputs.are_several && options.on_error == OnError::Skip,
             is_tracked: options.state.is_some(),
             repeats: options.on_existing != OnExisting::Reject,
+            hasher: own_key_field().is_none().then(|| Hasher::new(&self.stored.secret)),
+            compares_rows: options.on_existing == OnExisting::Skip
+                || (options.on_existing == OnExisting::Reject && self.stored.profile.compares_rows),
         };
+        let unstored = |error: Error| error.note(NOTHING_STORED);
+        let is_first = info.is_none_or(|info| info.records == 0);
+        let names = is_first.then(|| self.find_records(&mut inputs, parse.key_field.as_deref()));
+        let names = names.transpose().map_err(unstored)?.unwrap_or_default();
+        let glance = self.is_on_disk.then(|| Glance {
+            paths: inputs.sources.iter().map(|source| source.path.clone()).collect(),
+            encoding: options.encoding,
+            place: inputs.place.clone(),
+            tables: inputs.tables.clone(),
+            parse: parse.clone(),
+        });
         let skips_inputs = parse.skips_inputs;
         let name = |file: usize| inputs.source(file).path.display().to_string();
         let files = (0..inputs.len()).map(name).collect();
         let mut rest = thread::spawn(inputs, parse, self.messages.observer.clone())?;
         let mut first = rest.next().transpose().map_err(|error| match error.code() {
-            Code::Unavailable => error.note("nothing was stored"),
+            Code::Unavailable => unstored(error),
             _ => error,
         })?;
+        if let Some(doubt) = self.tables.doubts.first().filter(|_| is_first) {
+            return Err(unstored(doubt.to_error()).into());
+        }
         if first.is_none() && options.state.is_none() && !options.mark_missing {
             rejected.note("the input has no documents");
         }
@@ -253,26 +303,33 @@ impl Request {
             let refused = std::mem::take(&mut batch.rejected);
             let count = refused.len() as u64;
             rejected.tell(refused, count);
-            rejected.note("nothing was stored");
+            rejected.note(NOTHING_STORED);
             return Err(Failure::Rejected);
         }
-        Ok(Begun { first, rest, files })
+        first.iter().flat_map(|batch| &batch.notes).for_each(|each| rejected.note(each));
+        let decision = first.as_ref().map(|batch| self.decide(batch, names, glance.as_ref(), info));
+        let decision = decision.transpose().map_err(unstored)?.unwrap_or_default();
+        Ok(Begun { first, rest, files, decision, glance })
     }
 
     /// Creates the collection if `info` is `None`, and writes all batches.
     fn write(
-        &self,
+        &mut self,
         db: &Db,
         info: Option<&CollectionInfo>,
         mut begun: Begun,
-        mut rejected: Rejected,
+        rejected: Rejected,
         mut state: Option<State>,
     ) -> Result<Store> {
-        let (options, first) = (&self.options, begun.first.as_ref());
-        first.into_iter().flat_map(|batch| &batch.notes).for_each(|each| rejected.note(each));
+        let collection = db.collection(&self.name);
         if info.is_none() {
-            self.create_collection(db, first)?;
+            self.create_collection(db, &begun)?;
+        } else if !begun.decision.time.is_empty() {
+            self.configure_time(&collection, &begun)?;
         }
+        let mut identity =
+            self.identify(&collection, &begun).map_err(|it| it.note("0 records were stored"))?;
+        let (options, first) = (&self.options, begun.first.as_ref());
         let existing = self.existing(db, info)?;
         let mut store = Store::new(db, &self.name, options.on_error, existing, rejected);
         store.collection.note_import();
@@ -289,7 +346,7 @@ impl Request {
             store.existing.as_ref().is_some_and(|existing| existing.may_wait);
         let mut has_marks = false;
         // A state file and acknowledgements need the result of each batch before the next one is written.
-        let may_overlap = state.is_none() && !options.acks;
+        let may_overlap = state.is_none() && !options.acks && !identity.knows_rows;
         let (mut first, mut rest) = (begun.first.map(Ok), begun.rest);
         while let Some(batch) = first.take().or_else(|| rest.next()) {
             let written = batch.and_then(|mut batch| {
@@ -303,9 +360,15 @@ impl Request {
                 if let Some(state) = &mut state {
                     state.send(&store.collection, &mut batch)?;
                 }
+                store.recognised += identity.remove_stored(&mut batch)?;
+                identity.give_keys(&mut batch);
                 let (last_line, size) = (batch.last_line, batch.items.len());
                 let fits = |next: &Batch| next.items.len() == size && is_plain(next);
-                let mut following = || may_overlap.then(|| rest.next_if(fits)).flatten();
+                let mut following = || {
+                    let mut next = may_overlap.then(|| rest.next_if(fits))??;
+                    identity.give_keys(&mut next);
+                    Some(next)
+                };
                 store.write(batch, &mut following).map(|()| last_line)
             });
             // The batches before a rejected document are stored completely.
@@ -337,6 +400,8 @@ impl Request {
                 ));
             }
         }
+        self.conclude(&collection, &identity, store.rejected.count() == 0)
+            .map_err(|error| store.ended(error))?;
         if let Some(setup) = setup {
             self.apply(&setup, &mut store)?;
         }

@@ -29,6 +29,14 @@ pub struct Source {
     pub table: Option<Structure>,
 }
 
+/// Whether an input can be read twice. Opening a descriptor again can continue the same stream.
+pub fn is_on_disk(path: &Path) -> bool {
+    path != Path::new("-")
+        && !path.starts_with("/dev/fd")
+        && path != Path::new("/dev/stdin")
+        && path.is_file()
+}
+
 impl Source {
     fn new(path: &Path, stamp: Stamp) -> Self {
         let name = whole(path).to_string_lossy().into_owned();

@@ -73,6 +73,8 @@ pub struct Store {
     pub existing: Option<Existing>,
     /// Number of records written.
     pub inserted: u64,
+    /// Number of rows without a key field that were stored already.
+    pub recognised: u64,
     /// Rejected lines.
     pub rejected: Rejected,
     /// Number of rounded decimals.
@@ -98,6 +100,7 @@ impl Store {
             collection: db.collection(name),
             on_error,
             existing,
+            recognised: 0,
             inserted: 0,
             rejected,
             rounded: 0,

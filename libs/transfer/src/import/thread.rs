@@ -7,7 +7,6 @@ use std::sync::{Arc, Mutex};
 use blockdb::{Code, Error, InsertMany, Result};
 
 use super::batches::{Batches, Open, locked};
-use super::exports::{self, Kind};
 use super::inputs::Inputs;
 use super::parse::{Batch, Parse, Reading};
 use super::pass::{Pass, Text};
@@ -15,7 +14,8 @@ use super::rejected::{InputLine, Rejection};
 use super::state::contents::Contents;
 use super::state::position::Position;
 use super::state::resume::{Resumed, resume};
-use crate::advice::{AS_IS, RECORDS_AT};
+use crate::advice::AS_IS;
+use crate::failure::NOTHING_STORED;
 use crate::{Caller, Observer};
 
 /// Maximum size of the encoded documents in a batch. It bounds the memory used between the two threads.
@@ -143,11 +143,12 @@ impl Reader {
             let line = InputLine { number, ..whole.clone() };
             let mut open = locked(&shared);
             pass.documents.take_notes().into_iter().for_each(|note| open.batch.note(note));
-            if let Some((table, progress)) =
-                pass.documents.take_structure().zip(self.progress.as_ref())
-            {
-                self.inputs.add_table(&table);
-                open.batch.tables.push((progress.id.clone(), table));
+            if let Some(table) = pass.documents.take_structure() {
+                if let Some(progress) = &self.progress {
+                    self.inputs.add_table(&table);
+                    open.batch.tables.push((progress.id.clone(), table.clone()));
+                }
+                open.batch.table.get_or_insert_with(|| Box::new(table));
             }
             let count = open.batch.items.len();
             pass.reading.add(&mut open, line, parsed)?;
@@ -201,7 +202,6 @@ impl Reader {
                 head,
             );
         }
-        self.note_likely_list(&pass.reading, file, &mut open.batch);
         Ok(())
     }
 
@@ -210,20 +210,6 @@ impl Reader {
         // If none of several inputs has a document, nothing is created.
         let has_nothing = self.parse.skips_inputs && !open.has_begun && open.batch.items.is_empty();
         (reading.keys.is_in_doubt() || has_nothing) && open.batch.rejected.len() < REJECTIONS_HELD
-    }
-
-    /// Notes that the only document of an input may contain the actual documents.
-    fn note_likely_list(&self, reading: &Reading, file: usize, batch: &mut Batch) {
-        let is_only = reading.number == 1 && reading.kind == Some(Kind::Documents);
-        let item = batch.items.last().filter(|item| item.line.file == file);
-        let Some(item) = item.filter(|_| is_only && !self.parse.as_is) else { return };
-        if let Some(field) = exports::likely_list(&item.document.to_object()) {
-            batch.note(format!(
-                "the input is a single document with a list of objects in {field:?}; if these are the \
-                 records, import them with {}",
-                RECORDS_AT.with(&field)
-            ));
-        }
     }
 
     /// Rejects an input that cannot be read any further. Returns false if this ends the import.
@@ -250,7 +236,7 @@ impl Reader {
             Some(name) => error.within(name),
             None => error,
         };
-        let error = if has_nothing_stored { error.note("nothing was stored") } else { error };
+        let error = if has_nothing_stored { error.note(NOTHING_STORED) } else { error };
         let _ = self.sender.send(Err(error));
         false
     }

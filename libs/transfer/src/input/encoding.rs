@@ -1,6 +1,5 @@
 //! Converts the encodings that browsers know (WHATWG Encoding Standard) to UTF-8 while reading. UTF-16 is detected
-//! automatically. A code page cannot be detected, because most bytes are valid text in it, so the caller has to declare
-//! it.
+//! automatically. `code_page.rs` decides about other text that is not UTF-8.
 
 use std::io::{BufRead, Error, ErrorKind, Read, Result};
 
@@ -18,7 +17,7 @@ const CODE_PAGES: [(&str, &str); 6] = [
 
 /// Character encoding of an input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Encoding(&'static encoding_rs::Encoding);
+pub struct Encoding(pub(super) &'static encoding_rs::Encoding);
 
 impl Encoding {
     /// Detects the encoding of a JSON text that begins with `first`: by its byte-order mark, or by a zero among the
@@ -45,6 +44,11 @@ impl Encoding {
              UTF-8 first"
                 .to_owned()
         })
+    }
+
+    /// The name that [`Encoding::parse`] reads.
+    pub(crate) fn name(self) -> String {
+        self.0.name().to_lowercase()
     }
 
     /// Whether the text needs no conversion.

@@ -2,7 +2,7 @@
 
 use blockdb::Error;
 
-use crate::advice::{ENCODING, FILE_FORMAT, FORMAT, pipe};
+use crate::advice::{FILE_FORMAT, FORMAT, pipe};
 
 /// Compressed and binary formats by their magic bytes (file(1), and the specification of each format). In the advice,
 /// `PIPE` and `OPTION` stand for words that depend on the caller.
@@ -135,34 +135,6 @@ fn refused(name: &str, advice: &str) -> Error {
     Error::invalid(format!("the input is {name}, not JSON; {advice}"))
 }
 
-/// The error for input that is not UTF-8: a text in a code page that was not declared, or an unknown binary file.
-pub fn code_page(beginning: &[u8]) -> Error {
-    // Texts contain the other control characters: tabs, line ends, colours and the marks of text sequences.
-    let is_binary = |byte: &u8| matches!(byte, 0..=8 | 14..=26 | 28 | 29 | 31);
-    if beginning.iter().any(is_binary) {
-        return Error::invalid("the input is a binary file in an unknown format, and not text");
-    }
-    Error::invalid(format!(
-        "the input is not UTF-8, but in a code page such as Latin-1; save it as UTF-8, or name the code page \
-         with {ENCODING}, for example windows-1252, windows-1251 or gbk"
-    ))
-}
-
-/// Whether the beginning of a text is probably in an 8-bit code page: it contains bytes that are invalid in UTF-8,
-/// and no valid multi-byte character.
-pub fn is_code_page(beginning: &[u8]) -> bool {
-    let mut chunks = beginning.utf8_chunks().peekable();
-    let mut has_invalid = false;
-    while let Some(chunk) = chunks.next() {
-        if !chunk.valid().is_ascii() {
-            return false;
-        }
-        // A character at the end may be incomplete.
-        has_invalid |= !chunk.invalid().is_empty() && chunks.peek().is_some();
-    }
-    has_invalid
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -188,14 +160,5 @@ mod tests {
         assert!(plain(b"torn\":1,\n").is_none() && plain(b"{a\n").is_none());
         assert!(lone_header(b"id,name\n").is_some());
         assert!(lone_header(b"torn\":1,\"b\":2}\n").is_none() && lone_header(b"text").is_none());
-    }
-
-    #[test]
-    fn one_damaged_character_does_not_suggest_a_legacy_code_page() {
-        let latin = b"{\"a\":\"N\xFA\xF1ez\"}";
-        assert!(is_code_page(latin) && code_page(latin).detail().contains("--encoding"));
-        assert!(code_page(b"\x89PNG\r\n\x1A\n").detail().contains("binary file"));
-        assert!(!is_code_page(b"{\"a\":\"N\xFA\xF1ez \xC3\xBC\"}"));
-        assert!(!is_code_page("{\"a\":\"ü\"}".as_bytes()) && !is_code_page(b"{\"a\":\"\xC3"));
     }
 }

@@ -8,11 +8,13 @@
 //! ```
 
 mod archive;
+mod code_page;
 mod encoding;
 mod format;
 mod logs;
 mod packing;
 mod reader;
+mod remembered;
 mod table;
 pub mod time;
 mod watched;
@@ -24,11 +26,15 @@ use blockdb::{Document, Result};
 
 use crate::files;
 
+pub use code_page::{ESCAPED_NOTE, escape_invalid};
 pub use encoding::Encoding;
 pub use reader::{Documents, Place, ReadAhead};
+pub use remembered::{NamedLayout, Remembered};
+pub use table::values::begins_with_date;
 pub use table::{
     Cells, Column, Decimal, EarlierTables, Format, StoredTypes, Structure, TableOptions, Type,
-    Types, WholeFile, check_separator, parse_separator, parse_type, type_named, type_option,
+    Types, WholeFile, check_separator, is_placeholder, number, parse_separator, parse_type,
+    type_named, type_option,
 };
 
 /// Maximum length of a document in JSON. A document of the maximum size of 16 MiB fits, including base64 and escapes.

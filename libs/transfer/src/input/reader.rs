@@ -29,7 +29,7 @@ use super::encoding::{Encoding, Transcoder};
 use super::packing::unpack;
 use super::table::{Structure, Table, TableOptions};
 use super::watched::Watched;
-use super::{DOCUMENT_TEXT_BYTES_MAX, READ_BYTES, format, logs};
+use super::{DOCUMENT_TEXT_BYTES_MAX, READ_BYTES, code_page, format, logs};
 
 use nesting::Nesting;
 use tables::Layout;
@@ -54,7 +54,7 @@ pub struct Documents {
     has_ended: bool,
     text_bytes_max: usize,
     encoding: Encoding,
-    /// Whether the caller specified the encoding.
+    /// Whether the caller specified the encoding, or a code page was detected.
     is_declared: bool,
     /// Line of the bracket that opened the current array.
     array: Option<u64>,
@@ -165,6 +165,16 @@ impl Documents {
     /// Whether a read waits for input. The value changes while documents are read.
     pub fn is_waiting(&self) -> Arc<AtomicBool> {
         self.is_waiting.clone()
+    }
+
+    /// Whether the last document was an item of an array.
+    pub fn is_in_array(&self) -> bool {
+        self.array.is_some()
+    }
+
+    /// Whether the input begins with an object or an array.
+    pub fn begins_with_json(&mut self) -> Result<bool> {
+        Ok(matches!(self.first_byte()?, Some(b'{' | b'[')))
     }
 
     /// Whether the input was detected as UTF-16 without being declared as such.
@@ -458,10 +468,36 @@ impl Documents {
         self.source.consume(read);
         self.has_ended = read == 0;
         let is_beginning = self.has_lines.is_none() && length < READ_BYTES;
-        if is_beginning && !self.is_declared && format::is_code_page(&self.buffer) {
-            return Err(format::code_page(&self.buffer));
+        if is_beginning
+            && matches!(without_mark(&self.buffer).trim_ascii_start().first(), Some(b'{' | b'['))
+        {
+            self.detect_code_page(true)?;
         }
         Ok(read > 0)
+    }
+
+    /// Converts the unread text and the rest of the input, if they are in a code page.
+    fn detect_code_page(&mut self, is_json: bool) -> Result<()> {
+        if self.is_declared {
+            return Ok(());
+        }
+        let text = &self.buffer[self.start..];
+        let Some(encoding) = code_page::detect(text, is_json, self.has_ended, &self.table_options)?
+        else {
+            return Ok(());
+        };
+        self.notes.push(format!("the input is not UTF-8, and is read as {}", encoding.name()));
+        let unread = self.buffer.split_off(self.start);
+        let length = unread.len();
+        let rest = std::mem::replace(&mut self.source, Box::new(std::io::empty()));
+        let converted = Transcoder::new(Cursor::new(unread).chain(rest), encoding);
+        self.source = Box::new(BufReader::with_capacity(READ_BYTES, converted));
+        self.encoding = encoding;
+        self.is_declared = true;
+        // Callers keep offsets into the unread text, so it must not become shorter.
+        let had_ended = std::mem::take(&mut self.has_ended);
+        while (had_ended || self.buffer.len() - self.start < length) && self.fill()? {}
+        Ok(())
     }
 }
 

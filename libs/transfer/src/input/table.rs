@@ -11,23 +11,25 @@
 
 mod cells;
 pub mod copy;
+mod decimal;
 mod earlier;
 mod encoder;
+mod evidence;
 mod header;
 mod heading;
 mod inference;
 mod known;
 mod layout;
-mod number;
+pub mod number;
 mod options;
+mod preamble;
 mod rows;
 mod structure;
+mod summary;
 mod survey;
 mod types;
 pub mod values;
 mod whole;
-
-use std::collections::HashSet;
 
 use blockdb::hosting::text::without_mark;
 use blockdb::{Error, Result};
@@ -41,11 +43,11 @@ pub use number::Decimal;
 pub use options::{Format, TableOptions, check_separator, parse_separator, parse_type, type_named};
 pub use rows::{Dialect, Extent, Mistake, Sample};
 pub use structure::Structure;
-pub use types::{Column, Type, type_option};
+pub use types::{Column, Type, is_placeholder, type_option};
 pub use whole::WholeFile;
 
-use crate::input::FENCE;
-use crate::spreadsheet::headings::{ATTRIBUTES, KEY};
+use crate::input::{ESCAPED_NOTE, FENCE, escape_invalid};
+use crate::spreadsheet::headings::{KEY, is_attribute};
 use crate::spreadsheet::restore;
 
 use copy::Statement;
@@ -56,6 +58,9 @@ use crate::advice::{AS_IS, FORMAT};
 
 /// Maximum number of columns that the note about a table lists.
 const COLUMNS_LISTED: usize = 12;
+
+/// Maximum number of totals and remarks that notes name.
+const SUMMARIES_NAMED: usize = 5;
 
 /// A table whose columns are known.
 pub struct Table {
@@ -75,6 +80,8 @@ pub struct Table {
     has_cells: bool,
     /// The columns, once cells were taken.
     shared_columns: Option<std::sync::Arc<[Column]>>,
+    /// The number of totals and remarks that were left out.
+    summaries: usize,
     /// The document of the current row.
     document: Vec<u8>,
     /// Sentences for the user about the table.
@@ -87,6 +94,8 @@ pub enum Found<'a> {
     Document(&'a [u8]),
     /// The row is empty.
     Nothing,
+    /// The row is a total, or a remark below the table.
+    Summary,
     /// The row repeats the header.
     Header,
     /// The row has the names of the header in another order.
@@ -111,11 +120,6 @@ impl Table {
         let Some(mut structure) = determined else { return Ok(None) };
         if let Some(known) = &known {
             cells::find_exported_types(&mut structure, sample, options, known);
-            // A note about a column of text does not apply if the column has got another type.
-            let others = structure.columns.iter().filter(|column| column.kind != Type::Text);
-            let outdated: HashSet<_> =
-                others.filter_map(|column| column.near_miss.as_ref()).collect();
-            notes.retain(|note| !outdated.contains(note));
         }
         let is_key = |column: &Column| column.name.as_deref() == Some(KEY);
         let is_export = !options.is_plain && statement.is_none();
@@ -132,7 +136,7 @@ impl Table {
         let mut names = Vec::new();
         for column in &structure.columns {
             let name = column.name.as_deref().unwrap_or_default();
-            if key.is_some() && ATTRIBUTES.contains(&name) {
+            if key.is_some() && is_attribute(name) {
                 names.push(Vec::new());
                 continue;
             }
@@ -153,6 +157,7 @@ impl Table {
             keeps_all: options.keeps_all,
             has_cells: false,
             shared_columns: None,
+            summaries: 0,
             document,
             notes,
         }))
@@ -168,12 +173,28 @@ impl Table {
         self.structure.dialect
     }
 
+    /// Reports that the row in `line` is left out.
+    pub fn note_summary(&mut self, line: u64) {
+        self.summaries += 1;
+        if self.summaries <= SUMMARIES_NAMED {
+            self.notes.push(format!(
+                "line {line} is a total or a remark, and is left out; {AS_IS} keeps it"
+            ));
+        } else if self.summaries == SUMMARIES_NAMED + 1 {
+            self.notes.push("more totals or remarks are left out".to_owned());
+        }
+    }
+
     /// Converts a row to a document.
     pub fn document(&mut self, row: &[u8]) -> Result<Found<'_>> {
         let notation = self.dialect().notation;
         if notation == Notation::Escaped && copy::is_end(row) {
             return Ok(Found::End);
         }
+        let backslash = if notation == Notation::Escaped { r"\\" } else { r"\" };
+        let escaped = escape_invalid(row, backslash).filter(|_| self.structure.escapes);
+        self.notes.extend(escaped.as_ref().map(|_| ESCAPED_NOTE.to_owned()));
+        let row = escaped.as_ref().map_or(row, String::as_bytes);
         // Each of several joined files can begin with a byte-order mark.
         let may_have_mark = self.heading.is_some() && notation != Notation::Escaped;
         self.splitter.split(if may_have_mark { without_mark(row) } else { row })?;
@@ -232,6 +253,9 @@ impl Table {
         let is_data = dialect.notation == Notation::Escaped && fields.len() == columns.len();
         if fields.filled() == 0 && !is_data {
             return Ok(Some(Found::Nothing));
+        }
+        if self.structure.summaries.has(row, fields) {
+            return Ok(Some(Found::Summary));
         }
         if !fields.fit(columns.len(), *width) {
             if row.trim_ascii() == FENCE {

@@ -13,6 +13,13 @@ pub const KEY: &str = "$key";
 pub const REVISION: &str = "$revision";
 /// The columns for the record's own values. They are not part of the documents.
 pub const ATTRIBUTES: [&str; 6] = [KEY, "$seq", REVISION, "$time", "$actor", "$transaction"];
+/// The column that shows the event time as a time. It is computed from a field.
+pub const EVENT_TIME: &str = "$event_time";
+
+/// Whether a column of an export is not part of the documents.
+pub fn is_attribute(heading: &str) -> bool {
+    ATTRIBUTES.contains(&heading) || heading == EVENT_TIME
+}
 
 /// The names that lead to a field, outermost first.
 pub type Names = Vec<String>;
@@ -108,7 +115,7 @@ fn names_of(heading: &str) -> Names {
 
 /// Whether `import` reads this heading unchanged, and as a field.
 fn is_kept(heading: &str) -> bool {
-    !heading.is_empty() && heading.trim() == heading && !ATTRIBUTES.contains(&heading)
+    !heading.is_empty() && heading.trim() == heading && !is_attribute(heading)
 }
 
 /// The simplest heading that spells exactly this field.

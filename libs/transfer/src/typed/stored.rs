@@ -4,6 +4,8 @@ use blockdb::hosting::collections::Filter;
 use blockdb::{Collection, Object, Result};
 
 use super::{Names, joined, one};
+use crate::Decimal;
+use crate::profile::StoredProfile;
 
 /// A field is searched in so many of the newest log entries. All of them are read if it does not exist.
 const SEARCHED_LEAVES_MAX: u64 = 1_000_000;
@@ -15,6 +17,15 @@ impl Names for Collection {
         let first = i64::try_from(last.seq.saturating_sub(SEARCHED_LEAVES_MAX)).unwrap_or(0);
         let conditions = vec![one(path, one("$exists", true)), one("$seq", one("$gte", first))];
         Ok(newest(joined("$and", conditions))?.is_some())
+    }
+
+    fn number_fields(&self) -> Result<Vec<String>> {
+        let fields = crate::fields::describe(self)?.fields.into_iter();
+        Ok(fields.filter(|it| it.types.contains_key("number")).map(|it| it.path).collect())
+    }
+
+    fn has_decimal_comma(&self) -> Result<bool> {
+        Ok(StoredProfile::read(self)?.profile.reading.decimal == Some(Decimal::Comma))
     }
 
     fn is_event_time(&self, path: &str) -> Result<bool> {

@@ -110,6 +110,10 @@ impl Names for Small {
         Ok(path == "a")
     }
 
+    fn number_fields(&self) -> Result<Vec<String>> {
+        Ok(vec!["a".to_owned()])
+    }
+
     fn is_event_time(&self, _: &str) -> Result<bool> {
         Ok(true)
     }
@@ -160,7 +164,6 @@ fn a_query_that_may_mean_something_else_has_a_hint() {
         ("a:\"10.0.0.0/8\"", "as it is written"),
         ("2026-03-14", "FIELD:2026-03-14"),
         ("a=exchange", "exact case"),
-        ("72.50", "search for 72.5"),
         ("Get*Policy", "FIELD:Get*Policy"),
     ] {
         assert!(parse(query, &Small).unwrap().hints[0].contains(hint), "{query}");

@@ -7,6 +7,7 @@ use blockdb::hosting::collections::{Phrase, QUOTES, Target, WORDS};
 use blockdb::{Document, Error, Object, Result, Timestamp, Value};
 
 use super::{joined, one};
+use crate::input::{Decimal, number};
 
 /// The filter for `word` after a field and an operator of filters.
 pub(super) fn condition(field: &str, operator: &str, word: &str) -> Result<Object> {
@@ -110,11 +111,7 @@ pub(super) fn hint(field: &str, operator: &str, word: &str) -> Option<String> {
 
 /// A sentence that may explain why a search for `word` in all texts finds nothing.
 pub fn word_hint(word: &str) -> Option<String> {
-    let short = word.trim_end_matches('0').trim_end_matches('.');
-    match scalar(word) {
-        Some(Value::Float(_)) if word.ends_with('0') && !word.contains(['e', 'E']) => Some(
-            format!("a number has no zeros after its decimals; to find one, search for {short}"),
-        ),
+    match () {
         _ if ["or", "and", "not", "in", "is", "like", "contains", "between"]
             .contains(&word.to_lowercase().as_str()) =>
         {
@@ -132,7 +129,28 @@ pub fn word_hint(word: &str) -> Option<String> {
 fn scalar(word: &str) -> Option<Value> {
     let json = Document::from_json(&format!("{{\"v\":{}}}", word.to_lowercase()))
         .and_then(|it| it.get("v"));
-    json.ok().flatten().filter(|it| matches!(it, Value::Int(_) | Value::Float(_) | Value::Bool(_)))
+    let plain = json
+        .ok()
+        .flatten()
+        .filter(|it| matches!(it, Value::Int(_) | Value::Float(_) | Value::Bool(_)));
+    plain.or_else(|| <[Value; 1]>::try_from(amounts(word)).ok().map(|[only]| only))
+}
+
+/// The digits of a word such as `1.200`, if its points separate thousands.
+pub(super) fn thousands(word: &str) -> Option<String> {
+    let found = number::amount(word).read(Decimal::Comma)?;
+    (found.is_grouped && found.decimals == 0).then_some(found.json)
+}
+
+/// The numbers that an amount such as `67.50`, `87,99` or `$1,200` can mean.
+pub(super) fn amounts(word: &str) -> Vec<Value> {
+    let amount = number::amount(word);
+    let readings = [Decimal::Point, Decimal::Comma].into_iter().filter_map(|it| amount.read(it));
+    // `1,2` is rather a list, and `10.100.200.250` an address.
+    let likely = readings.filter(|it| it.is_amount || it.decimals > 1);
+    let mut values: Vec<Value> = likely.filter_map(|it| number::value(&it.json)).collect();
+    values.dedup();
+    values
 }
 
 /// The regular expression in which each star of `text` matches any characters.

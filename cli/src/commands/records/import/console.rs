@@ -13,24 +13,28 @@ use serde_json::{Map, Value};
 use crate::interrupt;
 use crate::output::{Format, note, printable, progress_bar};
 
+/// A process has one handler of Ctrl-C, also if it repeats its import after a question.
+static INTERRUPTED: OnceLock<Arc<AtomicBool>> = OnceLock::new();
+
 /// The observer of the command's import.
 #[derive(Debug)]
 pub struct Console {
     format: Format,
     /// It is made at the first read, and only visible on a terminal.
     bar: OnceLock<ProgressBar>,
-    interrupted: OnceLock<Arc<AtomicBool>>,
 }
 
 impl Console {
     pub fn new(format: Format) -> Self {
-        Console { format, bar: OnceLock::new(), interrupted: OnceLock::new() }
+        Console { format, bar: OnceLock::new() }
     }
 
     /// From now on, Ctrl-C cancels the import instead of ending the process.
     pub fn watch_interrupts(&self) -> Result<()> {
-        let flag = interrupt::watch()?;
-        self.interrupted.get_or_init(|| flag);
+        if INTERRUPTED.get().is_none() {
+            let flag = interrupt::watch()?;
+            INTERRUPTED.get_or_init(|| flag);
+        }
         Ok(())
     }
 
@@ -88,7 +92,7 @@ impl Observer for Console {
     }
 
     fn is_cancelled(&self) -> bool {
-        self.interrupted.get().is_some_and(|flag| flag.load(Ordering::Relaxed))
+        INTERRUPTED.get().is_some_and(|flag| flag.load(Ordering::Relaxed))
     }
 }
 

@@ -18,7 +18,7 @@ impl Import {
         seconds: f64,
     ) -> std::io::Result<()> {
         let ImportReport { inserted, revised, unchanged, ended, rejected, rounded, .. } = *report;
-        let compares = self.on_existing != Existing::Reject;
+        let compares = unchanged > 0 || self.on_existing.is_some_and(|it| it != Existing::Reject);
         if output.is_json() {
             let mut done =
                 json!({ "inserted": inserted, "rejected": rejected, "seconds": seconds });

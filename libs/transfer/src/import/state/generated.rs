@@ -9,6 +9,9 @@ const RANDOM_BITS: u32 = 26;
 /// Bits before them, for the number of the document. RFC 9562 leaves 62 bits for both.
 const NUMBER_BITS: u32 = 62 - RANDOM_BITS;
 
+/// The characters of a key with the time and the position of the file.
+pub const PREFIX_CHARS: usize = 19;
+
 /// Creates the keys for the documents of one file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GeneratedKeys {
@@ -28,6 +31,33 @@ impl GeneratedKeys {
         GeneratedKeys { begun_ms, file: (file & 0xfff) as u16, random }
     }
 
+    /// The keys for the file that comes `count` places later in the same import.
+    pub fn later(self, count: usize) -> Self {
+        let file = usize::from(self.file) + count;
+        GeneratedKeys {
+            begun_ms: self.begun_ms + (file >> 12) as u64,
+            file: (file & 0xfff) as u16,
+            ..self
+        }
+    }
+
+    /// Like [`GeneratedKeys::key`], but neighbours differ in their last digits, by which people tell keys apart.
+    pub fn row_key(&self, number: u64) -> String {
+        let random = self.random.wrapping_add((number as u32).wrapping_mul(0x9E37_79B1));
+        GeneratedKeys { random, ..*self }.key(number)
+    }
+
+    /// The beginning of all keys.
+    pub fn prefix(&self) -> String {
+        self.key(0)[..PREFIX_CHARS].to_owned()
+    }
+
+    /// The number for which [`GeneratedKeys::row_key`] returns `key`.
+    pub fn number_of(&self, key: &str) -> Option<u64> {
+        let end = u64::from_str_radix(&key.get(PREFIX_CHARS..)?.replace('-', ""), 16).ok()?;
+        Some((end >> RANDOM_BITS) & ((1 << NUMBER_BITS) - 1)).filter(|it| self.row_key(*it) == key)
+    }
+
     /// The key of the document with this number. Keys have the order of the documents.
     pub fn key(&self, number: u64) -> String {
         // RFC 9562 section 5.7: time 48 bits, version 4, then 12 and 62 bits, with the variant between them.
@@ -39,8 +69,8 @@ impl GeneratedKeys {
             | (0b10_u128 << 62)
             | (number << RANDOM_BITS)
             | random;
-        let hex = format!("{key:032x}");
-        [&hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..]].join("-")
+        let mut text = [0; uuid::fmt::Hyphenated::LENGTH];
+        uuid::Uuid::from_u128(key).hyphenated().encode_lower(&mut text).to_owned()
     }
 }
 

@@ -13,7 +13,7 @@
 //! So after a crash only the last batch is in doubt. `interrupted.rs` finds out which of its documents are stored.
 
 pub mod contents;
-mod generated;
+pub mod generated;
 mod interrupted;
 mod neighbours;
 pub mod position;

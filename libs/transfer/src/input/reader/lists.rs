@@ -9,6 +9,7 @@ use serde_json::Deserializer;
 
 use super::Documents;
 use super::nesting::Nesting;
+use crate::advice::AS_IS;
 
 /// Place of the documents in an input.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -18,6 +19,8 @@ pub enum Place {
     Values,
     /// The first object decides: known formats have the documents in a list.
     Detected,
+    /// Like `List` if the first object has this array, and otherwise like `Detected`.
+    Likely(Vec<String>),
     /// In the array at this path of each object.
     List(Vec<String>),
 }
@@ -96,6 +99,21 @@ impl Documents {
 
     /// Moves to the list of the object at `start`. Returns false if the object itself is a document.
     pub(super) fn enter_list(&mut self) -> Result<bool> {
+        if let Place::Likely(path) = self.place.clone() {
+            let limit = self.text_bytes_max;
+            let found = loop {
+                let text = &self.buffer[self.start..];
+                let found = find_list(text, &path);
+                if found != Found::Later || text.len() > limit || !self.fill_to(text.len() * 2)? {
+                    break found;
+                }
+            };
+            self.place = Place::Detected;
+            if matches!(found, Found::At(_)) {
+                self.notes.push(format!("the records are the items of the list {:?}; {AS_IS} stores the objects around it instead", path.join(".")));
+                self.place = Place::List(path);
+            }
+        }
         if self.place == Place::Detected {
             self.place = self.detect()?;
         }

@@ -166,7 +166,7 @@ impl Documents {
     }
 
     /// The first byte of the input that is not white space.
-    fn first_byte(&mut self) -> Result<Option<u8>> {
+    pub(super) fn first_byte(&mut self) -> Result<Option<u8>> {
         loop {
             let text = without_mark(&self.buffer[self.start..]).trim_ascii_start();
             if let Some(first) = text.first() {
@@ -196,9 +196,7 @@ impl Documents {
         let is_json = may_be_json
             && !copy::is_dump(text)
             && (begins_like_json(text) || (self.has_ended && is_document(last)));
-        if !self.is_declared && format::is_code_page(text) {
-            return Err(format::code_page(text));
-        }
+        self.detect_code_page(is_json)?;
         Ok(!is_json)
     }
 
@@ -219,6 +217,9 @@ impl Documents {
         let has_ended = self.has_ended && length == text.len() && is_complete;
         let text = &text[..length];
         let sample = Sample { text, has_ended, line: self.line };
+        if let Some(whole) = &mut self.table_options.whole {
+            whole.encoding = Some(self.encoding);
+        }
         let begun = Table::begin(sample, &self.table_options, statement, is_certain)?;
         let Some(mut table) = begun else { return Ok(false) };
         let length = table.structure.start;
@@ -245,6 +246,7 @@ impl Documents {
                 }
             };
             let row = self.row(&mut table, read)?;
+            self.notes.append(&mut table.notes);
             if row.is_some() {
                 self.table = Some(table);
                 return Ok(row);
@@ -280,6 +282,10 @@ impl Documents {
                 Extent::Whole { length, next } => match table.document(&text[..length]) {
                     Ok(Found::Document(document)) => (next, Some(read(document))),
                     Ok(Found::Nothing) => (next, None),
+                    Ok(Found::Summary) => {
+                        table.note_summary(number);
+                        (next, None)
+                    }
                     Ok(Found::Header) => {
                         if !self.notes.iter().any(|note| note == HEADER_REPEATED) {
                             self.notes.push(HEADER_REPEATED.to_owned());

@@ -232,8 +232,8 @@ fn input_that_is_not_json_is_refused_as_a_whole() {
         (b"\xFD7zXZ\0\0\x04", "xz"),
         (b"PK\x03\x04\x14\0", "zip"),
         (b"id,name\n", "--format csv"),
-        (b"{\"name\":\"N\xFA\xF1ez\"}\n{\"name\":\"b\"}\n", "not UTF-8"),
-        (b"id;name\n1;N\xFA\xF1ez\n", "not UTF-8"),
+        (b"{\"name\":\"N\xFA\xF1ez\"}\n{\"name\":\"Zo\xEB\"}\n", "not UTF-8"),
+        (b"id;name\n1;N\xFA\xF1ez\n2;Pe\xF1a\n", "not UTF-8"),
     ] {
         let (found, error) = read(bytes, 1000, 1000);
         assert_eq!(found, []);

@@ -88,6 +88,8 @@ pub fn options_of_export(sample: Sample<'_>, options: &TableOptions) -> Option<T
         separator: Some(separator),
         header: Some(line),
         decimal,
+        is_export: true,
+        remembered: Arc::default(),
         ..options.clone()
     })
 }

@@ -9,10 +9,11 @@ use memchr::memchr_iter;
 use super::rows::{Dialect, Notation, Row, Sample, Splitter};
 use super::types::shown;
 use super::values;
-use crate::advice::{COLUMNS, ENCODING, HEADER, SEPARATOR};
+use crate::advice::{COLUMNS, ENCODING, HEADER};
+use crate::doubt::{Choice, Doubts, Setting};
 
 /// Separators that are detected. A tab hardly occurs in texts, so it comes first.
-const SEPARATORS: [u8; 4] = [b'\t', b',', b';', b'|'];
+pub const SEPARATORS: [u8; 4] = [b'\t', b',', b';', b'|'];
 /// Number of rows that are compared.
 pub const ROWS_COMPARED: usize = 100;
 /// Minimum share of rows with the same number of fields.
@@ -77,7 +78,12 @@ fn shape(sample: Sample<'_>, dialect: Dialect) -> Option<Shape> {
 }
 
 /// Finds the separator. Returns `None` if the text does not look like a table.
-pub fn find_separator(sample: Sample<'_>, line_end: u8, notation: Notation) -> Result<Option<u8>> {
+pub fn find_separator(
+    sample: Sample<'_>,
+    line_end: u8,
+    notation: Notation,
+    doubts: &Doubts,
+) -> Result<Option<u8>> {
     let shapes = SEPARATORS.map(|separator| {
         let dialect = Dialect { separator, line_end, notation, skips_space: false };
         (separator, shape(sample, dialect).filter(|shape| shape.fields > 1))
@@ -95,11 +101,18 @@ pub fn find_separator(sample: Sample<'_>, line_end: u8, notation: Notation) -> R
     };
     match (found.iter().find(|each| is_best(each)), &found[..]) {
         (Some((separator, _)), _) => Ok(Some(*separator)),
-        (None, [(first, _), (second, _), ..]) => Err(Error::invalid(format!(
-            "the fields of the table could be separated by {:?} or {:?}; name the right one with {SEPARATOR}",
-            char::from(*first),
-            char::from(*second)
-        ))),
+        (None, [(first, _), (second, _), ..]) => {
+            let choice = |byte: u8| {
+                Choice::new(
+                    format!("{:?} separates them", char::from(byte)),
+                    [Setting::Separator(byte)],
+                )
+            };
+            Err(doubts.raise(
+                "two characters could separate the fields of the table".to_owned(),
+                [*first, *second].map(choice),
+            ))
+        }
         (None, _) => Ok(None),
     }
 }
@@ -122,7 +135,7 @@ pub fn find_header(
 ) -> Result<Option<Header>> {
     let fields = shape(sample, dialect).map_or(1, |shape| shape.fields);
     let mut splitter = Splitter::new(dialect);
-    let mut rows = sample.rows(dialect);
+    let mut rows = sample.rows(dialect).skip_while(|row| Some(row.line) < line);
     while let Some(row) = rows.next() {
         if let Some(mistake) = row.mistake {
             return Err(mistake.error().note(format!("this is in line {}", row.line)));
@@ -228,7 +241,7 @@ mod tests {
     }
 
     fn separator(text: &str) -> Result<Option<u8>> {
-        find_separator(sample(text), b'\n', Notation::Quoted)
+        find_separator(sample(text), b'\n', Notation::Quoted, &Doubts::default())
     }
 
     fn header(text: &str) -> Result<Option<(u64, Vec<String>)>> {

@@ -1,182 +1,146 @@
-//! Determines the types of columns from the values in the beginning of a table. A column gets the declared type, or else
-//! the type that it has in stored records and earlier files. Otherwise all values decide. Values that could be read in
-//! two ways are refused.
+//! Determines the types of columns. A column gets the declared type, or else the type that it has in stored records and earlier
+//! files. Otherwise all values decide. Values that could be read in two ways are a doubt.
 
-use std::collections::BTreeSet;
+use blockdb::Result;
 
-use blockdb::{Error, Result};
-
+use super::decimal;
+use super::evidence::{CENTS, Evidence, Example};
 use super::known::Types;
-use super::number::{self, Decimal, Plain};
+use super::number::Decimal;
 use super::options::TableOptions;
 use super::rows::{Dialect, Notation};
-use super::types::{Column, Places, Type, is_missing, read_bool, shown, type_option};
-use crate::advice::DECIMAL;
+use super::types::{Column, Findings, Places, Type, type_option};
+use crate::doubt::{Choice, Setting};
 
-/// The decimals of cents, which can follow in a column of whole numbers.
-const CENTS: Places = Places::Fixed(2);
-/// If most of this many values are words, later values can neither change the type nor suggest another one.
-const TEXT_VALUES_MIN: u64 = 10_000;
+/// Words in the names of columns whose numbers are not versions or codes.
+const AMOUNT_WORDS: &str = "amount balance price total cost fee fees gross quantity debit credit betrag saldo preis montant \
+    importe importo bedrag belopp valor kwota";
 
-/// The first value of a kind, and its line.
-type Example = Option<(u64, String)>;
-
-/// The values of a column.
-#[derive(Debug, Default)]
-pub struct Evidence {
-    values: u64,
-    bools: u64,
-    /// Whether a value has only digits, but would print differently as a number, like 007. Then all are codes.
-    has_code: bool,
-    /// Number of values that are numbers with a sign such as $, and the first of them.
-    signed: (u64, Example),
-    /// Number of words for a missing value, such as NULL.
-    missing: u64,
-    /// The currencies in a column that is declared as a number.
-    currencies: BTreeSet<&'static str>,
-    /// Number of values that are numbers with marks between thousands, such as 1,234.50, and the first of them.
-    grouped: (u64, Example),
-    points: Numbers,
-    commas: Numbers,
+/// A column whose type is being determined.
+pub struct Candidate<'e> {
+    pub name: &'e str,
+    pub evidence: &'e Evidence,
+    /// The type, if it does not depend on the values.
+    kind: Option<Type>,
+    is_declared: bool,
+    reads_amounts: bool,
+    /// Whether another column names the currency of each row.
+    has_currency_column: bool,
+    options: &'e TableOptions,
 }
 
-/// The numbers of a column, if decimals begin with a certain character.
-#[derive(Debug, Default)]
-struct Numbers {
-    count: u64,
-    /// The number of decimals of the first number that has any.
-    places: Option<usize>,
-    /// Whether the numbers of decimals differ.
-    differs: bool,
-    /// A number that can only be read with this character.
-    proof: Example,
-    /// A number whose decimals could be thousands.
-    doubt: Example,
-    /// A number that ends with a zero after the decimal point.
-    padded: Example,
-    /// A value that is not a number.
-    other: Example,
+fn is_number(kind: Type) -> bool {
+    matches!(kind, Type::Int | Type::Float | Type::Number)
 }
 
-impl Evidence {
-    /// Adds a value as the column will read it. `declared` is its type, and `decimal` the character that the user has named.
-    pub fn add_as(
-        &mut self,
-        line: u64,
-        value: &str,
-        declared: Option<Type>,
-        decimal: Option<Decimal>,
-    ) {
-        let value = value.trim();
-        if matches!(declared, Some(Type::Int | Type::Float)) {
-            let amount = number::amount(value);
-            self.currencies.extend(amount.currency);
-            return self.add(line, &amount.number, value);
-        }
-        let digits = decimal.and_then(|decimal| number::ungrouped(value, decimal));
-        self.add(line, digits.as_deref().unwrap_or(value), value);
+impl Candidate<'_> {
+    /// Whether the name or the notation shows that the numbers are quantities.
+    pub fn has_amounts(&self, decimal: Decimal) -> bool {
+        let numbers = self.evidence.numbers(decimal);
+        let is_chosen = self.options.decimal.or(self.options.remembered.decimal) == Some(decimal);
+        let mut words = self.name.split(|it: char| !it.is_alphabetic());
+        self.reads_amounts
+            && (numbers.are_amounts()
+                || (is_chosen && numbers.has_groups && self.evidence.ambiguous.is_some())
+                || words
+                    .any(|word| AMOUNT_WORDS.split(' ').any(|it| it.eq_ignore_ascii_case(word))))
     }
 
-    /// Adds the trimmed value of the row that begins at `line`. Messages quote `cell`, its text in the file.
-    fn add(&mut self, line: u64, value: &str, cell: &str) {
-        if value.is_empty() {
-            return;
-        }
-        self.values += 1;
-        self.bools += u64::from(read_bool(value, false).is_some());
-        let points = number::plain(value, Decimal::Point);
-        // Without a comma, both readings are the same.
-        let has_mark = value.bytes().any(|byte| matches!(byte, b'.' | b','));
-        let commas = if has_mark { number::plain(value, Decimal::Comma) } else { points };
-        let digits = value.strip_prefix(['+', '-']).unwrap_or(value);
-        let has_only_digits =
-            !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit());
-        self.has_code |= points.is_none() && has_only_digits;
-        self.points.add(line, cell, points);
-        self.commas.add(line, cell, commas);
-        if points.is_none() && commas.is_none() && has_mark {
-            self.add_grouped(line, value, cell);
-        }
-        if points.is_some() || commas.is_some() {
-            return;
-        }
-        self.missing += u64::from(is_missing(value));
-        let amount = number::amount(value);
-        let is_marked = amount.currency.is_some() || value.ends_with([')', '-']);
-        let bare = value.strip_suffix('%').or(is_marked.then_some(&*amount.number));
-        let is_number =
-            |decimal| bare.is_some_and(|bare| number::any(bare.trim(), decimal).is_some());
-        if is_number(Decimal::Point) || is_number(Decimal::Comma) {
-            self.signed.0 += 1;
-            self.signed.1.get_or_insert_with(|| (line, shown(cell)));
-        }
+    /// Whether all values are numbers, or are missing.
+    fn has_only_numbers(&self, decimal: Decimal) -> bool {
+        let numbers = self.evidence.numbers(decimal);
+        let missing = if self.reads_amounts { self.evidence.missing } else { 0 };
+        // Versions have no commas.
+        let has_commas =
+            self.reads_amounts && decimal == Decimal::Comma && numbers.formatted.is_none();
+        numbers.count > 0
+            && numbers.count + missing == self.evidence.values
+            && (numbers.places().is_some() || has_commas || self.has_amounts(decimal))
     }
 
-    /// Whether further values need not be added, unless the column is known to have another type than text.
-    pub fn is_surely_text(&self) -> bool {
-        let numbers = self.points.count + self.commas.count + self.signed.0 + self.grouped.0;
-        self.values >= TEXT_VALUES_MIN && (numbers + self.bools + self.missing) * 2 < self.values
+    fn mixes_decimals(&self) -> bool {
+        self.reads_amounts
+            && self.options.whole.is_some()
+            && self.options.decimal.is_none()
+            && self.evidence.mixes_decimals()
     }
 
-    /// Whether the column has no value.
-    pub fn is_empty(&self) -> bool {
-        self.values == 0
+    /// A value that is not a number, in a column of mostly amounts.
+    fn exception(&self, decimal: Decimal) -> Option<&Example> {
+        let Evidence { values, missing, has_long_number, .. } = *self.evidence;
+        let numbers = self.evidence.numbers(decimal);
+        let is_money = numbers.are_amounts() || numbers.fixed_decimals() == Some(CENTS);
+        // As text, long numbers keep their digits, and queries can add them.
+        let is_doubtful = self.reads_amounts
+            && is_money
+            && !has_long_number
+            && numbers.count * 2 > values - missing;
+        numbers.other.as_ref().filter(|_| is_doubtful)
     }
 
-    fn numbers(&self, decimal: Decimal) -> &Numbers {
-        match decimal {
-            Decimal::Point => &self.points,
-            Decimal::Comma => &self.commas,
+    /// Whether the column has numbers, or the user may want it to.
+    pub fn may_be_numbers(&self, decimal: Decimal) -> bool {
+        self.kind.map_or_else(
+            || self.has_only_numbers(decimal) || self.exception(decimal).is_some(),
+            is_number,
+        )
+    }
+
+    /// Why numbers alone would not have the meaning of the amounts.
+    fn loss(&self, decimal: Decimal) -> Option<String> {
+        let Evidence { credits, debits, .. } = *self.evidence;
+        let mut currencies: Vec<&str> = self.evidence.currencies.iter().copied().collect();
+        let earlier = self.options.remembered.currencies.get(self.name).map(String::as_str);
+        currencies.extend(earlier.filter(|it| !self.evidence.currencies.contains(it)));
+        if currencies.len() > 1 && !self.has_currency_column {
+            return Some(format!("several currencies ({})", currencies.join(", ")));
         }
+        (credits > 0 && debits == 0 && credits < self.evidence.numbers(decimal).count)
+            .then(|| "amounts with CR and without a sign".to_owned())
     }
 
-    /// The numbers, if the column has nothing else.
-    fn only_numbers(&self, decimal: Decimal) -> Option<&Numbers> {
-        Some(self.numbers(decimal)).filter(|numbers| numbers.count == self.values)
-    }
-
-    /// Adds a number with marks between thousands. Only declared columns have such numbers.
-    fn add_grouped(&mut self, line: u64, value: &str, cell: &str) {
-        let is_number = |decimal| number::any(value, decimal).is_some();
-        let numbers = match (is_number(Decimal::Point), is_number(Decimal::Comma)) {
-            (true, false) => &mut self.points,
-            (false, true) => &mut self.commas,
-            _ => return,
+    /// The type. In a pipe, which cannot be read again, a doubtful new column is text.
+    fn decide(&self, decimal: Decimal, notes: &mut Vec<String>) -> Result<Type> {
+        let name = self.name;
+        let kind = match self.kind {
+            Some(kind) => kind,
+            None if self.has_only_numbers(decimal) || self.mixes_decimals() => Type::Number,
+            // Dashes in a column such as Fees must not make the amounts of later files text.
+            None if self.evidence.missing == self.evidence.values.max(1)
+                && self.has_amounts(decimal) =>
+            {
+                Type::Number
+            }
+            None if self.evidence.bools == self.evidence.values.max(1) => Type::Bool,
+            None => Type::Text,
         };
-        numbers.proof = numbers.proof.take().or_else(|| Some((line, shown(cell))));
-        self.grouped.0 += 1;
-        self.grouped.1.get_or_insert_with(|| (line, shown(cell)));
-    }
-}
-
-impl Numbers {
-    fn add(&mut self, line: u64, cell: &str, number: Option<Plain>) {
-        let example = || Some((line, shown(cell)));
-        let Some(number) = number else {
-            self.other = self.other.take().or_else(example);
-            return;
+        let declare = |kind| Setting::Type(name.to_owned(), kind);
+        let mut choices = Vec::new();
+        let cause = if let Some(loss) = self.loss(decimal).filter(|_| is_number(kind)) {
+            choices.push(Choice::new("store only the numbers", [declare(Type::Float)]));
+            format!("the column {name:?} has {loss}")
+        } else if let Some(Example { line, text }) =
+            self.exception(decimal).filter(|_| self.kind.is_none() && kind == Type::Text)
+        {
+            choices
+                .push(Choice::new("store numbers, and reject such rows", [declare(Type::Float)]));
+            if self.options.keeps_all {
+                return Ok(Type::Number);
+            }
+            choices.push(Choice::new("store numbers, and such values as text", [Setting::KeepAll]));
+            format!("the column {name:?} has amounts, but {text:?} in line {line}")
+        } else {
+            return Ok(kind);
         };
-        self.count += 1;
-        if number.decimals > 0 {
-            self.differs |= *self.places.get_or_insert(number.decimals) != number.decimals;
+        if !self.is_declared && self.options.whole.is_some() {
+            choices.push(Choice::new("store the column as text", [declare(Type::Text)]));
+            return Err(self.options.doubts.raise(cause, choices));
         }
-        if number.has_padding {
-            self.padded = self.padded.take().or_else(example);
-        }
-        if number.could_be_thousands {
-            self.doubt = self.doubt.take().or_else(example);
-        } else if number.decimals > 0 {
-            self.proof = self.proof.take().or_else(example);
-        }
-    }
-
-    /// The decimals of the column. `None` if numbers would not print the same again: 1.10 among 1.9 is a version.
-    fn places(&self) -> Option<Places> {
-        match self.places {
-            None => Some(CENTS),
-            Some(places) if !self.differs => Some(Places::Fixed(places)),
-            Some(_) => self.padded.is_none().then_some(Places::Shortest),
-        }
+        notes.push(match self.kind {
+            Some(_) => format!("{cause}, but only the numbers are stored"),
+            None => format!("{cause}, so it is stored as text"),
+        });
+        Ok(self.kind.unwrap_or(Type::Text))
     }
 }
 
@@ -191,155 +155,93 @@ pub fn infer(
     notes: &mut Vec<String>,
 ) -> Result<Vec<Column>> {
     let known = options.known.types();
-    let mut open = Vec::new();
-    let mut columns = Vec::new();
-    for (name, evidence) in names.into_iter().zip(evidence) {
-        let field = name.as_deref().unwrap_or_default();
-        let declared = options.type_of(field);
-        let created = created.and_then(|created| created.get(field)).copied();
-        let kind = declared.or_else(|| known.get(field).copied()).or(created);
-        if kind.is_none_or(|kind| matches!(kind, Type::Int | Type::Float | Type::Number)) {
-            open.push((field.to_owned(), evidence, declared.is_some()));
-        }
-        columns.push((name, kind, declared.or(created).is_some()));
-    }
-    let decimal = match options.decimal {
-        Some(decimal) => decimal,
-        None => find_decimal(&open, dialect)?,
-    };
-    let mut inferred = Vec::new();
-    for ((name, kind, is_declared), evidence) in columns.into_iter().zip(evidence) {
-        let field = name.as_deref().unwrap_or_default();
-        let mut near_miss = None;
-        let kind = kind.unwrap_or_else(|| {
-            let kind = evidence.kind(decimal);
-            if kind == Type::Text {
-                near_miss = evidence.near_miss(field);
-                notes.extend(near_miss.clone());
-            }
-            // An empty column says nothing about later files.
-            if !evidence.is_empty() {
-                options.known.learn(field, kind);
-            }
-            kind
+    let reads_amounts = options.interprets() && dialect.notation != Notation::Escaped;
+    let has_currency_column = names.iter().zip(evidence).any(|(name, evidence)| {
+        let is_named = name.as_ref().is_some_and(|it| it.to_lowercase().ends_with("currency"));
+        is_named && !evidence.is_empty() && evidence.currencies.is_empty()
+    });
+    let mut candidates = Vec::new();
+    for (name, evidence) in names.iter().zip(evidence) {
+        let name = name.as_deref().unwrap_or_default();
+        let declared = options.type_of(name);
+        let created = created.and_then(|created| created.get(name)).copied();
+        let kind = declared.or_else(|| known.get(name).copied()).or(created);
+        let is_declared = declared.or(created).is_some();
+        candidates.push(Candidate {
+            name,
+            evidence,
+            kind,
+            is_declared,
+            reads_amounts,
+            has_currency_column,
+            options,
         });
-        let places = evidence.numbers(decimal).places().unwrap_or(Places::Any);
-        let commas = evidence.only_numbers(Decimal::Comma).and_then(|it| it.proof.as_ref());
-        if let (Type::Text, Some(Decimal::Comma), Some((_, value))) =
-            (kind, options.decimal, commas)
+    }
+    let decimals = decimal::find(&candidates, dialect, options)?;
+    let mut columns = Vec::new();
+    let mut amounts = Vec::new();
+    for ((candidate, decimal), name) in candidates.iter().zip(decimals).zip(&names) {
+        let Candidate { name: field, evidence, is_declared, .. } = *candidate;
+        let kind = candidate.decide(decimal, notes)?;
+        let numbers = evidence.numbers(decimal);
+        // A column without values says nothing about later files.
+        let mut findings =
+            Findings { has_values: evidence.values > evidence.missing, ..Findings::default() };
+        if is_number(kind) {
+            findings.proves_decimal = numbers.proof.is_some() && !candidate.mixes_decimals();
+            findings.decimals = numbers.fixed_decimals();
+            findings.currency = evidence.currencies.first().copied();
+            let example = numbers.formatted.as_ref().filter(|_| !is_declared && reads_amounts);
+            amounts.extend(example.map(|it| format!("{:?} in {field}", it.text)));
+        } else if kind == Type::Text
+            && candidate.kind.is_some()
+            && !is_declared
+            && candidate.has_only_numbers(decimal)
+            && let Some(example) = numbers
+                .formatted
+                .as_ref()
+                .or(numbers.proof.as_ref().filter(|_| decimal == Decimal::Comma))
         {
             notes.push(format!(
-                "the column {field:?} is text, so a new value such as {value:?} keeps its comma, and queries do \
-                 not read it as a number; with {}, it has numbers",
+                "the column {field:?} is text in this collection, so queries do not read {:?} as a number; with {}, it has numbers",
+                example.text,
                 type_option(field, Type::Float)
             ));
         }
-        if evidence.currencies.len() > 1 {
-            let currencies = Vec::from_iter(evidence.currencies.iter().copied()).join(", ");
-            notes.push(format!(
-                "the column {field:?} has several currencies ({currencies}), but only the numbers are stored"
-            ));
-        }
-        let is_lenient = is_declared || options.decimal.is_some();
-        inferred.push(Column { name, kind, is_declared, decimal, places, is_lenient, near_miss });
-    }
-    Ok(inferred)
-}
-
-impl Evidence {
-    /// The type that all values allow.
-    fn kind(&self, decimal: Decimal) -> Type {
-        let numbers = self.only_numbers(decimal).and_then(Numbers::places);
-        match self.values {
-            0 => Type::Text,
-            values if values == self.bools => Type::Bool,
-            _ if numbers.is_some() => Type::Number,
-            _ => Type::Text,
-        }
-    }
-
-    /// A note about a column that is text, although most of its values are numbers.
-    fn near_miss(&self, name: &str) -> Option<String> {
-        if let (count, Some((line, value))) = &self.signed
-            && (count + self.points.count.max(self.commas.count) + self.missing) * 2 > self.values
+        if options.is_export
+            && kind == Type::Text
+            && candidate.kind.is_none()
+            && numbers.proof.is_some()
+            && numbers.count * 2 > evidence.values
+            && let Some(Example { line, text }) =
+                numbers.formatted.as_ref().or(numbers.other.as_ref())
         {
-            let advice = match value.ends_with('%') {
-                true => String::new(),
-                false => format!("; with {}, it has numbers", type_option(name, Type::Float)),
-            };
-            return Some(format!(
-                "the column {name:?} is stored as text, because its numbers have a sign, as {value:?} in line {line}{advice}"
+            notes.push(format!(
+                "the column {field:?} is stored as text, because of {text:?} in line {line}"
             ));
         }
-        // Grouped digits may hide which character begins the decimals.
-        let has_commas = self.commas.count > self.points.count;
-        let numbers = if has_commas { &self.commas } else { &self.points };
-        let (grouped, first) = &self.grouped;
-        if self.has_code || (numbers.count + grouped) * 2 <= self.values - self.missing {
-            return None;
-        }
-        let first = first.as_ref().filter(|_| numbers.count * 2 <= self.values);
-        let examples = [&numbers.other, &numbers.padded, &numbers.doubt];
-        let (line, value) = first.or(examples.into_iter().flatten().next())?;
-        Some(format!(
-            "the column {name:?} is stored as text, because of {value:?} in line {line}; with {}, it has \
-             numbers, words such as NULL and N/A are missing values, and other values are rejected",
-            type_option(name, Type::Float)
-        ))
+        columns.push(Column {
+            name: name.clone(),
+            kind,
+            is_declared,
+            decimal,
+            places: numbers.places().filter(|_| !candidate.mixes_decimals()).unwrap_or(Places::Any),
+            mixes_decimals: candidate.mixes_decimals(),
+            is_lenient: is_declared || options.decimal.is_some(),
+            reads_amounts: reads_amounts && is_number(kind),
+            findings,
+        });
     }
-}
-
-/// Determines the character before decimals from the columns that could have numbers. Returns an error if the numbers could
-/// be read in two ways.
-fn find_decimal(columns: &[(String, &Evidence, bool)], dialect: Dialect) -> Result<Decimal> {
-    // PostgreSQL and MySQL always write a point.
-    if dialect.notation == Notation::Escaped {
-        return Ok(Decimal::Point);
+    for (candidate, column) in candidates.iter().zip(&columns) {
+        if candidate.kind.is_none() && column.findings.has_values {
+            options.known.learn(candidate.name, column.kind);
+        }
     }
-    let find = |decimal, is_proof| {
-        columns.iter().find_map(|(name, evidence, is_declared)| {
-            let numbers = match is_declared {
-                true => evidence.numbers(decimal),
-                false => evidence.only_numbers(decimal)?,
-            };
-            let example = if is_proof { &numbers.proof } else { &numbers.doubt };
-            example.as_ref().map(|(_, value)| (name, value))
-        })
-    };
-    let (point, comma) = (find(Decimal::Point, true), find(Decimal::Comma, true));
-    let has_comma_between = dialect.separator == b',';
-    let (name, value, cause) = match (point, comma) {
-        // The commas, if any, are between thousands.
-        (Some(_), None) => return Ok(Decimal::Point),
-        // A list such as "3,5" in quotes is text.
-        (Some(_), Some(_)) if has_comma_between => return Ok(Decimal::Point),
-        (Some((other, point)), Some((name, value))) => {
-            (name, value, format!("but the column {other:?} has {point:?}"))
-        }
-        (None, Some((name, value))) if has_comma_between => {
-            (name, value, "which could be numbers or lists".to_owned())
-        }
-        (None, _) => {
-            // Programs write a point between commas, but a spreadsheet writes amounts such as €1.200 as they are shown.
-            let has_currency = columns.iter().any(|(_, evidence, _)| {
-                !evidence.currencies.is_empty() && evidence.points.doubt.is_some()
-            });
-            let points = find(Decimal::Point, false).filter(|_| !has_comma_between || has_currency);
-            let commas = find(Decimal::Comma, false).filter(|_| comma.is_none());
-            let Some((name, value)) = points.or(commas) else {
-                return Ok(if comma.is_some() { Decimal::Comma } else { Decimal::Point });
-            };
-            let (decimals, digits) = (value.replace(',', "."), value.replace(['.', ','], ""));
-            (name, value, format!("which could mean {decimals} or {digits}"))
-        }
-    };
-    Err(Error::invalid(format!(
-        "the column {name:?} has values such as {value:?}, {cause}; name the character before decimals with \
-         {advice} or {other}, or keep the values as text with {}",
-        type_option(name, Type::Text),
-        advice = DECIMAL.with("point"),
-        other = DECIMAL.with("comma")
-    )))
+    if !amounts.is_empty() {
+        amounts.truncate(super::COLUMNS_LISTED);
+        notes.push(format!("amounts are stored as numbers, such as {}", amounts.join(", ")));
+    }
+    Ok(columns)
 }
 
 #[cfg(test)]
@@ -356,7 +258,7 @@ mod tests {
             .map(|values| {
                 let mut evidence = Evidence::default();
                 for (line, value) in (2..).zip(*values) {
-                    evidence.add_as(line, value, None, None);
+                    evidence.add(line, value);
                 }
                 evidence
             })
@@ -397,12 +299,11 @@ mod tests {
     #[test]
     fn numbers_that_can_be_read_in_two_ways_are_refused() {
         let options = TableOptions::default();
-        let tables: [(&[&[&str]], u8); 6] = [
+        let tables: [(&[&[&str]], u8); 5] = [
             (&[&["1,234", "5"]], b';'),
             (&[&["1,234", "5"]], b','),
             (&[&["1.234", "5"]], b';'),
             (&[&["2,5"], &["1.234", "12.345"]], b';'),
-            (&[&["2,5"], &["1.2"]], b';'),
             (&[&["3,5", "7,12"]], b','),
         ];
         for (columns, separator) in tables {
@@ -418,10 +319,10 @@ mod tests {
         for decimal in [Decimal::Point, Decimal::Comma] {
             let options = TableOptions { decimal: Some(decimal), ..TableOptions::default() };
             let kind = inferred(&[&["1,234", "5"]], b';', &options).unwrap().0[0].kind;
-            assert_eq!(kind == Type::Number, decimal == Decimal::Comma);
+            assert_eq!(kind, Type::Number);
         }
         // Decimal points elsewhere decide.
-        assert_eq!(kinds(&[&["2.5"], &["1,234"]]), [Type::Number, Type::Text]);
+        assert_eq!(kinds(&[&["2.5"], &["1,234"]]), [Type::Number, Type::Number]);
         assert_eq!(kinds(&[&["0.125", "1.234"]]), [Type::Number]);
         let (columns, _) = inferred(&[&["1.234"]], b',', &TableOptions::default()).unwrap();
         assert_eq!(columns[0].kind, Type::Number);
@@ -440,15 +341,30 @@ mod tests {
     }
 
     #[test]
-    fn a_note_names_the_value_that_makes_a_column_text() {
-        let notes = |values: &[&str]| {
-            inferred(&[values], b',', &TableOptions::default()).unwrap().1.join("; ")
-        };
-        assert!(notes(&["12.50", "1,200.00", "7.00"]).contains("\"1,200.00\" in line 3"));
-        assert!(notes(&["12,50", "7,00", "1 200,00"]).contains("\"1 200,00\" in line 4"));
-        assert!(notes(&["1.9", "1.10", "1.8"]).contains("\"1.10\" in line 3"));
-        assert!(notes(&["1,234.50", "2,000.00"]).contains("\"1,234.50\" in line 2"));
-        assert_eq!(notes(&["123", "007"]), "");
-        assert_eq!(notes(&["Ada", "12"]), "");
+    fn amounts_are_numbers_but_codes_are_not() {
+        for amounts in [
+            "12.50|1,200.00",
+            "$5|--",
+            "1'200.00",
+            "7,5|1 200,00",
+            "(4.50)|+3",
+            "-1.5|2.50",
+            "5.00 DR|1,23,456.00 CR",
+        ] {
+            assert_eq!(kinds(&[&Vec::from_iter(amounts.split('|'))]), [Type::Number], "{amounts}");
+        }
+        for codes in [
+            "192.168.100.200",
+            "123 456 789",
+            "01.02|11.02",
+            "(12)",
+            "12E5",
+            "5%",
+            "-",
+            "$5|€5",
+            "18+",
+        ] {
+            assert_eq!(kinds(&[&Vec::from_iter(codes.split('|'))]), [Type::Text], "{codes}");
+        }
     }
 }

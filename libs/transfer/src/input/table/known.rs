@@ -37,6 +37,11 @@ impl Known {
         state.types.clone()
     }
 
+    /// The types so far, without those that are learned later.
+    pub fn detached(&self) -> Known {
+        Known(Arc::new(Mutex::new(State { types: self.types(), stored: None })))
+    }
+
     /// Adds the type of a column, which later files will use.
     pub fn learn(&self, name: &str, kind: Type) {
         self.lock().types.entry(name.to_owned()).or_insert(kind);

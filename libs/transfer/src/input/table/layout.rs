@@ -6,10 +6,12 @@ use memchr::{memchr, memmem};
 use super::copy::Statement;
 use super::header::{self, has_spaces};
 use super::options::{Format, TableOptions};
+use super::preamble;
 use super::rows::{Dialect, NULL, Notation, Sample, Splitter};
 use super::types::{is_missing, shown};
 use super::values::{is_like_log, is_value};
 use crate::advice::{COLUMNS, HEADER};
+use crate::doubt::{Choice, Setting};
 use crate::input::logs;
 use crate::spreadsheet::restore;
 
@@ -35,8 +37,55 @@ pub struct Layout {
     pub start: usize,
 }
 
+/// The name of a column that has none in the file.
+pub fn numbered(place: usize) -> String {
+    format!("column_{}", place + 1)
+}
+
 /// Returns `None` if the text does not look like a table.
 pub fn find(
+    sample: Sample<'_>,
+    options: &TableOptions,
+    statement: Option<&Statement>,
+    is_certain: bool,
+) -> Result<Option<Layout>> {
+    match as_remembered(sample, options).filter(|_| statement.is_none()) {
+        Some(layout) => Ok(Some(layout)),
+        None => detect(sample, options, statement, is_certain),
+    }
+}
+
+/// The layout with the options of an earlier import, if they give the same header.
+fn as_remembered(sample: Sample<'_>, options: &TableOptions) -> Option<Layout> {
+    let earlier = options.remembered.layout.as_ref().filter(|_| options.columns.is_empty())?;
+    let options = TableOptions {
+        format: options.format.or(earlier.format),
+        separator: options.separator.or(earlier.separator),
+        header: options.header.or(earlier.header),
+        columns: earlier.columns.clone(),
+        no_quotes: options.no_quotes || earlier.no_quotes,
+        doubts: Default::default(),
+        ..options.clone()
+    };
+    // An error only shows that this file has another layout.
+    let layout = detect(sample, &options, None, true).ok()??;
+    let first = sample.after(layout.start, layout.dialect).cells(layout.dialect).next();
+    let fits = layout.header.is_some()
+        || first.is_some_and(|row| {
+            (layout.width..=layout.width + 1).contains(&row.cells.len())
+                && row.cells != earlier.columns
+        });
+    (fits && layout.heading == earlier.heading).then_some(layout)
+}
+
+/// Whether the columns of a file without a header can be numbered. They cannot if the stored fields have other names.
+fn may_number(options: &TableOptions, columns: usize) -> bool {
+    let known = options.known.types();
+    options.whole.is_some()
+        && (known.is_empty() || (0..columns).any(|place| known.contains_key(&numbered(place))))
+}
+
+fn detect(
     sample: Sample<'_>,
     options: &TableOptions,
     statement: Option<&Statement>,
@@ -52,17 +101,51 @@ pub fn find(
     let line = &sample.text[..memchr(line_end, sample.text).unwrap_or(sample.text.len())];
     let of_excel = separator_line(line).filter(|_| !is_copy);
     let of_format = (is_copy || options.format == Some(Format::Tsv)).then_some(b'\t');
-    let separator = match options.separator.or(of_excel).or(of_format) {
+    let named = options.separator.or(of_excel).or(of_format);
+    let is_open = !is_copy && options.header.is_none() && options.columns.is_empty();
+    let separators = if named.is_some() { named.as_slice() } else { &header::SEPARATORS };
+    let any = Dialect { separator: b',', line_end, notation, skips_space: false };
+    let start =
+        is_open.then(|| preamble::find(sample, any, separators)).flatten().filter(|start| {
+            match start.has_header {
+                true => is_certain || start.columns > 2,
+                false => is_certain && may_number(options, start.columns),
+            }
+        });
+    // Lines above the table say nothing about its separator.
+    let first_line = options.header.or(start.map(|start| start.line)).unwrap_or_default();
+    let above = memchr::memchr_iter(line_end, sample.text)
+        .take(first_line.saturating_sub(sample.line) as usize)
+        .last();
+    let table = sample.after(above.map_or(0, |end| end + 1), any);
+    let evident = start.filter(|start| start.has_preamble || start.columns > 2);
+    let separator = match named.or(evident.map(|start| start.separator)) {
         Some(separator) => separator,
-        None => match header::find_separator(sample, line_end, notation)? {
+        None => match header::find_separator(table, line_end, notation, &options.doubts)? {
             Some(separator) => separator,
-            None if is_certain => header::separator_in(line),
+            None if is_certain => header::separator_in(
+                table.text.split(|byte| *byte == line_end).next().unwrap_or(line),
+            ),
             None => return Ok(None),
         },
     };
     let mut dialect = Dialect { separator, line_end, notation, skips_space: false };
     if notation == Notation::Quoted && separator == b'\t' && has_null(sample, dialect) {
         dialect.notation = Notation::Escaped;
+    }
+    if let Some(start) = start.filter(|start| !start.has_header) {
+        dialect.skips_space = table
+            .rows(dialect)
+            .take(header::ROWS_COMPARED)
+            .all(|row| has_spaces(row.text, separator));
+        return Ok(Some(Layout {
+            dialect,
+            names: (0..start.columns).map(numbered).map(Some).collect(),
+            heading: Vec::new(),
+            header: None,
+            width: start.columns,
+            start: sample.text.len() - table.text.len(),
+        }));
     }
     let skipped = if of_excel.is_some() { sample.text.len().min(line.len() + 1) } else { 0 };
     let rest = sample.after(skipped, dialect);
@@ -104,15 +187,19 @@ pub fn find(
         let header = header.map(|(line, _)| line);
         return Ok(Some(Layout { dialect, names: names.clone(), heading, header, width, start }));
     }
-    let mut found = header::find_header(rest, dialect, options.header)?;
+    let line = options.header.or(start.filter(|start| start.has_preamble).map(|start| start.line));
+    let mut found = header::find_header(rest, dialect, line)?;
     if found.as_ref().is_some_and(|header| header.has_spaces)
         && dialect.notation != Notation::Escaped
     {
         dialect.skips_space = true;
-        found = header::find_header(rest, dialect, options.header)?;
+        found = header::find_header(rest, dialect, line)?;
     }
     let Some(mut header) = found else { return Ok(None) };
     let (heading, start) = (texts(&header.names), skipped + header.end);
+    if heading.len() == 1 && named.is_none() {
+        check_single_column(rest, dialect, options)?;
+    }
     if !is_certain {
         check_text(&heading, sample.after(start, dialect), dialect)?;
     }
@@ -138,15 +225,28 @@ fn texts(names: &[Option<String>]) -> Vec<String> {
 
 /// The fields of the first rows, with their lines.
 fn first_rows(sample: Sample<'_>, dialect: Dialect) -> impl Iterator<Item = (u64, Vec<String>)> {
-    let mut splitter = Splitter::new(dialect);
-    sample.rows(dialect).take(header::ROWS_COMPARED).filter_map(move |row| {
-        splitter.split(row.text).ok().filter(|()| row.mistake.is_none())?;
-        let fields = &splitter.fields;
-        let text = |place| {
-            String::from_utf8_lossy(fields.get(place).unwrap_or_default()).trim().to_owned()
-        };
-        (fields.filled() > 0).then(|| (row.line, (0..fields.len()).map(text).collect()))
-    })
+    sample.cells(dialect).take(header::ROWS_COMPARED).map(|row| (row.line, row.cells))
+}
+
+/// Refuses to store whole lines as one column if most of them have another separator.
+fn check_single_column(sample: Sample<'_>, dialect: Dialect, options: &TableOptions) -> Result<()> {
+    let rows: Vec<_> = sample.rows(dialect).take(header::ROWS_COMPARED).collect();
+    let is_common = |byte: &u8| {
+        *byte != dialect.separator
+            && rows.iter().filter(|row| row.text.contains(byte)).count() * 2 > rows.len()
+    };
+    let Some(other) = header::SEPARATORS.into_iter().find(is_common) else { return Ok(()) };
+    let cause = format!(
+        "the table seems to have one column, but most lines contain {:?}",
+        char::from(other)
+    );
+    Err(options.doubts.raise(
+        cause,
+        [
+            Choice::new("it separates fields", [Setting::Separator(other)]),
+            Choice::new("each line is one value", [Setting::Separator(dialect.separator)]),
+        ],
+    ))
 }
 
 /// Refuses a log or a text whose lines only happen to contain separators. `rows` begin after the supposed header.

@@ -1,5 +1,5 @@
-//! Numbers in the fields of a table. Without a declared type, a field is only a number if the number prints the same
-//! again: `007`, `+49 30` and digits beyond 64 bits remain text.
+//! The reader of numbers as people write them, for the cells of tables and for typed queries. Codes such as `007` and
+//! `+49 30`, and digits beyond 64 bits, are not numbers.
 
 use std::borrow::Cow;
 
@@ -15,11 +15,13 @@ const GROUP_MARKS: [char; 5] = [' ', '\u{A0}', '\u{202F}', '\'', '\u{2019}'];
 
 /// Number of letters in the code of a currency.
 const CODE_LETTERS: usize = 3;
-/// Signs and codes (ISO 4217) of common currencies. Other letters next to a number could change its value, like `CR` and `MIO`.
-const CURRENCIES: [&str; 44] = [
-    "US$", "CA$", "AU$", "NZ$", "HK$", "A$", "C$", "R$", "S$", "$", "€", "£", "¥", "￥", "₹", "₩",
+/// Signs and codes (ISO 4217) of common currencies. Other letters next to a number could change its value, like `MIO`.
+const CURRENCIES: &[&str] = &[
+    "$", "€", "£", "US$", "CA$", "AU$", "NZ$", "HK$", "A$", "C$", "R$", "S$", "¥", "￥", "₹", "₩",
     "₽", "₺", "₪", "₴", "₦", "₱", "฿", "₫", "zł", "Kč", "kr", "USD", "EUR", "GBP", "CHF", "JPY",
-    "CNY", "INR", "CAD", "AUD", "NZD", "SEK", "NOK", "DKK", "PLN", "CZK", "BRL", "MXN",
+    "CNY", "INR", "CAD", "AUD", "NZD", "SEK", "NOK", "DKK", "PLN", "CZK", "BRL", "MXN", "HKD",
+    "SGD", "ZAR", "HUF", "RON", "RUB", "TRY", "UAH", "KRW", "ILS", "AED", "THB", "IDR", "MYR",
+    "Ft", "円", "元",
 ];
 
 /// The character before the decimals.
@@ -39,7 +41,8 @@ impl Decimal {
         }
     }
 
-    fn other(self) -> Decimal {
+    /// The character that can then separate thousands.
+    pub(crate) fn other(self) -> Decimal {
         match self {
             Decimal::Point => Decimal::Comma,
             Decimal::Comma => Decimal::Point,
@@ -148,7 +151,47 @@ pub struct Amount<'a> {
     pub currency: Option<&'static str>,
 }
 
-/// Removes the notations of accounting from a text: a currency, and brackets or a minus at the end for a negative amount.
+/// A number in a notation for people.
+pub struct Formatted {
+    pub json: String,
+    /// Number of decimals.
+    pub decimals: usize,
+    /// Whether it has marks between thousands.
+    pub is_grouped: bool,
+    /// Whether the notation excludes a version, a telephone number and an address.
+    pub is_amount: bool,
+}
+
+impl Amount<'_> {
+    /// The number, if its decimals begin with `decimal`.
+    pub fn read(&self, decimal: Decimal) -> Option<Formatted> {
+        let text = &*self.number;
+        if !text.as_bytes().last()?.is_ascii_digit()
+            || text.bytes().any(|it| it.is_ascii_alphabetic())
+        {
+            return None;
+        }
+        let digits = text.trim_start_matches(['-', '+']);
+        let (whole, fraction) = digits.split_once(decimal.mark()).unwrap_or((digits, ""));
+        let is_code = fraction.is_empty() && whole.len() > 1 && whole.starts_with('0');
+        // With these currencies, $1,200 is not a price with three decimals.
+        let has_thousands = decimal == Decimal::Comma
+            && fraction.len() == GROUP_DIGITS
+            && matches!(self.currency, Some("$" | "£" | "¥" | "￥" | "円" | "₹" | "₩"));
+        if is_code || has_thousands || text == "-0" {
+            return None;
+        }
+        let json = any(text, decimal).filter(|json| is_exact(json))?;
+        let is_grouped = !whole.is_empty() && !is_digits(whole);
+        let is_marked = is_grouped || whole.is_empty() || digits.len() < text.len();
+        let is_amount = self.currency.is_some()
+            || (is_marked && !fraction.is_empty())
+            || whole.contains([',', '\'', '\u{2019}']);
+        Some(Formatted { json, decimals: fraction.len(), is_grouped, is_amount })
+    }
+}
+
+/// Removes the notations of accounting from a text: a currency, and brackets, `DR` or a minus at the end for a negative amount.
 pub fn amount(text: &str) -> Amount<'_> {
     let is_digit = |character: char| character.is_ascii_digit();
     let unchanged = Amount { number: Cow::Borrowed(text), currency: None };
@@ -163,7 +206,7 @@ pub fn amount(text: &str) -> Amount<'_> {
     }
     // The currency can be inside or outside of the sign.
     let (mut rest, mut currency, mut sign) = (text, None, None);
-    loop {
+    while !(rest.starts_with(is_digit) && rest.ends_with(is_digit)) {
         if currency.is_none()
             && let Some((inner, found)) = without_currency(rest)
         {
@@ -177,22 +220,41 @@ pub fn amount(text: &str) -> Amount<'_> {
         }
     }
     match rest.starts_with(|first: char| is_digit(first) || first == '.' || first == ',') {
-        true => Amount { number: format!("{}{rest}", sign.unwrap_or_default()).into(), currency },
+        true => Amount {
+            number: sign.map_or(rest.into(), |sign| [sign, rest].concat().into()),
+            currency,
+        },
         false => unchanged,
     }
 }
 
 fn without_currency(text: &str) -> Option<(&str, &'static str)> {
-    CURRENCIES.into_iter().find_map(|currency| {
-        Some((text.strip_prefix(currency).or_else(|| text.strip_suffix(currency))?, currency))
-    })
+    let is_symbol = |it: char| {
+        it == '$'
+            || it.is_ascii_alphabetic()
+            || !(it.is_ascii() || it.is_whitespace() || it == '\u{2212}')
+    };
+    let find = |symbol: &str| match symbol {
+        "" => None,
+        _ => CURRENCIES.iter().copied().find(|currency| *currency == symbol),
+    };
+    let after = text.trim_start_matches(is_symbol);
+    if let Some(currency) = find(&text[..text.len() - after.len()]) {
+        return Some((after, currency));
+    }
+    let before = text.trim_end_matches(is_symbol);
+    Some((before, find(&text[before.len()..])?))
 }
 
 fn without_sign(text: &str) -> Option<(&str, &'static str)> {
     let negative = (text.strip_prefix('(').and_then(|rest| rest.strip_suffix(')')))
         .or_else(|| text.strip_prefix(['-', '\u{2212}']))
-        .or_else(|| text.strip_suffix('-'));
-    negative.map(|rest| (rest, "-")).or_else(|| Some((text.strip_prefix('+')?, "+")))
+        .or_else(|| ["-", "DR", "Dr"].iter().find_map(|mark| text.strip_suffix(mark)));
+    let positive = || {
+        text.strip_prefix('+')
+            .or_else(|| ["+", "CR", "Cr"].iter().find_map(|mark| text.strip_suffix(mark)))
+    };
+    negative.map(|rest| (rest, "-")).or_else(|| Some((positive()?, "+")))
 }
 
 /// A number such as `6,718.50` without the marks between its thousands. Returns `None` for any other text. Digits with only
@@ -222,8 +284,13 @@ fn without_groups(whole: &str, decimal: Decimal) -> Option<Cow<'_, str>> {
         |first: &&str| is_digits(first) && first.len() <= GROUP_DIGITS && !first.starts_with('0');
     let first = groups.next().filter(is_first)?;
     let mut digits = first.to_owned();
-    for group in groups {
-        if group.len() != GROUP_DIGITS || !is_digits(group) {
+    // In India, all groups before the last one have two digits.
+    let mut groups = groups.peekable();
+    let is_indian =
+        mark == ',' && first.len() < GROUP_DIGITS && groups.peek().is_some_and(|it| it.len() == 2);
+    while let Some(group) = groups.next() {
+        let length = if is_indian && groups.peek().is_some() { 2 } else { GROUP_DIGITS };
+        if group.len() != length || !is_digits(group) {
             return None;
         }
         digits += group;
@@ -290,7 +357,7 @@ mod tests {
             ("0.125", Decimal::Comma, None),
             ("12,34", Decimal::Point, None),
             ("1234,567", Decimal::Point, None),
-            ("1,23,456", Decimal::Point, None),
+            ("1,23,456", Decimal::Point, Some("123456")),
             ("n/a", Decimal::Point, None),
             ("", Decimal::Point, None),
             (".", Decimal::Point, None),

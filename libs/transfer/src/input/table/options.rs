@@ -1,5 +1,9 @@
 //! Options for tables.
 
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
 use super::earlier::EarlierTables;
 use super::known::Known;
 use super::number::Decimal;
@@ -7,6 +11,8 @@ use super::structure::Structure;
 use super::types::Type;
 use super::whole::WholeFile;
 use crate::advice::{COLUMNS, DECIMAL, HEADER, NO_QUOTES, Opt, SEPARATOR, TYPES};
+use crate::doubt::Doubts;
+use crate::input::Remembered;
 
 /// Name that stands for all columns without a type of their own.
 const OTHERS: &str = "*";
@@ -14,7 +20,7 @@ const ONE_CHARACTER: &str =
     "expected one ASCII punctuation character such as \";\", a space, or \"tab\"";
 
 /// The format of an input.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Format {
     /// JSON in any layout.
@@ -51,13 +57,26 @@ pub struct TableOptions {
     pub keeps_all: bool,
     /// The input, if it can be read twice.
     pub whole: Option<WholeFile>,
+    /// Whether `export` has written the table.
+    pub is_export: bool,
+    /// Whether only the beginning determines the types, because nothing is stored.
+    pub is_glance: bool,
+    pub remembered: Arc<Remembered>,
+    pub doubts: Doubts,
 }
 
 impl TableOptions {
     /// The declared type of a column.
     pub fn type_of(&self, name: &str) -> Option<Type> {
         let find = |name: &str| self.types.iter().rev().find(|(field, _)| field == name);
-        find(name).or_else(|| find(OTHERS)).map(|(_, kind)| *kind)
+        let earlier = |name: &str| self.remembered.declared.get(name).copied();
+        let named = find(name).or_else(|| find(OTHERS)).map(|(_, kind)| *kind);
+        named.or_else(|| earlier(name)).or_else(|| earlier(OTHERS))
+    }
+
+    /// Whether amounts and totals are recognised. Otherwise the table is taken literally.
+    pub fn interprets(&self) -> bool {
+        !self.is_plain && !self.is_export
     }
 
     /// A column with a declared type that is not among `names`.

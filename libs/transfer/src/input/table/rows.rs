@@ -103,6 +103,7 @@ impl Dialect {
                     Ok(after) => after,
                     Err(extent) => return extent,
                 };
+                at += text[at..].iter().take_while(|byte| self.is_blank(**byte)).count();
                 let padding = text[at..].iter().take_while(|byte| self.is_padding(**byte)).count();
                 let is_end = match text.get(at + padding) {
                     None if !has_ended => return Extent::Open,
@@ -137,6 +138,11 @@ impl Dialect {
     /// unless the file is opened with `newline=""`.
     fn is_padding(self, byte: u8) -> bool {
         matches!(byte, b'\r' | b'\n') && byte != self.line_end
+    }
+
+    /// Whether a byte can follow a closing quote. Some banks write a tab there, so that spreadsheets keep the digits.
+    fn is_blank(self, byte: u8) -> bool {
+        byte == b'\t' && byte != self.separator
     }
 
     /// Number of line ends in `text`.
@@ -200,6 +206,13 @@ impl Fields {
         (columns..=width).contains(&self.len()) && self.filled() <= columns
     }
 
+    /// The trimmed text of each field.
+    pub fn texts(&self) -> Vec<String> {
+        let text =
+            |place| String::from_utf8_lossy(self.get(place).unwrap_or_default()).trim().to_owned();
+        (0..self.count).map(text).collect()
+    }
+
     /// Removes all fields.
     pub fn clear(&mut self) {
         self.text.clear();
@@ -245,7 +258,8 @@ impl Splitter {
         if self.dialect.notation == Notation::Escaped {
             return copy::split(row, self.dialect.separator, &mut self.fields);
         }
-        if !self.dialect.skips_space {
+        let has_tab = self.dialect.is_blank(b'\t') && row.contains(&b'\t');
+        if !self.dialect.skips_space && !has_tab {
             self.parse(row);
             return Ok(());
         }
@@ -284,11 +298,14 @@ impl Splitter {
 }
 
 impl Dialect {
-    /// Copies a row without the spaces after separators. Quoted fields keep theirs.
+    /// Copies a row without the spaces after separators and the tabs after quotes. Quoted fields keep theirs.
     fn pack(self, row: &[u8], out: &mut Vec<u8>) {
         let (mut is_start, mut is_quoted, mut is_within) = (true, false, false);
         for byte in row {
-            if is_start && *byte == b' ' {
+            let is_after_quote = !is_start && is_quoted && !is_within;
+            if (is_start && *byte == b' ' && self.skips_space)
+                || (is_after_quote && self.is_blank(*byte))
+            {
                 continue;
             }
             if is_start {
@@ -316,6 +333,19 @@ pub struct Row<'a> {
     pub mistake: Option<Mistake>,
 }
 
+/// The trimmed fields of a row.
+pub struct TextRow {
+    pub line: u64,
+    pub cells: Vec<String>,
+}
+
+impl TextRow {
+    /// Number of cells with text.
+    pub fn filled(&self) -> usize {
+        self.cells.iter().filter(|cell| !cell.is_empty()).count()
+    }
+}
+
 /// The beginning of a table.
 #[derive(Clone, Copy, Debug)]
 pub struct Sample<'a> {
@@ -331,6 +361,16 @@ impl<'a> Sample<'a> {
     pub fn after(self, length: usize, dialect: Dialect) -> Self {
         let line = self.line + dialect.lines(&self.text[..length]);
         Sample { text: &self.text[length..], line, ..self }
+    }
+
+    /// The well-formed rows that are not empty.
+    pub fn cells(self, dialect: Dialect) -> impl Iterator<Item = TextRow> {
+        let mut splitter = Splitter::new(dialect);
+        self.rows(dialect).filter_map(move |row| {
+            splitter.split(row.text).ok().filter(|()| row.mistake.is_none())?;
+            (splitter.fields.filled() > 0)
+                .then(|| TextRow { line: row.line, cells: splitter.fields.texts() })
+        })
     }
 
     /// The complete rows. After a mistake in the quotes, the next line is taken for a row.

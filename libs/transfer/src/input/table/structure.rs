@@ -8,17 +8,17 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::copy::Statement;
+use super::evidence::Evidence;
 use super::heading::{Heading, Likeness};
-use super::inference::{Evidence, infer};
+use super::inference::infer;
 use super::layout::{self, Layout};
 use super::options::TableOptions;
-use super::rows::{Dialect, Notation, Sample, Splitter};
-use super::survey::{Shape, gather};
+use super::rows::{Dialect, Fields, Notation, Sample, Splitter, TextRow};
+use super::summary::Summaries;
+use super::survey::{Gathered, Shape, gather};
 use super::types::{Column, Type};
+use super::values::{begins_with_date, is_value};
 use crate::advice::{COLUMNS, HEADER, TYPES, trailing_column};
-
-/// Name of the first column if the header has none.
-const FIRST_COLUMN: &str = "column_1";
 
 /// How a table is read. The state file stores it, so that the rest of a file is read like its beginning.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -40,6 +40,14 @@ pub struct Structure {
     /// must be read as before.
     #[serde(default)]
     pub heading: Option<Vec<String>>,
+    #[serde(default)]
+    pub(super) summaries: Summaries,
+    /// Whether invalid bytes are stored as text. False in the state files of earlier builds.
+    #[serde(default)]
+    pub(super) escapes: bool,
+    /// Whether dates begin with the day, if any row shows it.
+    #[serde(skip)]
+    pub is_day_first: Option<bool>,
     /// Whether an earlier import has read the same table with other options.
     #[serde(skip)]
     pub has_other_options: bool,
@@ -66,6 +74,21 @@ impl Structure {
             return Ok(None);
         };
         let Layout { dialect, mut names, heading, header, mut width, start } = layout;
+        if header.is_some()
+            && options.columns.is_empty()
+            && options.whole.is_some()
+            && options.interprets()
+        {
+            complete_names(&mut names, width, sample.after(start, dialect), dialect, notes);
+        }
+        if header.is_none()
+            && options.columns.is_empty()
+            && names.first() == Some(&Some(layout::numbered(0)))
+        {
+            notes.push(format!(
+                "the table has no header, so its columns are numbered; {COLUMNS} names them"
+            ));
+        }
         if let Some(column) = options.unknown_column(&names) {
             let names: Vec<&str> = names.iter().flatten().map(String::as_str).collect();
             return Err(Error::invalid(format!(
@@ -79,10 +102,13 @@ impl Structure {
             ));
         }
         let rows = sample.after(start, dialect);
-        width += usize::from(ends_with_separator(rows, dialect, width, header, &heading)?);
+        if ends_with_separator(rows, dialect, width, header, &heading)? {
+            notes.push("each row ends with a separator, which is left out".to_owned());
+            width += 1;
+        }
         let table =
             Shape { dialect, names: &names, width, header, heading: &Heading::new(&heading) };
-        let evidence = gather(rows, &table, options, notes)?;
+        let Gathered { evidence, summaries, is_day_first } = gather(rows, &table, options)?;
         name_columns(&mut names, &evidence, header.filter(|_| options.columns.is_empty()))?;
         let types = statement.map(|statement| &statement.types);
         let columns = infer(names, &evidence, dialect, options, types, notes)?;
@@ -106,6 +132,9 @@ impl Structure {
             options: options.text(),
             first_row: first_row(sample, start, dialect, statement),
             heading: Some(heading),
+            summaries,
+            escapes: true,
+            is_day_first,
             has_other_options: !earlier.is_empty(),
         }))
     }
@@ -145,15 +174,22 @@ fn ends_with_separator(
 ) -> Result<bool> {
     let (mut splitter, heading) = (Splitter::new(dialect), Heading::new(heading));
     let (mut has_rows, mut may_have_comma) = (false, dialect.separator == b',');
+    let has_date = |fields: &Fields| fields.texts().iter().any(|it| begins_with_date(it));
+    let mut is_dated = false;
     for row in sample.rows(dialect).filter(|row| row.mistake.is_none()) {
         if splitter.split(without_mark(row.text)).is_err() || splitter.fields.filled() == 0 {
             continue;
         }
         let fields = &splitter.fields;
-        if heading.likeness(fields) == Likeness::Same {
+        // A much shorter row is a remark, or is broken.
+        if heading.likeness(fields) == Likeness::Same || fields.len() * 2 <= width {
             continue;
         }
         if fields.len() != width + 1 || fields.filled() > width {
+            // A total below dated rows can lack the separator.
+            if is_dated && fields.len() <= width && !has_date(fields) {
+                continue;
+            }
             return Ok(false);
         }
         let field = |place| fields.get(place).unwrap_or_default();
@@ -166,6 +202,7 @@ fn ends_with_separator(
                 && digits > 0
                 && !field(place)[digits..].iter().any(u8::is_ascii_digit)
         };
+        is_dated = is_dated || (!has_rows && has_date(fields));
         has_rows = true;
         may_have_comma &= (1..width).any(is_split);
     }
@@ -178,6 +215,37 @@ fn ends_with_separator(
         )));
     }
     Ok(has_rows)
+}
+
+/// Numbers the columns whose names are missing or repeated, in a table with dates whose first row is not a second header.
+fn complete_names(
+    names: &mut Vec<Option<String>>,
+    width: usize,
+    rows: Sample<'_>,
+    dialect: Dialect,
+    notes: &mut Vec<String>,
+) {
+    let first: Vec<_> = rows.cells(dialect).take(super::header::ROWS_COMPARED).collect();
+    let has = |row: &TextRow, is_wanted: fn(&str) -> bool| row.cells.iter().any(|it| is_wanted(it));
+    if !first.iter().any(|row| has(row, begins_with_date)) || !has(&first[0], is_value) {
+        return;
+    }
+    let mut seen = HashSet::new();
+    for place in 0..width {
+        let has_values = || {
+            first.iter().any(|row| {
+                row.cells.len() <= width && row.cells.get(place).is_some_and(|it| !it.is_empty())
+            })
+        };
+        let name = match names.get(place).cloned().flatten() {
+            Some(name) if !seen.insert(name.clone()) => format!("{name}_{}", place + 1),
+            None if place > 0 && has_values() => layout::numbered(place),
+            _ => continue,
+        };
+        notes.push(format!("column {} has no name of its own, and is called {name:?}", place + 1));
+        names.resize(names.len().max(place + 1), None);
+        names[place] = Some(name);
+    }
 }
 
 /// Names the first column if the header does not, as in tables with a number before each row. Other columns with values need
@@ -198,7 +266,7 @@ fn name_columns(
                 place + 1
             )));
         }
-        names[place] = Some(FIRST_COLUMN.to_owned());
+        names[place] = Some(layout::numbered(0));
     }
     let mut seen = HashSet::new();
     match (names.iter().flatten().find(|name| !seen.insert(*name)), header) {

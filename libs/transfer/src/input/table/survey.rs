@@ -10,34 +10,17 @@ use blockdb::hosting::text::without_mark;
 use blockdb::{Error, Result};
 
 use super::copy;
+use super::evidence::Evidence;
 use super::heading::{Heading, Likeness};
-use super::inference::Evidence;
-use super::number::Decimal;
 use super::options::TableOptions;
-use super::rows::{Dialect, Fields, NULL, Notation, Row, Sample, Splitter};
+use super::rows::{Dialect, NULL, Notation, Row, Sample, Splitter};
+use super::summary::{FOOTER_ROWS_MAX, Summaries};
 use super::types::Type;
 use super::whole::each_part;
 use crate::advice::HEADER;
 
 /// The rows that one task splits. This takes longer than the start of a thread.
 const TASK_ROWS: usize = 512;
-/// Words with which spreadsheets in common languages begin the row of totals.
-const TOTALS: [&str; 14] = [
-    "total",
-    "totals",
-    "grand total",
-    "subtotal",
-    "sum",
-    "gesamt",
-    "summe",
-    "somme",
-    "totale",
-    "somma",
-    "suma",
-    "totaal",
-    "合計",
-    "总计",
-];
 
 /// What is known about a table when its values are gathered.
 pub struct Shape<'a> {
@@ -48,10 +31,17 @@ pub struct Shape<'a> {
     pub heading: &'a Heading,
 }
 
+/// What all rows of a table show.
+pub struct Gathered {
+    pub evidence: Vec<Evidence>,
+    /// The rows that are not records. Their values do not count.
+    pub summaries: Summaries,
+    pub is_day_first: Option<bool>,
+}
+
 /// The values of one column so far.
 struct ColumnSurvey {
     evidence: Evidence,
-    declared: Option<Type>,
     /// False if the column is declared or known to have another type.
     may_be_text: bool,
 }
@@ -62,8 +52,9 @@ struct RowCounts {
     fitting: u64,
     misfits: u64,
     first_misfit: Option<Misfit>,
-    /// The line of the last fitting row, if it looks like a total.
-    total: Option<u64>,
+    /// The order of day and month in the first date that shows it.
+    is_day_first: Option<bool>,
+
     /// Whether the table ends after these rows.
     has_ended: bool,
 }
@@ -92,33 +83,36 @@ struct ColumnCells {
     lines: Vec<u64>,
 }
 
-/// Gathers the values of the columns. Returns an error if most rows have another number of fields than the header. Adds a
-/// sentence to `notes` if the last row looks like a total.
-pub fn gather(
-    sample: Sample<'_>,
-    table: &Shape<'_>,
-    options: &TableOptions,
-    notes: &mut Vec<String>,
-) -> Result<Vec<Evidence>> {
+/// Gathers the values of the columns. Returns an error if most rows have another number of fields than the header.
+pub fn gather(sample: Sample<'_>, table: &Shape<'_>, options: &TableOptions) -> Result<Gathered> {
     let known = options.known.types();
     let begin = |name: &Option<String>| {
         let name = name.as_deref().unwrap_or_default();
         let declared = options.type_of(name);
         let kind = declared.or(known.get(name).copied());
         let may_be_text = kind.is_none_or(|kind| kind == Type::Text);
-        ColumnSurvey { evidence: Evidence::default(), declared, may_be_text }
+        ColumnSurvey { evidence: Evidence::default(), may_be_text }
     };
     let mut columns: Vec<ColumnSurvey> = table.names.iter().map(begin).collect();
     let mut counts = RowCounts::default();
     let workers = Workers::of(&Host::real());
-    each_part(sample, table.dialect, options, |rows, is_near_end| {
+    let has_summaries = options.interprets() && table.dialect.notation != Notation::Escaped;
+    let mut summaries = match has_summaries {
+        true => Summaries::begin(sample, table.dialect, columns.len()),
+        false => Summaries::default(),
+    };
+    each_part(sample, table.dialect, options, |rows, is_last| {
+        if is_last && has_summaries {
+            let last = &rows[rows.len().saturating_sub(FOOTER_ROWS_MAX)..];
+            summaries.find_footer(last, sample, table.dialect, columns.len());
+        }
         let cannot_fail = "these tasks return no errors";
         let workers = workers.at_most(rows.len() / TASK_ROWS);
-        let split = |rows: &[Row<'_>]| Ok(table.split(rows, &columns, is_near_end));
+        let split = |rows: &[Row<'_>]| Ok(table.split(rows, &columns, &summaries));
         let mut pieces = workers.map_each(rows.chunks(TASK_ROWS), split).expect(cannot_fail);
         pieces.retain(|piece| counts.add(&piece.counts));
         let examine = |(place, column): (usize, &mut ColumnSurvey)| {
-            pieces.iter().for_each(|piece| column.add(&piece.columns[place], options.decimal));
+            pieces.iter().for_each(|piece| column.add(&piece.columns[place]));
             Ok(())
         };
         workers.map_each(columns.iter_mut().enumerate(), examine).expect(cannot_fail);
@@ -128,18 +122,18 @@ pub fn gather(
     if let Some(misfit) = counts.first_misfit.filter(|_| counts.misfits > counts.fitting) {
         return Err(table.refusal(misfit));
     }
-    let is_escaped = table.dialect.notation == Notation::Escaped;
-    if let Some(line) = counts.total.filter(|_| !is_escaped && counts.fitting > 1) {
-        notes.push(format!(
-            "line {line} looks like a total of the rows above, but is stored as a record like them"
-        ));
-    }
-    Ok(columns.into_iter().map(|column| column.evidence).collect())
+    let evidence = columns.into_iter().map(|column| column.evidence).collect();
+    Ok(Gathered { evidence, summaries, is_day_first: counts.is_day_first })
 }
 
 impl Shape<'_> {
-    /// Splits `rows`, and keeps the cells that `surveys` need. Looks for a total only if the rows are near the end.
-    fn split(&self, rows: &[Row<'_>], surveys: &[ColumnSurvey], is_near_end: bool) -> SplitRows {
+    /// Splits `rows`, and keeps the cells that `surveys` need.
+    fn split(
+        &self,
+        rows: &[Row<'_>],
+        surveys: &[ColumnSurvey],
+        summaries: &Summaries,
+    ) -> SplitRows {
         let is_escaped = self.dialect.notation == Notation::Escaped;
         let needed: Vec<usize> =
             (0..surveys.len()).filter(|place| surveys[*place].needs_values()).collect();
@@ -157,7 +151,7 @@ impl Shape<'_> {
             }
             let fields = &splitter.fields;
             match self.heading.likeness(fields) {
-                Likeness::None if fields.filled() > 0 => {}
+                Likeness::None if fields.filled() > 0 && !summaries.has(row.text, fields) => {}
                 Likeness::OtherOrder => {
                     counts.has_ended = true;
                     break;
@@ -170,10 +164,15 @@ impl Shape<'_> {
                 continue;
             }
             counts.fitting += 1;
-            counts.total = (is_near_end && is_total(fields, columns.len())).then_some(row.line);
+            if let (None, Some(place)) = (counts.is_day_first, summaries.date_column) {
+                counts.is_day_first = fields.get(place).and_then(is_day_first);
+            }
+
             for place in &needed {
                 let cell = fields.get(*place).filter(|cell| is_escaped || *cell != NULL);
-                if let Some(cell) = cell.and_then(|cell| std::str::from_utf8(cell).ok()) {
+                if let Some(cell) = cell {
+                    // A cell with an invalid byte is stored as text.
+                    let cell = std::str::from_utf8(cell).unwrap_or("\u{FFFD}");
                     columns[*place].push(row.line, cell);
                 }
             }
@@ -203,10 +202,9 @@ impl RowCounts {
         }
         self.fitting += next.fitting;
         self.misfits += next.misfits;
+        self.is_day_first = self.is_day_first.or(next.is_day_first);
         self.first_misfit = self.first_misfit.or(next.first_misfit);
-        if next.fitting > 0 {
-            self.total = next.total;
-        }
+
         self.has_ended = next.has_ended;
         true
     }
@@ -226,21 +224,30 @@ impl ColumnSurvey {
         !(self.may_be_text && self.evidence.is_surely_text())
     }
 
-    fn add(&mut self, cells: &ColumnCells, decimal: Option<Decimal>) {
+    fn add(&mut self, cells: &ColumnCells) {
         let mut start = 0;
         for (end, line) in cells.ends.iter().zip(&cells.lines) {
             if !self.needs_values() {
                 return;
             }
-            self.evidence.add_as(*line, &cells.text[start..*end], self.declared, decimal);
+            self.evidence.add(*line, &cells.text[start..*end]);
             start = *end;
         }
     }
 }
 
-/// Whether a row begins with a word for a total, and leaves columns empty.
-fn is_total(fields: &Fields, columns: usize) -> bool {
-    let first = (0..columns).find_map(|place| fields.get(place)).unwrap_or_default();
-    let first = String::from_utf8_lossy(first).trim().trim_end_matches(':').to_lowercase();
-    TOTALS.contains(&first.as_str()) && (0..columns).any(|place| fields.get(place).is_none())
+/// Whether a date such as `14/3/2026` begins with the day. Returns `None` if it does not show this.
+fn is_day_first(date: &[u8]) -> Option<bool> {
+    let is_day = |tens: u8, ones: u8| {
+        matches!((tens, ones), (b'1', b'3'..=b'9') | (b'2' | b'3', b'0'..=b'9'))
+    };
+    match *date {
+        [tens, ones, b'/' | b'-', ..] if is_day(tens, ones) => Some(true),
+        [_, b'/' | b'-', tens, ones, ..] | [_, _, b'/' | b'-', tens, ones, ..]
+            if is_day(tens, ones) =>
+        {
+            Some(false)
+        }
+        _ => None,
+    }
 }

@@ -179,7 +179,6 @@ fn a_table_that_can_be_read_in_two_ways_is_refused_with_the_option() {
         ("id,amount\n1,2,5\n2,3,5\n", "decimal comma"),
         ("id;people\n1;1,234\n2;5,678\n", "--decimal"),
         ("1,2.5\n2,3.5\n", "--columns"),
-        ("Person,,Payment,\nid,name,amount,at\n1,a,2,b\n", "--header"),
         ("id,name,\n1,a,x\n2,b,y\n", "--header"),
         (" id | name \n----+------\n  1 | Ada\n  2 | Bob\n", "psql --csv"),
         ("| id | name |\n|----|------|\n| 1 | Ada |\n", "psql --csv"),
@@ -264,20 +263,33 @@ fn a_dump_has_the_types_of_its_tables() {
 }
 
 #[test]
-fn a_total_and_numbers_with_signs_are_noted() {
-    let notes = |text: &'static str| -> String {
-        let documents = Documents::new(Box::new(Cursor::new(text)), Path::new("test"), None);
-        let mut documents = documents.unwrap();
-        assert!(documents.is_table().unwrap());
-        documents.take_notes().join("\n")
-    };
-    let total = notes("item,team,n\na,x,1\nb,y,2\nTotal:,,3\n");
-    assert!(total.contains("line 4 looks like a total"), "{total}");
-    for text in ["item,team,n\na,x,1\nTotal,y,3\n", "item,team,n\nTotal,,1\nb,y,2\n"] {
-        assert!(!notes(text).contains("total of"), "{text}");
+fn totals_and_remarks_are_left_out_but_records_without_a_date_are_not() {
+    let dated = "date,text,n\n2026-03-01,a,1\n2026-03-02,b,2\n";
+    for footer in [
+        "Transactions Total,,3",
+        "Total,--,3",
+        ",Total,3",
+        ",,3",
+        "2026-03-03,Total,3",
+        "\nDisclaimer\nNo warranty",
+    ] {
+        assert_eq!(documents(format!("{dated}{footer}\n")), documents(dated), "{footer}");
     }
-    let signed = notes("item,price\na,$12.5\nb,$7\n");
-    assert!(signed.contains("numbers have a sign, as \"$12.5\" in line 2"), "{signed}");
+    for record in ["Pending,c,3", ",Total Energies,3", "2026-03-03,Total,7"] {
+        assert_eq!(documents(format!("{dated}{record}\n")).len(), 3, "{record}");
+    }
+    assert!(
+        read(format!("{dated}2026-03-03,cut o"), 1000, &TableOptions::default()).unwrap()[2]
+            .1
+            .is_err()
+    );
+    for (last, count) in [("Total:,,3", 2), ("Total,all,3", 2), ("Total,y,7", 3)] {
+        assert_eq!(
+            documents(format!("item,team,n\na,x,1\nb,y,2\n{last}\n")).len(),
+            count,
+            "{last}"
+        );
+    }
 }
 
 #[test]
@@ -368,8 +380,8 @@ proptest! {
 #[test]
 fn only_many_words_end_the_search_for_a_type() {
     let is_settled = |value: &str, count: u64| {
-        let mut evidence = super::inference::Evidence::default();
-        (0..count).for_each(|line| evidence.add_as(line, value, None, None));
+        let mut evidence = super::evidence::Evidence::default();
+        (0..count).for_each(|line| evidence.add(line, value));
         evidence.is_surely_text()
     };
     assert!(is_settled("Ada", 10_000) && !is_settled("Ada", 9_999));

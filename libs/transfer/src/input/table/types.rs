@@ -73,9 +73,25 @@ pub struct Column {
     /// between thousands. False in the state files of earlier builds, whose rows must be read as before.
     #[serde(default)]
     pub is_lenient: bool,
-    /// The note that the user got about a column of text whose values are mostly numbers.
+    /// Whether every column of numbers reads amounts, and dashes and words for a missing value. False in earlier state files.
+    #[serde(default)]
+    pub reads_amounts: bool,
+    /// Whether a number can also have the other character before its decimals.
+    #[serde(default)]
+    pub mixes_decimals: bool,
     #[serde(skip)]
-    pub near_miss: Option<String>,
+    pub findings: Findings,
+}
+
+/// What the values of a column show about later files.
+#[derive(Clone, Debug, Default)]
+pub struct Findings {
+    pub has_values: bool,
+    /// Whether a number can only be read with the column's character before decimals.
+    pub proves_decimal: bool,
+    /// The number of decimals, if all numbers with decimals have the same.
+    pub decimals: Option<usize>,
+    pub currency: Option<&'static str>,
 }
 
 impl Column {
@@ -124,7 +140,9 @@ impl Column {
 
     /// Whether a trimmed cell has no value, in a column that is not text.
     fn lacks_value(&self, cell: &str) -> bool {
-        cell.is_empty() || (self.is_declared && self.is_lenient && is_missing(cell))
+        cell.is_empty()
+            || (self.is_declared && self.is_lenient && is_missing(cell))
+            || (self.reads_amounts && is_placeholder(cell))
     }
 
     /// A number in any notation.
@@ -133,9 +151,16 @@ impl Column {
         number::any(value, self.decimal).or_else(|| number::any(&amount()?, self.decimal))
     }
 
-    /// A number that prints the same again, apart from marks between thousands if the user has named the decimal character.
+    /// A number or an amount, but not a code.
     fn number<'a>(&self, value: &'a str) -> Option<Cow<'a, str>> {
         self.plain(value).or_else(|| {
+            if self.reads_amounts {
+                let amount = number::amount(value);
+                let other = || amount.read(self.decimal.other()).filter(|_| self.mixes_decimals);
+                let found = amount.read(self.decimal).or_else(other)?;
+                let is_meant = found.is_amount || found.is_grouped || self.places == Places::Any;
+                return is_meant.then_some(Cow::Owned(found.json));
+            }
             let digits = number::ungrouped(value, self.decimal).filter(|_| self.is_lenient)?;
             Some(Cow::Owned(self.plain(&digits)?.into_owned()))
         })
@@ -173,7 +198,7 @@ impl Column {
             false => String::new(),
         };
         Error::invalid(format!(
-            "the column {name:?} has {expected}, but this value is {:?}; {other}with {}, all values are text",
+            "the column {name:?} has {expected}, but this value is {:?}; correct it, or change the type for all later files: {other}with {}, all values are text",
             shown(value),
             type_option(name, Type::Text)
         ))
@@ -183,6 +208,13 @@ impl Column {
 /// Whether a value is a word for a missing value.
 pub fn is_missing(value: &str) -> bool {
     MISSING.iter().any(|word| value.eq_ignore_ascii_case(word))
+}
+
+/// Whether a cell stands for a missing number.
+pub fn is_placeholder(cell: &str) -> bool {
+    !cell.as_bytes().last().is_some_and(u8::is_ascii_digit)
+        && (matches!(cell.trim_start_matches(['$', '€', '£', ' ']), "-" | "--" | "---" | "–" | "—")
+            || is_missing(cell))
 }
 
 /// The option that declares the type of a column.
@@ -227,8 +259,17 @@ mod tests {
     fn written(kind: Type, is_declared: bool, value: &str) -> Option<String> {
         let (name, places) = (Some("a".to_owned()), Places::Fixed(2));
         let (decimal, is_lenient) = (Decimal::Point, is_declared);
-        let column =
-            Column { name, kind, is_declared, decimal, places, is_lenient, near_miss: None };
+        let column = Column {
+            name,
+            kind,
+            is_declared,
+            decimal,
+            places,
+            is_lenient,
+            reads_amounts: false,
+            mixes_decimals: false,
+            findings: Findings::default(),
+        };
         let mut out = Vec::new();
         column.write(value, &mut out).ok()?;
         Some(String::from_utf8(out).unwrap())

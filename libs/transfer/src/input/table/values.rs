@@ -64,7 +64,13 @@ fn is_one_of(names: &[&str], word: &str) -> bool {
 }
 
 /// Whether the text begins with day, month and year in any order, such as `3/4/26`, `2026-03-04T09:30` or `4 Mar 2026`.
-fn begins_with_date(text: &str) -> bool {
+pub fn begins_with_date(text: &str) -> bool {
+    if text.len() == "20260304".len()
+        && text.starts_with("20")
+        && jiff::civil::Date::strptime("%Y%m%d", text).is_ok()
+    {
+        return true;
+    }
     // SAS and some banks write 04MAR2026.
     let is_digit = |character: char| character.is_ascii_digit();
     if text.starts_with(is_digit)
@@ -73,7 +79,8 @@ fn begins_with_date(text: &str) -> bool {
     {
         return true;
     }
-    let parts = text.split(['-', '/', '.', ' ', ',']).filter(|part| !part.is_empty());
+    let parts =
+        text.split(['-', '/', '.', ' ', ',', '年', '月', '日']).filter(|part| !part.is_empty());
     let mut parts = parts.skip_while(|part| is_one_of(&DAYS, part));
     let (Some(first), Some(second), Some(third)) = (parts.next(), parts.next(), parts.next())
     else {

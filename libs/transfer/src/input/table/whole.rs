@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use super::options::TableOptions;
 use super::rows::{Dialect, Row, Sample};
+use super::summary::FOOTER_ROWS_MAX;
 use crate::input::{self, DOCUMENT_TEXT_BYTES_MAX, Encoding};
 
 /// The length of the parts in which the file is examined.
@@ -19,8 +20,8 @@ pub struct WholeFile {
     pub encoding: Option<Encoding>,
 }
 
-/// Passes the rows from the start of `rows` to the end of the file to `take`, in parts. Its second argument is true near the
-/// end of the table. If the file cannot be opened again, passes only `rows`.
+/// Passes the rows from the start of `rows` to the end of the file to `take`, in parts. Its second argument is true for the
+/// last part, which has the whole footer. If the file cannot be opened again, passes only `rows`.
 pub fn each_part(
     rows: Sample<'_>,
     dialect: Dialect,
@@ -28,21 +29,30 @@ pub fn each_part(
     mut take: impl FnMut(&[Row<'_>], bool) -> ControlFlow<()>,
 ) {
     // Returns the length of the complete rows, unless `take` ends the search.
-    let mut take_all = |part: Sample<'_>| {
+    let mut take_all = |part: Sample<'_>, is_last: bool| {
         let mut all = part.rows(dialect).peekable();
+        let mut rows: Vec<Row<'_>> = Vec::new();
         let mut length = 0;
         while all.peek().is_some() {
-            let rows: Vec<Row<'_>> = all.by_ref().take(PART_ROWS_MAX).collect();
-            length = rows.last()?.next;
-            take(&rows, part.has_ended).continue_value()?;
+            rows.extend(all.by_ref().take(PART_ROWS_MAX));
+            let is_end = is_last && all.peek().is_none();
+            // Rows that could begin the footer are left for the next part.
+            let count = if is_end || rows.len() <= FOOTER_ROWS_MAX {
+                rows.len()
+            } else {
+                rows.len() - FOOTER_ROWS_MAX
+            };
+            length = rows[count - 1].next;
+            take(&rows[..count], is_end && part.has_ended).continue_value()?;
+            rows.drain(..count);
         }
         Some(length)
     };
     // The import itself reports a file that cannot be read, with the line. So an error only ends the search here.
-    let file = options.whole.as_ref().filter(|_| !rows.has_ended);
+    let file = options.whole.as_ref().filter(|_| !rows.has_ended && !options.is_glance);
     let Some(Ok(mut input)) = file.map(|file| input::open(&file.path, file.encoding, |_| {}))
     else {
-        take_all(rows);
+        take_all(rows, true);
         return;
     };
     let (mut line, mut wanted) = (1, PART_BYTES);
@@ -53,7 +63,7 @@ pub fn each_part(
             let ends = memchr::memchr_iter(dialect.line_end, text);
             ends.take((rows.line - line) as usize).last().map_or(0, |end| end + 1)
         } else {
-            let Some(length) = take_all(Sample { text, has_ended, line }) else { return };
+            let Some(length) = take_all(Sample { text, has_ended, line }, is_last) else { return };
             length
         };
         if is_last && (length == 0 || line >= rows.line) {

@@ -1,0 +1,169 @@
+//! The table that plain `find` shows on a terminal: the event time, and then as many fields as fit, in the order of their files.
+
+use std::collections::HashSet;
+
+use blockdb::hosting::collections::FieldPath;
+use blockdb::{Object, Record, Result};
+use blockdb_transfer::fields::visit;
+use blockdb_transfer::presentation::Presentation;
+
+use super::shown;
+use crate::exit::Outcome;
+use crate::output::{Output, note};
+
+/// The records of one table. Each table has its own columns, so that memory stays bounded.
+const RECORDS_MAX: usize = 100;
+/// No terminal is wide enough for more fields.
+const FIELDS_MAX: usize = 100;
+/// A long text is cut to this length before a column is left out.
+const CUT_CHARS: usize = 20;
+/// So many columns get their room before the amounts.
+const LEADING_COLUMNS: usize = 3;
+const GAP_CHARS: usize = 2;
+/// Generated keys and hashes are at least this long.
+const GENERATED_KEY_CHARS: usize = 36;
+/// Number of hidden columns that the note names.
+const HIDDEN_NAMED: usize = 6;
+
+struct Column {
+    heading: String,
+    cells: Vec<String>,
+    /// The width that shows all of it.
+    full: usize,
+    width: usize,
+    has_numbers: bool,
+    is_shown: bool,
+}
+
+impl Column {
+    fn new(heading: &str, cells: impl Iterator<Item = String>, may_cut: bool) -> Self {
+        let cells: Vec<String> = cells.collect();
+        let full = cells
+            .iter()
+            .map(String::as_str)
+            .chain([heading])
+            .map(|it| it.chars().count())
+            .max()
+            .unwrap_or(0);
+        let width = if may_cut { full.min(CUT_CHARS.max(heading.chars().count())) } else { full };
+        let has_numbers = cells.iter().all(|it| it.is_empty() || it.parse::<f64>().is_ok());
+        Column { heading: heading.to_owned(), cells, full, width, has_numbers, is_shown: true }
+    }
+
+    fn cell(&self, row: usize) -> String {
+        let cell = &self.cells[row];
+        match cell.chars().nth(self.width) {
+            Some(_) => cell.chars().take(self.width - 1).chain(['…']).collect(),
+            None if self.has_numbers => format!("{cell:>0$}", self.width),
+            None => cell.clone(),
+        }
+    }
+}
+
+/// Writes the records, and returns their number.
+pub fn write(
+    mut records: impl Iterator<Item = Result<Record>>,
+    presentation: &Presentation,
+    all_revisions: bool,
+    output: &mut Output,
+) -> Outcome<u64> {
+    let mut count = 0;
+    let mut hidden: Vec<String> = Vec::new();
+    loop {
+        let part: Vec<Record> = records.by_ref().take(RECORDS_MAX).collect::<Result<_>>()?;
+        let mut columns = columns(&part, presentation, all_revisions)?;
+        for column in fit(&mut columns, output.width()) {
+            if hidden.len() <= HIDDEN_NAMED && !hidden.contains(&column.heading) {
+                hidden.push(column.heading);
+            }
+        }
+        let headings: Vec<&str> = columns.iter().map(|it| it.heading.as_str()).collect();
+        let rows = (0..part.len()).map(|row| columns.iter().map(|it| it.cell(row)).collect());
+        output.rows(&headings, rows.collect())?;
+        count += part.len() as u64;
+        if part.len() < RECORDS_MAX {
+            break;
+        }
+    }
+    if !hidden.is_empty() {
+        hidden.iter_mut().skip(HIDDEN_NAMED).for_each(|it| *it = "…".to_owned());
+        output.flush()?;
+        note(
+            output.format(),
+            &format!("no room for {}; --fields chooses columns", hidden.join(", ")),
+        );
+    }
+    Ok(count)
+}
+
+/// All columns of some records, the most useful first.
+fn columns(
+    records: &[Record],
+    presentation: &Presentation,
+    all_revisions: bool,
+) -> Result<Vec<Column>> {
+    let documents: Vec<Object> =
+        records.iter().map(|it| it.document.try_to_object()).collect::<Result<_>>()?;
+    let time = presentation.time_field();
+    let mut seen: HashSet<String> = time.iter().map(|it| it.as_str().to_owned()).collect();
+    let mut paths = Vec::new();
+    for document in &documents {
+        visit(document, &mut Vec::new(), &mut |names, value| {
+            let path = FieldPath::from_names(names);
+            if !value.is_null() && seen.insert(path.as_str().to_owned()) {
+                // Logs begin with fields for machines, such as `__CURSOR`.
+                paths.push(((names[0].starts_with('_'), presentation.place(names[0])), path));
+            }
+        });
+    }
+    paths.sort_by_key(|(place, _)| *place);
+    let field = |path: &FieldPath| {
+        Column::new(
+            &path.as_str().replace("\\.", "."),
+            documents.iter().map(|it| shown(it, path, presentation)),
+            Some(path) != time,
+        )
+    };
+    let fields: Vec<Column> = paths.iter().take(FIELDS_MAX).map(|(_, path)| field(path)).collect();
+    let own = |heading, cell: fn(&Record) -> String| {
+        Column::new(heading, records.iter().map(cell), false)
+    };
+
+    let mut columns = Vec::from_iter(time.map(field));
+    let mut key = Some(own("key", |it| it.key.clone()))
+        .filter(|key| fields.iter().all(|it| it.cells != key.cells));
+    columns.extend(key.take_if(|key| key.full < GENERATED_KEY_CHARS));
+    columns.extend(all_revisions.then(|| own("revision", |it| it.revision.to_string())));
+    let mut actor = records
+        .iter()
+        .any(|it| it.actor.is_some())
+        .then(|| own("actor", |it| it.actor.clone().unwrap_or_default()));
+    columns.extend(actor.take_if(|_| all_revisions));
+    columns.extend(fields.into_iter().chain(actor).chain(key));
+    Ok(columns)
+}
+
+/// Gives the columns their widths. Removes and returns those for which a line of `width` characters has no room.
+fn fit(columns: &mut Vec<Column>, width: usize) -> Vec<Column> {
+    let mut room = width + GAP_CHARS;
+    // Amounts are often the last columns of a statement, and must not be the first to go.
+    let has_cents =
+        |cell: &String| cell.rsplit_once('.').is_some_and(|(_, cents)| cents.len() == 2);
+    let is_amount = |it: &Column| it.has_numbers && it.cells.iter().any(has_cents);
+    let mut places: Vec<usize> = (0..columns.len()).collect();
+    places.sort_by_cached_key(|place| *place >= LEADING_COLUMNS && !is_amount(&columns[*place]));
+    for place in places {
+        let column = &mut columns[place];
+        column.is_shown = place == 0 || column.width + GAP_CHARS <= room;
+        if column.is_shown {
+            room = room.saturating_sub(column.width + GAP_CHARS);
+        }
+    }
+    let hidden = columns.extract_if(.., |it| !it.is_shown).collect();
+    for column in columns {
+        let more = room.min(column.full - column.width);
+        column.width += more;
+        room -= more;
+    }
+    hidden
+}

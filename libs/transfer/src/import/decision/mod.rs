@@ -1,0 +1,299 @@
+//! What an import decides before it stores anything, and what the collection remembers of it. Options win over the file, and
+//! the file wins over the profile. The reader decides about encodings and tables (`input/`).
+
+mod glance;
+mod pages;
+mod time;
+
+use std::sync::Arc;
+
+use blockdb::hosting::collections::FieldPath;
+use blockdb::{CollectionInfo, Error, InsertMany, Result};
+
+pub use self::glance::Glance;
+use self::pages::Outline;
+use self::time::{Beginning, TimeSettings};
+use super::exports::{self, Kind};
+use super::inputs::Inputs;
+use super::parse::{Batch, Item};
+use super::run::Request;
+use super::{OnExisting, keys};
+use crate::ImportOptions;
+use crate::advice::{
+    COLUMNS, EXPAND_DOTS, HEADER, KEEP_ALL, KEY_FIELD, ON_EXISTING, RECORDS_AT, ROUND_DECIMALS,
+};
+use crate::input::{NamedLayout, Place, Structure, type_option};
+use crate::profile::Profile;
+
+/// Number of fields that a profile describes.
+const FIELDS_MAX: usize = 200;
+
+/// Number of documents that show which fields are common.
+const COMPARED: usize = 20;
+
+/// The decisions about an input.
+#[derive(Default)]
+pub struct Decision {
+    /// The changes to the settings of the event time.
+    pub time: TimeSettings,
+    /// Whether keys are hashes of values.
+    pub has_content_keys: bool,
+    /// The list with the documents.
+    list: Option<String>,
+    /// The top-level fields, in the order of the file.
+    order: Vec<String>,
+    /// `None` for JSON and for exports.
+    table: Option<Box<Structure>>,
+    /// Whether the input is a file that is not an export.
+    sets_example: bool,
+}
+
+impl Request {
+    /// Adds the options that the collection remembers. For a pipe, it only adds those that identify rows.
+    pub(super) fn recall(&mut self, inputs: &mut Inputs) {
+        let profile = &self.stored.profile;
+        let options = &mut self.options;
+        let mut recalled = Vec::new();
+        if options.key_field.is_none() {
+            options.key_field.clone_from(&profile.key_fields);
+            recalled.extend(profile.key_fields.as_ref().map(|fields| KEY_FIELD.with(fields)));
+            if profile.compares_rows
+                && options.on_existing == OnExisting::Reject
+                && !options.is_on_existing_given
+            {
+                options.on_existing = OnExisting::Skip;
+                recalled.push(ON_EXISTING.with("skip"));
+            }
+        }
+        if self.is_on_disk && !options.as_is && !options.records {
+            for (name, option, is_remembered) in [
+                (KEEP_ALL, &mut options.keep_all, profile.keep_all),
+                (ROUND_DECIMALS, &mut options.round_decimals, profile.round_decimals),
+                (EXPAND_DOTS, &mut options.expand_dots, profile.expand_dots),
+            ] {
+                if is_remembered && !std::mem::replace(option, true) {
+                    recalled.push(name.to_string());
+                }
+            }
+        }
+        let declared = profile
+            .reading
+            .declared
+            .iter()
+            .filter(|(name, _)| !options.types.iter().any(|it| it.0 == **name || it.0 == "*"));
+        let types: Vec<String> = declared.map(|(name, kind)| type_option(name, *kind)).collect();
+        recalled.extend(types);
+        if !recalled.is_empty() {
+            self.messages.note(&format!("the collection remembers {}", recalled.join(", ")));
+        }
+        inputs.place = match (options.place(), &profile.records_at) {
+            (Place::Detected, Some(path)) => {
+                Place::Likely(path.split('.').map(str::to_owned).collect())
+            }
+            (place, _) => place,
+        };
+        inputs.tables.keeps_all = options.keep_all;
+        inputs.tables.remembered = Arc::new(profile.reading.clone());
+    }
+
+    /// Looks at the first file of a collection, and finds the records if it has pages. Returns the names of their fields.
+    pub(super) fn find_records(
+        &self,
+        inputs: &mut Inputs,
+        key_field: Option<&str>,
+    ) -> Result<Vec<String>> {
+        let Some(first) = inputs.sources.first().filter(|_| self.is_on_disk) else {
+            return Ok(Vec::new());
+        };
+        let read = |place: &Place| Outline::read(&first.path, self.options.encoding, place);
+        let mut outline = read(&inputs.place);
+        if inputs.place == Place::Detected
+            && let Some(list) = outline.list(key_field, &self.tables.doubts)?
+        {
+            inputs.place = Place::Likely(vec![list]);
+            outline = read(&inputs.place);
+        }
+        Ok(outline.names().take(FIELDS_MAX).map(str::to_owned).collect())
+    }
+
+    /// Decides about an input that begins with the batch `first`. `names` are those of [`Request::find_records`].
+    pub(super) fn decide(
+        &self,
+        first: &Batch,
+        names: Vec<String>,
+        glance: Option<&Glance>,
+        info: Option<&CollectionInfo>,
+    ) -> Result<Decision> {
+        // The size of batches must not change a decision.
+        let is_cut =
+            self.options.batch < InsertMany::default().batch && first.len() >= self.options.batch;
+        let longer = glance.filter(|_| is_cut).map(|it| it.beginning(&it.paths[0]));
+        let items =
+            longer.as_deref().filter(|it| it.len() > first.items.len()).unwrap_or(&first.items);
+        if first.has_content_keys && self.options.key_field != self.stored.profile.key_fields {
+            self.check_key_fields(items)?;
+        }
+        let list = glance.and_then(Glance::list);
+        if let [only] = items
+            && only.key.is_none()
+            && list.is_none()
+            && !self.options.as_is
+            && first.formats == [Kind::Documents.name()]
+            && let Some(field) = exports::likely_list(&only.document.to_object())
+        {
+            if info.is_none()
+                && glance.is_some()
+                && first.rejected.is_empty()
+                && pages::has_events(only.document.to_object().get(&field))
+            {
+                return Err(pages::doubt(&field, &self.tables.doubts));
+            }
+            self.messages.note(&format!("the input is a single document with a list of objects in {field:?}; if these are the records, import them with {}", RECORDS_AT.with(&field)));
+        }
+        let is_export = items.iter().any(|it| it.is_numbered || it.is_exported_row());
+        let table = first.table.clone().filter(|_| !is_export);
+        let columns: Vec<String> = table
+            .iter()
+            .flat_map(|it| &it.columns)
+            .filter_map(|it| it.name.clone())
+            .take(FIELDS_MAX)
+            .collect();
+        if first.has_content_keys
+            && self.options.key_field.is_none()
+            && self.options.on_existing == OnExisting::Skip
+        {
+            self.check_columns(table.as_deref())?;
+        }
+        self.note_renamed(&columns);
+        let time = self.decide_time(
+            &Beginning { items, table: table.as_deref(), columns: &columns, glance },
+            info,
+        )?;
+        // The name of a rare field can be personal data, which no erasure would remove from the profile.
+        let objects: Vec<_> =
+            items.iter().take(COMPARED).map(|it| it.document.to_object()).collect();
+        let is_common = |name: &String| {
+            objects.iter().filter(|it| it.contains(name)).count() > (objects.len() / 2).max(1)
+        };
+        let order = columns.into_iter().chain(names.into_iter().filter(is_common)).collect();
+        let sets_example = glance.is_some() && !is_export && !first.items.is_empty();
+        Ok(Decision {
+            time,
+            has_content_keys: first.has_content_keys,
+            list,
+            order,
+            table,
+            sets_example,
+        })
+    }
+
+    /// Reports a column of amounts that seems to have a new name, because its sums would lack these rows.
+    fn note_renamed(&self, columns: &[String]) {
+        let Profile { order, decimals, .. } = &self.stored.profile;
+        let new = columns.iter().find(|name| !order.contains(name));
+        if let Some((new, old)) = new.zip(decimals.keys().find(|name| !columns.contains(name))) {
+            self.messages.note(&format!("the column {new:?} is new and {old:?} is missing, so sums of {old:?} leave these rows out"));
+        }
+    }
+
+    /// Refuses to compare whole rows that have a new column, because none of them would be found.
+    fn check_columns(&self, table: Option<&Structure>) -> Result<()> {
+        let known = &self.stored.profile.order;
+        let columns = table.iter().flat_map(|it| &it.columns).filter(|it| it.findings.has_values);
+        match columns.filter_map(|it| it.name.as_ref()).find(|name| !known.contains(name)) {
+            Some(name) if (1..FIELDS_MAX).contains(&known.len()) => Err(Error::invalid(format!(
+                "the column {name:?} is new, so the rows cannot be compared with stored ones; give it its earlier name with {COLUMNS} and {HEADER}, \
+                 remove it from the file, or store all rows with {}",
+                ON_EXISTING.with("reject")
+            ))),
+            _ => Ok(()),
+        }
+    }
+
+    /// Refuses a key with a misspelt field, because different rows would get the same key.
+    fn check_key_fields(&self, items: &[Item]) -> Result<()> {
+        for field in self.options.key_field.iter().flat_map(|it| FieldPath::split_list(it)) {
+            if !items.iter().any(|item| matches!(item.document.get(&field), Ok(Some(_)))) {
+                let error = Error::invalid(format!(
+                    "none of the first documents has the key field {field:?}"
+                ));
+                return Err(items.iter().take(1).fold(error, |error, it| {
+                    error.note(keys::advice(&field, &it.document.to_object()))
+                }));
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Decision {
+    /// Adds to a profile what later imports need.
+    pub fn enter(&self, options: &ImportOptions, profile: &mut Profile) {
+        if self.has_content_keys {
+            profile.key_fields.clone_from(&options.key_field);
+            profile.compares_rows |= options.on_existing == OnExisting::Skip;
+        }
+        if !self.sets_example {
+            return;
+        }
+        if options.time_format.is_some() && self.time.is_empty() {
+            profile.time_format.clone_from(&options.time_format);
+        }
+        profile.keep_all = options.keep_all;
+        profile.round_decimals = options.round_decimals;
+        profile.expand_dots = options.expand_dots;
+        for name in &self.order {
+            if profile.order.len() < FIELDS_MAX && !profile.order.contains(name) {
+                profile.order.push(name.clone());
+            }
+        }
+        let reading = &mut profile.reading;
+        if let Some(encoding) =
+            options.encoding.map(|it| it.name()).filter(|it| !it.starts_with("utf-16"))
+        {
+            reading.encoding = Some(encoding);
+        }
+        let Some(table) = &self.table else {
+            // From now on, no number of invalid bytes stops the import of a log.
+            reading.encoding.get_or_insert_with(|| "utf-8".to_owned());
+            profile.records_at.clone_from(&self.list);
+            return;
+        };
+        if options.types.iter().any(|(name, _)| name == "*") {
+            reading.declared.clear();
+        }
+        reading.declared.extend(options.types.iter().cloned());
+        let mut proven =
+            table.columns.iter().filter(|it| it.findings.proves_decimal).map(|it| it.decimal);
+        let proven = proven.next().filter(|first| proven.all(|it| it == *first));
+        reading.decimal = options.decimal.or(proven).or(reading.decimal);
+        for column in table.columns.iter().take(FIELDS_MAX).filter(|it| it.findings.has_values) {
+            let Some(name) = column.name.as_ref().filter(|it| profile.order.contains(it)) else {
+                continue;
+            };
+            if !column.is_declared {
+                reading.inferred.insert(name.clone(), column.kind);
+            }
+            reading
+                .currencies
+                .extend(column.findings.currency.map(|it| (name.clone(), it.to_owned())));
+            if let Some(decimals) = column.findings.decimals {
+                let known = profile.decimals.entry(name.clone()).or_default();
+                *known = decimals.max(*known);
+            }
+        }
+        let ImportOptions { format, separator, header, no_quotes, .. } = *options;
+        let named = NamedLayout {
+            format,
+            separator,
+            header,
+            no_quotes,
+            columns: options.columns.clone(),
+            heading: Vec::new(),
+        };
+        if named != NamedLayout::default() && table.columns.len() <= FIELDS_MAX {
+            reading.layout =
+                Some(NamedLayout { heading: table.heading.clone().unwrap_or_default(), ..named });
+        }
+    }
+}

@@ -1,0 +1,152 @@
+//! The identity of rows without a key field, so that none is stored twice.
+//!
+//! | rows | identity | file |
+//! |---|---|---|
+//! | with a key of several fields, or compared as a whole | a keyed hash of the values | `content.rs` |
+//! | others | a keyed hash of the file, and the place in it | `journal.rs` |
+//! | others, after the file was edited | their values, among the records of the unfinished import | `corrected.rs` |
+
+mod content;
+mod corrected;
+mod journal;
+#[cfg(test)]
+mod tests;
+mod values;
+
+use blockdb::{Code, Collection, Error, LogBound, Result};
+use ring::hmac;
+
+use super::OnExisting;
+use super::parse::Batch;
+use super::run::{Begun, Request};
+
+pub use content::ContentKeys;
+use content::OtherRecords;
+pub use journal::FileEntry;
+use journal::Journal;
+
+/// Recognises the stored rows of one import.
+#[derive(Default)]
+pub struct Identity {
+    journal: Option<Journal>,
+    others: OtherRecords,
+    /// Whether rows can be stored already. Otherwise each batch keeps its size.
+    pub knows_rows: bool,
+}
+
+impl Identity {
+    /// Removes the items that are stored already, and returns their number.
+    pub fn remove_stored(&mut self, batch: &mut Batch) -> Result<u64> {
+        let count = batch.items.len();
+        if let Some(journal) = self.journal.as_mut().filter(|_| self.knows_rows) {
+            journal.remove_stored(batch)?;
+        }
+        self.others.remove_from(batch);
+        Ok((count - batch.items.len()) as u64)
+    }
+
+    /// Gives keys to the rows of files that have none.
+    pub fn give_keys(&self, batch: &mut Batch) {
+        self.journal.iter().for_each(|journal| journal.give_keys(batch));
+    }
+}
+
+impl Request {
+    /// Stores the decisions and the files in the profile, before the first row.
+    pub(super) fn identify(&mut self, collection: &Collection, begun: &Begun) -> Result<Identity> {
+        let Some(first) = &begun.first else { return Ok(Identity::default()) };
+        let by_content = begun.decision.has_content_keys;
+        let by_place = !by_content
+            && first.key_field.is_none()
+            && first.items.iter().all(|item| item.key.is_none());
+        let has_journal = self.options.state.is_none()
+            && (by_place || (by_content && self.options.on_existing == OnExisting::Skip));
+        let open =
+            |glance| Journal::open(collection, &self.stored, glance, by_place, &self.messages);
+        let mut journal = begun.glance.as_ref().filter(|_| has_journal).map(open).transpose()?;
+        let others =
+            if by_content { self.other_records(collection)? } else { OtherRecords::default() };
+
+        let secret = self.stored.secret.clone();
+        let updated = self.stored.update(collection, |profile| {
+            begun.decision.enter(&self.options, profile);
+            journal.iter().for_each(|journal| journal.enter(profile, false));
+        });
+        match updated {
+            Ok(()) if by_content && self.stored.secret != secret => {
+                return Err(Error::new(
+                    Code::Conflict,
+                    "another first import has begun at the same time; repeat this one",
+                ));
+            }
+            // An earlier server or node cannot store a profile, but can store the records.
+            Err(error)
+                if !by_content
+                    && matches!(
+                        error.code(),
+                        Code::Unsupported | Code::PreconditionFailed | Code::TooLarge
+                    ) =>
+            {
+                self.messages.note(&format!("the collection cannot remember this import, so a repeat does not continue it: {}", error.detail()));
+                journal = journal.filter(Journal::knows_rows);
+            }
+            updated => updated?,
+        }
+        let knows_rows = !others.is_empty() || journal.as_ref().is_some_and(Journal::knows_rows);
+        Ok(Identity { journal, others, knows_rows })
+    }
+
+    /// Reads the records that were stored before rows got keys from their values.
+    fn other_records(&self, collection: &Collection) -> Result<OtherRecords> {
+        let keys =
+            ContentKeys::new(Hasher::new(&self.stored.secret), self.options.key_field.as_deref());
+        let is_other =
+            |key: &Result<String>| !key.as_ref().is_ok_and(|it| it.starts_with(&keys.prefix));
+        if collection.erased_keys(LogBound::Open).find(is_other).transpose()?.is_some() {
+            self.messages.note("some erased records were imported without comparing rows, so a new file that has their rows stores them again");
+        }
+        let others = OtherRecords::read(collection, keys)?;
+        if self.options.on_existing == OnExisting::Revise && !others.is_empty() {
+            return Err(Error::invalid(
+                "the collection has records with other keys, which these fields cannot revise; import into a new collection",
+            ));
+        }
+        Ok(others)
+    }
+
+    /// Notes that all files were read. They are complete unless something was rejected.
+    pub(super) fn conclude(
+        &mut self,
+        collection: &Collection,
+        identity: &Identity,
+        is_complete: bool,
+    ) -> Result<()> {
+        let Some(journal) = &identity.journal else { return Ok(()) };
+        journal.note_remaining();
+        if !is_complete {
+            self.messages.note("correct the file or the options, and import it again; its stored rows are not stored twice");
+        }
+        self.stored.update(collection, |profile| journal.enter(profile, is_complete))
+    }
+}
+
+/// HMAC-SHA-256 with the secret of a collection. Without the secret, nobody can test a guess of what was hashed.
+#[derive(Clone, Debug)]
+pub struct Hasher(hmac::Key);
+
+impl Hasher {
+    pub fn new(secret: &str) -> Self {
+        Hasher(hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes()))
+    }
+
+    /// The first 128 bits of the hash.
+    fn hash(&self, bytes: &[u8]) -> u128 {
+        let tag = hmac::sign(&self.0, bytes);
+        u128::from_be_bytes(*tag.as_ref().first_chunk().expect("SHA-256 has 32 bytes"))
+    }
+
+    /// 64 bits of the hash as text. They are enough to tell the files of one collection apart.
+    fn short(&self, bytes: &[u8]) -> String {
+        format!("{:016x}", self.hash(bytes) >> 64)
+    }
+}

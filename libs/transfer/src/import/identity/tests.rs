@@ -1,0 +1,177 @@
+//! No sequence of imports stores a row twice, and no repeat brings an erased row back.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use blockdb::{Db, EraseOptions, OnError, Record};
+use proptest::prelude::*;
+use proptest::test_runner::RngSeed;
+
+use super::*;
+use crate::{ColumnType, ImportOptions, ImportReport, Observer, import_files};
+
+struct Bank {
+    db: Db,
+    folder: tempfile::TempDir,
+}
+
+impl Bank {
+    fn new() -> Self {
+        Bank { db: Db::open(":memory:").unwrap(), folder: tempfile::tempdir().unwrap() }
+    }
+
+    #[allow(clippy::disallowed_methods, reason = "the input is a real file")]
+    fn import(&self, rows: &str, options: &ImportOptions) -> Result<ImportReport> {
+        let path = self.folder.path().join("statement.csv");
+        std::fs::write(&path, format!("text,amount\n{rows}")).unwrap();
+        import_files(&self.db, "bank", &[path], options)
+    }
+
+    fn records(&self) -> Vec<Record> {
+        self.db.collection("bank").scan(..).iter().unwrap().map(Result::unwrap).collect()
+    }
+
+    fn texts(&self) -> Vec<String> {
+        let mut texts: Vec<String> = self
+            .records()
+            .iter()
+            .map(|it| it.document.text("text").unwrap().unwrap().to_owned())
+            .collect();
+        texts.sort();
+        texts
+    }
+
+    fn erase(&self, text: &str) {
+        let record = self
+            .records()
+            .into_iter()
+            .find(|it| it.document.text("text").unwrap() == Some(text))
+            .unwrap();
+        let options = EraseOptions { reason: "on request".into(), ..Default::default() };
+        self.db.collection("bank").erase(&[&record.key], &options).unwrap();
+    }
+}
+
+/// Ends an import after some batches. Like a crash, this leaves no trace in the profile.
+#[derive(Debug)]
+struct Interruption(AtomicU64);
+
+impl Observer for Interruption {
+    fn committed(&self, _line: u64) -> Result<()> {
+        match self.0.fetch_sub(1, Ordering::Relaxed) {
+            0 => Err(Error::new(Code::Unavailable, "interrupted")),
+            _ => Ok(()),
+        }
+    }
+}
+
+fn skipping() -> ImportOptions {
+    ImportOptions { on_existing: OnExisting::Skip, ..Default::default() }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 48, rng_seed: RngSeed::Fixed(1), ..Default::default() })]
+
+    #[test]
+    fn interrupted_and_corrected_imports_store_each_row_once(
+        // Few values make equal rows. A row is broken until the attempt with its second number.
+        rows in prop::collection::vec((0..6_u8, prop_oneof![5 => Just(0), 1 => 1..6_usize]), 1..30),
+        attempts in prop::collection::vec((1..8_usize, 0..12_u64, any::<[bool; 3]>()), 5),
+    ) {
+        let bank = Bank::new();
+        let last = (1000, u64::MAX, [false; 3]);
+        let attempts = attempts.into_iter().chain([last]).enumerate();
+        let mut is_complete = false;
+        for (number, (batch, batches, [stops, is_text, has_moved])) in attempts {
+            let row = |(value, until): &(u8, usize)| match number < *until {
+                true => format!("t{value},{value}.50,broken\n"),
+                false => format!("t{value},{value}.50\n"),
+            };
+            let text = "\n".repeat(has_moved.into()) + &rows.iter().map(row).collect::<String>();
+            let options = ImportOptions {
+                batch,
+                on_error: if stops { OnError::Stop } else { OnError::Skip },
+                types: Vec::from_iter(is_text.then(|| ("amount".to_owned(), ColumnType::Text))),
+                acks: true,
+                observer: Some(Arc::new(Interruption(batches.into()))),
+                ..Default::default()
+            };
+            is_complete = bank.import(&text, &options).is_ok_and(|report| report.rejected == 0);
+            if is_complete {
+                break;
+            }
+        }
+        let mut expected: Vec<String> = rows.iter().map(|(value, _)| format!("t{value}")).collect();
+        expected.sort();
+        prop_assert!(is_complete);
+        prop_assert_eq!(bank.texts(), expected);
+    }
+}
+
+#[test]
+fn a_complete_file_is_stored_again_without_its_erased_rows() {
+    let bank = Bank::new();
+    bank.import("a,1\nb,2\n", &Default::default()).unwrap();
+    bank.erase("b");
+    let report = bank.import("a,1\nb,2\n", &Default::default()).unwrap();
+    assert!(report.notes.concat().contains("was imported before"), "{report:?}");
+    bank.import("a,1\nb,2\n", &skipping()).unwrap();
+    assert_eq!(bank.texts(), ["a", "a"]);
+}
+
+#[test]
+fn a_corrected_file_does_not_bring_an_erased_row_back() {
+    let bank = Bank::new();
+    let options = ImportOptions { on_error: OnError::Skip, ..Default::default() };
+    bank.import("a,1\nbroken\nb,2\nc,3\nd,4,4\n", &options).unwrap();
+    bank.erase("c");
+    bank.import("a,1\nb,2\nc,3\nd,4\n", &options).unwrap();
+    assert_eq!(bank.texts(), ["a", "b", "d"]);
+}
+
+#[test]
+fn overlapping_files_share_rows_and_equal_rows_of_one_file_stay() {
+    let bank = Bank::new();
+    bank.import("a,1.00\nb,2.00\n", &Default::default()).unwrap();
+    bank.import("b,2\nb,2\nc,3\nd,4\n", &skipping()).unwrap();
+    bank.erase("c");
+    bank.import("b,2\nb,2\nc,3\nd,4\ne,5\n", &Default::default()).unwrap();
+    assert_eq!(bank.texts(), ["a", "b", "b", "d", "e"]);
+}
+
+#[test]
+fn neither_a_changed_type_nor_an_erasure_lets_an_overlap_store_a_row_again() {
+    let bank = Bank::new();
+    bank.import("a,1.50\nb,2.50\n", &Default::default()).unwrap();
+    let overlap = "b,2.50\nc,3.00\nd,open\n";
+    assert_eq!(
+        bank.import(overlap, &ImportOptions { on_error: OnError::Skip, ..skipping() })
+            .unwrap()
+            .rejected,
+        1
+    );
+    let types = vec![("amount".to_owned(), ColumnType::Text)];
+    bank.import(overlap, &ImportOptions { types, ..skipping() }).unwrap();
+    bank.erase("b");
+    bank.import(overlap, &Default::default()).unwrap();
+    assert_eq!(bank.texts(), ["a", "c", "d"]);
+}
+
+#[test]
+fn a_key_of_several_fields_is_remembered_and_differs_between_collections() {
+    let keyed =
+        |fields: &str| ImportOptions { key_field: Some(fields.into()), ..Default::default() };
+    let [one, other] = [Bank::new(), Bank::new()].map(|bank| {
+        assert!(
+            bank.import("a,1\n", &keyed("text,amuont")).unwrap_err().detail().contains("amuont")
+        );
+        bank.import("a,1\na,2\n", &keyed("text,amount")).unwrap();
+        assert_eq!(
+            bank.import("a,2\n", &Default::default()).unwrap_err().code(),
+            Code::DuplicateKey
+        );
+        bank.records()
+    });
+    assert_eq!(one.len(), 2);
+    assert!(one.iter().all(|own| other.iter().all(|it| it.key[8..] != own.key[8..])));
+}

@@ -1,0 +1,71 @@
+//! The values of a row in a form that does not depend on the types of its columns, which a correction can change.
+
+use blockdb::{Object, Value};
+
+use crate::input::{Decimal, begins_with_date, is_placeholder, number, time};
+use crate::spreadsheet::text;
+
+/// Separates names and values. UTF-8 does not have this byte.
+const END: u8 = 0xFF;
+
+/// Which spellings count as the same value. Each kind includes the earlier ones.
+#[derive(Clone, Copy, PartialEq)]
+pub enum Sameness {
+    /// `7` and `"7"`, or `1200.5` and `"$1,200.50"`. The versions `"1.1"` and `"1.10"` differ.
+    Key,
+    /// All spellings of a number, and of a missing value.
+    Row,
+    /// Dates with the same numbers, because a spreadsheet rewrites them.
+    Edited,
+}
+
+/// The bytes that are hashed for these fields.
+pub fn spell(fields: &Object, sameness: Sameness) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    for (name, value) in fields.iter() {
+        let written = match value {
+            Value::String(text)
+                if sameness != Sameness::Key
+                    && (text.trim().is_empty() || is_placeholder(text.trim())) =>
+            {
+                continue;
+            }
+            Value::String(text) => meaning(text.trim(), sameness).unwrap_or_else(|| text.clone()),
+            other => plain(other),
+        };
+        bytes.extend([name.as_bytes(), &[END], written.as_bytes(), &[END]].concat());
+    }
+    bytes
+}
+
+/// A whole float is written like an integer.
+fn plain(value: &Value) -> String {
+    match value {
+        Value::Float(number) => number.to_string(),
+        other => text(other).into_owned(),
+    }
+}
+
+/// The spelling of a text that could also be stored with another type.
+fn meaning(text: &str, sameness: Sameness) -> Option<String> {
+    let amount = number::amount(text);
+    if let Some(found) = amount.read(Decimal::Point).or_else(|| amount.read(Decimal::Comma)) {
+        return number::value(&found.json)
+            .filter(|_| found.is_amount || sameness != Sameness::Key)
+            .map(|it| plain(&it));
+    }
+    if text.contains(':')
+        && let Ok(time) = time::parse(text)
+    {
+        return Some(time.to_string());
+    }
+    if sameness == Sameness::Edited && !text.contains(char::is_alphabetic) && begins_with_date(text)
+    {
+        let numbers =
+            text.split(|it: char| !it.is_ascii_digit()).filter_map(|it| it.parse::<u64>().ok());
+        let mut numbers: Vec<u64> = numbers.map(|it| it % 2000).filter(|it| *it > 0).collect();
+        numbers.sort_unstable();
+        return Some(format!("{numbers:?}"));
+    }
+    ["true", "false"].into_iter().find(|it| text.eq_ignore_ascii_case(it)).map(str::to_owned)
+}

@@ -1,0 +1,174 @@
+//! Decides about text with bytes that are invalid in UTF-8. A few of them are stray bytes, such as a client can write into a log.
+//! They are stored as `\xFC`. Many of them mean that the file is in a code page.
+
+use blockdb::{Error, Result};
+use encoding_rs::{BIG5, EUC_KR, GBK, SHIFT_JIS, UTF_8, WINDOWS_1250, WINDOWS_1251, WINDOWS_1252};
+
+use super::{Encoding, TableOptions};
+use crate::doubt::{Choice, Setting};
+
+/// The note about stray bytes.
+pub const ESCAPED_NOTE: &str = r"some bytes are not UTF-8, and are stored as text such as \xFC";
+/// So many invalid lines are not stray, if they are also one of so many lines.
+const MANY_LINES: usize = 20;
+/// The characters of an example in a question.
+const EXAMPLE_CHARS: usize = 24;
+
+/// The lines of a text.
+#[derive(Default)]
+struct Lines<'t> {
+    count: usize,
+    /// The number of valid lines that are not ASCII.
+    unicode: usize,
+    invalid: Vec<&'t [u8]>,
+    is_first_invalid: bool,
+}
+
+/// Whether a text has an invalid byte. A character at its end may be incomplete.
+fn is_invalid(text: &[u8]) -> bool {
+    std::str::from_utf8(text).is_err_and(|error| error.error_len().is_some())
+}
+
+impl<'t> Lines<'t> {
+    fn of(text: &'t [u8]) -> Self {
+        let mut lines = Lines::default();
+        for line in text.split_inclusive(|byte| b"\r\n".contains(byte)).filter(|it| it.len() > 1) {
+            if is_invalid(line) {
+                lines.is_first_invalid |= lines.count == 0;
+                lines.invalid.push(line);
+            } else if !line.is_ascii() {
+                lines.unicode += 1;
+            }
+            lines.count += 1;
+        }
+        lines
+    }
+
+    /// Whether the invalid lines are exceptions. Logs with a document in each line can have more of them.
+    fn are_stray(&self, is_log: bool) -> bool {
+        let invalid = self.invalid.len();
+        let is_rare = invalid * MANY_LINES < self.count;
+        match is_log {
+            true => invalid == 1 || is_rare || (invalid < MANY_LINES && invalid * 2 <= self.count),
+            false => !self.is_first_invalid && (invalid == 1 || is_rare),
+        }
+    }
+}
+
+/// The code page of an input that begins with `text`. Returns `None` for UTF-8, and a doubt if several are possible.
+pub fn detect(
+    text: &[u8],
+    is_json: bool,
+    has_ended: bool,
+    options: &TableOptions,
+) -> Result<Option<Encoding>> {
+    if !is_invalid(text) {
+        return Ok(None);
+    }
+    let lines = Lines::of(text);
+    let is_log = is_json
+        && text.split(|byte| *byte == b'\n').next().is_some_and(|it| it.trim_ascii().len() > 1);
+    let are_stray = lines.are_stray(is_log);
+    // Texts contain the other control characters: tabs, line ends, colours and the marks of text sequences.
+    if !is_json
+        && !are_stray
+        && text.iter().any(|byte| matches!(byte, 0..=8 | 14..=25 | 28 | 29 | 31))
+    {
+        return Err(Error::invalid(
+            "the input is a binary file in an unknown format, and not text",
+        ));
+    }
+    // A short line in an Asian code page can be valid UTF-8 by chance.
+    if lines.unicode * MANY_LINES >= lines.invalid.len() && (is_json || !lines.is_first_invalid) {
+        return Ok(None);
+    }
+    let remembered = options.remembered.encoding.as_deref().and_then(|it| Encoding::parse(it).ok());
+    if let Some(encoding) =
+        remembered.filter(|it| !it.is_utf8() || is_json || !lines.is_first_invalid)
+    {
+        return Ok(Some(encoding).filter(|it| !it.is_utf8()));
+    }
+    // If all other lines are ASCII, the code page changes none of them.
+    let is_harmless = lines.unicode == 0 && (has_ended || !are_stray);
+    if !is_json && is_harmless && is_western(&lines.invalid.concat()) {
+        return Ok(Some(Encoding(WINDOWS_1252)));
+    }
+    if let Some(encoding) = by_language(&lines).filter(|_| !is_json && !are_stray) {
+        return Ok(Some(encoding));
+    }
+    if are_stray {
+        return Ok(None);
+    }
+    Err(options
+        .doubts
+        .raise("the input is not UTF-8, but in a code page".to_owned(), choices(&lines)))
+}
+
+/// Whether most characters beyond ASCII are single ones, as in languages with Latin letters.
+fn is_latin(text: &[u8]) -> bool {
+    let runs = || text.split(u8::is_ascii).filter(|run| !run.is_empty());
+    runs().all(|run| run.len() <= 3)
+        && runs().filter(|run| run.len() == 1).count() * 2 > runs().count()
+}
+
+/// Whether windows-1252 is the only plausible reading: its characters are the same in Central Europe, or prove the West.
+fn is_western(text: &[u8]) -> bool {
+    let decoded = WINDOWS_1252.decode_without_bom_handling(text).0;
+    let has_pounds = text.windows(2).any(|pair| pair[0] == 0xA3 && pair[1].is_ascii_digit());
+    let is_proven = has_pounds || decoded.contains(['à', 'å', 'Å']) || decoded.contains("ão");
+    let is_usual = |it: char| {
+        it.is_ascii()
+            || "äöüÄÖÜßáéíóúÁÉÍÓÚâîôëçÇ€°§´®–‘’“”\u{A0}".contains(it)
+            || (is_proven && "£àèêòùûïåæøãõñÀÈÊÅÆØÃÕÑºª".contains(it))
+    };
+    is_latin(text) && decoded.chars().all(is_usual)
+}
+
+/// The code page in which the first lines have a usual heading of statements. These bytes mean nothing in the others.
+fn by_language(lines: &Lines<'_>) -> Option<Encoding> {
+    let text = lines.invalid[..lines.invalid.len().min(2 * MANY_LINES)].concat();
+    let headings = [
+        (GBK, "日期 时间 金额"),
+        (SHIFT_JIS, "日付 金額 残高 利用日"),
+        (BIG5, "日期 金額"),
+        (EUC_KR, "거래일 금액 잔액"),
+        (WINDOWS_1251, "Дата Сумма"),
+        (WINDOWS_1250, "Částka částka účtu Měna księgowania Tytuł"),
+    ];
+    headings.into_iter().find_map(|(encoding, words)| {
+        let decoded = encoding.decode_without_bom_handling_and_without_replacement(&text)?;
+        words.split(' ').any(|word| decoded.contains(word)).then_some(Encoding(encoding))
+    })
+}
+
+/// The common code pages that can read the lines, each with an example.
+fn choices(lines: &Lines<'_>) -> Vec<Choice> {
+    let text = lines.invalid[..lines.invalid.len().min(MANY_LINES)].concat();
+    let candidates = match is_latin(&text) {
+        true => vec![WINDOWS_1252, WINDOWS_1250],
+        false => vec![GBK, SHIFT_JIS, EUC_KR, BIG5, WINDOWS_1251, WINDOWS_1252, WINDOWS_1250],
+    };
+    let choice = |encoding: &'static encoding_rs::Encoding| {
+        let decoded = encoding.decode_without_bom_handling_and_without_replacement(&text)?;
+        let words = decoded.split(|it: char| it.is_ascii() && !it.is_ascii_alphabetic());
+        let words: Vec<&str> = words.filter(|word| !word.is_ascii()).take(EXAMPLE_CHARS).collect();
+        let example: String = words.join(" ").chars().take(EXAMPLE_CHARS).collect();
+        Some(Choice::new(
+            format!("it contains {example:?}"),
+            [Setting::Encoding(Encoding(encoding))],
+        ))
+    };
+    let escaping = Choice::new(r"store such bytes as \xFC", [Setting::Encoding(Encoding(UTF_8))]);
+    candidates.into_iter().filter_map(choice).chain([escaping]).collect()
+}
+
+/// Replaces each invalid byte by `backslash`, `x` and its digits. Returns `None` if the text has none.
+pub fn escape_invalid(text: &[u8], backslash: &str) -> Option<String> {
+    std::str::from_utf8(text).err()?;
+    let mut escaped = String::with_capacity(text.len());
+    for chunk in text.utf8_chunks() {
+        escaped.push_str(chunk.valid());
+        escaped.extend(chunk.invalid().iter().map(|byte| format!("{backslash}x{byte:02X}")));
+    }
+    Some(escaped)
+}

@@ -1,0 +1,109 @@
+//! Finds where the table of a statement begins. Banks write the account, the period and balances above the header, or no header.
+
+use super::header::ROWS_COMPARED;
+use super::rows::{Dialect, Sample, TextRow};
+use super::values::{begins_with_date, is_value};
+
+/// Number of rows below a header that are compared with it.
+const ROWS_BELOW: usize = 10;
+/// A row above the header can have a label and the two dates of a period. With more cells, it looks like a record.
+const LABELLED_CELLS_MAX: usize = 3;
+/// More records above a header are another table, which must not be left out.
+const RECORDS_ABOVE_MAX: usize = 2;
+
+/// The beginning of a table.
+#[derive(Clone, Copy)]
+pub struct Start {
+    pub separator: u8,
+    /// The line of the header, or of the first row if there is none.
+    pub line: u64,
+    /// The number of names, or of fields if there is no header.
+    pub columns: usize,
+    pub has_header: bool,
+    /// Whether lines with text are above it.
+    pub has_preamble: bool,
+}
+
+fn has_value(row: &TextRow) -> bool {
+    row.cells.iter().any(|cell| is_value(cell))
+}
+
+fn has_date(row: &TextRow) -> bool {
+    row.cells.iter().any(|cell| begins_with_date(cell))
+}
+
+/// The beginning with the one of `separators` that gives most columns. Returns `None` if it is not evident.
+pub fn find(sample: Sample<'_>, dialect: Dialect, separators: &[u8]) -> Option<Start> {
+    let start = |separator: &u8| {
+        let dialect = Dialect { separator: *separator, ..dialect };
+        let end_line = sample.line + ROWS_COMPARED as u64;
+        let length = sample.rows(dialect).take_while(|row| row.line < end_line).last()?.next;
+        let rows: Vec<TextRow> =
+            Sample { text: &sample.text[..length], ..sample }.cells(dialect).collect();
+        let header = header(&rows);
+        let at = header.or_else(|| first_record(&rows))?;
+        let columns = if header.is_some() { rows[at].filled() } else { rows[at].cells.len() };
+        // A line with wrong quotes could be the header.
+        let has_mistake = sample
+            .rows(dialect)
+            .take_while(|row| row.line < rows[at].line)
+            .any(|row| row.mistake.is_some());
+        (header.is_some() || !has_mistake).then_some(Start {
+            separator: *separator,
+            line: rows[at].line,
+            columns,
+            has_header: header.is_some(),
+            has_preamble: at > 0,
+        })
+    };
+    let mut found: Vec<Start> = separators.iter().filter_map(start).collect();
+    let rank = |start: &Start| (start.has_header, start.columns);
+    found.sort_by_key(rank);
+    found.pop().filter(|best| found.last().is_none_or(|second| rank(second) < rank(best)))
+}
+
+/// The place of the header: the row with most names and no value, if rows with values follow, and those above are different.
+fn header(rows: &[TextRow]) -> Option<usize> {
+    let (at, header) = rows
+        .iter()
+        .enumerate()
+        .rev()
+        .filter(|(_, row)| !has_value(row))
+        .max_by_key(|(_, row)| row.filled())?;
+    let names = header.filled();
+    let below: Vec<&TextRow> =
+        rows[at + 1..].iter().filter(|row| row.filled() > 1).take(ROWS_BELOW).collect();
+    let fits = |row: &&&TextRow| {
+        (names..=header.cells.len() + 1).contains(&row.cells.len()) && has_value(row)
+    };
+    let is_dated = below.first().is_some_and(|row| fits(&row) && has_date(row));
+    let is_followed = is_dated || below.iter().filter(fits).count() * 2 > below.len();
+    let is_different = |row: &TextRow| match has_value(row) {
+        _ if row.cells.len() != header.cells.len() => true,
+        true => row.filled() < names || !is_value(&row.cells[0]) && is_dated && has_value(&rows[0]),
+        false => row.filled() * 3 <= names * 2,
+    };
+    let is_record = |row: &&TextRow| {
+        begins_with_date(&row.cells[0]) || (row.filled() > LABELLED_CELLS_MAX && has_date(row))
+    };
+    let above = &rows[..at];
+    // Without dates, only a few lines are taken for a preamble, because records cannot be recognised.
+    let records = above
+        .iter()
+        .filter(|row| is_record(row) || (!below.iter().any(|it| has_date(it)) && has_value(row)))
+        .count();
+    (names > 1 && is_followed && records <= RECORDS_ABOVE_MAX && above.iter().all(is_different))
+        .then_some(at)
+}
+
+/// The place of the first row, if it has a date and a number where the rows below have them. Only titles can be above it.
+fn first_record(rows: &[TextRow]) -> Option<usize> {
+    let at = rows.iter().position(|row| row.filled() > 1)?;
+    let first = &rows[at].cells;
+    let date = first.iter().position(|cell| begins_with_date(cell))?;
+    let is_alike =
+        |row: &&TextRow| row.cells.len() == first.len() && begins_with_date(&row.cells[date]);
+    let has_number = first.iter().any(|cell| is_value(cell) && !begins_with_date(cell));
+    (first.len() > 2 && has_number && rows.iter().filter(is_alike).count() * 2 > rows.len())
+        .then_some(at)
+}

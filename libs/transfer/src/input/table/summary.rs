@@ -1,0 +1,190 @@
+//! Recognises the rows of a table that are not records: totals, and remarks below the last row. In a table with a column of
+//! dates, they have no date. In other tables, only a last row that is called a total counts.
+
+use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::header::ROWS_COMPARED;
+use super::number::{self, Decimal};
+use super::rows::{Dialect, Fields, Row, Sample, Splitter};
+use super::types::is_placeholder;
+use super::values::{begins_with_date, is_value};
+
+/// Number of rows at the end of a table that can be its footer.
+pub const FOOTER_ROWS_MAX: usize = 32;
+/// Words for a total in common languages.
+const TOTALS: &str = "total totals subtotal sum gesamt gesamtsumme gesamtbetrag summe zwischensumme somme totale somma suma summa \
+    totaal totalt totaux razem celkem итого 合計 合计 总计 合计金额 합계";
+/// Words for a balance. Without a column of dates, such a row can be data.
+const BALANCES: &str = "balance saldo solde kontostand anfangssaldo endsaldo";
+/// Other words of such labels.
+const QUALIFIERS: &str = "grand sub account transactions amount opening closing beginning ending final initial alter neuer";
+
+/// The rows of a table that are left out.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Summaries {
+    /// The first column in which most rows have a date.
+    pub date_column: Option<usize>,
+    /// Hashes of the rows of the footer. Line numbers would be wrong after the file has grown.
+    footer: Vec<u64>,
+}
+
+fn words(label: &str) -> impl Iterator<Item = String> {
+    label.split(|it: char| !it.is_alphanumeric()).filter(|it| !it.is_empty()).map(str::to_lowercase)
+}
+
+fn is_in(lists: &[&str], word: &str) -> bool {
+    lists.iter().flat_map(|list| list.split(' ')).any(|it| it == word)
+}
+
+/// Whether a label has one of these words, and no other meaning. `Total Energies` is a name.
+fn is_label(label: &str, lists: &[&str]) -> bool {
+    words(label).any(|it| is_in(lists, &it))
+        && words(label).all(|it| is_in(lists, &it) || is_in(&[QUALIFIERS], &it))
+}
+
+fn filled(cells: &[String]) -> Vec<&str> {
+    cells.iter().map(String::as_str).filter(|it| !it.is_empty() && !is_placeholder(it)).collect()
+}
+
+impl Summaries {
+    /// Looks for the column of dates in the first `rows`.
+    pub fn begin(rows: Sample<'_>, dialect: Dialect, columns: usize) -> Self {
+        let first: Vec<_> = rows
+            .cells(dialect)
+            .take(ROWS_COMPARED)
+            .filter(|row| row.cells.len() >= columns && row.filled() > 1)
+            .collect();
+        let has_dates = |place: &usize| {
+            let dates = first.iter().filter(|row| begins_with_date(&row.cells[*place])).count();
+            dates > 0 && dates * 2 >= first.len()
+        };
+        Summaries { date_column: (0..columns).find(has_dates), footer: Vec::new() }
+    }
+
+    /// Whether a row is left out.
+    pub fn has(&self, row: &[u8], fields: &Fields) -> bool {
+        self.is_subtotal(fields) || (!self.footer.is_empty() && self.footer.contains(&xxh3_64(row)))
+    }
+
+    /// Whether a row anywhere in the table has the label of a total instead of a date.
+    fn is_subtotal(&self, fields: &Fields) -> bool {
+        let Some(place) = self.date_column else { return false };
+        let date = fields.get(place).unwrap_or_default();
+        if date.first().is_some_and(u8::is_ascii_digit) {
+            return false;
+        }
+        let lists = [TOTALS, BALANCES];
+        let date = String::from_utf8_lossy(date);
+        if !date.trim().is_empty() && !is_placeholder(date.trim()) {
+            // Banks put headings such as `Posted Transactions` between the rows.
+            let is_heading = fields.filled() == 1 && words(&date).any(|it| it == "transactions");
+            return is_heading
+                || words(&date).next().is_some_and(|it| is_in(&lists, &it))
+                || is_label(&date, &lists);
+        }
+        let cells = fields.texts();
+        let filled = filled(&cells);
+        filled.split_first().is_some_and(|(label, rest)| {
+            is_label(label, &lists) && rest.iter().all(|it| is_value(it) && !begins_with_date(it))
+        })
+    }
+
+    /// Finds the footer among the `last` rows of a table that begins with `table`.
+    pub fn find_footer(
+        &mut self,
+        last: &[Row<'_>],
+        table: Sample<'_>,
+        dialect: Dialect,
+        columns: usize,
+    ) {
+        let mut splitter = Splitter::new(dialect);
+        let rows: Vec<Option<Vec<String>>> = last
+            .iter()
+            .map(|row| {
+                (row.mistake.is_none() && splitter.split(row.text).is_ok())
+                    .then(|| splitter.fields.texts())
+            })
+            .collect();
+        let is_blank = |cells: &Option<Vec<String>>| {
+            cells.as_ref().is_some_and(|it| it.iter().all(String::is_empty))
+        };
+        let mut footer = Vec::new();
+        for (at, row) in last.iter().enumerate().rev().filter(|(at, _)| !is_blank(&rows[*at])) {
+            let Some(cells) = &rows[at] else { break };
+            let is_footer = match self.date_column {
+                Some(place) => {
+                    let is_dated = |cells: &&Option<Vec<String>>| {
+                        cells
+                            .as_ref()
+                            .and_then(|it| it.get(place))
+                            .is_some_and(|it| begins_with_date(it))
+                    };
+                    let is_apart =
+                        rows[..at].iter().rev().take_while(|it| !is_dated(it)).any(is_blank);
+                    let is_called_total = cells.iter().any(|it| is_label(it, &[TOTALS]));
+                    is_remark(cells, place, columns, is_apart)
+                        || (is_called_total && has_sum(cells, row.line, table, dialect))
+                }
+                None => {
+                    let filled = filled(cells);
+                    filled.first().is_some_and(|label| is_label(label, &[TOTALS]))
+                        && (filled.len() < columns || has_sum(cells, row.line, table, dialect))
+                }
+            };
+            if !is_footer {
+                // Only rows that follow a record are a footer.
+                self.footer = footer;
+                return;
+            }
+            footer.push(xxh3_64(row.text));
+        }
+    }
+}
+
+/// Whether a row below the last one with a date in the column `place` is not a record. A row that was cut off is a record, and
+/// is rejected. `is_apart` is true after an empty row.
+fn is_remark(cells: &[String], place: usize, columns: usize, is_apart: bool) -> bool {
+    let filled = filled(cells);
+    let date = cells.get(place).map_or("", String::as_str);
+    let Some(first) = filled.first() else { return true };
+    let lists = [TOTALS, BALANCES];
+    if begins_with_date(date) {
+        return false;
+    }
+    if is_label(first, &lists) || words(date).any(|it| is_in(&lists, &it)) {
+        return true;
+    }
+    if cells.len() != columns {
+        return is_apart
+            || (!is_value(first)
+                && (first.ends_with(':') || (filled.len() == 1 && first.contains(' '))));
+    }
+    // A record that only lacks its date begins with an id or a name, or has a description before its amount.
+    let has_only_sums = date.is_empty()
+        && cells[0].is_empty()
+        && is_value(first)
+        && !begins_with_date(first)
+        && filled.len() * 2 <= columns;
+    let is_sentence = filled.len() == 1 && !is_value(first) && (place == 0 || is_apart);
+    has_only_sums || (is_sentence && columns > 2)
+}
+
+/// Whether a cell of the row in `line` is the sum of at least two cells above it.
+fn has_sum(cells: &[String], line: u64, table: Sample<'_>, dialect: Dialect) -> bool {
+    [Decimal::Point, Decimal::Comma].into_iter().any(|decimal| {
+        let read = |cell: &String| number::amount(cell).read(decimal)?.json.parse::<f64>().ok();
+        let mut sums = vec![0.0; cells.len()];
+        let mut count = 0;
+        for row in table.cells(dialect).take_while(|row| row.line < line) {
+            sums.iter_mut()
+                .zip(&row.cells)
+                .for_each(|(sum, cell)| *sum += read(cell).unwrap_or(0.0));
+            count += 1;
+        }
+        count > 1
+            && cells.iter().zip(sums).any(|(cell, sum)| {
+                read(cell).is_some_and(|it| it != 0.0 && (it - sum).abs() < 0.005)
+            })
+    })
+}

@@ -1,0 +1,156 @@
+//! How the records of a collection are shown in a terminal, in CSV and in the console: the event time as a time, the fields in the
+//! order of their files, and amounts with their decimals.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use blockdb::hosting::collections::{EventTime, FieldPath, Reached, Reading};
+use blockdb::{Code, Collection, Object, Record, Result, Value};
+use jiff::tz::{TimeZone, TimeZoneDatabase};
+use serde::Serialize;
+
+use crate::event_time::Candidates;
+use crate::profile::{Profile, StoredProfile};
+pub use crate::spreadsheet::headings::EVENT_TIME;
+use crate::spreadsheet::text;
+
+/// The newest records in which times are looked for.
+const RECORDS_EXAMINED: u64 = 50;
+/// Events that are stored an hour after they happened were imported.
+const LATE_US: i64 = 3_600_000_000;
+/// A float has no more significant decimals.
+const DECIMALS_MAX: usize = 17;
+
+/// The way to show the records of one collection.
+#[derive(Clone, Debug, Default)]
+pub struct Presentation {
+    time: Option<Arc<EventTime>>,
+    zone: Option<TimeZone>,
+    order: Vec<String>,
+    decimals: BTreeMap<String, usize>,
+}
+
+/// A [`Presentation`] for the console. Fields are named by their paths.
+#[derive(Debug, Serialize)]
+pub struct Layout {
+    /// The event time, or else the likeliest time of imported events.
+    pub time_field: Option<String>,
+    /// The zone in which times are shown.
+    pub time_zone: String,
+    /// The fields that queries can read as times.
+    pub times: Vec<String>,
+    /// The top-level fields, in the order of their files.
+    pub order: Vec<String>,
+    /// The number of decimals of amounts.
+    pub decimals: BTreeMap<String, usize>,
+}
+
+impl Presentation {
+    /// Reads the settings and the import profile. Records can also be shown without a profile that this version can read.
+    pub fn of(collection: &Collection) -> Result<Self> {
+        let time = crate::period::event_time(collection)?;
+        let zone = time.as_ref().and_then(|it| TimeZoneDatabase::bundled().get(it.zone()?).ok());
+        let Profile { order, mut decimals, .. } = match StoredProfile::read(collection) {
+            Err(error) if matches!(error.code(), Code::Unsupported | Code::PermissionDenied) => {
+                Profile::default()
+            }
+            stored => stored?.profile,
+        };
+        decimals.retain(|_, count| *count <= DECIMALS_MAX);
+        Ok(Presentation { time, zone, order, decimals })
+    }
+
+    /// The field with the event time.
+    pub fn time_field(&self) -> Option<&FieldPath> {
+        self.time.as_ref().map(|time| time.field())
+    }
+
+    /// The name of the collection's zone.
+    pub fn zone(&self) -> &str {
+        self.time.as_ref().and_then(|time| time.zone()).unwrap_or("UTC")
+    }
+
+    /// A value of `field` as a time in the collection's zone, such as `2026-03-04 09:30:00+01:00`. A day has no time of day.
+    pub fn time(&self, field: &str, value: &Value) -> Option<String> {
+        let own = self.time.clone().filter(|time| time.field().as_str() == field);
+        let time = own.or_else(|| EventTime::new(field, None, None).ok().map(Arc::new))?;
+        let moment = jiff::Timestamp::from_microsecond(time.read(value)?.micros()).ok()?;
+        let is_day = time.is_day(value);
+        let zone =
+            self.zone.clone().filter(|_| !is_day || time.zone().is_some()).unwrap_or(TimeZone::UTC);
+        let local = zone.to_datetime(moment);
+        Some(match is_day {
+            true => local.date().to_string(),
+            false => {
+                moment.display_with_offset(zone.to_offset(moment)).to_string().replace('T', " ")
+            }
+        })
+    }
+
+    /// The event time of a document, see [`Presentation::time`].
+    pub fn event_time(&self, document: &Object) -> Option<String> {
+        let field = self.time_field()?;
+        self.time(field.as_str(), &Reached::in_object(document, field).into_value())
+    }
+
+    /// The place of a top-level field in its files. Other fields come last.
+    pub fn place(&self, name: &str) -> usize {
+        self.order.iter().position(|it| it == name).unwrap_or(usize::MAX)
+    }
+
+    /// A float of the column `field` with the decimals of its files. Returns `None` if that adds no zeros.
+    pub fn amount(&self, field: &str, value: &Value) -> Option<String> {
+        let Value::Float(_) = value else { return None };
+        let wanted =
+            self.decimals.get(field).or_else(|| self.decimals.get(&field.replace('\\', "")))?;
+        let digits = text(value);
+        let (_, decimals) = digits.split_once('.').filter(|_| !digits.contains('e'))?;
+        (decimals.len() < *wanted)
+            .then(|| format!("{digits}{}", "0".repeat(wanted - decimals.len())))
+    }
+
+    /// Stops adding zeros in the columns where `document` has more decimals. An import takes 1.10 next to 1.125 for a version.
+    pub(crate) fn fit(&mut self, document: &Object) {
+        self.decimals.retain(|name, count| match document.get(name) {
+            Some(value @ Value::Float(_)) => {
+                text(value).split_once('.').is_some_and(|it| it.1.len() <= *count)
+            }
+            _ => true,
+        });
+    }
+
+    /// Adds the times in the newest records.
+    pub fn layout(&self, collection: &Collection) -> Result<Layout> {
+        let records =
+            collection.find(Object::new())?.sort("-$seq")?.limit(RECORDS_EXAMINED).all()?;
+        let documents: Vec<Object> =
+            records.iter().map(|it| it.document.try_to_object()).collect::<Result<_>>()?;
+        let mut time_field = self.time_field().map(|it| it.as_str().to_owned());
+        let mut times = Vec::from_iter(time_field.clone());
+        for guess in Candidates::of(&documents).guesses(&[], None) {
+            let field = guess?.field;
+            // Without settings, queries read only times that are the same moment in every zone.
+            let read = |record: &Record| {
+                Reading::Time.read(&record.document.get(&field).ok()??).as_timestamp()
+            };
+            if times.contains(&field) || !records.iter().any(|it| read(it).is_some()) {
+                continue;
+            }
+            let is_late = |record: &Record| {
+                read(record).is_none_or(|it| record.timestamp.micros() - it.micros() >= LATE_US)
+            };
+            if times.is_empty() && records.iter().all(is_late) {
+                time_field = Some(field.clone());
+            }
+            times.push(field);
+        }
+        let path = |name: &String| FieldPath::from_names(&[name]).as_str().to_owned();
+        Ok(Layout {
+            time_field,
+            time_zone: self.zone().to_owned(),
+            times,
+            order: self.order.iter().map(path).collect(),
+            decimals: self.decimals.iter().map(|(name, count)| (path(name), *count)).collect(),
+        })
+    }
+}
