@@ -1,11 +1,12 @@
 // Awkward documents and questions, on a server without tokens.
 
 import assert from 'node:assert/strict'
-import { readFileSync } from 'node:fs'
+import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, afterEach, before, test } from 'node:test'
 import {
   assertAccessible,
+  blockdb,
   download,
   finish,
   open,
@@ -250,13 +251,37 @@ test('an imported log opens on its own days, with when, who and what, and all it
   )
   await ask(page, { collection: 'trail', from: '2023-07-10', to: '2023-07-11' })
   await counts(page, '120 records')
-  assert.deepEqual((await page.locator('.results th').allTextContents()).slice(2), [
-    ...['eventTime', 'userIdentity.userName', 'eventName'],
+  assert.deepEqual((await page.locator('.results th').allTextContents()).slice(0, 7), [
+    ...['eventTime (UTC)', 'Key', 'userIdentity.userName', 'eventName'],
     ...['a', 'b', 'c'],
   ])
-  assert.match((await cells(page, 'eventTime'))[0], /T23:00/)
+  assert.equal((await cells(page, 'eventTime (UTC)'))[0], '2023-07-10 23:00:00')
   await page.getByLabel('Find a field').fill('rare')
   await field('rareField').waitFor()
+})
+
+test('a statement has its own columns and decimals, and ranges and bars use its zone', async () => {
+  const file = join(temporaryFolder(), 'statement.csv')
+  const rows = [
+    '28.02.2026;a;1,00',
+    '01.03.2026;b;-1.400,00',
+    '31.03.2026;c;2,50',
+    '01.04.2026;d;3,00',
+  ]
+  writeFileSync(file, ['Tag;Verwendung;Betrag', ...rows].join('\n'))
+  blockdb('--db', server.url, 'import', 'bank', file, '--time-zone', 'Europe/Berlin')
+  await page.reload()
+  await ask(page, { collection: 'bank', from: '2026-03-01', to: '2026-04-01' })
+  await counts(page, '2 records')
+  const headings = await page.locator('.results th').allTextContents()
+  assert.deepEqual(headings, ['Tag (Europe/Berlin)', 'Key', 'Verwendung', 'Betrag'])
+  assert.deepEqual(await cells(page, headings[0]), ['2026-03-31', '2026-03-01'])
+  assert.deepEqual(await cells(page, 'Betrag'), ['2.50', '-1400.00'])
+  await page.getByRole('slider').press('Home')
+  await page.getByText(/^2026-03-01 00:00 to .*: 1 record/).waitFor()
+  await page.getByRole('slider').press('Enter')
+  await counts(page, '1 record')
+  assert.deepEqual(await cells(page, 'Verwendung'), ['b'])
 })
 
 test('a filter that finds nothing names the cause', async () => {

@@ -11,6 +11,8 @@ export interface StoredRecord {
   transaction?: string
   actor?: string
   document: JsonObject
+  /** The time of the question in the collection's zone. The console adds it. */
+  eventTime?: string | null
 }
 
 export interface Page {
@@ -36,6 +38,16 @@ export interface KnownFields {
   records: number
   complete: boolean
   fields: KnownField[]
+}
+
+/** How the records of a collection are shown. */
+export interface Presentation {
+  time_field: string | null
+  time_zone: string
+  /** The fields that can be the time of a question. */
+  times: string[]
+  order: string[]
+  decimals: Record<string, number>
 }
 
 export interface Collection {

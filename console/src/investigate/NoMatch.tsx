@@ -8,6 +8,7 @@ import { Text } from '../ui/Text'
 import { fieldsIn } from './question/conditions'
 import { fieldsOf, labelOf } from './question/fields'
 import { searchesIn } from './question/hits'
+import { timeField } from './question/question'
 import type { Source } from './Source'
 import { type Answer, type Inquiry, useDetail } from './useAnswer'
 
@@ -84,6 +85,7 @@ function keyOf(filter: JsonObject): string | undefined {
 
 export function NoMatch({ inquiry, answer }: { inquiry: Inquiry; answer: Answer }): JSX.Element {
   const { name, records, last_changed_at } = answer.collection
+  const { question } = inquiry
   const isEmpty = records === 0
   const key = keyOf(answer.selection.filter)
   const removals = <Removals collection={name} recordKey={key} version={last_changed_at} />
@@ -103,6 +105,12 @@ export function NoMatch({ inquiry, answer }: { inquiry: Inquiry; answer: Answer 
     <Empty title="No records match">
       {removals}
       {notes.error && <Failure error={notes.error} retry={notes.reload} />}
+      {(question.from || question.to) && !timeField(question) && (
+        <p>
+          The range is that of the commit time, at which records were stored. For the time of the
+          events, configure the collection's <code>time_field</code>.
+        </p>
+      )}
       {notes.value?.length === 0 && <p>Remove a condition, or choose a longer time range.</p>}
       {notes.value?.map(note => (
         <Notice key={note} tone="warn">

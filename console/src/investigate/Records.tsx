@@ -11,6 +11,7 @@ import { Text, visible } from '../ui/Text'
 import { flatten, isMostly, labelOf, sortTarget } from './question/fields'
 import { Hits } from './question/hits'
 import { type Ask, linkTo, type Question, timeField, timeTarget } from './question/question'
+import { toClock } from './question/zone'
 import { type Narrow, Tree, ValueButton } from './Value'
 
 interface Props {
@@ -18,6 +19,7 @@ interface Props {
   records: StoredRecord[]
   columns: string[]
   known: KnownFields | undefined
+  decimals: Map<string, number>
   /** The first field of the sort. */
   sort: string
   ask: Ask
@@ -25,7 +27,9 @@ interface Props {
 }
 
 function Opener({ question, record }: { question: Question; record: StoredRecord }): JSX.Element {
-  const time = formatTime(record.timestamp)
+  const time = timeField(question)
+    ? (record.eventTime?.slice(0, 'YYYY-MM-DD hh:mm:ss'.length) ?? 'No time')
+    : formatTime(toClock(Date.parse(record.timestamp), question.zone))
   return (
     <a
       class="opener"
@@ -103,7 +107,11 @@ export function RecordTable(props: Props): JSX.Element {
     <Table label="Table of records">
       <thead>
         <tr>
-          <Heading {...props} name="Stored (UTC)" target="$seq" />
+          <Heading
+            {...props}
+            name={`${labelOf(timeField(question)) || 'Stored'} (${question.zone})`}
+            target={timeField(question) ? timeTarget(question) : '$seq'}
+          />
           <Heading {...props} name="Key" target="$key" />
           {hasHits && <th scope="col">Found in</th>}
           {columns.map(path => (
@@ -159,7 +167,12 @@ export function RecordTable(props: Props): JSX.Element {
                 return (
                   <td key={path} class={align(path)}>
                     {value !== undefined && (
-                      <ValueButton {...{ path, value, narrow }} tabIndex={-1} startsAtHit />
+                      <ValueButton
+                        {...{ path, value, narrow }}
+                        decimals={props.decimals.get(path)}
+                        tabIndex={-1}
+                        startsAtHit
+                      />
                     )}
                   </td>
                 )

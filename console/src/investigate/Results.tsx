@@ -8,7 +8,7 @@ import { Empty, Failure, Notice, Segments, Spinner } from '../ui/parts'
 import { Text } from '../ui/Text'
 import { type Load, useLoad } from '../ui/useLoad'
 import { NoMatch } from './NoMatch'
-import type { Ask } from './question/question'
+import { type Ask, timeField } from './question/question'
 import { RecordList, RecordTable } from './Records'
 import { useSaving } from './Saving'
 import type { Answer, Inquiry } from './useAnswer'
@@ -24,6 +24,7 @@ interface Props {
   isBusy: boolean
   columns: string[]
   known: KnownFields | undefined
+  decimals: Map<string, number>
   leftOut: LeftOut[]
   ask: Ask
   narrow: Narrow
@@ -122,7 +123,12 @@ function Pages(props: Props & { answer: Answer }): JSX.Element {
           before.next_cursor ?? undefined,
           signal,
         )
-        return { ...next, records: [...before.records, ...next.records] }
+        const { records } = await inquiry.source.withTimes(
+          next,
+          timeField(inquiry.question),
+          signal,
+        )
+        return { ...next, records: [...before.records, ...records] }
       }),
     [before],
     { work: inquiry.work },

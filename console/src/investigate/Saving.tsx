@@ -36,8 +36,11 @@ export function useSaving(
         const name = `${source.name}.${format}`
         // An export is always in the order of storing.
         const { columns } = inquiry.question
+        const time = answer.collection.settings.time_field ? ['$event_time'] : []
         const fields =
-          format === 'csv' && columns.length > 0 ? ['$key', '$time', ...columns] : undefined
+          format === 'csv' && columns.length > 0
+            ? [...time, '$key', '$time', ...columns]
+            : undefined
         const call = {
           body: { ...answer.selection, fields },
           query: { format },

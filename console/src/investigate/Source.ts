@@ -3,7 +3,15 @@
 import { type Client, collectionPath } from '../api/client'
 import type { Json, JsonObject } from '../api/json'
 import { may, type Permission, type Session } from '../api/session'
-import type { Collection, KnownFields, LeftOut, Page, StoredRecord } from '../api/types'
+import type {
+  Collection,
+  KnownFields,
+  LeftOut,
+  Page,
+  Presentation,
+  StoredRecord,
+} from '../api/types'
+import { flatten, labelOf } from './question/fields'
 import type { Selection } from './question/question'
 
 export const PAGE_RECORDS = 50
@@ -60,6 +68,24 @@ export class Source {
 
   fields(signal: AbortSignal): Promise<KnownFields> {
     return this.client.json(this.path('fields'), { signal })
+  }
+
+  presentation(signal: AbortSignal): Promise<Presentation> {
+    return this.client.json(this.path('layout'), { signal })
+  }
+
+  /** Gives each record of a page the time in `field`, which only the server can read in every notation. */
+  async withTimes(page: Page, field: string, signal: AbortSignal): Promise<Page> {
+    if (!field || page.records.length === 0) return page
+    // A setting can name a field `a.b` without the backslash.
+    const valueIn = (record: StoredRecord) =>
+      [...flatten(record.document)].find(([path]) => labelOf(path) === labelOf(field))?.[1] ?? null
+    const body = { field, values: page.records.map(valueIn) }
+    const { times } = await this.client.json<{ times: (string | null)[] }>(this.path('times'), {
+      body,
+      signal,
+    })
+    return { ...page, records: page.records.map((it, at) => ({ ...it, eventTime: times[at] })) }
   }
 
   translate(query: string, signal: AbortSignal): Promise<Translation> {

@@ -22,11 +22,19 @@ interface ValueProps {
   lengthMax?: number
   /** Puts quotes around every text. Otherwise only texts that look like another type have them. */
   isQuoted?: boolean
+  /** A number with fewer decimals gets zeros. */
+  decimals?: number
   hits?: RegExp
   startsAtHit?: boolean
 }
 
-export function Value({ value, lengthMax = 120, isQuoted, ...marks }: ValueProps): JSX.Element {
+export function Value({
+  value,
+  lengthMax = 120,
+  isQuoted,
+  decimals = 0,
+  ...marks
+}: ValueProps): JSX.Element {
   if (typeof value === 'string') {
     const isAmbiguous = /^(|null|true|false|-?\d+(\.\d+)?|[\s"[{].*|.*\s)$/s.test(
       value.slice(0, 200),
@@ -39,7 +47,8 @@ export function Value({ value, lengthMax = 120, isQuoted, ...marks }: ValueProps
       />
     )
   }
-  const text = tagged(value, '$timestamp') ?? JSON.stringify(value)
+  const written = tagged(value, '$timestamp') ?? JSON.stringify(value)
+  const text = written.replace(/(?<=^-?\d+\.)\d+$/, digits => digits.padEnd(decimals, '0'))
   return (
     <span class={value === null ? 'literal muted' : 'literal'}>
       <Text text={text} lengthMax={lengthMax} {...marks} />
@@ -50,7 +59,7 @@ export function Value({ value, lengthMax = 120, isQuoted, ...marks }: ValueProps
 export function ValueButton(
   props: ValueProps & { path: string; narrow: Narrow; tabIndex?: number },
 ) {
-  const { value, lengthMax, isQuoted, startsAtHit } = props
+  const { value, lengthMax, isQuoted, decimals, startsAtHit } = props
   const hits = useContext(Hits)
   return (
     <button
@@ -60,7 +69,7 @@ export function ValueButton(
       tabIndex={props.tabIndex}
       onClick={() => props.narrow(equals(props.path, props.value))}
     >
-      <Value {...{ value, lengthMax, isQuoted, hits, startsAtHit }} />
+      <Value {...{ value, lengthMax, isQuoted, decimals, hits, startsAtHit }} />
     </button>
   )
 }

@@ -70,7 +70,12 @@ function Investigation({ names, asked }: { names: string[]; asked: Question }): 
   const source = useMemo(() => new Source(session, asked.collection), [session.client, rights])
   const described = useLoad(signal => loadLayout(source, signal), [source])
   const layout = described.value
-  const question = { ...asked, time: asked.time || (layout?.time ?? '') }
+  const question = {
+    ...asked,
+    time: asked.time || (layout?.time_field ?? ''),
+    zone: layout?.time_zone ?? asked.zone,
+  }
+  const decimals = new Map(Object.entries(layout?.decimals ?? {}))
   const { load, inquiry, isBusy, liveError } = useAnswer(source, question, !described.isLoading)
   // The types and the other fields follow the first records.
   const hasAnswered = useRef(false)
@@ -117,10 +122,12 @@ function Investigation({ names, asked }: { names: string[]; asked: Question }): 
           <Failure error={described.error} retry={described.reload} />
         )}
         {examined.error && <Failure error={examined.error} retry={examined.reload} />}
-        {hasHistogram && <Histogram inquiry={inquiry} fields={fields} ask={ask} />}
+        {hasHistogram && <Histogram inquiry={inquiry} timeFields={layout?.times ?? []} ask={ask} />}
         <div class="findings">
           <Hits.Provider value={hits}>
-            <Results {...{ inquiry, load, count, isBusy, columns, known, leftOut, ask, narrow }} />
+            <Results
+              {...{ inquiry, load, count, isBusy, columns, known, decimals, leftOut, ask, narrow }}
+            />
           </Hits.Provider>
           {fields.length > 0 && (
             <FieldList {...{ inquiry, count, fields, known, columns, ask, narrow }} />

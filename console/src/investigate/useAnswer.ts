@@ -3,7 +3,7 @@
 import { useEffect, useMemo, useState } from 'preact/hooks'
 import type { Collection, Page } from '../api/types'
 import { type Load, useLoad, Work } from '../ui/useLoad'
-import { type Question, type Selection, selectionOf, sortOf } from './question/question'
+import { type Question, type Selection, selectionOf, sortOf, timeField } from './question/question'
 import type { Source, Translation } from './Source'
 
 const LIVE_INTERVAL_MS = 1000
@@ -43,12 +43,13 @@ export function useAnswer(source: Source, question: Question, isReady: boolean) 
       ? asked
       : { ...asked, as_of: undefined, as_of_seq: collection.size - 1 }
     const sort = sortOf(question, collection.records)
+    const page = await source.page(selection, sort, undefined, signal)
     return {
       collection,
       selection,
       query: translation,
       sort,
-      page: await source.page(selection, sort, undefined, signal),
+      page: await source.withTimes(page, timeField(question), signal),
     }
   }
 

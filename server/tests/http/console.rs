@@ -117,6 +117,21 @@ fn fields_are_described_and_a_typed_query_becomes_a_filter() {
 }
 
 #[test]
+fn the_layout_names_the_event_time_and_its_values_are_read_in_the_zone() {
+    let (server, events) = Served::with_events();
+    events.insert(doc! { "ts": 1_688_983_200, "day": "10.07.2023" }).unwrap();
+    let layout = || server.get("/v1/collections/events/layout").json(200);
+    assert_eq!(layout()["time_field"], "ts");
+    let settings =
+        [("time_field", "day"), ("time_format", "%d.%m.%Y"), ("time_zone", "Europe/Berlin")];
+    events.configure(&settings.map(|(name, value)| (name.to_owned(), value.into()))).unwrap();
+    assert_eq!(layout()["times"], json!(["day", "ts"]));
+    let body = json!({ "field": "day", "values": ["10.07.2023", 1_688_983_200, "soon"] });
+    let read = server.post("/v1/collections/events/times", &body.to_string()).json(200);
+    assert_eq!(read["times"], json!(["2023-07-10", "2023-07-10 12:00:00+02:00", null]));
+}
+
+#[test]
 fn an_export_has_the_matches_of_its_moment_and_no_formulas() {
     let (server, events) = Served::with_events();
     let first = events.put("a", doc! { "text": "=1+1", "n": i64::MAX }, None).unwrap();

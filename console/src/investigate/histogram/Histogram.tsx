@@ -5,8 +5,9 @@ import { useLayoutEffect, useMemo, useRef, useState } from 'preact/hooks'
 import { counted } from '../../ui/format'
 import { Loaded } from '../../ui/parts'
 import { visible } from '../../ui/Text'
-import { type Field, labelOf } from '../question/fields'
+import { labelOf } from '../question/fields'
 import { type Ask, parseMoment, timeField } from '../question/question'
+import { fromClock, momentIn } from '../question/zone'
 import { type Inquiry, useDetail } from '../useAnswer'
 import { type Bar, loadBars } from './bars'
 import { Chart, describe, type Mark, merged } from './Chart'
@@ -14,11 +15,11 @@ import { loadEpisodes, withEpisodes } from './unusual'
 
 export function Histogram({
   inquiry,
-  fields,
+  timeFields,
   ask,
 }: {
   inquiry: Inquiry
-  fields: Field[]
+  timeFields: string[]
   ask: Ask
 }): JSX.Element {
   const { source, question } = inquiry
@@ -31,19 +32,24 @@ export function Histogram({
       : undefined,
   )
   const bars = useMemo(
-    () => withEpisodes(drawn?.bars ?? [], unusual.value ?? []),
+    () => withEpisodes(drawn?.bars ?? [], unusual.value ?? [], question.zone),
     [drawn, unusual.value],
   )
   const [mark, setMark] = useState<Mark>()
   const card = useRef<HTMLElement>(null)
   useLayoutEffect(() => setMark(undefined), [inquiry.subject])
-  const times = new Set([...fields.filter(it => it.isTime).map(it => it.path), timeField(question)])
+  const times = new Set([...timeFields, timeField(question)])
   times.delete('')
 
-  function select({ start, end }: Bar): void {
+  function select(bar: Bar): void {
+    const { zone } = question
+    const start = fromClock(bar.start, zone)
+    const end = fromClock(bar.end, zone)
     // The first and the last bar can reach beyond the range, but count only records within it.
-    const [from, to] = [question.from, question.to].map(it => Date.parse(it && parseMoment(it)))
-    const moment = (time: number) => new Date(time).toISOString().replace('.000', '')
+    const [from, to] = [question.from, question.to].map(it =>
+      Date.parse(it && parseMoment(it, zone)),
+    )
+    const moment = (time: number) => momentIn(time, zone)
     // The chart is replaced, so the keyboard continues from its card.
     card.current?.focus({ preventScroll: true })
     ask({
@@ -85,7 +91,9 @@ export function Histogram({
         )}
         {bars.length > 0 && (
           <p class="muted small push readout">
-            {mark ? describe(merged(bars, mark)) : 'Drag to narrow the range. Times are in UTC.'}
+            {mark
+              ? describe(merged(bars, mark))
+              : `Drag to narrow the range. Times are in ${question.zone}.`}
           </p>
         )}
       </div>

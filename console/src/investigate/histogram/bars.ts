@@ -1,7 +1,8 @@
-// Counts the records of a question per period. All times are milliseconds since 1970, in UTC.
+// Counts the records of a question per period. The times of bars are those of the zone's clock (question/zone.ts).
 
 import { hasFields, type Json, tagged } from '../../api/json'
 import { parseMoment, type Question, timeField, timeTarget } from '../question/question'
+import { toClock } from '../question/zone'
 import type { Episode, Source } from '../Source'
 import type { Answer } from '../useAnswer'
 
@@ -67,8 +68,8 @@ export function innermost(value: Json | undefined): Json | undefined {
 
 /** The first and the last moment of the chart. They are NaN if no record has a time. */
 async function spanOf(source: Source, question: Question, answer: Answer, signal: AbortSignal) {
-  const from = question.from ? Date.parse(parseMoment(question.from)) : undefined
-  const to = question.to ? Date.parse(parseMoment(question.to)) - 1 : undefined
+  const from = question.from ? Date.parse(parseMoment(question.from, question.zone)) : undefined
+  const to = question.to ? Date.parse(parseMoment(question.to, question.zone)) - 1 : undefined
   if (from !== undefined && to !== undefined) return [from, to] as const
   if (!timeField(question)) {
     const { created_at, last_changed_at } = answer.collection
@@ -88,10 +89,17 @@ export async function loadBars(
   signal: AbortSignal,
 ): Promise<Bars> {
   if (answer.page.records.length === 0) return { bars: [], period: '', untimed: 0, last: 0 }
-  let [first, last] = await spanOf(source, question, answer, signal)
+  const span = await spanOf(source, question, answer, signal)
+  let first = toClock(span[0], question.zone)
+  let last = toClock(span[1], question.zone)
   const fits = ({ per, times }: Step) => last - first <= BARS_MAX * times * LENGTHS_MS[per]
   const step = STEPS.find(fits) ?? { per: 'year', times: 100 }
-  const body = { ...answer.selection, per: step.per, time: timeTarget(question), time_zone: 'UTC' }
+  const body = {
+    ...answer.selection,
+    per: step.per,
+    time: timeTarget(question),
+    time_zone: question.zone,
+  }
 
   const counts = new Map<number, number>()
   let untimed = 0
@@ -100,7 +108,7 @@ export async function loadBars(
       untimed += count
       continue
     }
-    const start = startOf(Date.parse(time), step)
+    const start = startOf(Date.parse(time.replace(/[+-]\d\d:\d\d$/, 'Z')), step)
     counts.set(start, (counts.get(start) ?? 0) + count)
     first = Math.min(first, start)
     last = Math.max(last, start)

@@ -1,6 +1,7 @@
 // Asks the server for the hours with unusually many or few records, and assigns them to bars.
 
 import { parseMoment, type Question, selectionOf, timeField } from '../question/question'
+import { fromClock, toClock } from '../question/zone'
 import type { Episode, Source } from '../Source'
 import type { Answer } from '../useAnswer'
 import type { Bar, Bars } from './bars'
@@ -18,8 +19,10 @@ export async function loadEpisodes(
   // Time after the state that is shown is not silence.
   const changed = selection.as_of ?? collection.last_changed_at ?? collection.created_at
   const present = timeField(question) ? Date.now() : Date.parse(changed)
-  const end = question.to ? Date.parse(parseMoment(question.to)) : last
-  const [since, until] = [bars[0]?.start ?? last, Math.min(end, present)]
+  const end = question.to
+    ? Date.parse(parseMoment(question.to, question.zone))
+    : fromClock(last, question.zone)
+  const [since, until] = [fromClock(bars[0]?.start ?? last, question.zone), Math.min(end, present)]
   if (since > until) return []
   const body = {
     ...selection,
@@ -33,10 +36,12 @@ export async function loadEpisodes(
 }
 
 /** Adds to each bar an episode that overlaps it, if possible a strong one. */
-export function withEpisodes(bars: Bar[], episodes: Episode[]): Bar[] {
+export function withEpisodes(bars: Bar[], episodes: Episode[], zone: string): Bar[] {
   return bars.map(bar => {
     const within = episodes.filter(
-      it => Date.parse(it.from) < bar.end && Date.parse(it.to) > bar.start,
+      it =>
+        toClock(Date.parse(it.from), zone) < bar.end &&
+        toClock(Date.parse(it.to), zone) > bar.start,
     )
     const slight = bar.end - bar.start <= SLIGHT_BAR_MS_MAX ? within[0] : undefined
     return { ...bar, episode: within.find(it => it.strong) ?? slight }

@@ -68,7 +68,7 @@ export function Chips({ question, ask }: { question: Question; ask: Ask }): JSX.
               {' '}
               from{' '}
               <b>
-                <Text text={shortMoment(from)} />
+                <Text text={shortMoment(from, question.zone)} />
               </b>
             </>
           )}
@@ -77,7 +77,7 @@ export function Chips({ question, ask }: { question: Question; ask: Ask }): JSX.
               {' '}
               before{' '}
               <b>
-                <Text text={shortMoment(to)} />
+                <Text text={shortMoment(to, question.zone)} />
               </b>
             </>
           )}
@@ -87,7 +87,7 @@ export function Chips({ question, ask }: { question: Question; ask: Ask }): JSX.
         <Chip name="the point in time" remove={() => ask({ as_of: '' })}>
           As it was at{' '}
           <b>
-            <Text text={shortMoment(as_of)} />
+            <Text text={shortMoment(as_of, question.zone)} />
           </b>
         </Chip>
       )}

@@ -2,12 +2,12 @@
 
 import type { JSX } from 'preact'
 import { useState } from 'preact/hooks'
-import { formatTime } from '../../ui/format'
 import { Icon } from '../../ui/Icon'
 import { Menu } from '../../ui/Menu'
 import { Failure } from '../../ui/parts'
 import type { Inquiry } from '../useAnswer'
 import { type Ask, parseMoment } from './question'
+import { momentIn, offsetOfClock } from './zone'
 
 const HOUR_MS = 3_600_000
 const RECENT = [
@@ -18,11 +18,10 @@ const RECENT = [
 ] as const
 
 /** A moment of the address as users type it. No digit is lost. */
-export function shortMoment(moment: string): string {
-  return moment
-    .replace('T', ' ')
-    .replace(/(:\d\d):00Z$/, '$1')
-    .replace(/Z$/, '')
+export function shortMoment(moment: string, zone: string): string {
+  const [, clock = '', offset] = /^(.*)(Z|[+-]\d\d:\d\d)$/.exec(moment) ?? []
+  const isOfZone = offset === offsetOfClock(Date.parse(`${clock}Z`), zone)
+  return (isOfZone ? clock.replace(/(:\d\d):00$/, '$1') : moment).replace('T', ' ')
 }
 
 export function TimeMenu({ inquiry, ask }: { inquiry: Inquiry; ask: Ask }): JSX.Element {
@@ -58,7 +57,7 @@ function TimeForm({ inquiry, ask }: { inquiry: Inquiry; ask: Ask }): JSX.Element
     event.preventDefault()
     const form = new FormData(event.currentTarget as HTMLFormElement)
     const text = (name: string) => String(form.get(name) ?? '').trim()
-    const moment = (name: string) => text(name) && parseMoment(text(name))
+    const moment = (name: string) => text(name) && parseMoment(text(name), question.zone)
     try {
       const [from, to, as_of] = [moment('from'), moment('to'), moment('as_of')]
       if (Date.parse(from) > Date.parse(to)) {
@@ -78,7 +77,7 @@ function TimeForm({ inquiry, ask }: { inquiry: Inquiry; ask: Ask }): JSX.Element
         name={name}
         autocomplete="off"
         placeholder="YYYY-MM-DD hh:mm:ss"
-        defaultValue={shortMoment(question[name])}
+        defaultValue={shortMoment(question[name], question.zone)}
       />
     </label>
   )
@@ -90,7 +89,7 @@ function TimeForm({ inquiry, ask }: { inquiry: Inquiry; ask: Ask }): JSX.Element
             key={name}
             type="button"
             class="button small"
-            onClick={() => ask({ from: parseMoment(formatTime(Date.now() - ms)), to: '' })}
+            onClick={() => ask({ from: momentIn(Date.now() - ms, question.zone), to: '' })}
           >
             {name}
           </button>
@@ -114,7 +113,7 @@ function TimeForm({ inquiry, ask }: { inquiry: Inquiry; ask: Ask }): JSX.Element
       </div>
       {fault && <Failure error={fault} />}
       <div class="row">
-        <span class="muted small">Times are in UTC.</span>
+        <span class="muted small">Times are in {question.zone}.</span>
         <button type="submit" class="button primary push">
           Apply
         </button>

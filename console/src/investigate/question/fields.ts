@@ -1,6 +1,6 @@
 // The fields of documents, named as the server names them (docs/guides/queries.md).
 
-import { hasFields, type Json, type JsonObject, tagged } from '../../api/json'
+import { hasFields, type Json, type JsonObject } from '../../api/json'
 import type { KnownField, StoredRecord } from '../../api/types'
 
 export interface Field {
@@ -8,7 +8,6 @@ export interface Field {
   /** The number of records that have it, among those that were examined. */
   count: number
   isArray: boolean
-  isTime: boolean
 }
 
 /** The path of the field `name` in the object at `parent`, or at the top without a parent. */
@@ -54,24 +53,14 @@ export function sortTarget(path: string, known: KnownField | undefined): string 
   return isMostly(known, 'time') ? `$time(${path})` : sortName(path)
 }
 
-/** Whether `$time(…)` reads the value. A number counts only if its name suggests a time. */
-function isTime(path: string, value: Json): boolean {
-  if (tagged(value, '$timestamp') !== undefined) return true
-  if (typeof value === 'string') {
-    return /^\d{4}-\d\d-\d\d[T ]\d\d:\d\d.*(Z|UTC|[+-]\d\d(:?\d\d)?)$/.test(value)
-  }
-  return /(^|[._])(at|ts)$|time|date/i.test(path) && Number(JSON.stringify(value)) >= 1e8
-}
-
 /** The fields of `records`, in the order of their paths. */
 export function fieldsOf(records: StoredRecord[]): Field[] {
   const fields = new Map<string, Field>()
   for (const record of records) {
     for (const [path, value] of flatten(record.document)) {
-      const field = fields.get(path) ?? { path, count: 0, isArray: false, isTime: false }
+      const field = fields.get(path) ?? { path, count: 0, isArray: false }
       field.count += 1
       field.isArray ||= Array.isArray(value)
-      field.isTime ||= isTime(path, value)
       fields.set(path, field)
     }
   }

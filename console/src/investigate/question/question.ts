@@ -3,6 +3,7 @@
 import { isObject, type JsonObject, parseExact } from '../../api/json'
 import { link } from '../../ui/address'
 import { visibleJson } from '../../ui/Text'
+import { offsetOfClock } from './zone'
 
 /** Each part is text, as in the address. The empty text means the default. */
 const PARTS = [
@@ -29,7 +30,11 @@ const PARTS = [
   'tab',
 ] as const
 
-export type Question = Record<(typeof PARTS)[number], string> & { columns: string[] }
+export type Question = Record<(typeof PARTS)[number], string> & {
+  columns: string[]
+  /** The zone of the collection. It is not part of the address. */
+  zone: string
+}
 
 /** Changes parts of the question, as a new entry in the browser's history. */
 export type Ask = (changes: Partial<Question>) => void
@@ -44,7 +49,7 @@ export interface Selection {
 
 export function readQuestion(parameters: URLSearchParams): Question {
   const parts = Object.fromEntries(PARTS.map(part => [part, parameters.get(part) ?? '']))
-  return { ...parts, columns: parameters.getAll('column') } as Question
+  return { ...parts, columns: parameters.getAll('column'), zone: 'UTC' } as Question
 }
 
 export function linkTo(question: Partial<Question>): string {
@@ -88,11 +93,12 @@ export function withTyped(question: Question, typed: string): Pick<Question, 'qu
   return { query: text, filter: question.query ? question.filter : '' }
 }
 
-/** Reads `2026-03-04`, `2026-03-04 09:30` or RFC 3339, in UTC unless it has an offset. */
-export function parseMoment(text: string): string {
+/** Reads `2026-03-04`, `2026-03-04 09:30` or RFC 3339, in `zone` unless it has an offset. */
+export function parseMoment(text: string, zone: string): string {
   const pattern = /^(\d{4}-\d\d-\d\d)(?:[T ](\d\d:\d\d)(:\d\d(?:\.\d+)?)?)?\s*(Z|[+-]\d\d:\d\d)?$/
-  const [, day, minute = '00:00', second = ':00', offset = 'Z'] = pattern.exec(text.trim()) ?? []
-  const moment = `${day}T${minute}${second}${offset}`
+  const [, day, minute = '00:00', second = ':00', offset] = pattern.exec(text.trim()) ?? []
+  const clock = `${day}T${minute}${second}`
+  const moment = clock + (offset ?? offsetOfClock(Date.parse(`${clock}Z`), zone))
   // `Date` turns 30 February into a day of March.
   if (Number.isNaN(Date.parse(moment)) || !new Date(`${day}`).toISOString().startsWith(`${day}`)) {
     throw new Error(`"${text}" is not a time. Write it as 2026-03-04 or 2026-03-04 09:30:00.`)
@@ -115,15 +121,15 @@ export function selectionOf(question: Question, query: JsonObject | undefined): 
   const filter = parseFilter(question.filter)
   const typed = query && question.filter ? { $and: [query, filter] } : (query ?? filter)
   const range: JsonObject = {}
-  if (question.from) range.$gte = { $timestamp: parseMoment(question.from) }
-  if (question.to) range.$lt = { $timestamp: parseMoment(question.to) }
+  if (question.from) range.$gte = { $timestamp: parseMoment(question.from, question.zone) }
+  if (question.to) range.$lt = { $timestamp: parseMoment(question.to, question.zone) }
   const target = timeTarget(question)
   const limited = Object.hasOwn(typed, target)
     ? { $and: [typed, { [target]: range }] }
     : { ...typed, [target]: range }
   return {
     filter: question.from || question.to ? limited : typed,
-    as_of: question.as_of ? parseMoment(question.as_of) : undefined,
+    as_of: question.as_of ? parseMoment(question.as_of, question.zone) : undefined,
     all_revisions: question.revisions !== '' || undefined,
   }
 }
