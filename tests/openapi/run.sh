@@ -4,7 +4,7 @@
 #     tests/openapi/run.sh http://127.0.0.1:7420 [options of `schemathesis run`]
 #
 # `tests/openapi/run.sh install` only installs the packages.
-# Backups are excluded, because they would write to generated paths.
+# Backups are excluded, because they would write to generated paths. So are events, which have no end.
 # No response may report a server error, or have a status, media type or field that the document does not define. The
 # requests fill the database with random data, so the server needs its own database.
 set -eu
@@ -32,5 +32,7 @@ for name in fuzz-1 fuzz-2 fuzz-3 fuzz-4; do
     send "$place/indexes" --json '{"name": "by_n", "fields": ["n"]}'
     send "$place/checkpoint"
 done
-exec "$packages/bin/schemathesis" --config-file "$here/schemathesis.toml" run "$url/openapi.json" \
-    --exclude-path /v1/backup "$@"
+# Numbers have 64 bits without a sign. The document says int64 for generators, which know no other such format.
+curl --silent --show-error --fail "$url/openapi.json" | sed 's/"int64"/"uint64"/g' >"$packages/openapi.json"
+exec "$packages/bin/schemathesis" --config-file "$here/schemathesis.toml" run "$packages/openapi.json" --url "$url" \
+    --exclude-path-regex '^/v1/backup$|\.sse$' "$@"

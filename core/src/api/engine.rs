@@ -24,7 +24,7 @@ use crate::api::Db;
 use crate::api::find::aggregate::group;
 use crate::api::find::{Explain, FindQuery, Page};
 use crate::api::guarded::Guardable;
-use crate::api::incoming::Incoming;
+use crate::api::incoming::{BulkRules, Incoming};
 use crate::api::info::CollectionInfo;
 use crate::api::leaves::VerifiedLeaves;
 use crate::api::operation::Execution;
@@ -33,7 +33,7 @@ use crate::api::place::{Event, LogBound, Span};
 use crate::api::range::Keyed;
 use crate::api::record::{Record, RecordRef};
 use crate::api::request::RequestId;
-use crate::api::results::{BulkResult, InsertMany};
+use crate::api::results::BulkResult;
 use crate::api::retries::Pace;
 use crate::api::transaction::CommitInfo;
 use crate::api::trust::Trust;
@@ -119,7 +119,7 @@ pub trait Engine: Debug + Send + Sync {
         &self,
         name: &str,
         items: &mut dyn Iterator<Item = Incoming>,
-        options: InsertMany,
+        options: BulkRules,
         committed: Committed<'_>,
     ) -> Result<BulkResult>;
     /// [`Collection::get`](crate::Collection::get) of `revision`, or of the newest revision if it is `None`

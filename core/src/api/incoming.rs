@@ -7,6 +7,22 @@ use std::time::Duration;
 use crate::api::range::Keyed;
 use crate::api::results::InsertMany;
 use crate::host::Clock;
+pub use crate::transaction::Skipping;
+
+/// The options of a bulk insert, with those that only servers set.
+#[derive(Clone, Copy, Debug)]
+pub struct BulkRules {
+    /// Items per batch.
+    pub batch: usize,
+    /// The rejected items that are left out.
+    pub skipping: Skipping,
+}
+
+impl From<InsertMany> for BulkRules {
+    fn from(InsertMany { batch, on_error }: InsertMany) -> Self {
+        BulkRules { batch, skipping: Skipping { on_error, identical: false } }
+    }
+}
 
 /// An element of the input of a bulk insert.
 #[derive(Clone, Debug, PartialEq)]

@@ -76,12 +76,13 @@ impl From<Timestamp> for Place {
 }
 
 impl Place {
-    /// Parses a sequence number or an RFC 3339 time.
+    /// Parses a sequence number or an RFC 3339 time. Decimals after the sixth are dropped. This leaves the position as it
+    /// is, because commit times are whole microseconds.
     pub fn parse(word: &str) -> Result<Place> {
         if let Ok(seq) = word.parse() {
             return Ok(Place::Seq(seq));
         }
-        Timestamp::parse(word).map(Place::Time).map_err(|_| {
+        Timestamp::parse_loosely(word).map(Place::Time).ok_or_else(|| {
             Error::invalid(format!(
                 "invalid position {word:?}; use a sequence number or a time such as 2026-01-31T12:00:00Z"
             ))

@@ -3,7 +3,7 @@
 //! often has to wait for a processor as well, because the caller and the background workers use all of them. So fewer
 //! syncs save more time than the disk needs for them.
 
-use crate::error::{Error, Result};
+use crate::error::{Error, Reason, Result};
 use crate::limits::{BATCH_BYTES_MAX, LOCK_WAIT_MS_MAX};
 use crate::shard::Shard;
 use crate::shard::commit::committer::Work;
@@ -15,7 +15,7 @@ use crate::transaction::admission::Admitted;
 use crate::transaction::draft::{self, Encoded};
 use crate::transaction::expect::Expect;
 use crate::transaction::prepare::{Item, Ready};
-use crate::transaction::write::{Rule, Verdict};
+use crate::transaction::write::{Rule, Verdict, is_refusal};
 
 /// What to do when an item of a batch is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
@@ -25,6 +25,27 @@ pub enum OnError {
     Stop,
     /// Leave the item out and continue.
     Skip,
+}
+
+/// Which rejected items a bulk insert leaves out. Any other one ends the call, and nothing of its batch is written.
+#[derive(Clone, Copy, Debug)]
+pub struct Skipping {
+    /// The rule for all rejected items.
+    pub on_error: OnError,
+    /// Whether an item whose key exists with the same document is only counted, so that an import can be repeated.
+    pub identical: bool,
+}
+
+impl Skipping {
+    /// Whether the item with `error` is stored already, and is not reported as an error.
+    pub(crate) fn passes(self, error: &Error) -> bool {
+        self.identical && error.reason() == Some(Reason::IdenticalDocument)
+    }
+
+    /// Whether `error`, which concerns one item, ends the call.
+    pub(crate) fn stops_at(self, error: &Error) -> bool {
+        !is_refusal(error) || (self.on_error == OnError::Stop && !self.passes(error))
+    }
 }
 
 /// A rejected item.
@@ -93,14 +114,13 @@ impl CheckedBatches<'_> {
     }
 }
 
-/// Checks a batch for the collection of `view`. With [`OnError::Stop`], the first rejected item is the only one reported,
-/// and nothing is written.
+/// Checks a batch for the collection of `view`. Nothing is written if `skipping` stops at one of its items.
 pub fn check_batch<'a>(
     shard: &'a Shard,
     locks: &LockManager,
     view: &'a View,
     batch: PreparedBatch,
-    on_error: OnError,
+    skipping: Skipping,
 ) -> Result<CheckedBatches<'a>> {
     let PreparedBatch { mut items, mut ready, encoded, actor } = batch;
     // The check of an encoded batch delays the caller itself.
@@ -120,7 +140,7 @@ pub fn check_batch<'a>(
     }
     let rule = Rule {
         expect: Expect::New,
-        on_error,
+        on_error: if skipping.identical { OnError::Skip } else { skipping.on_error },
         wait_ms: LOCK_WAIT_MS_MAX,
         throttles,
         is_shared: false,
@@ -137,7 +157,7 @@ pub fn check_batch<'a>(
             Verdict::Rejected { error, .. } => rejected.push(Rejected { index, error }),
         }
     }
-    let is_refused = on_error == OnError::Stop && !rejected.is_empty();
+    let is_refused = rejected.iter().any(|rejected| skipping.stops_at(&rejected.error));
     let write = match is_refused || batch.records() == 0 {
         true => None,
         false => {
@@ -163,12 +183,12 @@ pub fn check_batches<'a>(
     locks: &LockManager,
     view: &'a View,
     mut batches: Vec<PreparedBatch>,
-    on_error: OnError,
+    skipping: Skipping,
 ) -> Result<Result<CheckedBatches<'a>, Vec<PreparedBatch>>> {
     if batches.len() == 1
         && let Some(batch) = batches.pop()
     {
-        return check_batch(shard, locks, view, batch, on_error).map(Ok);
+        return check_batch(shard, locks, view, batch, skipping).map(Ok);
     }
     let Some((permit, admitted)) = admit(shard, locks, view, &batches)? else {
         return Ok(Err(batches));

@@ -29,7 +29,9 @@ pub mod write;
 #[cfg(all(test, not(explored)))]
 mod tests;
 
-pub use batches::{BatchResult, OnError, PreparedBatch, Rejected, check_batch, check_batches};
+pub use batches::{
+    BatchResult, OnError, PreparedBatch, Rejected, Skipping, check_batch, check_batches,
+};
 pub use commit::{Commit, CommittedRecord};
 pub use draft::Draft;
 pub use each::{Candidate, Candidates, Decided};

@@ -81,7 +81,8 @@ pub struct LeftOut {
     pub message: ::prost::alloc::string::String,
 }
 /// Identifies a write, so that a client that got no response can repeat it. A repeated write has no second effect, and
-/// returns the first result. The server stores the last result of each lane for an hour.
+/// returns the first result. The server stores the last result of each lane for an hour. A write in an open
+/// transaction cannot have an id: if it gets no response, roll the transaction back and run it again.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RequestId {
     /// 16 random bytes. A client uses a separate lane for each write that is in progress at the same time.
@@ -328,7 +329,7 @@ pub struct PutRequest {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct InsertManyRequest {
-    /// Only in the first message, where it is required.
+    /// Required in the first message. Later messages can only repeat it.
     #[prost(message, optional, tag = "1")]
     pub options: ::core::option::Option<InsertManyOptions>,
     #[prost(message, repeated, tag = "2")]
@@ -349,6 +350,10 @@ pub struct InsertManyOptions {
     /// batch is written, and earlier batches remain.
     #[prost(bool, tag = "3")]
     pub skip: bool,
+    /// Pass over items whose key exists with the same document, so that an import that broke off can be sent again. They
+    /// count as rejected with the cause `identical`, and are not listed in `errors`. Needs the permission to read.
+    #[prost(bool, tag = "4")]
+    pub skip_identical: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct InsertManyResponse {
@@ -409,7 +414,7 @@ pub struct GetRequest {
     pub collection: ::prost::alloc::string::String,
     #[prost(string, tag = "2")]
     pub key: ::prost::alloc::string::String,
-    /// The newest revision by default. Ignored in a transaction, which always reads the newest one.
+    /// The newest revision by default. Not in a transaction, which always reads the newest one.
     #[prost(uint64, optional, tag = "3")]
     pub revision: ::core::option::Option<u64>,
     #[prost(string, optional, tag = "4")]
@@ -526,7 +531,7 @@ pub struct FindRequest {
     pub fields: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(uint64, optional, tag = "5")]
     pub limit: ::core::option::Option<u64>,
-    /// Ignored by `Explain`.
+    /// Only for `Find`.
     #[prost(string, optional, tag = "6")]
     pub transaction: ::core::option::Option<::prost::alloc::string::String>,
     /// Read the state of this moment instead of the newest one. Not in a transaction.
@@ -544,8 +549,8 @@ pub struct FindRequest {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FindPageRequest {
-    /// Its fields `limit` and `transaction` are ignored, and `skip` applies only to the first page. Without `sort`, pages are
-    /// ordered by `$seq`.
+    /// The `limit` of the page replaces that of the query, and `skip` applies only to the first page. Without `sort`, pages
+    /// are ordered by `$seq`.
     #[prost(message, optional, tag = "1")]
     pub query: ::core::option::Option<FindRequest>,
     /// Maximum number of records, from 1 to 1,000.
@@ -607,12 +612,13 @@ pub struct ChangesRequest {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FeedRequest {
+    /// Start after this position. With `prefix`, a sequence number alone is not enough.
     #[prost(message, optional, tag = "3")]
     pub after: ::core::option::Option<Place>,
-    /// The cursor of an event, or a time such as `2026-01-31T12:00:00Z`.
+    /// The same as text, instead of `after`: the cursor of an event, or a time such as `2026-01-31T12:00:00Z`.
     #[prost(string, optional, tag = "4")]
     pub cursor: ::core::option::Option<::prost::alloc::string::String>,
-    /// Return only matching records. Used only with `collection`.
+    /// Return only matching records. Only with `collection`.
     #[prost(message, optional, tag = "5")]
     pub filter: ::core::option::Option<Document>,
     /// Continue with new commits, without an end. By default, the feed ends at the present. Without `after` or `cursor`, a
@@ -629,10 +635,10 @@ pub struct FeedRequest {
 pub mod feed_request {
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
     pub enum Scope {
-        /// One collection, starting after the position `after`. This needs `follow`. For past changes only, use `Changes`.
+        /// One collection. This needs `follow`. For past changes only, use `Changes`.
         #[prost(string, tag = "1")]
         Collection(::prost::alloc::string::String),
-        /// All collections whose names begin with this prefix, starting after the position `cursor`.
+        /// All collections whose names begin with this prefix.
         #[prost(string, tag = "2")]
         Prefix(::prost::alloc::string::String),
     }
@@ -1041,7 +1047,8 @@ pub mod block_db_client {
     /// Errors are gRPC statuses with a `google.rpc.Status` in their details. Its `ErrorInfo` has the stable error code as
     /// `reason`. Its `BadRequest` lists the violated rules; a long list is cut off.
     ///
-    /// If a request has the field `transaction`, the call is part of that transaction.
+    /// If a request has the field `transaction`, the call is part of that transaction. A field that cannot apply to its
+    /// request is refused with `INVALID_ARGUMENT`.
     ///
     /// The server accepts and sends messages of up to 65 MiB (68,157,440 bytes). Larger ones fail with `OUT_OF_RANGE`. Most
     /// gRPC clients refuse received messages of more than 4 MiB by default. These calls return lists in messages below
@@ -2611,7 +2618,8 @@ pub mod block_db_server {
     /// Errors are gRPC statuses with a `google.rpc.Status` in their details. Its `ErrorInfo` has the stable error code as
     /// `reason`. Its `BadRequest` lists the violated rules; a long list is cut off.
     ///
-    /// If a request has the field `transaction`, the call is part of that transaction.
+    /// If a request has the field `transaction`, the call is part of that transaction. A field that cannot apply to its
+    /// request is refused with `INVALID_ARGUMENT`.
     ///
     /// The server accepts and sends messages of up to 65 MiB (68,157,440 bytes). Larger ones fail with `OUT_OF_RANGE`. Most
     /// gRPC clients refuse received messages of more than 4 MiB by default. These calls return lists in messages below

@@ -8,6 +8,7 @@ pub mod hosts;
 mod level;
 pub mod places;
 pub mod protection;
+pub(crate) mod proxies;
 mod sources;
 pub(crate) mod wildcard;
 
@@ -100,6 +101,9 @@ settings! {
         /// Web pages that may use the server from browsers, as `["https://app.example.com"]`. Pages of the server's own host always
         /// may.
         start origins: Vec<String> = Vec::new();
+        /// Addresses or networks of your proxies, as `["10.0.0.5"]`. For their requests, the audit log has the client's address from
+        /// `X-Forwarded-For`.
+        live proxies: Vec<String> = Vec::new();
         /// Memory of the database in MiB: caches, memtables, buffers. A running server only adjusts the block cache, which
         /// gets half of it. The process needs about 100 MiB more, and the leader of a cluster about 150 MiB more.
         partly memory_mb: u32 = 256;
@@ -297,8 +301,8 @@ settings! {
         /// Time after which the server closes a connection without requests, and gives up a client that stops sending a
         /// body or reading a response.
         live idle_ms: u32 = 60_000;
-        /// Concurrent HTTP/2 streams of one connection.
-        live streams_max: u32 = 100;
+        /// Concurrent HTTP/2 streams of one connection. Each open feed is one. Clients let further calls wait.
+        live streams_max: u32 = 4096;
         /// Size of all header fields of a request in bytes.
         live header_bytes_max: u32 = 16 << 10;
         /// Size of a JSON body in bytes, also after decompression. Values above 67108864 (64 MiB) act like this one.
@@ -453,6 +457,7 @@ impl Config {
         self.log.filter()?;
         hosts::check(&self.server.hosts)?;
         hosts::check_origins(&self.server.origins)?;
+        proxies::check(&self.server.proxies)?;
         cosigning::settings::read(&self.witness)?;
         publishing::open(&self.publish)?;
         backups::check(&self.backup)?;

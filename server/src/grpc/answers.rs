@@ -32,7 +32,7 @@ const PIECE_RECORDS: usize = 1024;
 pub const PIECE_BYTES: usize = 1 << 20;
 
 /// The request metadata with which a client asks for documents in JSON.
-const DOCUMENTS: &str = "blockdb-documents";
+pub const DOCUMENTS: &str = "blockdb-documents";
 
 /// The encoding of documents in responses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

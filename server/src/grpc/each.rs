@@ -22,7 +22,7 @@ use tonic::{Response, Status};
 use crate::app::App;
 use crate::grpc::answers::{Answer, Form, Received, request_of};
 use crate::grpc::messages::part;
-use crate::grpc::{proofs, records};
+use crate::grpc::{inputs, proofs, records};
 use crate::requests::inserts::Sent;
 
 /// Maximum number of inserts or reads in one call. The first one waits for the last one.
@@ -160,7 +160,9 @@ pub async fn get_each(received: Received<v1::GetEachRequest>) -> Answer<v1::GetE
         // A read in a transaction can wait for a lock, and one that is recorded in the audit log can wait for the disk.
         let is_quick = get.transaction.is_none() && app.reads_quietly(&get.collection);
         // `Get` returns the error to the client.
-        v1::GetEachResult { found: is_quick.then(|| records::read(app, form, get).ok()).flatten() }
+        let found =
+            || inputs::check_fields("get", get).and_then(|()| records::read(app, form, get));
+        v1::GetEachResult { found: is_quick.then(|| found().ok()).flatten() }
     };
     let results = if gets.len() <= READS_IN_TURN {
         let name = gets.first().map(|get| get.collection.clone()).unwrap_or_default();

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use blockdb::api::remote::status::status_of;
 use blockdb::api::remote::wire;
-use blockdb::{Code, Error, Event, LogBound, Place, Result, Watch};
+use blockdb::{Code, Error, Event, LogBound, Result, Watch};
 use blockdb_proto::v1;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
@@ -34,14 +34,29 @@ pub async fn feed(
     mut request: v1::FeedRequest,
 ) -> Result<Response<Answers<v1::Events>>, Status> {
     let told = Told { form, with_receipts: request.receipts };
+    let refused = |error: Error| status_of(&error);
+    let after = wire::read_place(request.after.take()).map_err(refused)?;
+    let mut start = match after {
+        LogBound::Open => LogBound::parse_given(request.cursor.as_deref()).map_err(refused)?,
+        after => after,
+    };
     if !request.follow {
-        return past(app, told, request).await;
+        return past(app, told, request, start).await;
     }
     let place = app.place_for_feed().map_err(|error| status_of(&error))?;
-    let refused = |error: Error| status_of(&error);
-    let begins = begin(app, &mut request).await.map_err(refused)?;
+    let mut begins = None;
+    if start == LogBound::Open {
+        let now = match &request.scope {
+            Some(v1::feed_request::Scope::Prefix(prefix)) => {
+                app.present(prefix).await.map_err(refused)?
+            }
+            _ => app.now(),
+        };
+        start = now.into();
+        begins = Some(now.micros());
+    }
     let news = app.commits.listen().map_err(refused)?;
-    let watch = app.call(move |app| open(app, request)).await.map_err(refused)?;
+    let watch = app.call(move |app| open(app, request, start)).await.map_err(refused)?;
     let source = Source::new(app, watch, told);
     let (pieces, receiver) = Pieces::channel(MESSAGES_AHEAD);
     let running = spawn(async move {
@@ -88,25 +103,9 @@ async fn follow(
     }
 }
 
-/// If `request` has no start position, sets it to the present and returns that time in microseconds.
-async fn begin(app: &App, request: &mut v1::FeedRequest) -> Result<Option<i64>> {
-    if request.after.is_some() || request.cursor.is_some() {
-        return Ok(None);
-    }
-    let Some(v1::feed_request::Scope::Prefix(prefix)) = &request.scope else {
-        let now = app.now();
-        request.after = wire::place(LogBound::Place(Place::Time(now)));
-        return Ok(Some(now.micros()));
-    };
-    let now = app.present(prefix).await?;
-    request.cursor = Some(now.to_string());
-    Ok(Some(now.micros()))
-}
-
-fn open(app: &App, request: v1::FeedRequest) -> Result<Watch> {
-    let after = wire::read_place(request.after)?;
+fn open(app: &App, request: v1::FeedRequest, after: LogBound) -> Result<Watch> {
     match wire::needed(request.scope, "scope")? {
-        v1::feed_request::Scope::Prefix(prefix) => app.db.watch(&prefix, request.cursor.as_deref()),
+        v1::feed_request::Scope::Prefix(prefix) => app.db.watch(&prefix, Some(&after.to_string())),
         v1::feed_request::Scope::Collection(name) => {
             let collection = app.db.collection(&name);
             match request.filter {
@@ -173,13 +172,15 @@ async fn past(
     app: &App,
     told: Told,
     request: v1::FeedRequest,
+    after: LogBound,
 ) -> Result<Response<Answers<v1::Events>>, Status> {
     stream(app, move |app, pieces| {
         let v1::feed_request::Scope::Prefix(prefix) = wire::needed(request.scope, "scope")? else {
-            let detail = "this call follows a collection; use Changes for its past changes";
+            let detail = "`collection` needs `follow`; use Changes for its past changes";
             return Err(Error::invalid(detail));
         };
-        let changes = app.db.changes(&prefix, request.cursor.as_deref())?;
+        let cursor = (after != LogBound::Open).then(|| after.to_string());
+        let changes = app.db.changes(&prefix, cursor.as_deref())?;
         let told = |event| told.event(app, event).transpose();
         let mut events = Groups::new(changes.filter_map(told));
         loop {

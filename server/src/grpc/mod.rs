@@ -8,6 +8,7 @@ mod database;
 mod each;
 mod feed;
 mod import;
+mod inputs;
 mod messages;
 mod operations;
 mod proofs;
@@ -79,6 +80,8 @@ pub fn routes(app: App, health: &HealthReporter, admin: Option<Admin>) -> Routes
         let builder = tonic_reflection::server::Builder::configure()
             .register_encoded_file_descriptor_set(DESCRIPTORS)
             .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
+            // Tools need these types to show the details of errors.
+            .register_encoded_file_descriptor_set(tonic_types::pb::FILE_DESCRIPTOR_SET)
             .with_service_name(own_name);
         names.iter().fold(builder, |builder, name| builder.with_service_name(*name))
     };

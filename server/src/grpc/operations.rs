@@ -3,10 +3,10 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
-use blockdb::api::operation::{self, Control};
+use blockdb::api::operation::{self, Control, Facts};
 use blockdb::api::remote::status::status_of;
 use blockdb::api::remote::wire;
-use blockdb::{Error, Result};
+use blockdb::{Document, Error, Object, Result};
 use blockdb_proto::v1;
 
 use crate::app::App;
@@ -50,7 +50,7 @@ pub async fn perform(
     let Received { app, request, .. } = received;
     let offer = operation::find(&request.operation).map_err(|error| status_of(&error))?;
     let execute = move |app: &App, control: &Control<'_>| -> Result<Vec<v1::PerformResponse>> {
-        let arguments = wire::read_document(request.arguments)?;
+        let arguments = with_named_body(&offer.facts, wire::read_document(request.arguments)?)?;
         let parts = divide(&app.perform(offer, &arguments, control)?).into_iter();
         Ok(parts.map(|answer| v1::PerformResponse { answer, ..Default::default() }).collect())
     };
@@ -71,6 +71,24 @@ pub async fn perform(
         false => answer(&app, execute).await?,
     };
     Ok(parts.map(ready))
+}
+
+/// Some HTTP routes take one argument as their whole body. If `arguments` has the fields of such a body, this moves them
+/// into that argument.
+fn with_named_body(facts: &Facts, arguments: Document) -> Result<Document> {
+    let Some((name, route)) = facts.route.body.zip(facts.http) else { return Ok(arguments) };
+    let mut named = Object::new();
+    let mut body = Object::new();
+    for (field, value) in arguments.try_to_object()? {
+        let is_in_path = route.contains(&format!("{{{field}}}"));
+        let part = if is_in_path { &mut named } else { &mut body };
+        part.insert(&field, value);
+    }
+    if body.is_empty() || body.get(name).is_some() {
+        return Ok(arguments);
+    }
+    named.insert(name, body);
+    Document::from_value(&named)
 }
 
 /// Executes an operation that concerns only this node of a cluster.

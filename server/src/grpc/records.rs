@@ -8,7 +8,7 @@ use blockdb::api::place::Span;
 use blockdb::api::remote::status::status_of;
 use blockdb::api::remote::wire;
 use blockdb::hosting::supervision::{self, QUICK_BYTES_MAX, QUICK_RECORDS_MAX};
-use blockdb::{Error, LogBound, Record, Result, Tally};
+use blockdb::{LogBound, Record, Result, Tally};
 use blockdb_proto::{Message, v1};
 use tonic::Response;
 
@@ -22,14 +22,6 @@ use crate::grpc::messages::part;
 const PAGE_BYTES_MAX: usize = 3 << 20;
 /// A longer query may have so many conditions that it needs another thread.
 const QUICK_QUERY_BYTES_MAX: usize = 1 << 10;
-
-/// Refuses a moment in a request that is part of a transaction, because all its reads see one state.
-fn refuse_moment(as_of: Option<&v1::Place>) -> Result<()> {
-    match as_of {
-        None => Ok(()),
-        Some(_) => Err(Error::invalid("`as_of` cannot be used in a transaction")),
-    }
-}
 
 /// The collection and the query. `tally` receives what it leaves out, if the request asks for that.
 fn query(request: v1::FindRequest, tally: &Tally) -> Result<(String, FindQuery)> {
@@ -85,7 +77,6 @@ pub async fn get(received: Received<v1::GetRequest>) -> Answer<v1::GetResponse> 
     };
     // In a transaction, a read may wait for locks of other transactions.
     answer(&app, move |app| {
-        refuse_moment(request.as_of.as_ref())?;
         let using = app.transactions.using(&id)?;
         let collection = using.collection(&request.collection);
         let found = match request.for_update {
@@ -155,7 +146,6 @@ pub async fn scan(received: Received<v1::ScanRequest>) -> Answer<Answers<v1::Rec
         let name = &request.collection;
         match &request.transaction {
             Some(id) => {
-                refuse_moment(request.as_of.as_ref())?;
                 let using = app.transactions.using(id)?;
                 let records = using.collection(name).scan_range(range, request.limit)?;
                 Ok(Listed::of_transaction(records, &using))

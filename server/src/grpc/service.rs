@@ -11,11 +11,13 @@ use blockdb_proto::v1::block_db_server::BlockDb;
 use tonic::{Request, Status, Streaming};
 
 use crate::app::App;
+use crate::config::proxies::FORWARDED_FOR;
 use crate::grpc::answers::{Answer, Answers, Form, Received};
 use crate::grpc::collection_of::collection_of;
 use crate::grpc::{
-    collections, database, each, feed, import, operations, proofs, records, transactions,
+    collections, database, each, feed, import, inputs, operations, proofs, records, transactions,
 };
+use crate::requests::forwarded::Forwarded;
 
 /// Answers every call.
 #[derive(Clone, Debug)]
@@ -29,9 +31,16 @@ impl Service {
         Service { app }
     }
 
-    /// Returns the message of a request, and the state for its caller.
-    fn received<T: 'static>(&self, request: Request<T>) -> Result<Received<T>, Status> {
+    /// Checks a request for `method`. Returns its message, and the state for its caller.
+    fn received<T: 'static>(
+        &self,
+        method: &str,
+        request: Request<T>,
+    ) -> Result<Received<T>, Status> {
         let mut app = self.app.of(request.extensions()).map_err(|error| status_of(&error))?;
+        inputs::check_metadata(method, request.metadata().as_ref())
+            .and_then(|()| inputs::check_fields(method, request.get_ref()))
+            .map_err(|error| status_of(&error))?;
         let inside = request.metadata().get(INSIDE).and_then(|ids| ids.to_str().ok());
         app.inside = inside.map(Arc::from);
         let header = |name: &str| lanes::read(request.metadata().get(name)?.to_str().ok()?);
@@ -66,7 +75,7 @@ macro_rules! service {
                     &self,
                     request: Request<v1::$request>,
                 ) -> Answer<$owner::$answer> {
-                    $module::$name(self.received(request)?).await
+                    $module::$name(self.received(stringify!($name), request)?).await
                 }
             )*)*
 
@@ -74,14 +83,16 @@ macro_rules! service {
                 &self,
                 request: Request<Streaming<v1::InsertManyRequest>>,
             ) -> Answer<Self::InsertManyStream> {
-                let Received { app, request, .. } = self.received(request)?;
-                import::insert_many(&app, request).await
+                let is_forwarded = request.metadata().as_ref().contains_key(FORWARDED_FOR)
+                    || request.extensions().get::<Forwarded>().is_some();
+                let Received { app, request, .. } = self.received("insert_many", request)?;
+                import::insert_many(&app, is_forwarded, request).await
             }
 
             async fn feed(&self, request: Request<v1::FeedRequest>) -> Answer<Self::FeedStream> {
                 let reads = request.metadata().get(READS);
                 let accepts_old = reads.is_some_and(|reads| reads == LOCAL);
-                let Received { app, form, request } = self.received(request)?;
+                let Received { app, form, request } = self.received("feed", request)?;
                 feed::feed(&app, form, accepts_old, request).await
             }
         }

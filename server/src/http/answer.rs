@@ -18,6 +18,8 @@ pub const JSON: &str = "application/json";
 pub const NDJSON: &str = "application/x-ndjson";
 /// Lines for people and third-party tools.
 pub const TEXT: &str = "text/plain; charset=utf-8";
+/// A table for spreadsheets.
+pub const CSV: &str = "text/csv";
 /// A receipt.
 pub const CBOR: &str = "application/cbor";
 /// Hashes and leaves.

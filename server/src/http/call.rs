@@ -16,12 +16,13 @@ use blockdb::hosting::limits::PAGE_RECORDS_MAX;
 use blockdb::hosting::supervision::{self, QUICK_BYTES_MAX};
 use blockdb::{Code, Document, Error, LogBound, Object, Record, RequestId, Result};
 use bytes::Bytes;
-use percent_encoding::percent_decode_str;
+use futures_util::stream::{Fuse, StreamExt};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use tokio_stream::StreamExt;
 
 use super::answer::{JSON, NDJSON, json, text_of};
+use super::gzip::Gunzip;
+use super::inputs::{check_headers, read_query, unsupported_header};
 use super::route::{Answer, Route};
 use super::shared::{Room, Shared};
 use crate::app::App;
@@ -44,6 +45,8 @@ pub struct Call {
     pub is_head: bool,
     /// Whether the method only reads (RFC 9110, section 9.2.1).
     pub is_safe: bool,
+    /// The media type that the path asks for. It has priority over `Accept`.
+    pub format: Option<&'static str>,
     path: Vec<(String, String)>,
     query: Vec<(String, String)>,
     headers: HeaderMap,
@@ -55,7 +58,7 @@ pub struct Call {
 }
 
 impl Call {
-    /// Decodes a request. `invalid_argument` if it has a parameter or a body that `route` does not declare.
+    /// Decodes a request. `invalid_argument` if it has a parameter, a header or a body that `route` does not declare.
     pub async fn read(shared: &Shared, route: &Route, request: Request) -> Result<Call, Problem> {
         let (mut parts, body) = request.into_parts();
         let mut path = Vec::new();
@@ -68,8 +71,10 @@ impl Call {
         if let Some((_, name)) = path.iter().find(|(parameter, _)| parameter == "collection") {
             app.count_for(name);
         }
+        check_headers(route, &parts.headers)?;
         let query = read_query(route, parts.uri.query().unwrap_or_default())?;
         let mut call = Call {
+            format: route.format,
             is_head: parts.method == Method::HEAD,
             is_safe: parts.method.is_safe(),
             path,
@@ -219,8 +224,11 @@ impl Call {
         header_list(&self.headers, name)
     }
 
-    /// Whether the client accepts this media type by name, and does not prefer JSON.
+    /// Whether the path asks for this media type, or else the client accepts it by name and does not prefer JSON.
     pub fn accepts(&self, media: &str) -> bool {
+        if let Some(format) = self.format {
+            return format == media;
+        }
         let all = self.headers.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok());
         let ranges: Vec<_> = all.flat_map(|value| value.split(',')).map(range_of).collect();
         let quality = |media: &str| {
@@ -243,6 +251,14 @@ impl Call {
         }
         let id = RequestId::named(self.app.caller_name(), name);
         Ok(Some(id.waiting_at_most_ms(FIRST_REQUEST_MS_MAX)))
+    }
+
+    /// Refuses an `Idempotency-Key`, for routes that can obey it only with some bodies.
+    pub fn refuse_key(&self, advice: &str) -> Result<()> {
+        match self.headers.contains_key(IDEMPOTENCY_KEY) {
+            true => Err(unsupported_header("idempotency-key", advice)),
+            false => Ok(()),
+        }
     }
 
     /// The media type of the body without parameters. Empty if the client does not state it.
@@ -297,7 +313,7 @@ impl Call {
         let coding = self.headers.get(CONTENT_ENCODING).cloned();
         let coding = coding.map(|coding| String::from_utf8_lossy(coding.as_bytes()).into_owned());
         let body = self.body.get_mut().unwrap_or_else(PoisonError::into_inner).take();
-        Chunks { stream: body.unwrap_or_default().into_data_stream(), coding }
+        Chunks { stream: body.unwrap_or_default().into_data_stream().fuse(), coding, gunzip: None }
     }
 }
 
@@ -313,29 +329,46 @@ pub fn header_list(headers: &HeaderMap, name: &HeaderName) -> Result<Option<Stri
 
 /// A body that arrives in chunks.
 pub struct Chunks {
-    stream: BodyDataStream,
-    /// The compression of the body, if the server does not support it.
+    stream: Fuse<BodyDataStream>,
+    /// The compression of the body.
     coding: Option<String>,
+    /// Exists from the first compressed byte to the last.
+    gunzip: Option<Box<Gunzip>>,
 }
 
 impl Chunks {
     /// The next chunk, which is never empty, or `None` at the end. Fails with the status 408 if the client sends
     /// nothing for `limits.idle_ms`, which `requests` enforces for all bodies.
     pub async fn next(&mut self) -> Result<Option<Bytes>, Problem> {
-        loop {
-            let Some(chunk) = self.stream.next().await else { return Ok(None) };
-            let chunk = chunk.map_err(|error| broken_off(&error))?;
-            if chunk.is_empty() {
-                continue;
+        while let Some(chunk) = self.step().await? {
+            if !chunk.is_empty() {
+                return Ok(Some(chunk));
             }
-            return match &self.coding {
-                None => Ok(Some(chunk)),
-                Some(coding) => {
-                    let detail =
-                        format!("unsupported compression {coding:?} of the body; use gzip");
-                    Err(unsupported_media(detail))
-                }
-            };
+        }
+        Ok(None)
+    }
+
+    /// Receives or decompresses some bytes. The result can be empty.
+    async fn step(&mut self) -> Result<Option<Bytes>, Problem> {
+        if let Some(gunzip) = self.gunzip.as_mut().filter(|gunzip| !gunzip.input.is_empty()) {
+            // One received chunk can grow to a thousand times its size.
+            tokio::task::coop::consume_budget().await;
+            return Ok(Some(gunzip.step().map_err(body_incomplete)?));
+        }
+        let Some(chunk) = self.stream.next().await else {
+            let rest = self.gunzip.take().map(|gunzip| gunzip.finish());
+            return Ok(rest.transpose().map_err(body_incomplete)?);
+        };
+        let chunk = chunk.map_err(|error| broken_off(&error))?;
+        match self.coding.as_deref().filter(|_| !chunk.is_empty()) {
+            None => Ok(Some(chunk)),
+            Some("gzip") => {
+                self.gunzip.get_or_insert_with(|| Box::new(Gunzip::new())).input = chunk;
+                Ok(Some(Bytes::new()))
+            }
+            Some(coding) => Err(unsupported_media(format!(
+                "unsupported compression {coding:?} of the body; use gzip"
+            ))),
         }
     }
 }
@@ -429,49 +462,9 @@ fn essence(media: &str) -> String {
     media.split(';').next().unwrap_or_default().trim().to_ascii_lowercase()
 }
 
-/// Decodes the query. Refuses parameters that are unknown, repeated or not UTF-8, because ignoring them would answer a
-/// different request.
-fn read_query(route: &Route, query: &str) -> Result<Vec<(String, String)>> {
-    let mut found: Vec<(String, String)> = Vec::new();
-    for pair in query.split('&').filter(|pair| !pair.is_empty()) {
-        let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-        let (name, value) = (decode(name)?, decode(value)?);
-        let Some(param) = route.query_param(&name) else {
-            let known: Vec<&str> = route.query_names().collect();
-            let known = match known.is_empty() {
-                true => "this route has none".to_owned(),
-                false => format!("there are {}", known.join(", ")),
-            };
-            return Err(Error::invalid(format!("unknown parameter {name:?}; {known}")));
-        };
-        if param.schema["type"] != "array" && found.iter().any(|(known, _)| *known == name) {
-            return Err(Error::invalid(format!("the parameter {name} is given twice")));
-        }
-        found.push((name, value));
-    }
-    let missing = |name: &&str| !found.iter().any(|(known, _)| known == name);
-    if let Some(name) = route.needed_names().find(missing) {
-        return Err(Error::invalid(format!("the parameter {name} is missing")));
-    }
-    Ok(found)
-}
-
-fn decode(text: &str) -> Result<String> {
-    let text = text.replace('+', " ");
-    let text = percent_decode_str(&text).decode_utf8();
-    let text = text.map_err(|_| Error::invalid("the query is not UTF-8"))?;
-    Ok(text.into_owned())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_query_is_decoded_strictly() {
-        assert_eq!(decode("a+b%2Bc%C3%A4").unwrap(), "a b+cä");
-        assert!(decode("%FF").is_err());
-    }
 
     #[test]
     fn numbers_are_digits_alone() {

@@ -18,11 +18,16 @@ mod call;
 mod codings;
 #[cfg(feature = "console")]
 mod console;
+mod formats;
+mod gzip;
+mod inputs;
+mod length;
 mod lists;
 mod openapi;
 #[cfg(feature = "otlp")]
 mod otlp;
 mod page;
+mod portable;
 mod progress;
 mod route;
 mod routes;
@@ -43,13 +48,13 @@ use axum::routing::{MethodFilter, get, on};
 use blockdb::{Code, Error};
 use tower_http::compression::CompressionLayer;
 use tower_http::compression::predicate::{DefaultPredicate, NotForContentType, Predicate};
-use tower_http::decompression::RequestDecompressionLayer;
 
 use crate::app::App;
 use crate::requests::problem::Problem;
 
 use self::answer::OCTETS;
 use self::call::Call;
+pub(crate) use self::length::{needs_length, with_length};
 use self::route::Route;
 use self::shared::Shared;
 
@@ -83,7 +88,6 @@ pub fn router(app: App) -> Router {
     let router = router
         .fallback(unknown)
         .method_not_allowed_fallback(wrong_method)
-        .layer(RequestDecompressionLayer::new().pass_through_unaccepted(true))
         .layer(CompressionLayer::new().compress_when(compressed))
         .layer(axum::middleware::from_fn(routes::tags::finish))
         .layer(axum::middleware::from_fn(codings::normalize));

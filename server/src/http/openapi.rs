@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use blockdb::Code;
 use serde_json::{Map, Value, json};
 
+use super::answer::JSON;
+use super::portable::portable;
 use super::route::{Place, Reply, Route};
 use super::schema;
 use crate::requests::problem::PROBLEM;
@@ -24,9 +26,16 @@ const OF_CONNECTIONS: [(u16, &str, &str); 2] = [
 /// Builds the document.
 pub fn document(routes: &[Route]) -> Value {
     let (mut paths, mut problems) = (Map::new(), Map::new());
+    let mut schemas = schema::components();
     for route in routes {
+        let route = &with_named_results(route.clone(), &mut schemas);
         let methods = paths.entry(template(&route.path)).or_insert_with(|| json!({}));
         methods[route.method.as_str().to_lowercase()] = operation(route, &mut problems);
+    }
+    // Otherwise Go reads the integers of documents as floats, which have only 53 bits.
+    schemas["Document"]["x-go-type"] = json!("json.RawMessage");
+    for schema in schemas.as_object_mut().into_iter().flat_map(Map::values_mut) {
+        *schema = portable(schema.take());
     }
     json!({
         "openapi": "3.1.0",
@@ -41,11 +50,24 @@ pub fn document(routes: &[Route]) -> Value {
         "security": [{}, { "token": [] }],
         "paths": paths,
         "components": {
-            "schemas": schema::components(),
+            "schemas": schemas,
             "responses": problems,
             "securitySchemes": { "token": { "type": "http", "scheme": "bearer" } },
         },
     })
+}
+
+/// Moves the schema of a result to `schemas` if it has no name yet. That of `countRecords` becomes `CountRecordsResult`.
+fn with_named_results(mut route: Route, schemas: &mut Value) -> Route {
+    let (first, rest) = route.name.split_at(1);
+    let name = format!("{}{rest}Result", first.to_uppercase());
+    for (media, schema) in route.replies.iter_mut().flat_map(|reply| &mut reply.media) {
+        if *media == JSON && schema.get("$ref").is_none() {
+            assert!(schemas.get(&name).is_none(), "two schemas have the name {name}");
+            schemas[&name] = std::mem::replace(schema, schema::named(&name));
+        }
+    }
+    route
 }
 
 /// Converts a path to the syntax of OpenAPI.
@@ -64,20 +86,24 @@ pub fn path_params(path: &str) -> impl Iterator<Item = &str> {
 /// Describes one method of a path. Adds its error responses to `problems`, which all routes share.
 fn operation(route: &Route, problems: &mut Map<String, Value>) -> Value {
     let of_path = path_params(&route.path).map(|name| {
-        json!({ "name": name, "in": "path", "required": true, "schema": schema::path_param(name) })
+        json!({ "name": name, "in": "path", "required": true, "schema": portable(schema::path_param(name)) })
     });
     let others = route.params.iter().map(|param| {
         let place = match param.place {
             Place::Query => "query",
             Place::Header => "header",
         };
-        json!({
+        let mut described = json!({
             "name": param.name,
             "in": place,
             "required": param.required,
             "description": param.about,
-            "schema": param.schema,
-        })
+            "schema": portable(param.schema.clone()),
+        });
+        if param.is_deprecated {
+            described["deprecated"] = json!(true);
+        }
+        described
     });
     let mut operation = json!({
         "operationId": route.name,
@@ -98,6 +124,11 @@ fn responses(route: &Route, problems: &mut Map<String, Value>) -> Value {
         let mut reply = json!({ "description": about });
         if !media.is_empty() {
             reply["content"] = content(media);
+        }
+        if route.has_tag {
+            let about = "Identifies the revision in If-Match and If-None-Match.";
+            reply["headers"] =
+                json!({ "ETag": { "description": about, "schema": schema::text() } });
         }
         if *status == 201 && !route.links.is_empty() {
             reply["links"] = links(route);
@@ -147,7 +178,7 @@ fn by_status(codes: &[Code]) -> BTreeMap<u16, Vec<&'static str>> {
 fn content(media: &[(&'static str, Value)]) -> Value {
     let media = media.iter().map(|(name, schema)| {
         let name = name.split(';').next().unwrap_or(name);
-        (name.to_owned(), json!({ "schema": schema }))
+        (name.to_owned(), json!({ "schema": portable(schema.clone()) }))
     });
     Value::Object(media.collect())
 }

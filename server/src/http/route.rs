@@ -11,9 +11,9 @@ use axum::response::Response;
 use blockdb::Code;
 use serde_json::{Value, json};
 
-use super::answer::{JSON, NDJSON};
+use super::answer::JSON;
 use super::call::{Call, NAME_BYTES_MAX};
-use super::schema;
+use super::formats::{Format, Variant};
 use crate::requests::problem::Problem;
 
 /// A route below a collection.
@@ -34,6 +34,7 @@ pub type Answer = Result<Response, Problem>;
 pub type Act = Arc<dyn Fn(Call) -> Pin<Box<dyn Future<Output = Answer> + Send>> + Send + Sync>;
 
 /// A method on a path.
+#[derive(Clone)]
 pub struct Route {
     /// The method.
     pub method: Method,
@@ -53,6 +54,15 @@ pub struct Route {
     pub links: Vec<Link>,
     /// The error codes that it may return.
     pub errors: Vec<Code>,
+    /// Other formats of the response, each with its own route.
+    pub variants: Vec<Variant>,
+    /// The media type that the extension of the path asks for.
+    pub format: Option<&'static str>,
+    /// Whether successful responses have an `ETag`.
+    pub has_tag: bool,
+    /// The advice for a request with an `Idempotency-Key`, unless the route declares this header. `None` if a repeated
+    /// request does no harm, so that the header needs no effect.
+    pub instead_of_key: Option<&'static str>,
     /// The handler.
     pub act: Act,
 }
@@ -67,6 +77,7 @@ pub enum Place {
 }
 
 /// A parameter that is not part of the path.
+#[derive(Clone)]
 pub struct Param {
     /// The location.
     pub place: Place,
@@ -76,11 +87,14 @@ pub struct Param {
     pub schema: Value,
     /// Whether it must be given.
     pub required: bool,
+    /// Whether it belongs to a form of the request that has its own operation.
+    pub is_deprecated: bool,
     /// A one-sentence description.
     pub about: Text,
 }
 
 /// A request's body.
+#[derive(Clone)]
 pub struct Body {
     /// Whether it may be left out.
     pub optional: bool,
@@ -89,6 +103,7 @@ pub struct Body {
 }
 
 /// Another operation, which takes a field of the response as its parameter.
+#[derive(Clone)]
 pub struct Link {
     /// Its name.
     pub operation: &'static str,
@@ -99,6 +114,7 @@ pub struct Link {
 }
 
 /// A successful response.
+#[derive(Clone)]
 pub struct Reply {
     /// Its status.
     pub status: u16,
@@ -158,6 +174,10 @@ impl Route {
             replies: Vec::new(),
             links: Vec::new(),
             errors,
+            variants: Vec::new(),
+            format: None,
+            has_tag: false,
+            instead_of_key: None,
             act: Arc::new(move |call| Box::pin(act(call))),
         }
     }
@@ -173,7 +193,14 @@ impl Route {
     }
 
     fn param(mut self, place: Place, name: Text, schema: Value, about: Text) -> Route {
-        self.params.push(Param { place, name, schema, required: false, about });
+        self.params.push(Param {
+            place,
+            name,
+            schema,
+            required: false,
+            is_deprecated: false,
+            about,
+        });
         self
     }
 
@@ -189,14 +216,36 @@ impl Route {
         .fails(&[Code::Conflict])
     }
 
-    /// Adds a JSON body.
-    pub fn takes(mut self, schema: Value) -> Route {
-        self.body = Some(Body { optional: false, media: vec![(JSON, schema)] });
+    /// Refuses the header `Idempotency-Key` with this advice.
+    pub fn without_key(self, advice: &'static str) -> Route {
+        Route { instead_of_key: Some(advice), ..self }
+    }
+
+    /// States that a repeated write has no second effect, so that it may have an `Idempotency-Key`.
+    pub fn repeatable(self) -> Route {
+        Route { instead_of_key: None, ..self }
+    }
+
+    /// Marks parameters that only apply to a form of the request that has its own operation.
+    pub fn deprecates(mut self, names: &[&str]) -> Route {
+        for param in &mut self.params {
+            param.is_deprecated |= names.contains(&&*param.name);
+        }
         self
     }
 
-    /// Adds another media type for the body.
-    pub fn or_takes(mut self, media: &'static str, schema: Value) -> Route {
+    /// States that successful responses have an `ETag`.
+    pub fn tagged(self) -> Route {
+        Route { has_tag: true, ..self }
+    }
+
+    /// Adds a JSON body.
+    pub fn takes(self, schema: Value) -> Route {
+        self.takes_as(JSON, schema)
+    }
+
+    /// Adds a media type for the body.
+    pub fn takes_as(mut self, media: &'static str, schema: Value) -> Route {
         let body = self.body.get_or_insert(Body { optional: false, media: Vec::new() });
         body.media.push((media, schema));
         self
@@ -215,7 +264,7 @@ impl Route {
         self.gives_as(status, about, JSON, schema)
     }
 
-    /// Adds a response of another media type, or a media type to the response with this status.
+    /// Adds a response of another media type.
     pub fn gives_as(
         mut self,
         status: u16,
@@ -223,20 +272,19 @@ impl Route {
         media: &'static str,
         schema: Value,
     ) -> Route {
-        match self.replies.iter_mut().find(|reply| reply.status == status) {
-            Some(reply) => reply.media.push((media, schema)),
-            None => self.replies.push(Reply {
-                status,
-                about: about.into(),
-                media: vec![(media, schema)],
-            }),
-        }
+        self.replies.push(Reply { status, about: about.into(), media: vec![(media, schema)] });
         self
     }
 
-    /// Adds the same response as a stream of lines, for clients that accept `application/x-ndjson`.
-    pub fn or_lines(self) -> Route {
-        self.gives_as(200, "", NDJSON, schema::text())
+    /// Adds the operation `name`, which returns the response in another format.
+    pub fn or_as(mut self, format: Format, name: &'static str) -> Route {
+        self.variants.push(Variant { format, name });
+        self
+    }
+
+    /// Adds the operation `name`, which returns the response as a stream of lines.
+    pub fn or_lines(self, name: &'static str) -> Route {
+        self.or_as(Format::Lines, name)
     }
 
     /// Adds a response without a body.
@@ -263,8 +311,13 @@ impl Route {
         self
     }
 
-    /// Adds the error codes of writes, for example to a database that is read-only or full.
-    pub fn writes(self) -> Route {
+    /// Adds the error codes of writes, for example to a database that is read-only or full. POST and DELETE then refuse
+    /// an `Idempotency-Key` that they do not declare. PUT and PATCH set values, so their repetition changes nothing.
+    pub fn writes(mut self) -> Route {
+        if matches!(self.method, Method::POST | Method::DELETE) {
+            self.instead_of_key =
+                Some("if it gets no response, read whether it took effect before you repeat it");
+        }
         self.fails(&[Code::ReadOnly, Code::PermissionDenied, Code::StorageFull])
     }
 

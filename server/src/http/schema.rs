@@ -7,11 +7,16 @@ use blockdb::Code;
 use blockdb::hosting::limits::{COLLECTION_NAME_BYTES_MAX, KEY_BYTES_MAX, PAGE_RECORDS_MAX};
 use serde_json::{Map, Value, json};
 
-use super::routes::{access, operations};
+use super::routes::{access, operations, queries, transactions};
 
 /// A string.
 pub fn text() -> Value {
     json!({ "type": "string" })
+}
+
+/// Bytes, or a stream that a client must not parse as one JSON text.
+pub fn binary() -> Value {
+    json!({ "type": "string", "format": "binary" })
 }
 
 /// A string or null.
@@ -21,17 +26,17 @@ pub fn optional_text() -> Value {
 
 /// A sequence number, a size or a count.
 pub fn count() -> Value {
-    json!({ "type": "integer", "minimum": 0, "maximum": u64::MAX })
+    json!({ "type": "integer", "minimum": 0 })
 }
 
 /// The size of a log that has leaves.
 pub fn size() -> Value {
-    json!({ "type": "integer", "minimum": 1, "maximum": u64::MAX })
+    json!({ "type": "integer", "minimum": 1 })
 }
 
 /// A count or null.
 pub fn optional_count() -> Value {
-    json!({ "type": ["integer", "null"], "minimum": 0, "maximum": u64::MAX })
+    json!({ "type": ["integer", "null"], "minimum": 0 })
 }
 
 /// True or false.
@@ -50,7 +55,7 @@ pub fn place() -> Value {
         "description": "A sequence number; a time like 2026-01-31T12:00:00Z; a record by its number and time, \
                         `17@2026-01-31T12:00:00.000000Z`; or the cursor of an event. The last two are valid only \
                         in the log that they come from.",
-        "anyOf": [count(), time(), text()],
+        "type": "string",
     })
 }
 
@@ -110,9 +115,11 @@ pub fn fields() -> Value {
     list(json!({ "type": "string", "minLength": 1 }))
 }
 
-/// The sort order: fields as a list or separated by commas, with `-` in front for descending order.
+/// The sort order. The server also accepts one string with commas, but generators cannot express both.
 pub fn sort() -> Value {
-    json!({ "anyOf": [fields(), { "type": "string", "minLength": 1 }] })
+    let mut sort = fields();
+    sort["description"] = json!("Fields, with `-` in front for descending order.");
+    sort
 }
 
 /// A list.
@@ -177,8 +184,7 @@ pub fn list_or_page(field: &str, of: Value) -> Value {
 
 /// Settings of a collection in a request. Null restores a default.
 pub fn settings_to_give() -> Value {
-    let number =
-        |least: u64| json!({ "type": ["integer", "null"], "minimum": least, "maximum": i64::MAX });
+    let number = |least: u64| json!({ "type": ["integer", "null"], "minimum": least });
     json!({
         "block_records?": number(1),
         "seal_interval_ms?": number(0),
@@ -203,7 +209,7 @@ pub fn settings_to_give() -> Value {
     })
 }
 
-/// Converts a schema made from a Rust type to the form of the others in the document: no Rust types as formats, and the
+/// Converts a schema made from a Rust type to the form of the others in the document: no titles and defaults, and the
 /// required fields in the order of their names.
 pub fn plain(mut schema: Value) -> Value {
     simplify(&mut schema);
@@ -217,13 +223,6 @@ fn simplify(schema: &mut Value) {
     }
     if let Some(Value::String(description)) = fields.get_mut("description") {
         *description = description.replace('\n', " ");
-    }
-    let format = fields.get("format").and_then(Value::as_str).unwrap_or_default().to_owned();
-    if format.starts_with("uint") {
-        fields.insert("maximum".to_owned(), json!(u64::MAX));
-    }
-    if format.starts_with("uint") || format == "int64" || format == "double" {
-        fields.remove("format");
     }
     if let Some(Value::Array(required)) = fields.get_mut("required") {
         required.sort_by_key(Value::to_string);
@@ -242,7 +241,12 @@ fn simplify(schema: &mut Value) {
 /// All named schemas.
 pub fn components() -> Value {
     let mut components = records();
-    for more in [access::components(), operations::components()] {
+    for more in [
+        access::components(),
+        queries::components(),
+        transactions::components(),
+        operations::components(),
+    ] {
         if let (Value::Object(all), Value::Object(more)) = (&mut components, more) {
             all.extend(more);
         }
@@ -252,7 +256,21 @@ pub fn components() -> Value {
 
 fn records() -> Value {
     let codes: Vec<&str> = Code::ALL.iter().map(|code| code.as_str()).collect();
+    let bytes = json!({ "type": "string", "format": "byte" });
+    let mut records = page("records", named("Record"));
+    records["properties"]["left_out"] = list(named("LeftOut"));
     json!({
+        "RecordPage": records,
+        "Receipt": object(json!({
+            "v": count(),
+            "leaf": bytes,
+            "proof": { "type": "string", "description": "A C2SP tlog-proof of the leaf, with the signed checkpoint." },
+            "body?": bytes,
+            "salt?": bytes,
+            "cose?": bytes,
+            "block?": list(text()),
+            "since?": { "description": "An array of the earlier size and the consistency path." },
+        })),
         "Filter": {
             "type": "object",
             "description": "Fields and their conditions: {\"section\": \"games\"}, \
@@ -303,6 +321,8 @@ fn records() -> Value {
             },
             "retryable": flag(),
             "errors?": list(named("Violation")),
+            "inserted?": { "type": "integer", "description": "The number of records that a failed import has stored." },
+            "item?": { "type": "integer", "description": "The item that has ended an import, from 0. Empty lines do not count." },
         })),
         "Explain": object(json!({
             "access": text(),

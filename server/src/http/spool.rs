@@ -1,5 +1,6 @@
 //! Holds the results of operations until all of them are carried out. Only then is it known whether the request succeeds.
 //! They can be larger than the memory of the server, so long results are written to a file.
+//! A response whose length must be known first waits here too.
 //! A server with a master key encrypts this file with a key that exists only in memory.
 
 use std::io::{self, Read, Seek, Write};
@@ -32,7 +33,16 @@ pub struct Spool {
 impl Spool {
     /// Creates an empty text. Its file is in the folder of the database. Without a folder, the text remains in memory.
     pub fn new(database: Hosted<'_>) -> Self {
-        let bytes_max = if database.status().is_in_memory { usize::MAX } else { BATCH_BYTES_MAX };
+        Spool::of(database, BATCH_BYTES_MAX)
+    }
+
+    /// Like [`Spool::new`], for a text that is known to be long. It needs no memory.
+    pub fn for_stream(database: Hosted<'_>) -> Self {
+        Spool::of(database, 0)
+    }
+
+    fn of(database: Hosted<'_>, bytes_max: usize) -> Self {
+        let bytes_max = if database.status().is_in_memory { usize::MAX } else { bytes_max };
         let secret = database.host().vfs.encryption().map(|_| database.host().random.array());
         Spool::with_memory(bytes_max, database.dir(), secret)
     }
@@ -47,8 +57,8 @@ impl Spool {
     }
 
     /// Appends `text`.
-    pub fn push(&mut self, text: &str) -> Result<()> {
-        let mut text = text.as_bytes();
+    pub fn push(&mut self, text: impl AsRef<[u8]>) -> Result<()> {
+        let mut text = text.as_ref();
         while !text.is_empty() {
             let (fitting, left) = text.split_at(text.len().min(PIECE_BYTES - self.rest.len()));
             self.rest.extend_from_slice(fitting);
@@ -169,7 +179,7 @@ mod tests {
         for secret in [None, Some([7; 32])] {
             let mut spool = Spool::with_memory(0, folder.path(), secret);
             // The text ends exactly with its second piece.
-            spool.push(&"personal".repeat(PIECE_BYTES / 4)).unwrap();
+            spool.push("personal".repeat(PIECE_BYTES / 4)).unwrap();
             spool.end().unwrap();
             assert!(spool.file.is_rolled() && spool.pieces == 2);
             let mut stored = Vec::new();

@@ -55,8 +55,15 @@ impl Routing {
             let dispatcher = shared.clone();
             async move {
                 let is_head = request.method() == Method::HEAD;
+                let running = &dispatcher.running;
+                let needs_length =
+                    http::needs_length(&request, || running.tls.clients.load().is_some());
                 let response = dispatcher.answer(request, Protocol::Http).await;
-                if is_head { with_unknown_length(response) } else { response }
+                match is_head {
+                    true => with_unknown_length(response),
+                    false if needs_length => http::with_length(&running.app, response).await,
+                    false => response,
+                }
             }
         });
         let origins = &running.config.load_full().server.origins;

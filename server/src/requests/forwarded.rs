@@ -1,4 +1,4 @@
-//! The marks that a node of a cluster puts on requests that it has received from another node, or may send to one.
+//! The marks on requests that come from a proxy or another node of a cluster, or that may be sent to such a node.
 
 use std::net::IpAddr;
 
@@ -9,3 +9,7 @@ pub struct Forwarded(pub Option<IpAddr>);
 /// In the extensions of requests that go to the leader if this node refuses them.
 #[derive(Clone, Copy, Debug)]
 pub struct Forwardable;
+
+/// The address of the client, in the extensions of requests from a trusted proxy.
+#[derive(Clone, Copy, Debug)]
+pub struct Proxied(pub IpAddr);

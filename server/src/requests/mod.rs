@@ -3,7 +3,7 @@
 //! `front` applies limits and records the outcome, `identity` and `access` decide whether the request is served, and
 //! `sharing` and `calls` give it a thread. `inserts`, `transactions`, `commits`, `stream` and `cursors` have the state that
 //! outlasts one call of the engine. `agreed` and `forwarded` have the facts that a node of a cluster keeps with a request.
-//! `traffic` counts requests per token and collection.
+//! `traffic` counts requests per token and collection. `import` inserts the items of a stream.
 
 pub mod access;
 pub(crate) mod agreed;
@@ -15,6 +15,7 @@ pub(crate) mod forwarded;
 pub(crate) mod front;
 pub(crate) mod given_up;
 pub(crate) mod identity;
+pub(crate) mod import;
 pub(crate) mod inserts;
 #[cfg(feature = "otlp")]
 pub(crate) mod otlp;

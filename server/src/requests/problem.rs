@@ -7,7 +7,7 @@ use axum::http::header::{CONTENT_TYPE, RETRY_AFTER};
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use blockdb::api::request::is_name_taken;
-use blockdb::{Code, Error, Reason};
+use blockdb::{BulkStop, Code, Error, Reason};
 use bytes::Bytes;
 use serde_json::{Value, json};
 
@@ -54,6 +54,12 @@ impl Problem {
         }
     }
 
+    /// Adds how many records an import had inserted when this problem ended it.
+    pub fn ending_bulk(self, stop: Option<BulkStop>) -> Self {
+        let Some(stop) = stop else { return self };
+        Problem { error: self.error.ending_bulk(BulkStop { item: None, ..stop }), ..self }
+    }
+
     /// The problem document.
     pub fn to_json(&self) -> Value {
         let code = self.error.code();
@@ -67,6 +73,12 @@ impl Problem {
         });
         if let Some(reason) = self.error.reason() {
             document["reason"] = json!(reason);
+        }
+        if let Some(BulkStop { item, inserted }) = self.error.bulk_stop() {
+            document["inserted"] = json!(inserted);
+            if let Some(item) = item {
+                document["item"] = json!(item);
+            }
         }
         if !self.error.errors().is_empty() {
             document["errors"] = json!(self.error.errors());

@@ -4,6 +4,7 @@ use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::pin::Pin;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
@@ -53,6 +54,20 @@ pub enum Socket {
     Encrypted(Box<TlsStream<TcpStream>>),
     /// From a process of this machine.
     Local(LocalStream),
+}
+
+impl Socket {
+    /// Sets whether closing the socket resets the connection and discards unsent bytes.
+    #[allow(deprecated, reason = "only a linger time above zero blocks the thread")]
+    pub fn reset_on_close(&self, resets: bool) -> io::Result<()> {
+        let linger = resets.then_some(Duration::ZERO);
+        match self {
+            Socket::Plain(stream) => stream.set_linger(linger),
+            Socket::Encrypted(stream) => stream.get_ref().0.set_linger(linger),
+            // Other processes of this machine use HTTP/2.
+            Socket::Local(_) => Ok(()),
+        }
+    }
 }
 
 /// Calls a method of the stream in either variant.

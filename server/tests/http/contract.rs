@@ -9,7 +9,7 @@ use crate::client::Answer;
 use crate::serving::Served;
 
 /// The OpenAPI document, which is the same for every server.
-fn document(server: &Served) -> &'static Value {
+pub fn document(server: &Served) -> &'static Value {
     static DOCUMENT: OnceLock<Value> = OnceLock::new();
     DOCUMENT.get_or_init(|| {
         let connection = server.begin("GET", "/openapi.json", &[]);
@@ -40,7 +40,7 @@ fn the_http_interface_matches_the_reviewed_document() {
 /// Fails the test if `answer` does not match the document.
 pub fn check(server: &Served, method: &str, path: &str, answer: &Answer) {
     let document = document(server);
-    let path = path.split('?').next().unwrap();
+    let path = &own_path(document, method, path.split('?').next().unwrap(), answer);
     // The response to HEAD has the headers of the response to GET, and no body.
     let is_head = method == "HEAD";
     let Some(operation) = operation(document, if is_head { "GET" } else { method }, path) else {
@@ -59,7 +59,7 @@ pub fn check(server: &Served, method: &str, path: &str, answer: &Answer) {
         return;
     };
     let media = answer.header("content-type").unwrap_or_default().split(';').next().unwrap();
-    let described = content.get(media);
+    let described = content.get(if media.ends_with("+cbor") { "application/cbor" } else { media });
     let described = described.unwrap_or_else(|| panic!("{method} {path}: {media} not described"));
     let is_json = media == "application/json" || media.ends_with("+json");
     if is_json && answer.header("content-encoding").is_none() {
@@ -68,6 +68,22 @@ pub fn check(server: &Served, method: &str, path: &str, answer: &Answer) {
             panic!("{method} {path}: {fault}\n{body:#}");
         }
     }
+}
+
+/// The path of the operation that describes `answer`. A request can also select a format with its headers or its body.
+fn own_path(document: &Value, method: &str, path: &str, answer: &Answer) -> String {
+    let is_post = method == "POST" && answer.status == 200;
+    let own = match answer.header("content-type") {
+        Some("application/x-ndjson") => format!("{path}.ndjson"),
+        Some("text/csv; charset=utf-8") => format!("{path}.csv"),
+        Some("text/event-stream") => format!("{path}.sse"),
+        _ if is_post && answer.body.starts_with(b"{\"access\"") => {
+            path.replace("/find", "/explain")
+        }
+        _ if is_post => path.replace("/records", "/import"),
+        _ => return path.to_owned(),
+    };
+    if operation(document, method, &own).is_some() { own } else { path.to_owned() }
 }
 
 /// Returns the operation that serves a path. If several templates match, the one with the most literal segments wins.

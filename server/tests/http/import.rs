@@ -170,3 +170,45 @@ fn many_records_take_no_idempotency_key() {
     let answer = server.send("POST", path, &headers, lines(1).as_bytes());
     assert_eq!(answer.problem(400).0, "invalid_argument");
 }
+
+#[test]
+fn a_repeated_import_stores_the_rest_and_stops_at_a_changed_record() {
+    let (server, events) = Served::with_events();
+    let send = |text: &str| {
+        server.send("POST", "/v1/collections/events/import?batch=10", &[NDJSON], text.as_bytes())
+    };
+    send(&lines(25)).json(200);
+    let result = send(&lines(60)).json(200);
+    assert_eq!((&result["inserted"], &result["errors"]), (&json!(35), &json!([])));
+    assert_eq!(result["causes"], json!([{ "cause": "identical", "count": 25 }]));
+    let problem = send(&(lines(75) + "{\"key\":\"k3\",\"document\":{}}")).json(409);
+    assert_eq!((&problem["item"], &problem["inserted"]), (&json!(75), &json!(10)));
+    assert_eq!(count(&events), 70);
+    assert!(import(&server, "", &lines(1)).problem(409).1.contains("/import"));
+}
+
+#[test]
+fn other_forms_of_records_get_advice() {
+    let (server, _) = Served::with_events();
+    let array = server.post("/v1/collections/events/records", "[{\"document\":{}}]");
+    assert!(array.problem(400).1.contains("/import"));
+    let exported = import(&server, "", "{\"collection\":\"events\",\"document\":{}}");
+    assert!(exported.problem(400).1.contains("without other fields"));
+}
+
+#[test]
+fn all_members_of_joined_gzip_files_are_imported_and_a_cut_one_is_an_error() {
+    let (server, _) = Served::with_events();
+    let mut body = Vec::new();
+    for part in lines(5000).as_bytes().chunks(70_000) {
+        let mut encoder = GzEncoder::new(&mut body, Compression::fast());
+        encoder.write_all(part).unwrap();
+        encoder.finish().unwrap();
+    }
+    let headers = [NDJSON, ("content-encoding", "gzip")];
+    let send = |body: &[u8]| server.send("POST", "/v1/collections/events/import", &headers, body);
+    assert_eq!(send(&body).json(200)["inserted"], 5000);
+    for wrong in [&body[..body.len() - 4], &body[..100], &body[..3], b"this is not compressed"] {
+        assert_eq!(send(wrong).json(400)["reason"], "body_incomplete");
+    }
+}

@@ -85,7 +85,8 @@ fn locate<'d>(document: &'d Value, location: &str) -> Option<&'d Value> {
         let paths = document["paths"].as_object()?.values();
         let mut operations = paths.filter_map(Value::as_object).flat_map(|path| path.values());
         let operation = operations.find(|operation| operation["operationId"] == first)?;
-        operation.pointer("/responses/200/content/application~1json/schema")
+        let result = operation.pointer("/responses/200/content/application~1json/schema/$ref")?;
+        document.pointer(result.as_str()?.strip_prefix('#')?)
     })?;
     for step in steps {
         let field = schema["properties"].get(step)?;
@@ -138,9 +139,7 @@ impl Schemas<'_> {
             let index = self.reports.iter().position(|report| report["properties"] == *fields);
             return index.map(Kind::Report).context("the nested type has no row in the table");
         }
-        // An enumeration whose values have descriptions is a `oneOf`.
-        let described = list(&schema["oneOf"]).iter().map(|choice| &choice["const"]);
-        let choices = list(&schema["enum"]).iter().chain(described).filter_map(Value::as_str);
+        let choices = list(&schema["enum"]).iter().filter_map(Value::as_str);
         let choices: Vec<String> = choices.map(str::to_owned).collect();
         let types: Vec<&str> = list(&schema["type"])
             .iter()

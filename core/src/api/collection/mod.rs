@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use crate::api::engine::{Engine, Records};
 use crate::api::find::{Find, FindQuery, IntoFilter};
-use crate::api::incoming::Incoming;
+use crate::api::incoming::{BulkRules, Incoming};
 use crate::api::operation::aggregation::AggregateRecords;
 use crate::api::operation::{self, Control, Operation};
 use crate::api::place::{LogBound, Span};
@@ -141,10 +141,10 @@ impl Collection {
     pub fn insert_incoming(
         &self,
         mut items: impl Iterator<Item = Incoming>,
-        options: InsertMany,
+        options: impl Into<BulkRules>,
         committed: &mut dyn FnMut(u64, &BulkResult),
     ) -> Result<BulkResult> {
-        self.engine.insert_many(&self.name, &mut items, options, committed)
+        self.engine.insert_many(&self.name, &mut items, options.into(), committed)
     }
 
     /// Notes that an import begins. In a folder, the usual fields of a large one get columns.

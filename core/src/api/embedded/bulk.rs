@@ -26,8 +26,8 @@ use std::time::Duration;
 use self::stages::Stages;
 use crate::api::embedded::target::Target;
 use crate::api::engine::Committed;
-use crate::api::incoming::Incoming;
-use crate::api::results::{BulkCause, BulkError, BulkResult, InsertMany};
+use crate::api::incoming::{BulkRules, Incoming};
+use crate::api::results::{BulkCause, BulkError, BulkResult};
 use crate::error::{BulkStop, Code, Error, Reason, Result};
 use crate::host::Background;
 use crate::host::supervision::{self, LargeMemory};
@@ -37,7 +37,7 @@ use crate::shard::operations::Counted;
 use crate::shard::state::View;
 use crate::sorting::ColdSort;
 use crate::transaction::locks::Running;
-use crate::transaction::{self, BatchResult, Draft, OnError, PreparedBatch, Rejected};
+use crate::transaction::{self, BatchResult, Draft, OnError, PreparedBatch, Rejected, Skipping};
 
 /// Number of errors that a bulk insert reports in detail. Further errors are only counted.
 const BULK_ERRORS_MAX: usize = 100;
@@ -56,7 +56,7 @@ const RECORD_BYTES: usize = 128;
 pub fn insert_many(
     target: Target<'_>,
     items: &mut dyn Iterator<Item = Incoming>,
-    options: InsertMany,
+    options: BulkRules,
     committed: Committed<'_>,
 ) -> Result<BulkResult> {
     let view = target.writable()?;
@@ -104,21 +104,16 @@ struct Places {
 
 impl Places {
     /// True if an item that was rejected during preparation ends the call.
-    fn end_the_call(&self, on_error: OnError) -> bool {
-        self.refused.iter().any(|(_, error)| ends_the_call(on_error, error))
+    fn end_the_call(&self, skipping: Skipping) -> bool {
+        self.refused.iter().any(|(_, error)| skipping.stops_at(error))
     }
-}
-
-/// True if `error`, which concerns one item, ends the call.
-fn ends_the_call(on_error: OnError, error: &Error) -> bool {
-    on_error == OnError::Stop || !transaction::is_refusal(error)
 }
 
 /// A bulk insert in progress.
 struct Bulk<'a> {
     target: Target<'a>,
     view: View,
-    options: InsertMany,
+    options: BulkRules,
     taken: u64,
     /// The result so far.
     result: BulkResult,
@@ -128,7 +123,7 @@ struct Bulk<'a> {
 
 impl<'a> Bulk<'a> {
     /// Starts with an empty result.
-    fn new(target: Target<'a>, view: View, options: InsertMany) -> Self {
+    fn new(target: Target<'a>, view: View, options: BulkRules) -> Self {
         Bulk { target, view, options, taken: 0, result: BulkResult::default(), done: 0 }
     }
 
@@ -178,7 +173,7 @@ impl<'a> Bulk<'a> {
             }
         }
         self.taken += places.count;
-        if self.options.on_error == OnError::Stop && !places.refused.is_empty() {
+        if self.options.skipping.on_error == OnError::Stop && !places.refused.is_empty() {
             // Nothing of this batch will be written.
             draft.clear();
             places.indexes.clear();
@@ -188,7 +183,7 @@ impl<'a> Bulk<'a> {
 
     /// Commits a prepared batch.
     fn commit(&self, batch: PreparedBatch) -> Outcome {
-        commit(self.target, &self.view, batch, self.options.on_error)
+        commit(self.target, &self.view, batch, self.options.skipping)
     }
 
     /// Adds the result of a batch to the total. Returns an error if it ends the call.
@@ -218,7 +213,7 @@ impl<'a> Bulk<'a> {
         items: &mut dyn Iterator<Item = Incoming>,
         committed: &mut dyn FnMut(u64, &BulkResult),
     ) -> Result<()> {
-        let (target, view, on_error) = (self.target, self.view.clone(), self.options.on_error);
+        let (target, view, skipping) = (self.target, self.view.clone(), self.options.skipping);
         std::thread::scope(|scope| {
             let (give, take) = mpsc::channel::<PreparedBatch>();
             let (answer, outcomes) = mpsc::channel::<Outcome>();
@@ -226,7 +221,7 @@ impl<'a> Bulk<'a> {
             for _ in 0..2 {
                 let name = "blockdb-bulk";
                 let (running, stages, view) = (Running::here(), stages.clone(), &view);
-                let work = move || running.within(|| stages.run(target, view, on_error));
+                let work = move || running.within(|| stages.run(target, view, skipping));
                 let started = Builder::new().name(name.to_owned()).spawn_scoped(scope, work);
                 started.map_err(|cause| not_started(name, &cause))?;
             }
@@ -234,7 +229,7 @@ impl<'a> Bulk<'a> {
             drop(stages);
             let mut under_way = VecDeque::new();
             while let Some((batch, places)) = begun.next().or_else(|| self.read(items)) {
-                if under_way.back().is_some_and(|last: &Places| last.end_the_call(on_error)) {
+                if under_way.back().is_some_and(|last: &Places| last.end_the_call(skipping)) {
                     break;
                 }
                 if places.count == 0 {
@@ -296,13 +291,13 @@ impl<'a> Bulk<'a> {
     }
 
     fn refuse(&mut self, index: u64, error: Error) -> Result<()> {
-        if ends_the_call(self.options.on_error, &error) {
+        if self.options.skipping.stops_at(&error) {
             return Err(error.ending_bulk(BulkStop { item: Some(index), ..self.before() }));
         }
         let is_identical = error.reason() == Some(Reason::IdenticalDocument);
         let cause = if is_identical { BulkCause::IDENTICAL } else { error.code().as_str() };
         self.result.add_rejected(cause, 1);
-        if self.result.errors.len() < BULK_ERRORS_MAX {
+        if self.result.errors.len() < BULK_ERRORS_MAX && !self.options.skipping.passes(&error) {
             self.result.errors.push(BulkError::new(index, &error));
         }
         Ok(())
@@ -324,10 +319,10 @@ fn ahead_max(under_way: &VecDeque<Places>) -> usize {
     newest.count().clamp(1, BATCHES_AHEAD_MAX)
 }
 
-fn commit(target: Target<'_>, view: &View, batch: PreparedBatch, on_error: OnError) -> Outcome {
+fn commit(target: Target<'_>, view: &View, batch: PreparedBatch, skipping: Skipping) -> Outcome {
     let (shard, locks) = (&target.database.shard, &target.database.locks);
     target.counted(view, Counted::Insert, || {
-        let checked = transaction::check_batch(shard, locks, view, batch, on_error)?;
+        let checked = transaction::check_batch(shard, locks, view, batch, skipping)?;
         Ok(checked.commit(shard)?.swap_remove(0))
     })
 }

@@ -31,14 +31,14 @@ use crate::api::engine::{
 };
 use crate::api::find::{Explain, FindQuery, Page};
 use crate::api::guarded::Guardable;
-use crate::api::incoming::Incoming;
+use crate::api::incoming::{BulkRules, Incoming};
 use crate::api::operation::Execution;
 use crate::api::operation_list::{OperationList, OperationResults};
 use crate::api::place::{LogBound, Span};
 use crate::api::range::Keyed;
 use crate::api::record::Record;
 use crate::api::request::RequestId;
-use crate::api::results::{BulkResult, InsertMany};
+use crate::api::results::BulkResult;
 use crate::api::transaction::{CommitInfo, Transaction};
 use crate::api::trust::Trust;
 use crate::database::Database;
@@ -163,7 +163,7 @@ impl Engine for Embedded {
         &self,
         name: &str,
         items: &mut dyn Iterator<Item = Incoming>,
-        options: InsertMany,
+        options: BulkRules,
         committed: Committed<'_>,
     ) -> Result<BulkResult> {
         bulk::insert_many(self.on(name), items, options, committed)

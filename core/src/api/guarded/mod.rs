@@ -14,14 +14,14 @@ use crate::api::engine::{
     CollectionInfos, Committed, Engine, Events, Follow, Records, Session, Visit,
 };
 use crate::api::find::{Explain, FindQuery, Page};
-use crate::api::incoming::Incoming;
+use crate::api::incoming::{BulkRules, Incoming};
 use crate::api::operation::{Answer, Execution};
 use crate::api::operation_list::{OperationList, OperationResults};
 use crate::api::place::{LogBound, Span};
 use crate::api::range::Keyed;
 use crate::api::record::Record;
 use crate::api::request::RequestId;
-use crate::api::results::{BulkCause, BulkError, BulkResult, InsertMany};
+use crate::api::results::{BulkCause, BulkError, BulkResult};
 use crate::api::transaction::CommitInfo;
 use crate::api::trust::Trust;
 use crate::database::Database;
@@ -223,7 +223,7 @@ impl Engine for Guarded {
         &self,
         name: &str,
         items: &mut dyn Iterator<Item = Incoming>,
-        options: InsertMany,
+        mut options: BulkRules,
         committed: Committed<'_>,
     ) -> Result<BulkResult> {
         check!(self, "insert_many", name);
@@ -247,6 +247,7 @@ impl Engine for Guarded {
             end.is_none().then_some(Incoming::Item(item))
         });
         // A caller who may not read must not learn whether a stored document equals its guess.
+        options.skipping.identical &= self.guard.may_see_documents(name);
         let hide_identical = |result: &mut BulkResult| {
             if !self.guard.may_see_documents(name) {
                 result.change_cause(BulkCause::IDENTICAL, Code::DuplicateKey.as_str(), u64::MAX);

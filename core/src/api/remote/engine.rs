@@ -12,7 +12,7 @@ use crate::api::engine::{
     CollectionInfos, Committed, Engine, Events, Follow, OpenFiles, Records, Session,
 };
 use crate::api::find::{Explain, FindQuery, Page};
-use crate::api::incoming::Incoming;
+use crate::api::incoming::{BulkRules, Incoming};
 use crate::api::leaves::VerifiedLeaves;
 use crate::api::operation::Execution;
 use crate::api::operation_list::{OperationList, OperationResult, OperationResults};
@@ -26,7 +26,7 @@ use crate::api::remote::stream::resuming::Remainder;
 use crate::api::remote::transport::{Repeat, ask, calling, read};
 use crate::api::remote::{import, parts, perform, verified, wire};
 use crate::api::request::RequestId;
-use crate::api::results::{BulkResult, InsertMany};
+use crate::api::results::BulkResult;
 use crate::api::transaction::CommitInfo;
 use crate::api::trust::Trust;
 use crate::collection::CollectionId;
@@ -174,7 +174,7 @@ impl Engine for Remote {
         &self,
         name: &str,
         items: &mut dyn Iterator<Item = Incoming>,
-        options: InsertMany,
+        options: BulkRules,
         committed: Committed<'_>,
     ) -> Result<BulkResult> {
         // The items can be taken only once, so this must not run again because of a wait.

@@ -9,12 +9,12 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 use crate::api::engine::Committed;
-use crate::api::incoming::Incoming;
+use crate::api::incoming::{BulkRules, Incoming};
 use crate::api::remote::client::Remote;
 use crate::api::remote::status::error_of;
 use crate::api::remote::transport::{Client, Repeat, broken};
 use crate::api::remote::{inside, wire};
-use crate::api::results::{BulkResult, InsertMany};
+use crate::api::results::BulkResult;
 use crate::error::{Error, Result};
 use crate::transaction::OnError;
 
@@ -41,14 +41,15 @@ pub fn insert_many(
     remote: &Remote,
     name: &str,
     items: &mut dyn Iterator<Item = Incoming>,
-    options: InsertMany,
+    options: BulkRules,
     committed: Committed<'_>,
 ) -> Result<BulkResult> {
     let first = v1::InsertManyRequest {
         options: Some(v1::InsertManyOptions {
             collection: name.to_owned(),
             batch: options.batch as u64,
-            skip: options.on_error == OnError::Skip,
+            skip: options.skipping.on_error == OnError::Skip,
+            skip_identical: options.skipping.identical,
         }),
         items: Vec::new(),
         pause: false,

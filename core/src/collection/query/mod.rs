@@ -38,7 +38,7 @@ pub mod filter;
 pub mod index_key;
 mod interval;
 pub(crate) mod left_out;
-mod network;
+pub(crate) mod network;
 pub mod plan;
 mod set;
 pub mod sort;

@@ -14,7 +14,7 @@ use crate::api::Db;
 use crate::api::engine::{CollectionInfos, Committed, Engine, Events, Follow, Records, Session};
 use crate::api::find::{Explain, FindQuery, Page};
 use crate::api::guarded::Guardable;
-use crate::api::incoming::Incoming;
+use crate::api::incoming::{BulkRules, Incoming};
 use crate::api::operation::collections::CreateCollection;
 use crate::api::operation::database::{StatsOfDatabase, Verify};
 use crate::api::operation::erasure::Erasures;
@@ -26,7 +26,7 @@ use crate::api::place::{LogBound, Span};
 use crate::api::range::Keyed;
 use crate::api::record::Record;
 use crate::api::request::RequestId;
-use crate::api::results::{BulkResult, InsertMany};
+use crate::api::results::BulkResult;
 use crate::api::transaction::{CommitInfo, Transaction};
 use crate::api::trust::Trust;
 use crate::database::Database;
@@ -233,7 +233,7 @@ impl Engine for ClusterEngine {
     of_groups! {
         fn insert(Keyed, Option<&RequestId>) -> Record;
         fn put(&str, Document, Option<u64>, Option<&RequestId>) -> Record;
-        fn insert_many(&mut dyn Iterator<Item = Incoming>, InsertMany, Committed<'_>) -> BulkResult;
+        fn insert_many(&mut dyn Iterator<Item = Incoming>, BulkRules, Committed<'_>) -> BulkResult;
         fn get_as_of(&str, LogBound) -> Option<Record>;
         fn history(&str) -> Vec<Record>;
         fn find(&FindQuery) -> Records;

@@ -5,13 +5,14 @@ use axum::http::Method;
 use blockdb::hosting::Hosted;
 use blockdb::hosting::collections::{Cursor, Filter, Sort, query_hash};
 use blockdb::hosting::limits::PAGE_BYTES_MAX;
-use blockdb::{Code, Event, LogBound, Object, Place, Record, Records, Result};
+use blockdb::{Code, Error, Event, LogBound, Object, Place, Record, Records, Result};
 use serde_json::json;
 
 use super::feed::{self, Scope};
 use crate::app::App;
 use crate::http::answer::{EVENTS, NDJSON, array, json as json_text, page};
 use crate::http::call::{Call, line_limit};
+use crate::http::formats::Format;
 use crate::http::route::{Answer, Route, on};
 use crate::http::schema::{self, flag, named, place, text};
 use crate::http::stream;
@@ -19,7 +20,6 @@ use crate::http::stream;
 /// Records that are read for one page, so that a filter with few matches does not hold a thread for long.
 const LOOKED_AT_MAX: u64 = 100_000;
 
-const OF_EVENTS: &str = "needs the header Accept: text/event-stream";
 const NOT_OF_EVENTS: &str = "cannot be combined with text/event-stream";
 
 /// The routes of this module.
@@ -28,7 +28,7 @@ pub fn routes() -> Vec<Route> {
         route
             .query("receipt", flag(), "Adds a receipt in base64 to each server-sent event.")
             .header("Last-Event-ID", text(), "Events continue after this one.")
-            .gives_as(200, "", EVENTS, text())
+            .deprecates(&["receipt", "Last-Event-ID"])
             // The position belongs to another log.
             .fails(&[Code::PreconditionFailed])
     };
@@ -48,10 +48,11 @@ pub fn routes() -> Vec<Route> {
             .query("filter", text(), "Only records that match this filter, in JSON.")
             .gives(
                 200,
-                "A page, which can be shorter than `limit`. Lines and events are records.",
-                schema::page("records", named("Record")),
+                "A page, which can be shorter than `limit`. Each record has a `cursor`.",
+                named("RecordPage"),
             )
-            .or_lines(),
+            .or_lines("getChangeLines")
+            .or_as(Format::Events, "followChanges"),
         ),
         followed(
             Route::new(
@@ -74,7 +75,8 @@ pub fn routes() -> Vec<Route> {
                 "A page. The cursor of its last event stays valid for later requests.",
                 schema::page("events", named("Event")),
             )
-            .or_lines(),
+            .or_lines("getAllChangeLines")
+            .or_as(Format::Events, "followAllChanges"),
         ),
     ]
 }
@@ -103,7 +105,7 @@ async fn changes(call: Call) -> Answer {
         })
         .await;
     }
-    call.refuse(&["receipt"], OF_EVENTS)?;
+    feed::refuse_options(&call)?;
     let filter = given.unwrap_or_default();
     let asked = Asked { name, after, until: call.place("until")?, filter };
     if call.accepts(NDJSON) {
@@ -147,7 +149,12 @@ impl Asked {
         // A cursor contains the end of the log for the first page.
         let (mut end_seq, mut after) = (info.size, self.after);
         if let Some(cursor) = cursor {
-            let cursor = Cursor::decode(cursor)?;
+            let cursor = Cursor::decode(cursor).map_err(|error| match LogBound::parse(cursor) {
+                Ok(_) => Error::invalid(
+                    "this is the cursor of a record, not of a page; send it as `after`",
+                ),
+                Err(_) => error,
+            })?;
             cursor.check(query)?;
             (end_seq, after) = (cursor.end_seq, LogBound::Place(Place::Seq(cursor.last_seq)));
         }
@@ -205,7 +212,7 @@ async fn all_changes(call: Call) -> Answer {
         let open = move |app: &App, begins: &str| app.db.watch(&prefix, Some(begins));
         return feed::follow(call, scope, cursor, open).await;
     }
-    call.refuse(&["receipt"], OF_EVENTS)?;
+    feed::refuse_options(&call)?;
     if call.accepts(NDJSON) {
         let limit = line_limit(call.number("limit")?, None)?;
         return stream::lines(&call, move |app| {

@@ -34,7 +34,7 @@ pub fn routes() -> Vec<Route> {
             .query("limit", schema::page_limit(), "Maximum number of collections.")
             .query("cursor", text(), "The `next_cursor` of the previous page.")
             .gives(200, "Collections by name.", schema::page("collections", named("Collection")))
-            .or_lines(),
+            .or_lines("listCollectionLines"),
         Route::new(
             Method::POST,
             "/v1/collections",
@@ -46,7 +46,7 @@ pub fn routes() -> Vec<Route> {
         .gives(200, "The collection existed already, with these settings.", named("Collection"))
         .gives(201, "The collection was created.", named("Collection"))
         .leads("name", "collection", &["describeCollection", "insertRecords", "scanRecords"])
-        .writes()
+        .writes().repeatable()
         .fails(&[Code::CollectionExists, Code::PreconditionFailed])
         .fails(&[Code::SchemaViolation, Code::DuplicateKey]),
         on!(
@@ -88,6 +88,9 @@ async fn all(call: Call) -> Answer {
 async fn create(mut call: Call) -> Answer {
     let asked = call.object().await?;
     let (name, options) = read_options(&asked)?;
+    if !options.if_not_exists {
+        call.refuse_key("set `if_not_exists`, with which you can repeat it")?;
+    }
     let (info, was_there) = call
         .run(move |app| {
             let collection = app.db.collection(&name);

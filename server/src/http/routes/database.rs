@@ -28,13 +28,14 @@ pub fn routes() -> Vec<Route> {
             "Returns the verifier keys. Check them over another channel.",
             verifier_key,
         )
+        .query("collection", text(), "Returns the keys under the name of this collection's log, as third-party libraries need them.")
         .gives_as(200, "One key per line, the newest first.", TEXT, text())
-        .fails(&[Code::NotFound]),
+        .fails(&[Code::NotFound, Code::CollectionNotFound]),
         Route::new(Method::POST, "/v1/verify", "verify", "Hashes all data again.", verify_all)
             .takes(verify_options(false))
             .or_nothing()
             .gives(200, "The verified data, and its faults.", named("VerifyReport"))
-            .or_lines(),
+            .or_lines("verifyWithProgress"),
         Route::new(
             Method::POST,
             "/v1/backup",
@@ -78,7 +79,18 @@ pub fn verify_options(of_collection: bool) -> Value {
 }
 
 async fn verifier_key(call: Call) -> Answer {
-    Ok(typed(TEXT, call.run(|app| app.db.verifier_key()).await?))
+    let collection = call.query("collection");
+    let lines = call.run(move |app| {
+        let all = app.db.verifier_key()?;
+        let Some(name) = collection else { return Ok(all) };
+        let keys = VerifierKeys::parse(&all)?.logs(&app.db.collection(&name).origin()?);
+        let lines = keys.iter().map(|key| match key.until() {
+            Some(size) => format!("{key} until {size}\n"),
+            None => format!("{key}\n"),
+        });
+        Ok(lines.collect())
+    });
+    Ok(typed(TEXT, lines.await?))
 }
 
 async fn verify_all(call: Call) -> Answer {

@@ -42,7 +42,7 @@ pub fn routes() -> Vec<Route> {
             "as_of_seq?": schema::optional_count(),
             "all_revisions?": flag(),
         })))
-        .gives_as(200, "The evidence file, as an attachment.", "text/html", schema::text())
+        .gives_as(200, "The evidence file, as an attachment.", "text/html", schema::binary())
         .fails(&[
             Code::NotFound,
             Code::PreconditionFailed,
@@ -57,9 +57,12 @@ pub fn routes() -> Vec<Route> {
 fn selection(body: &str) -> Result<Selection> {
     let query: Query = parse(body)?;
     let has_fields = query.fields.is_some_and(|fields| !fields.is_empty());
-    for (name, is_given) in
-        [("fields", has_fields), ("cursor", query.cursor.is_some()), ("explain", query.explain)]
-    {
+    for (name, is_given) in [
+        ("fields", has_fields),
+        ("skip", query.skip.is_some_and(|skip| skip > 0)),
+        ("cursor", query.cursor.is_some()),
+        ("explain", query.explain),
+    ] {
         if is_given {
             return Err(Error::invalid(format!(
                 "`{name}` does not apply to evidence, which contains all matching records with all their fields; leave it out"

@@ -31,6 +31,7 @@ use tokio_stream::StreamExt;
 use crate::app::App;
 use crate::http::answer::{EVENTS, typed, with};
 use crate::http::call::Call;
+use crate::http::inputs::{ONLY_FOR_EVENTS, unsupported_header};
 use crate::http::route::Answer;
 use crate::requests::problem::error_event;
 use crate::requests::stream::{Pieces, with_outcome};
@@ -71,6 +72,14 @@ impl Scope {
 /// The id of the last event that the client has received.
 fn last_event(call: &Call) -> Result<Option<String>> {
     Ok(call.header(LAST_EVENT_ID)?.filter(|id| !id.is_empty()).map(str::to_owned))
+}
+
+/// Refuses the options of events in a request for pages or lines.
+pub fn refuse_options(call: &Call) -> Result<()> {
+    if last_event(call)?.is_some() {
+        return Err(unsupported_header("last-event-id", ONLY_FOR_EVENTS));
+    }
+    call.refuse(&["receipt"], "needs …/changes.sse, or the header Accept: text/event-stream")
 }
 
 /// Streams the events of the watch that `open` returns, without an end. `open` gets the start position: the last event

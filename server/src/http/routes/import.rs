@@ -1,28 +1,19 @@
 //! Imports many records as lines of the form `{"key"?, "document"}`. The body can have any length. The connection fills
 //! a few bounded pieces, and a thread for blocking work reads lines from them while the engine commits batches.
 //!
-//! A line that cannot be read is passed to the engine as an item that the engine refuses. So the rule for refused items
-//! also decides what happens to the batch of this line.
-//!
 //! A compressed body can grow to a thousand times its size. So a line is refused as soon as it is too long, and the memory
 //! of all long lines is limited.
-//!
-//! If the next line comes late, the lines before it are committed, although their batch is not full.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use blockdb::api::incoming::{Incoming, Pauses};
-use blockdb::document::validate_key;
+use axum::http::Method;
+use blockdb::api::incoming::Skipping;
 use blockdb::hosting::limits::BATCH_RECORDS_MAX;
 use blockdb::hosting::supervision;
-use blockdb::hosting::system::RealClock;
 use blockdb::hosting::text::without_mark;
-use blockdb::{
-    BulkError, BulkResult, BulkStop, Code, Error, InsertMany, Keyed, OnError, Reason, Result, doc,
-};
+use blockdb::{Code, Error, Keyed, OnError, Reason, Result};
 use bytes::{Buf, Bytes};
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::TryRecvError;
@@ -30,13 +21,15 @@ use tokio::time::error::Elapsed;
 use tokio::time::timeout;
 
 use super::records::read_item;
-use crate::app::App;
 use crate::config::Limits;
-use crate::http::answer::told;
-use crate::http::call::Call;
-use crate::http::route::Answer;
+use crate::http::answer::{NDJSON, OCTETS, told};
+use crate::http::call::{Call, unknown_media};
+use crate::http::route::{Answer, Route, on};
+use crate::http::schema::{binary, named, text};
 use crate::http::shared::Room;
 use crate::requests::front::limits;
+use crate::requests::import::{Decoded, Decoder, Import};
+use crate::requests::problem::Problem;
 
 /// Size limit of a line, which allows for the largest document as JSON.
 const LINE_BYTES_MAX: usize = 64 << 20;
@@ -47,36 +40,75 @@ const PIECES_WAITING: usize = 8;
 /// Bytes that are still read from a body after the import has failed, because many clients read the response only after
 /// they have sent everything.
 const IGNORED_BYTES_MAX: usize = 64 << 20;
-/// Unreadable lines whose error is kept. The engine reports only the number of the others.
-const FAULTS_MAX: usize = 100;
+const REPEATING: &str =
+    "give each record a key, because POST …/import passes over those that are stored already";
 
-/// The schema of `on_error`. It has no default, because generated clients would send it with single records, too.
-pub fn on_error() -> Value {
-    json!({ "enum": ["stop", "skip"], "type": "string" })
+/// The routes of this module.
+pub fn routes() -> Vec<Route> {
+    let route = on!(
+        Method::POST,
+        "/import",
+        "importRecords",
+        "Inserts lines with the fields `key` and `document`. Passes over records that are stored already.",
+        import
+    );
+    vec![
+        with_options(route)
+            // Java's native client can only send a string, and Python's generator knows only the second media type.
+            .takes_as(NDJSON, text())
+            .takes_as(OCTETS, binary())
+            .gives(200, "The counts, and the first refused lines.", named("BulkResult"))
+            .writes()
+            .without_key(REPEATING)
+            .fails(&[Code::DuplicateKey, Code::SchemaViolation]),
+    ]
 }
 
-/// The schema of `batch`, without a default for the same reason.
-pub fn batch() -> Value {
-    json!({ "type": "integer", "minimum": 1, "maximum": BATCH_RECORDS_MAX })
+/// Adds the parameters of an import. They have no defaults, because generated clients would send these with single records.
+pub fn with_options(route: Route) -> Route {
+    let on_error = json!({ "enum": ["stop", "skip"], "type": "string" });
+    let batch = json!({ "type": "integer", "minimum": 1, "maximum": BATCH_RECORDS_MAX });
+    route.query("on_error", on_error, "For lines: stop at a refused line, or skip it.").query(
+        "batch",
+        batch,
+        "For lines: the number of records per commit.",
+    )
 }
 
-/// Inserts the lines of the body.
-pub async fn run(mut call: Call) -> Answer {
-    if call.request_id()?.is_some() {
-        let detail = "an import cannot have an Idempotency-Key; give each record a key, so that a \
-                      repeated import changes nothing";
-        return Err(Error::invalid(detail).into());
+async fn import(call: Call) -> Answer {
+    if ![NDJSON, OCTETS].contains(&&*call.media()) {
+        return Err(unknown_media(&call.media(), &[NDJSON]));
     }
-    let (name, options) = (call.path("collection"), options(&call)?);
-    let chosen = call.query("batch").map(|_| options.batch);
+    let mut import = options(&call)?;
+    import.skipping.identical = true;
+    run(call, import).await
+}
+
+/// Inserts lines that were sent to the route for one record. There, a record that is stored already is an error.
+pub async fn insert_lines(call: Call) -> Answer {
+    call.refuse_key(REPEATING)?;
+    let import = options(&call)?;
+    run(call, import).await
+}
+
+async fn run(mut call: Call, import: Import) -> Answer {
     let place = call.app.place_for_stream()?;
     let (pieces, incoming) = mpsc::channel(PIECES_WAITING);
-    let lines = Lines::new(incoming, options.on_error, call.room(), limits::current());
+    let lines = Lines::new(incoming, import.skipping.on_error, call.room(), limits::current());
     // If the client disconnects, the batches that have arrived are inserted all the same.
     let inserting = call.app.begin(call.app.share(), place, None, false, move |app| {
-        insert(app, &name, options, Items::new(lines, chosen))
+        import.run(app, lines, &mut |_, _| {}).map_err(with_advice)
     });
-    // Pass the body on to the thread that inserts.
+    let received = receive(&mut call, pieces).await;
+    let result = inserting.await.map_err(|_| call.app.ended_early())?;
+    match received {
+        Ok(()) => told(&result?),
+        Err(problem) => Err(problem.ending_bulk(result.err().and_then(|error| error.bulk_stop()))),
+    }
+}
+
+/// Passes the body on to the thread that inserts.
+async fn receive(call: &mut Call, pieces: mpsc::Sender<Option<Bytes>>) -> Result<(), Problem> {
     let mut chunks = call.chunks();
     let mut ignored = 0;
     loop {
@@ -88,104 +120,60 @@ pub async fn run(mut call: Call) -> Answer {
             ignored += length;
         }
         if is_last || ignored > IGNORED_BYTES_MAX {
-            break;
+            return Ok(());
         }
     }
-    let lost = |_| Error::new(Code::Internal, "the import ended early; see the log");
-    told(&inserting.await.map_err(lost)??)
 }
 
-fn options(call: &Call) -> Result<InsertMany> {
-    let mut options = InsertMany::default();
-    if let Some(batch) = call.number("batch")? {
-        if batch == 0 || batch > BATCH_RECORDS_MAX as u64 {
-            let detail = format!("batch must be 1 to {BATCH_RECORDS_MAX}, found {batch}");
-            return Err(Error::invalid(detail));
+/// Adds advice to the errors that a repeated import can cause.
+fn with_advice(error: Error) -> Error {
+    match error.reason() {
+        Some(Reason::IdenticalDocument) => error.note(
+            "POST …/import passes over such records, and on_error=skip over all refused lines",
+        ),
+        Some(Reason::KeyExists) => {
+            error.note("on_error=skip keeps the stored record, and continues")
         }
-        options.batch = batch as usize;
+        None if error.code() == Code::DuplicateKey => error.note(
+            "a token that may not read the collection needs on_error=skip to repeat an import",
+        ),
+        _ => error,
     }
-    options.on_error = match call.query("on_error").as_deref() {
+}
+
+fn options(call: &Call) -> Result<Import> {
+    let batch = call.number("batch")?;
+    if let Some(batch) = batch.filter(|batch| !(1..=BATCH_RECORDS_MAX as u64).contains(batch)) {
+        return Err(Error::invalid(format!(
+            "batch must be 1 to {BATCH_RECORDS_MAX}, found {batch}"
+        )));
+    }
+    let on_error = match call.query("on_error").as_deref() {
         None | Some("stop") => OnError::Stop,
         Some("skip") => OnError::Skip,
         Some(other) => {
             return Err(Error::invalid(format!("on_error must be stop or skip, found {other:?}")));
         }
     };
-    Ok(options)
+    Ok(Import {
+        collection: call.path("collection"),
+        batch: batch.map(|batch| batch as usize),
+        skipping: Skipping { on_error, identical: false },
+    })
 }
 
-fn insert(app: &App, name: &str, options: InsertMany, mut items: Items) -> Result<BulkResult> {
-    let collection = app.db.collection(name);
-    let result = collection.insert_incoming(&mut items, options, &mut |_, _| {});
-    let faults = items.faults;
-    match result {
-        Ok(mut result) => {
-            if let Some(failure) = items.lines.failure {
-                return Err(failure.ending_bulk(BulkStop { item: None, inserted: result.inserted }));
-            }
-            for refused in &mut result.errors {
-                if let Some((_, fault)) = faults.iter().find(|(index, _)| *index == refused.index) {
-                    *refused = BulkError::new(refused.index, fault);
+impl Decoder for Lines {
+    fn decode(&mut self, patience: impl Fn() -> Option<Duration>) -> Result<Option<Decoded>> {
+        loop {
+            match self.next(&patience) {
+                Some(Next::Line(Ok(line))) if without_mark(&line).trim_ascii().is_empty() => {}
+                Some(Next::Line(line)) => {
+                    return Ok(Some(Decoded::Item(line.and_then(|line| item(&line)))));
                 }
+                Some(Next::Late) => return Ok(Some(Decoded::Pause)),
+                None => return self.failure.take().map_or(Ok(None), Err),
             }
-            let (counted, right) = (Code::InvalidArgument.as_str(), Code::TooLarge.as_str());
-            result.change_cause(counted, right, items.too_large);
-            Ok(result)
         }
-        // Batches are committed in order, so no later unreadable line can have ended the call.
-        Err(error) => match (error.bulk_stop(), faults.into_iter().next()) {
-            (Some(stop), Some((index, fault))) if stop.item == Some(index) => {
-                Err(fault.ending_bulk(stop))
-            }
-            _ => Err(error),
-        },
-    }
-}
-
-/// Reads items from the pieces of a body. If the body ends early, the last item is one that the engine refuses.
-struct Items {
-    lines: Lines,
-    pauses: Pauses,
-    /// Number of items so far.
-    count: u64,
-    /// The errors of the first unreadable lines, each with the index of its item.
-    faults: Vec<(u64, Error)>,
-    /// Number of lines that are unreadable because they exceed a limit.
-    too_large: u64,
-}
-
-impl Items {
-    /// `batch` is the batch size, if the client has chosen one.
-    fn new(lines: Lines, batch: Option<usize>) -> Self {
-        let pauses = Pauses::new(Arc::new(RealClock::new()), batch);
-        Items { lines, pauses, count: 0, faults: Vec::new(), too_large: 0 }
-    }
-}
-
-impl Iterator for Items {
-    type Item = Incoming;
-
-    fn next(&mut self) -> Option<Incoming> {
-        let item = loop {
-            match self.lines.next(|| self.pauses.patience())? {
-                Next::Line(Ok(line)) if without_mark(&line).trim_ascii().is_empty() => {}
-                Next::Line(line) => break line.and_then(|line| item(&line)),
-                Next::Late => {
-                    self.pauses.note_pause();
-                    return Some(Incoming::Pause);
-                }
-            }
-        };
-        self.pauses.note_item();
-        let index = self.count;
-        self.count += 1;
-        Some(Incoming::Item(item.unwrap_or_else(|fault| {
-            self.too_large += u64::from(fault.code() == Code::TooLarge);
-            if self.faults.len() < FAULTS_MAX {
-                self.faults.push((index, fault));
-            }
-            Keyed { key: Some(String::new()), document: doc! {} }
-        })))
     }
 }
 
@@ -195,10 +183,7 @@ fn item(line: &[u8]) -> Result<Keyed> {
     // If the body was joined from several files, any line can begin with a byte-order mark.
     let text = str::from_utf8(without_mark(line));
     let text = text.map_err(|_| Error::invalid("the line is not UTF-8; send the text as UTF-8"))?;
-    let item = read_item(text)?;
-    // The key is checked here, so that the engine reports an empty key only for unreadable lines.
-    item.key.as_deref().map_or(Ok(()), validate_key)?;
-    Ok(item)
+    read_item(text)
 }
 
 /// Splits pieces into lines, without their newlines.
@@ -279,10 +264,9 @@ impl Lines {
                 }
                 Ok(None) => {
                     self.has_ended = true;
-                    return Some(Next::Line(Err(Error::because(
-                        Reason::BodyIncomplete,
-                        "the body ended early",
-                    ))));
+                    let error = Error::because(Reason::BodyIncomplete, "the body ended early");
+                    self.failure = Some(error.again());
+                    return Some(Next::Line(Err(error)));
                 }
             }
         }

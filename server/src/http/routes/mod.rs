@@ -13,13 +13,14 @@ mod import;
 mod keys;
 pub mod operations;
 mod proofs;
-mod queries;
+pub mod queries;
 mod records;
 mod steps;
 pub mod tags;
 mod tlog;
-mod transactions;
+pub mod transactions;
 
+use super::formats::with_variants;
 use super::route::Route;
 
 /// All routes of the OpenAPI document.
@@ -27,6 +28,7 @@ pub fn all() -> Vec<Route> {
     let mut routes: Vec<Route> = [
         collections::routes(),
         records::routes(),
+        import::routes(),
         queries::routes(),
         changes::routes(),
         transactions::routes(),
@@ -41,6 +43,7 @@ pub fn all() -> Vec<Route> {
     ]
     .into_iter()
     .flatten()
+    .flat_map(with_variants)
     .collect();
     routes.extend(operations::routes(&routes));
     routes

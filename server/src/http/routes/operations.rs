@@ -15,6 +15,7 @@ use crate::app::App;
 use crate::http::answer::{JSON, created, json as json_text};
 use crate::http::call::Call;
 use crate::http::openapi::path_params;
+use crate::http::portable::allows;
 use crate::http::route::{Answer, Body, Param, Place, Reply, Route};
 use crate::http::schema;
 use crate::requests::problem::Problem;
@@ -111,6 +112,7 @@ fn route(offer: &'static Offer, generic: Generic, method: &str, path: String) ->
             name: name.clone().into(),
             schema,
             required,
+            is_deprecated: false,
             about: about.into(),
         }
     });
@@ -132,6 +134,7 @@ fn route(offer: &'static Offer, generic: Generic, method: &str, path: String) ->
     route.body = body;
     route.replies = vec![Reply { status, about: about.into(), media }];
     let route = if facts.writes { route.writes() } else { route };
+    let route = if facts.can_repeat { route.repeatable() } else { route };
     route.fails(facts.route.errors)
 }
 
@@ -192,14 +195,10 @@ fn place_of(template: &str, arguments: &Document) -> Result<String> {
 
 /// Converts an argument from text to the type in its schema.
 fn typed(name: &str, schema: &Json, text: String) -> Result<Value> {
-    let is = |kind: &str| {
-        let kinds = &schema["type"];
-        kinds == kind || kinds.as_array().is_some_and(|kinds| kinds.iter().any(|one| one == kind))
-    };
-    if is("integer") {
+    if allows(schema, "integer") {
         return crate::http::call::number(name, &text)?.try_into();
     }
-    match (is("boolean"), &*text) {
+    match (allows(schema, "boolean"), &*text) {
         (true, "true") => Ok(Value::Bool(true)),
         (true, "false") => Ok(Value::Bool(false)),
         (true, _) => Err(Error::invalid(format!("{name} must be true or false: {text:?}"))),

@@ -6,14 +6,14 @@ use std::convert::Infallible;
 use axum::body::Body;
 use axum::http::Method;
 use blockdb::hosting::Hosted;
-use blockdb::proof::{Checkpoint, Note, NoteSignature, RECEIPT_MEDIA_TYPE, root_at};
+use blockdb::proof::{Checkpoint, Note, NoteSignature, RECEIPT_MEDIA_TYPE, Receipt, root_at};
 use blockdb::{Code, Error, ProveOptions, Result, VerifyOptions};
 use bytes::Bytes;
 
 use super::database::verify;
 use super::records::not_found;
 use crate::app::App;
-use crate::http::answer::{CBOR, TEXT, typed};
+use crate::http::answer::{CBOR, JSON, TEXT, typed};
 use crate::http::call::Call;
 use crate::http::route::{Answer, Route, on};
 use crate::http::schema::{named, text};
@@ -41,7 +41,7 @@ pub fn routes() -> Vec<Route> {
         .takes(super::database::verify_options(true))
         .or_nothing()
         .gives(200, "The verified data, and its faults.", named("VerifyReport"))
-        .or_lines(),
+        .or_lines("verifyCollectionWithProgress"),
     ]
 }
 
@@ -63,7 +63,11 @@ async fn checkpoint(call: Call) -> Answer {
 /// The receipt of a record.
 pub async fn receipt(call: Call) -> Answer {
     let (name, key) = (call.path("collection"), call.path("key"));
-    let media = if call.accepts(RECEIPT_MEDIA_TYPE) { RECEIPT_MEDIA_TYPE } else { CBOR };
+    let media = if call.accepts(RECEIPT_MEDIA_TYPE) {
+        RECEIPT_MEDIA_TYPE
+    } else {
+        call.format.unwrap_or(CBOR)
+    };
     if call.is_head {
         // Creating a receipt may seal a block, and HEAD must not write.
         let (wanted, revision) = (key.clone(), call.number("revision")?);
@@ -85,7 +89,12 @@ pub async fn receipt(call: Call) -> Answer {
     let receipt = call
         .run(move |app| {
             options.since = since_size.map(|size| held(app, &name, size)).transpose()?;
-            app.db.collection(&name).prove_with(&key, &options)
+            let receipt = app.db.collection(&name).prove_with(&key, &options)?;
+            Ok(if media == JSON {
+                Receipt::read(&receipt)?.to_json().into_bytes()
+            } else {
+                receipt
+            })
         })
         .await?;
     Ok(typed(media, receipt))

@@ -3,8 +3,8 @@
 use axum::http::Method;
 use blockdb::{Code, Document, Error, LogBound, Object, Result, Tally};
 use serde::Deserialize;
-use serde_json::json;
 use serde_json::value::RawValue;
+use serde_json::{Value, json};
 
 use crate::app::App;
 use crate::http::answer::{NDJSON, json as json_text, page_of};
@@ -15,8 +15,8 @@ use crate::http::schema::{
 };
 use crate::http::stream;
 
-/// The routes of this module.
-pub fn routes() -> Vec<Route> {
+/// The schemas of this module.
+pub fn components() -> Value {
     let find = closed(json!({
         "filter?": named_or_null("Filter"),
         "sort?": or_null(sort()),
@@ -24,21 +24,33 @@ pub fn routes() -> Vec<Route> {
         "skip?": schema::optional_count(),
         "limit?": or_null(schema::page_limit()),
         "cursor?": schema::optional_text(),
-        "explain?": flag(),
         "as_of?": or_null(schema::time()),
         "as_of_seq?": schema::optional_count(),
         "all_revisions?": flag(),
     }));
+    json!({ "FindRecordsRequest": find })
+}
+
+/// The routes of this module.
+pub fn routes() -> Vec<Route> {
+    let find = named("FindRecordsRequest");
     let left_out = schema::list(named("LeftOut"));
-    let mut page = schema::page("records", named("Record"));
-    page["properties"]["left_out"] = left_out.clone();
-    let found = json!({ "anyOf": [page, named("Explain")] });
     vec![
         on!(Method::POST, "/find", "findRecords", "Finds records by a filter.", find_records)
-            .takes(find)
-            .gives(200, "A page, or the query plan if `explain` is set.", found)
-            .or_lines()
+            .takes(find.clone())
+            .gives(200, "A page.", named("RecordPage"))
+            .or_lines("findRecordLines")
             .fails(&[Code::PreconditionFailed]),
+        on!(
+            Method::POST,
+            "/explain",
+            "explainQuery",
+            "Runs a query, and returns its plan.",
+            explain_query
+        )
+        .takes(find)
+        .gives(200, "The plan, and how much the query has read.", named("Explain"))
+        .fails(&[Code::PreconditionFailed]),
         on!(
             Method::POST,
             "/count",
@@ -106,7 +118,15 @@ pub fn filter(raw: Option<&RawValue>) -> Result<Object> {
     read.map_err(|error| error.within("filter"))
 }
 
-async fn find_records(mut call: Call) -> Answer {
+async fn find_records(call: Call) -> Answer {
+    run_query(call, false).await
+}
+
+async fn explain_query(call: Call) -> Answer {
+    run_query(call, true).await
+}
+
+async fn run_query(mut call: Call, wants_plan: bool) -> Answer {
     let body = call.text().await?;
     let length = body.len();
     let read = move || {
@@ -123,7 +143,13 @@ async fn find_records(mut call: Call) -> Answer {
         let find = app.db.collection(&name).find(filter)?.sort_by(&sort)?.fields(&fields)?;
         Ok::<_, Error>(find.skip(skip.unwrap_or(0)).as_of(as_of).all_revisions(all_revisions))
     };
-    if explain {
+    if explain || wants_plan {
+        if cursor.is_some() || call.format.is_some() {
+            return Err(Error::invalid(
+                "a plan has no pages or lines; send the query without `cursor` to …/explain",
+            )
+            .into());
+        }
         let limit = limit.map(|limit| page_limit(Some(limit))).transpose()?;
         let explained = move |app: &App| match limit {
             Some(limit) => ask(app)?.limit(limit).explain(),

@@ -7,10 +7,8 @@ use blockdb::api::each::Insert;
 use blockdb::api::version::{self, Version};
 use blockdb::hosting::access::{Needs, Permission};
 use blockdb::hosting::supervision;
-use blockdb::proof::RECEIPT_MEDIA_TYPE;
 use blockdb::{Code, Document, Error, KeyRange, Keyed, LogBound, Object, Record, Result, Value};
 use serde::Deserialize;
-use serde_json::json;
 use serde_json::value::RawValue;
 
 use super::proofs::receipt;
@@ -18,11 +16,15 @@ use super::{import, keys, tags};
 use crate::app::App;
 use crate::http::answer::{CBOR, NDJSON, created, json as json_text, page_of, place_of, with};
 use crate::http::call::{Call, parse};
+use crate::http::formats::Format;
 use crate::http::lists::{Item, Part};
 use crate::http::route::{Answer, Route, on};
 use crate::http::schema::{self, AS_OF, AS_OF_SEQ, count, flag, list, named, size, text, time};
 use crate::http::stream;
 use crate::requests::problem::Problem;
+
+/// The form of a new record, for error messages.
+const RECORD: &str = r#"{"key": …, "document": {…}}"#;
 
 /// The routes of this module.
 pub fn routes() -> Vec<Route> {
@@ -48,22 +50,14 @@ pub fn routes() -> Vec<Route> {
         .query("cursor", text(), "The `next_cursor` of the previous page.")
         .query("as_of", time(), AS_OF)
         .query("as_of_seq", count(), AS_OF_SEQ)
-        .gives(200, "The newest revisions.", schema::page("records", named("Record")))
-        .or_lines()
+        .gives(200, "The newest revisions.", named("RecordPage"))
+        .or_lines("scanRecordLines")
         .fails(&[Code::PreconditionFailed]),
-        on!(
-            Method::POST,
-            "/records",
-            "insertRecords",
-            "Inserts a record, or many records as lines.",
-            insert
-        )
-        .query("on_error", import::on_error(), "For lines: stop at a refused line, or skip it.")
-        .query("batch", import::batch(), "For lines: the number of records per commit.")
+        import::with_options(on!(Method::POST, "/records", "insertRecords", "Inserts a record. `importRecords` inserts many.", insert))
+        .deprecates(&["on_error", "batch"])
         .once()
         .takes(named("NewRecord"))
-        .or_takes(NDJSON, text())
-        .gives(200, "The result for lines.", named("BulkResult"))
+        .tagged()
         .gives(201, "The new record.", named("Record"))
         .writes()
         .fails(&[Code::DuplicateKey, Code::SchemaViolation]),
@@ -74,6 +68,7 @@ pub fn routes() -> Vec<Route> {
             .header("If-Match", tags::condition(), "The ETag that the record must have, or *.")
             .header("If-None-Match", text(), "The ETag of the copy that the client has.")
             .gives(200, "The record. Its strong ETag depends on collection, revision and encoding.", named("Record"))
+            .tagged()
             .gives_nothing(304, "The copy of the client is current.")
             .fails(&[Code::NotFound, Code::Erased, Code::PreconditionFailed]),
         on!(Method::PUT, "/records/{key}", "putRecord", "Appends the next revision of a key.", put)
@@ -90,6 +85,7 @@ pub fn routes() -> Vec<Route> {
             .query("as_is", flag(), "Stores the body even if its only field is `document`.")
             .once()
             .takes(named("Document"))
+            .tagged()
             .gives(200, "The new revision.", named("Record"))
             .gives(201, "The first revision of a new key.", named("Record"))
             .writes()
@@ -109,7 +105,7 @@ pub fn routes() -> Vec<Route> {
             "The revisions, oldest first. All of them without `limit` and `cursor`.",
             schema::list_or_page("records", named("Record")),
         )
-        .or_lines()
+        .or_lines("getHistoryLines")
         .fails(&[Code::NotFound, Code::Erased, Code::PreconditionFailed]),
         on!(
             Method::GET,
@@ -126,8 +122,8 @@ pub fn routes() -> Vec<Route> {
         )
         .query("block", flag(), "Adds the header of the record's block.")
         .query("cose", flag(), "Adds a COSE receipt.")
-        .gives_as(200, "The receipt. `blockdb check` reads it.", CBOR, json!({}))
-        .gives_as(200, "", RECEIPT_MEDIA_TYPE, json!({}))
+        .gives_as(200, "The receipt. `blockdb check` reads it.", CBOR, schema::binary())
+        .or_as(Format::Json("Receipt"), "getReceipt")
         .writes()
         .fails(&[
             Code::NotFound,
@@ -149,13 +145,16 @@ struct NewRecord<'a> {
 /// Parses `{"key"?, "document"}`. The engine parses the document from its original text, so that it sees numbers and
 /// repeated fields as the client wrote them.
 pub fn read_item(text: &str) -> Result<Keyed> {
-    let new: NewRecord<'_> = parse(text)?;
+    let new: NewRecord<'_> = parse(text).map_err(|error| match text.trim_start().starts_with('[') {
+        true => Error::invalid(format!("found an array instead of a record; send many records to POST …/import as {NDJSON}, each line as {RECORD}")),
+        false => error.note(format!("send a record as {RECORD}, without other fields")),
+    })?;
     Ok(Keyed { key: new.key, document: Document::from_json(new.document.get())? })
 }
 
 async fn insert(mut call: Call) -> Answer {
     if call.media() == NDJSON {
-        return import::run(call).await;
+        return import::insert_lines(call).await;
     }
     call.refuse(&["on_error", "batch"], "needs the Content-Type application/x-ndjson")?;
     let (text, request) = (call.text().await?, call.request_id()?);

@@ -4,7 +4,7 @@
 //! media type. A compressed response has the coding at the end of its tag: `"…-json-gzip"`. So tags are strong: the
 //! same tag always stands for the same bytes, even if a collection is dropped and created again.
 //!
-//! Only records have tags. So the conditions apply to reads and writes of one record, and other routes ignore them.
+//! Only records have tags. So the conditions apply to reads and writes of one record, and other routes refuse them.
 
 use axum::body::Body;
 use axum::extract::Request;

@@ -12,14 +12,13 @@ use blockdb::hosting::Hosted;
 use blockdb::proof::tile::TILE_WIDTH;
 use blockdb::proof::tlog_tiles::{TileContent, TilePath};
 use blockdb::{Code, Error, Result};
-use serde_json::json;
 
 use crate::app::App;
 use crate::http::Compressible;
 use crate::http::answer::{OCTETS, TEXT, typed, with};
 use crate::http::call::Call;
 use crate::http::route::{Answer, Route, on};
-use crate::http::schema::text;
+use crate::http::schema::{binary, text};
 
 /// For tiles and bundles if the path names the log.
 const FOR_EVER: &str = "max-age=31536000, immutable";
@@ -31,7 +30,7 @@ const A_SECOND: &str = "max-age=1";
 /// The routes of this module.
 pub fn routes() -> Vec<Route> {
     let file =
-        |route: Route| route.gives_as(200, "The file.", OCTETS, json!({})).fails(&[Code::NotFound]);
+        |route: Route| route.gives_as(200, "The file.", OCTETS, binary()).fails(&[Code::NotFound]);
     vec![
         on!(
             Method::GET,

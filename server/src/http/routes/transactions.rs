@@ -16,7 +16,7 @@ use crate::http::call::{Call, parse};
 use crate::http::lists::{Item, Part};
 use crate::http::route::{Answer, Route};
 use crate::http::schema::{
-    self, closed, collection_name, count, fields, flag, key, list, named, named_or_null, object,
+    closed, collection_name, count, fields, flag, key, list, named, named_or_null, object,
     optional_count, optional_text, or_null, sort, text, time,
 };
 use crate::http::spool::Spool;
@@ -49,7 +49,6 @@ pub fn routes() -> Vec<Route> {
         let states = json!({ "enum": ["active", "committed", "rolled_back"] });
         object(json!({ "transaction": text(), "state": states }))
     };
-    let within = [write_or_get(true), searches()].concat();
     vec![
         options(Route::new(
             Method::POST,
@@ -59,7 +58,7 @@ pub fn routes() -> Vec<Route> {
             transact,
         ))
         .once()
-        .takes(list(json!({ "anyOf": write_or_get(false) })))
+        .takes(list(named("Operation")))
         .gives(200, "One result for each operation.", results_of_all())
         .writes()
         .fails(&[Code::Erased])
@@ -99,13 +98,14 @@ pub fn routes() -> Vec<Route> {
             "Carries out operations in an open transaction, up to the first that fails.",
             operate,
         )
-        .takes(list(json!({ "anyOf": within })))
+        .takes(list(named("Step")))
         .gives(
             200,
             "One result for each operation.",
-            object(json!({ "results": list(result_within()) })),
+            object(json!({ "results": list(named_or_null("StepResult")) })),
         )
         .writes()
+        .without_key("if it gets no response, roll the transaction back and run it again, or send all operations to POST /v1/transactions")
         .fails(&[Code::Erased])
         .fails(GIVING_WAY)
         .fails(REFUSED),
@@ -117,7 +117,7 @@ pub fn routes() -> Vec<Route> {
             commit,
         )
         .gives(200, "The written records.", named("Commit"))
-        .writes()
+        .writes().repeatable()
         .fails(GIVING_WAY)
         .fails(REFUSED),
         Route::new(
@@ -132,76 +132,72 @@ pub fn routes() -> Vec<Route> {
     ]
 }
 
-/// The operations that a list may contain. Those in an open transaction (`is_open`) can lock a key for writing.
-fn write_or_get(is_open: bool) -> Vec<Value> {
-    let insert = json!({ "key?": or_null(key()), "document": named("Document") });
-    let put = json!({ "key": key(), "document": named("Document"), "expect?": optional_count() });
-    let get = match is_open {
-        true => json!({ "key": text(), "for_update?": flag() }),
-        false => json!({ "key": text() }),
-    };
-    vec![operation("insert", insert), operation("put", put), operation("get", get)]
+/// The schemas of this module. An operation is one object with optional fields, because generators fail on unions. Its lists
+/// are nullable, because a Java client sends an empty list for any other list that is not set.
+pub fn components() -> Value {
+    let operation = json!({
+        "op": { "enum": ["insert", "put", "get"] },
+        "collection": collection_name(),
+        "key?": only_for("insert, put and get", optional_text()),
+        "document?": named("Document"),
+        "expect?": only_for("put", optional_count()),
+    });
+    let mut step = operation.clone();
+    step["op"] = json!({ "enum": ["insert", "put", "get", "scan", "find", "count", "aggregate"] });
+    step["for_update?"] = only_for("get", flag());
+    step["prefix?"] = only_for("scan", text());
+    step["start?"] = only_for("scan", optional_text());
+    step["end?"] = only_for("scan", optional_text());
+    step["reverse?"] = only_for("scan", flag());
+    step["limit?"] = only_for("scan, find and aggregate", optional_count());
+    step["filter?"] = named("Filter");
+    step["sort?"] = only_for("find and aggregate", or_null(sort()));
+    step["fields?"] = only_for("find", or_null(fields()));
+    step["skip?"] = only_for("find", optional_count());
+    step["per?"] = only_for(
+        "aggregate",
+        json!({ "enum": ["minute", "hour", "day", "week", "month", "year"] }),
+    );
+    for name in ["time?", "time_zone?"] {
+        step[name] = only_for("aggregate", optional_text());
+    }
+    for name in ["by?", "sum?", "min?", "max?", "avg?", "distinct?"] {
+        step[name] = only_for("aggregate", or_null(fields()));
+    }
+    let mut result = object(json!({
+        "collection?": text(),
+        "key?": key(),
+        "seq?": count(),
+        "revision?": count(),
+        "timestamp?": time(),
+        "schema?": count(),
+        "transaction?": text(),
+        "actor?": text(),
+        "document?": named("Document"),
+        "records?": only_for("scan and find", list(named("Record"))),
+        "has_more?": only_for("scan and find", flag()),
+        "count?": only_for("count", count()),
+        "groups?": only_for("aggregate", list(named("Document"))),
+    }));
+    result["description"] = json!(
+        "A write returns its key. `get` returns the fields of a record, or null if the key is missing."
+    );
+    // Without this, the default Java client of openapi-generator throws for null in a list of results.
+    result["additionalProperties"] = json!(true);
+    json!({ "Operation": closed(operation), "Step": closed(step), "StepResult": result })
 }
 
-/// The operations that only an open transaction accepts.
-fn searches() -> Vec<Value> {
-    let scan = json!({
-        "prefix?": text(),
-        "start?": optional_text(),
-        "end?": optional_text(),
-        "reverse?": flag(),
-        "limit?": or_null(schema::page_limit()),
-    });
-    let find = json!({
-        "filter?": named_or_null("Filter"),
-        "sort?": or_null(sort()),
-        "fields?": or_null(fields()),
-        "skip?": optional_count(),
-        "limit?": or_null(schema::page_limit()),
-    });
-    let count = json!({ "filter?": named_or_null("Filter") });
-    let aggregate = json!({
-        "filter?": named_or_null("Filter"),
-        "by?": fields(),
-        "per?": { "enum": ["minute", "hour", "day", "week", "month", "year", null] },
-        "time?": optional_text(),
-        "time_zone?": optional_text(),
-        "sum?": fields(),
-        "min?": fields(),
-        "max?": fields(),
-        "avg?": fields(),
-        "distinct?": fields(),
-        "sort?": fields(),
-        "limit?": optional_count(),
-    });
-    let all = [("scan", scan), ("find", find), ("count", count), ("aggregate", aggregate)];
-    all.map(|(name, fields)| operation(name, fields)).into()
-}
-
-fn operation(name: &str, mut fields: Value) -> Value {
-    fields["op"] = json!({ "const": name });
-    fields["collection"] = collection_name();
-    closed(fields)
+fn only_for(operations: &str, mut schema: Value) -> Value {
+    schema["description"] = json!(format!("Only for {operations}."));
+    schema
 }
 
 fn results_of_all() -> Value {
-    let result = json!({ "anyOf": [named("Written"), named("Record"), { "type": "null" }] });
     object(json!({
         "transaction": text(),
         "timestamp": { "type": ["string", "null"], "format": "date-time" },
-        "results": list(result),
+        "results": list(named_or_null("StepResult")),
     }))
-}
-
-fn result_within() -> Value {
-    json!({ "anyOf": [
-        named("Record"),
-        object(json!({ "collection": text(), "key": key() })),
-        object(json!({ "records": list(named("Record")), "has_more": flag() })),
-        object(json!({ "count": count() })),
-        object(json!({ "groups": list(named("Document")) })),
-        { "type": "null" },
-    ] })
 }
 
 fn options(call: &Call) -> Result<TransactionOptions> {
@@ -272,7 +268,7 @@ async fn operate(mut call: Call) -> Answer {
             let done = step.carry_out(&transaction);
             let text = done.map_err(|error| error.note(format!("in operation {index}")))?;
             results.push(if index > 0 { "," } else { "" })?;
-            results.push(&text)?;
+            results.push(text)?;
         }
         results.push("]}")?;
         results.into_pieces()

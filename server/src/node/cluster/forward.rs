@@ -88,6 +88,9 @@ fn use_of(parts: &Parts, is_short: bool) -> Use {
         // The body of a gRPC request has no length.
         Use::Call if !is_short && !has(CONTENT_TYPE, "application/grpc") => Use::Upload,
         Use::Call if has(ACCEPT, "event-stream") || has(ACCEPT, "ndjson") => Use::Stream,
+        Use::Call if matches!(parts.uri.path().rsplit('.').next(), Some("sse" | "ndjson")) => {
+            Use::Stream
+        }
         used => used,
     }
 }

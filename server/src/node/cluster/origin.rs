@@ -9,7 +9,8 @@ use base64::engine::general_purpose::STANDARD;
 use blockdb::hosting::node::members::Identity;
 use ring::hmac;
 
-use crate::requests::forwarded::Forwarded;
+use crate::config::proxies::FORWARDED_FOR;
+use crate::requests::forwarded::{Forwarded, Proxied};
 use crate::transport::connections::From;
 
 /// The address of the client.
@@ -25,8 +26,11 @@ fn key(identity: Identity) -> hmac::Key {
 
 /// Writes the address of the client into a request that this node forwards.
 pub fn sign(identity: Identity, parts: &mut Parts) {
-    let from = parts.extensions.get::<From>().map(|from| from.0.ip().to_string());
-    let from = from.unwrap_or_else(|| UNKNOWN.to_owned());
+    // The next node may take this one for a proxy, if both are in the same network.
+    parts.headers.remove(FORWARDED_FOR);
+    let peer = parts.extensions.get::<From>().map(|from| from.0.ip());
+    let from = parts.extensions.get::<Proxied>().map(|client| client.0).or(peer);
+    let from = from.map_or_else(|| UNKNOWN.to_owned(), |from| from.to_string());
     let signature = STANDARD.encode(hmac::sign(&key(identity), from.as_bytes()));
     for (name, value) in [(FORWARDED, from), (SIGNATURE, signature)] {
         let value = HeaderValue::try_from(value).expect("an address and base64 are valid");
@@ -61,6 +65,20 @@ mod tests {
         sign(identity, &mut parts);
         parts.extensions.clear();
         Request::from_parts(parts, body)
+    }
+
+    #[test]
+    fn the_client_of_a_proxy_is_passed_on_without_the_header_of_the_proxy() {
+        let client = [192, 0, 2, 9].into();
+        let (mut parts, body) = Request::new(Body::empty()).into_parts();
+        parts.extensions.insert(From(([10, 0, 0, 5], 4711).into()));
+        parts.extensions.insert(Proxied(client));
+        parts.headers.insert(FORWARDED_FOR, HeaderValue::from_static("192.0.2.9"));
+        sign(IDENTITY, &mut parts);
+        let mut request = Request::from_parts(parts, body);
+        read(IDENTITY, &mut request);
+        assert_eq!(request.extensions().get(), Some(&Forwarded(Some(client))));
+        assert!(request.headers().is_empty(), "{request:?}");
     }
 
     #[test]

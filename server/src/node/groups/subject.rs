@@ -62,7 +62,11 @@ impl Held {
         let (parts, body) = request.into_parts();
         let ended = body_incomplete;
         if protocol == Protocol::Http {
-            let subject = of_path(&parts.method, parts.uri.path());
+            let subject = match parts.uri.path() {
+                // Group 0 has the keys, and any group can have the collection in the query.
+                "/v1/verifier-key" if parts.uri.query().is_some() => Subject::Whole,
+                path => of_path(&parts.method, path),
+            };
             let length = parts
                 .headers
                 .get(CONTENT_LENGTH)
@@ -116,7 +120,7 @@ impl Held {
             && self.body.as_ref().is_ok_and(is_object);
         !self.can_repeat()
             || (self.parts.method == Method::POST
-                && self.parts.uri.path().ends_with("/records")
+                && ["/records", "/import"].iter().any(|end| self.parts.uri.path().ends_with(end))
                 && !is_one)
     }
 

@@ -28,8 +28,8 @@ const SESSION: &str = "/console/session";
 /// A ticket in JSON has less than a tenth of this.
 const SESSION_BYTES_MAX: usize = 1024;
 /// The last segments of the paths at which POST only reads.
-const QUESTIONS: [&str; 7] =
-    ["find", "count", "aggregate", "unusual", "export", "evidence", "verify"];
+const QUESTIONS: [&str; 8] =
+    ["find", "explain", "count", "aggregate", "unusual", "export", "evidence", "verify"];
 const ADVICE: &str = "open the newest address that the terminal of `blockdb ui` shows";
 
 /// The entry for all requests.
@@ -89,6 +89,7 @@ impl Gate {
             return Err(Error::because(Reason::TicketNeeded, detail));
         }
         let last = request.uri().path().rsplit('/').next().unwrap_or_default();
+        let last = last.split_once('.').map_or(last, |(name, _extension)| name);
         let method = request.method();
         match method.is_safe() || (method == Method::POST && QUESTIONS.contains(&last)) {
             true => Ok(()),

@@ -32,7 +32,7 @@ use web_token::WebTokens;
 
 use crate::config::AuthSettings;
 use crate::requests::console;
-use crate::requests::forwarded::{Forwardable, Forwarded};
+use crate::requests::forwarded::{Forwardable, Forwarded, Proxied};
 use crate::tasks::spawn_blocking;
 use crate::transport::connections::From;
 
@@ -101,11 +101,12 @@ impl Door {
     }
 }
 
-/// The address of the client, for the audit log. For a request that another node has forwarded, this contains both
+/// The address of the client, for the audit log. For a request that a proxy or another node has forwarded, this contains both
 /// addresses.
 fn from_of(request: &Request<Body>) -> Option<String> {
     let own = request.extensions().get::<From>()?.0.ip().to_string();
-    Some(match request.extensions().get::<Forwarded>() {
+    let by_proxy = || request.extensions().get().map(|Proxied(client)| Forwarded(Some(*client)));
+    Some(match request.extensions().get::<Forwarded>().copied().or_else(by_proxy) {
         Some(Forwarded(Some(client))) => format!("{client}, forwarded by {own}"),
         Some(Forwarded(None)) => format!("forwarded by {own}"),
         None => own,

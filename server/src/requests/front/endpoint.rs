@@ -16,6 +16,11 @@ use super::Kind;
 const SEGMENTS_MAX: usize = 8;
 /// A gRPC method with one of these endings is a variant of the method without it.
 const VARIANTS: [&str; 2] = ["Each", "InParts"];
+/// Routes that no operation names, each with the route whose facts it shares.
+const ALIASES: &[(&str, &str)] = &[
+    ("POST /collections/{collection}/import", "POST /collections/{collection}/records"),
+    ("POST /collections/{collection}/explain", "POST /collections/{collection}/find"),
+];
 
 /// Endpoints whose kind does not follow from the facts. A change here is visible in metrics, and in which node answers.
 const EXCEPTIONS: &[(&str, Kind)] = &[
@@ -55,6 +60,9 @@ impl Endpoint {
             *segments.get_mut(count)? = segment;
             count += 1;
         }
+        // An extension only selects the format of the response. A parameter matches also without its end.
+        let last = &mut segments[count - 1];
+        *last = last.split('.').next()?;
         let route = ROUTES.iter().find(|route| route.matches(method.as_str(), &segments[..count]));
         route.map(|route| route.endpoint)
     }
@@ -125,7 +133,13 @@ fn endpoints(name_of: fn(&Facts) -> Option<&'static str>) -> Vec<(&'static str, 
 
 fn routes() -> Vec<RouteEntry> {
     let mut routes = Vec::new();
-    for (name, mut endpoint) in endpoints(|facts| facts.http) {
+    let mut named = endpoints(|facts| facts.http);
+    for (alias, original) in ALIASES {
+        let found = named.iter().find(|(name, _)| name == original);
+        let (_, endpoint) = *found.expect("an operation names the route of each alias");
+        named.push((alias, endpoint));
+    }
+    for (name, mut endpoint) in named {
         let (method, path) = name.split_once(" /").expect("a route has a method and a path");
         let segments: Vec<_> =
             path.split('/').map(|text| (!text.starts_with('{')).then_some(text)).collect();

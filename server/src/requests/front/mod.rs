@@ -33,12 +33,13 @@ use tower::ServiceExt;
 use tracing::Instrument;
 
 use crate::app::App;
-use crate::config::{Limits, hosts};
+use crate::config::{Limits, hosts, proxies};
 use crate::requests::access::Caller;
+use crate::requests::forwarded::Proxied;
 use crate::requests::problem::{EVENTS, Problem};
 use crate::requests::sharing::BodyForm;
 use crate::running::{Phase, Running, ms};
-use crate::transport::connections::{Busy, Handler, Refused};
+use crate::transport::connections::{self, Busy, Handler, Refused};
 
 pub use answer::Answer;
 use answer::Form;
@@ -198,6 +199,13 @@ impl Front {
         if let Err(error) = checked {
             return refuse(call.protocol, &error);
         }
+        if !config.server.proxies.is_empty()
+            && let Some(connections::From(peer)) = request.extensions().get()
+            && let Some(client) =
+                proxies::client(&config.server.proxies, peer.ip(), request.headers())
+        {
+            request.extensions_mut().insert(Proxied(client));
+        }
         let mut intake = None;
         if !request.body().is_end_stream() {
             // Axum's limit is replaced by the limits below. A stream has no limit for its whole body.
@@ -279,6 +287,8 @@ fn is_of(headers: &HeaderMap, content_type: &str) -> bool {
 /// Whether the body is processed line by line or message by message, and never held as a whole.
 fn is_stream(request: &Request<Body>) -> bool {
     is_of(request.headers(), "application/x-ndjson")
+        || (request.uri().path().ends_with("/import")
+            && is_of(request.headers(), "application/octet-stream"))
         || request.uri().path() == "/blockdb.v1.BlockDB/InsertMany"
 }
 

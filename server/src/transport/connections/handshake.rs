@@ -1,7 +1,9 @@
 //! The beginning of a connection: a TLS handshake, or the proof of another process that uses the folder of the database. A
 //! client that does not finish it in time is disconnected.
 
+use std::io;
 use std::net::SocketAddr;
+use std::sync::Once;
 
 use blockdb::hosting::guests::Proof;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, copy, sink};
@@ -53,6 +55,7 @@ pub async fn shake(
             Ok((stream, peer)) => Some((Socket::Encrypted(stream), Some(peer))),
             Err(error) => {
                 tracing::debug!(%address, %error, "a TLS handshake failed");
+                warn_of_old_tls(address, &error);
                 None
             }
         }
@@ -65,6 +68,17 @@ pub async fn shake(
         running.metrics.connection_lost("tls_handshake");
     }
     socket
+}
+
+/// Logs the first client that lacks TLS 1.3, because its own error does not name the cause. Scanners could fill the log with more.
+fn warn_of_old_tls(address: SocketAddr, error: &io::Error) {
+    static FIRST: Once = Once::new();
+    let cause = error.get_ref().and_then(|cause| cause.downcast_ref());
+    if matches!(cause, Some(rustls::Error::PeerIncompatible(_))) {
+        FIRST.call_once(|| {
+            tracing::warn!(%address, %error, "a client may lack TLS 1.3; nginx needs `proxy_ssl_protocols TLSv1.3`");
+        });
+    }
 }
 
 /// Reads the proof of another process, and welcomes it if the proof is valid.

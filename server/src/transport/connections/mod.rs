@@ -7,6 +7,7 @@
 
 mod activity;
 mod places;
+mod reset;
 
 mod handshake;
 #[cfg(test)]
@@ -16,6 +17,7 @@ use std::convert::Infallible;
 use std::future::poll_fn;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use axum::body::{Body, Bytes, HttpBody};
@@ -23,7 +25,7 @@ use blockdb::Error;
 use blockdb::api::remote::Gathered;
 use hyper::body::Incoming;
 use hyper::service::service_fn;
-use hyper::{Request, Response};
+use hyper::{Request, Response, Version};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 use tokio::sync::{Semaphore, mpsc};
@@ -38,6 +40,7 @@ use crate::transport::tls::Judged;
 use activity::Overdue;
 pub use activity::{Activity, Busy};
 use places::{Place, Places};
+use reset::Resetting;
 
 /// Pause after a failed accept, for example because the process has no free file descriptors.
 const ACCEPT_AGAIN: Duration = Duration::from_millis(100);
@@ -155,13 +158,23 @@ async fn serve(socket: Socket, address: SocketAddr, place: Place, handler: Arc<i
     let Some((socket, mut peer)) = shaken else { return };
     running.metrics.connections.inc();
     let activity = Arc::new(Activity::default());
+    let needs_reset = Arc::new(AtomicBool::new(false));
+    let socket = Resetting::new(socket, needs_reset.clone());
     let answering = {
         let activity = activity.clone();
         service_fn(move |request: Request<Incoming>| {
             let (handler, busy) = (handler.clone(), activity.begin());
             let mut request = request.map(Body::new);
             request.extensions_mut().insert(From(address));
-            async move { Ok::<_, Infallible>(handler.answer(request, busy).await) }
+            let needs_reset = (request.version() == Version::HTTP_10).then(|| needs_reset.clone());
+            async move {
+                let response = handler.answer(request, busy).await;
+                if let Some(needs_reset) = needs_reset {
+                    needs_reset
+                        .store(response.body().size_hint().exact().is_none(), Ordering::Relaxed);
+                }
+                Ok::<_, Infallible>(response)
+            }
         })
     };
     let builder = builder(&running.config.load().limits);

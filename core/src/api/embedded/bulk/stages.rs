@@ -3,13 +3,13 @@
 use std::collections::VecDeque;
 use std::sync::mpsc;
 
-use super::{Outcome, ends_the_call};
+use super::Outcome;
 use crate::api::embedded::target::Target;
 use crate::host::sync::Mutex;
 use crate::shard::Shard;
 use crate::shard::operations::Counted;
 use crate::shard::state::View;
-use crate::transaction::{self, OnError, PreparedBatch};
+use crate::transaction::{self, PreparedBatch, Skipping};
 
 /// Number of batches that are checked one by one after some could not be checked together. Their neighbours
 /// often have the same reason, such as keys that exist already.
@@ -45,7 +45,7 @@ impl Stages {
     }
 
     /// Inserts batches until there are no more, or until one ends the call.
-    pub fn run(&self, target: Target<'_>, view: &View, on_error: OnError) {
+    pub fn run(&self, target: Target<'_>, view: &View, skipping: Skipping) {
         let database = target.database;
         let (shard, clock) = (&database.shard, &*database.shard.env.host.clock);
         let operations = &view.collection.operations;
@@ -58,7 +58,7 @@ impl Stages {
             }
             let (batches, begun_us): (Vec<_>, Vec<_>) = next.into_iter().unzip();
             let checked =
-                transaction::check_batches(shard, &database.locks, view, batches, on_error);
+                transaction::check_batches(shard, &database.locks, view, batches, skipping);
             let checked = match checked {
                 Ok(Ok(checked)) => Ok(checked),
                 Ok(Err(refused)) => {
@@ -82,7 +82,7 @@ impl Stages {
                 Err(error) => vec![Err(error)],
             };
             for outcome in outcomes {
-                let is_last = is_last(&outcome, on_error);
+                let is_last = is_last(&outcome, skipping);
                 if answer.send(outcome).is_err() || is_last {
                     return;
                 }
@@ -93,11 +93,9 @@ impl Stages {
 }
 
 /// True if a batch with this result ends the call.
-fn is_last(outcome: &Outcome, on_error: OnError) -> bool {
+fn is_last(outcome: &Outcome, skipping: Skipping) -> bool {
     match outcome {
-        Ok(result) => {
-            result.rejected.iter().any(|rejected| ends_the_call(on_error, &rejected.error))
-        }
+        Ok(result) => result.rejected.iter().any(|rejected| skipping.stops_at(&rejected.error)),
         Err(_) => true,
     }
 }

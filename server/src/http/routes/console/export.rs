@@ -14,15 +14,14 @@ use serde_json::value::RawValue;
 use tokio::sync::oneshot;
 
 use crate::app::App;
-use crate::http::answer::{NDJSON, typed, with};
+use crate::http::answer::{CSV, NDJSON, typed, with};
 use crate::http::call::{Call, parse};
+use crate::http::formats::Format;
 use crate::http::route::{Answer, Route, on};
 use crate::http::routes::queries::filter;
-use crate::http::schema::{self, closed, fields, flag, named_or_null, or_null, text};
+use crate::http::schema::{self, binary, closed, fields, flag, named_or_null, or_null};
 use crate::http::stream::{self, PIECE_BYTES};
 use crate::requests::stream::Pieces;
-
-const CSV: &str = "text/csv; charset=utf-8";
 
 /// The routes of this module.
 pub fn routes() -> Vec<Route> {
@@ -43,8 +42,9 @@ pub fn routes() -> Vec<Route> {
             "as_of_seq?": schema::optional_count(),
             "all_revisions?": flag(),
         })))
-        .gives_as(200, "All matches, the oldest first.", NDJSON, text())
-        .gives_as(200, "", CSV, text())
+        .gives_as(200, "All matches, the oldest first.", NDJSON, binary())
+        .deprecates(&["format"])
+        .or_as(Format::Csv, "exportTable")
         .fails(&[Code::PreconditionFailed]),
     ]
 }
@@ -80,9 +80,10 @@ fn options_of(body: &str, format: FileFormat) -> Result<ExportOptions> {
 }
 
 async fn export(mut call: Call) -> Answer {
-    let (format, media, ending) = match call.query("format").as_deref() {
+    let accepted = (call.accepts(CSV) && !call.accepts(NDJSON)).then_some("csv");
+    let (format, media, ending) = match call.query("format").as_deref().or(accepted) {
         None | Some("jsonl") => (FileFormat::Jsonl, NDJSON, "jsonl"),
-        Some("csv") => (FileFormat::Csv, CSV, "csv"),
+        Some("csv") => (FileFormat::Csv, "text/csv; charset=utf-8", "csv"),
         Some(other) => {
             return Err(
                 Error::invalid(format!("unknown format {other:?}; use jsonl or csv")).into()

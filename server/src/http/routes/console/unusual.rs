@@ -75,7 +75,9 @@ fn judge(app: &App, name: &str, body: &str) -> Result<Value> {
     let (filter, collection) = (filter(raw)?, app.db.collection(name));
     let time = time.or(collection.describe()?.settings.time_field).filter(|it| it != COMMIT_TIME);
     let records = Aggregate { filter, time, as_of, as_of_seq, all_revisions, ..Aggregate::new() };
-    let moment = |text: Option<String>| text.as_deref().map(Timestamp::parse).transpose();
+    let read =
+        |text: &str| Timestamp::parse_loosely(text).map_or_else(|| Timestamp::parse(text), Ok);
+    let moment = |text: Option<String>| text.as_deref().map(read).transpose();
     let (since, until) = (moment(since)?, moment(until)?);
     if since.zip(until).is_some_and(|(since, until)| since > until) {
         return Err(Error::invalid("`since` is after `until`"));

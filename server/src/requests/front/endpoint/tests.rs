@@ -20,6 +20,7 @@ const READS: &[&str] = &[
     "HEAD /collections/{collection}/records",
     "HEAD /collections/{collection}/records/{key}",
     "HEAD /collections/{collection}/records/{key}/history",
+    "POST /collections/{collection}/explain",
     "Explain",
     "Get",
     "GetEach",
@@ -37,6 +38,7 @@ const WRITES: &[&str] = &[
     "POST /transactions",
     "POST /transactions/{id}/operations",
     "POST /transactions/{id}/commit",
+    "POST /collections/{collection}/import",
     "Insert",
     "InsertEach",
     "Put",
@@ -49,6 +51,7 @@ const WRITES: &[&str] = &[
 
 /// The kind that metrics and clusters rely on. The lists are written by hand, because followers answer all `READS`.
 fn expected(name: &str) -> Kind {
+    let name = name.split('.').next().unwrap();
     match name {
         "Feed" => Kind::Feed,
         _ if READS.contains(&name) => Kind::Read,

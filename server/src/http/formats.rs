@@ -1,0 +1,84 @@
+//! Gives each further format of a response its own route, whose path has an extension: `…/changes.ndjson`. Generated clients
+//! have one type of result for each operation, and they accept all media types that it lists.
+//!
+//! The route without the extension still negotiates the format with `Accept`, but the OpenAPI document does not say so.
+
+use super::answer::{CSV, EVENTS, JSON, NDJSON};
+use super::route::{Reply, Route};
+use super::schema::{binary, named, size};
+
+/// A further format of a response.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Format {
+    /// One JSON text per line, without pages.
+    Lines,
+    /// Server-sent events, without an end.
+    Events,
+    /// A table for spreadsheets.
+    #[cfg_attr(not(feature = "console"), expect(dead_code))]
+    Csv,
+    /// JSON with the schema of this name, instead of bytes.
+    Json(&'static str),
+}
+
+/// The operation that returns a response in another format.
+#[derive(Clone, Copy, Debug)]
+pub struct Variant {
+    pub format: Format,
+    /// Its name in generated clients.
+    pub name: &'static str,
+}
+
+/// Returns `route` and the routes of its variants.
+pub fn with_variants(route: Route) -> Vec<Route> {
+    let mut routes: Vec<Route> =
+        route.variants.iter().map(|variant| variant.of(route.clone())).collect();
+    routes.insert(0, route);
+    routes
+}
+
+impl Variant {
+    fn of(self, mut route: Route) -> Route {
+        let (extension, media, schema, about) = match self.format {
+            Format::Lines => {
+                without(&mut route, &["cursor", "receipt", "Last-Event-ID"]);
+                ("ndjson", NDJSON, binary(), "The response is a stream of JSON lines.")
+            }
+            Format::Events => {
+                without(&mut route, &["cursor", "limit", "until"]);
+                (
+                    "sse",
+                    EVENTS,
+                    binary(),
+                    "The response is an endless stream of server-sent events.",
+                )
+            }
+            Format::Csv => {
+                without(&mut route, &["format"]);
+                ("csv", CSV, binary(), "The response is a table in CSV.")
+            }
+            Format::Json(name) => ("json", JSON, named(name), "The response is JSON."),
+        };
+        for param in &mut route.params {
+            param.is_deprecated = false;
+            if param.name == "limit" {
+                param.schema = size();
+                param.about = "Maximum number of lines. There is no default.".into();
+            }
+        }
+        Route {
+            path: format!("{}.{extension}", route.path).into(),
+            name: self.name.into(),
+            summary: format!("{} {about}", route.summary).into(),
+            replies: vec![Reply { status: 200, about: about.into(), media: vec![(media, schema)] }],
+            format: Some(media),
+            variants: Vec::new(),
+            ..route
+        }
+    }
+}
+
+/// Removes parameters that belong to other formats.
+fn without(route: &mut Route, names: &[&str]) {
+    route.params.retain(|param| !names.contains(&&*param.name));
+}

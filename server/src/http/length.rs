@@ -1,0 +1,78 @@
+//! States the length of a streamed response, for HTTP/1.0 over TLS or behind a proxy.
+//!
+//! Such a response would end with its connection. nginx takes any end of a TLS connection for a normal one, also a reset. And it
+//! never resets the connection of its own client. So only a length reveals a cut, and the server must have the whole response first.
+
+use axum::body::{Body, HttpBody};
+use axum::http::header::{CONTENT_LENGTH, CONTENT_TYPE, VIA};
+use axum::http::{Request, Version};
+use axum::response::{IntoResponse, Response};
+use blockdb::hosting::Hosted;
+use blockdb::{Code, Error, Result};
+use bytes::Bytes;
+use tokio_stream::StreamExt;
+
+use super::answer::EVENTS;
+use super::spool::Spool;
+use super::stream::{self, TEXT_BYTES_MAX};
+use crate::app::App;
+use crate::requests::problem::Problem;
+use crate::requests::stream::Pieces;
+
+/// The response waits in a file, which must not fill the disk of the database.
+const BYTES_MAX: u64 = 512 << 20;
+
+/// Whether the response will cross a connection of HTTP/1.0 on which a cut is not noticed. In `Via`, each proxy names the version in
+/// which it has received the request (RFC 9110, section 7.6.3).
+pub fn needs_length(request: &Request<Body>, has_tls: impl FnOnce() -> bool) -> bool {
+    let lines = request.headers().get_all(VIA).iter().filter_map(|line| line.to_str().ok());
+    let mut proxies = lines.flat_map(|line| line.split(','));
+    (request.version() == Version::HTTP_10 && has_tls())
+        || proxies.any(|proxy| proxy.trim().trim_start_matches("HTTP/").starts_with("1.0 "))
+}
+
+/// Returns `response` with a length. Events keep their form, because they have no end.
+pub async fn with_length(app: &App, response: Response) -> Response {
+    let has_events = response.headers().get(CONTENT_TYPE).is_some_and(|media| media == EVENTS);
+    if has_events || response.body().size_hint().exact().is_some() {
+        return response;
+    }
+    collect(app, response).await.unwrap_or_else(|error| Problem::from(error).into_response())
+}
+
+async fn collect(app: &App, response: Response) -> Result<Response> {
+    let (mut head, body) = response.into_parts();
+    let mut chunks = body.into_data_stream();
+    let mut spool = Spool::for_stream(Hosted(&app.engine));
+    let mut held = Vec::new();
+    let mut length = 0;
+    while let Some(chunk) = chunks.next().await {
+        let chunk = chunk.map_err(|error| {
+            Error::new(Code::Internal, format!("the response ended early: {error}"))
+        })?;
+        length += chunk.len() as u64;
+        if length > BYTES_MAX {
+            let error = Error::too_large(
+                "the size of a response over HTTP/1.0 in bytes",
+                length,
+                BYTES_MAX,
+            );
+            return Err(error.note("use HTTP/1.1, in nginx with `proxy_http_version 1.1`"));
+        }
+        held.extend_from_slice(&chunk);
+        if held.len() >= TEXT_BYTES_MAX {
+            let full = std::mem::take(&mut held);
+            spool = app.compute(move || spool.push(full).map(|()| spool)).await?;
+        }
+    }
+    head.headers.insert(CONTENT_LENGTH, length.into());
+    if held.len() as u64 == length {
+        return Ok(Response::from_parts(head, Body::from(held)));
+    }
+    let send = move |_: &App, pieces: &Pieces<Bytes>| {
+        spool.push(held)?;
+        spool.into_pieces()?.try_for_each(|piece| pieces.put(piece?.into()))
+    };
+    let place = app.next_place_for_stream().await?;
+    Ok(Response::from_parts(head, stream::body(app.stream_at(place, true, send))))
+}

@@ -1,0 +1,79 @@
+//! Each route obeys or refuses the headers that ask for a guarantee.
+
+use blockdb::doc;
+
+use crate::contract::document;
+use crate::serving::Served;
+
+const JSON: (&str, &str) = ("content-type", "application/json");
+
+#[test]
+fn a_route_refuses_the_conditions_and_parameters_that_it_does_not_declare() {
+    let server = Served::start();
+    for (path, methods) in document(&server)["paths"].as_object().unwrap() {
+        let path = path.replace(['{', '}'], "");
+        for (method, operation) in methods.as_object().unwrap() {
+            let method = method.to_uppercase();
+            let unknown = server.send(&method, &format!("{path}?unknown=1"), &[], b"");
+            assert!(unknown.problem(400).1.contains("unknown"), "{method} {path}");
+            for header in ["If-Match", "If-None-Match", "Last-Event-ID"] {
+                let mut parameters = operation["parameters"].as_array().unwrap().iter();
+                let is_declared =
+                    parameters.any(|it| it["name"] == header && it["deprecated"] != true);
+                if is_declared || (header == "If-None-Match" && method == "GET") {
+                    continue;
+                }
+                let (_, detail) = server.send(&method, &path, &[(header, "1")], b"").problem(400);
+                assert!(detail.contains(&header.to_lowercase()), "{method} {path}: {detail}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_write_that_cannot_obey_an_idempotency_key_is_refused() {
+    let (server, events) = Served::with_events();
+    let send = |method: &str, path: &str, body: &str| {
+        server.send(method, path, &[JSON, ("idempotency-key", "once")], body.as_bytes())
+    };
+    let begun = send("POST", "/v1/transactions/begin", "").json(201);
+    let transaction = format!("/v1/transactions/{}", begun["transaction"].as_str().unwrap());
+    let payment = r#"[{"op": "insert", "collection": "events", "document": {}}]"#;
+    let refused = send("POST", &format!("{transaction}/operations"), payment);
+    assert_eq!(send("POST", &format!("{transaction}/commit"), "").status, 200);
+    for refused in [
+        refused,
+        send("POST", "/v1/collections", r#"{"name": "other"}"#),
+        send("POST", "/v1/collections/events/import", ""),
+        send("DELETE", "/v1/collections/events", ""),
+    ] {
+        assert!(refused.problem(400).1.contains("idempotency-key"));
+    }
+    assert_eq!(events.count().unwrap(), 0);
+    // Some libraries add the header to each POST. These requests can be repeated without it.
+    send("POST", "/v1/collections/events/find", "{}").json(200);
+    send("POST", "/v1/collections", r#"{"name": "other", "if_not_exists": true}"#).json(201);
+}
+
+#[test]
+fn fields_of_a_page_are_refused_where_there_is_no_page() {
+    let (server, events) = Served::with_events();
+    events.insert(doc! {}).unwrap();
+    for (route, body, field) in [
+        ("evidence", r#"{"skip": 1}"#, "skip"),
+        ("explain", r#"{"cursor": "c"}"#, "cursor"),
+        ("find.ndjson", r#"{"cursor": "c"}"#, "cursor"),
+    ] {
+        let (_, detail) =
+            server.post(&format!("/v1/collections/events/{route}"), body).problem(400);
+        assert!(detail.contains(field), "{detail}");
+    }
+}
+
+#[test]
+fn the_cursor_of_a_record_in_place_of_that_of_a_page_gets_advice() {
+    let (server, events) = Served::with_events();
+    let cursor = events.insert(doc! {}).unwrap().cursor();
+    let refused = server.get(&format!("/v1/collections/events/changes?cursor={cursor}"));
+    assert!(refused.problem(400).1.contains("`after`"));
+}
