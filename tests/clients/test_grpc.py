@@ -1,11 +1,8 @@
 """`grpcio` with default settings: generated stubs, server reflection and the health service."""
 
-import importlib
 import json
-import sys
 import uuid
 from collections.abc import Iterator
-from pathlib import Path
 from types import ModuleType
 from typing import Any, cast
 
@@ -20,34 +17,11 @@ from grpc_reflection.v1alpha.proto_reflection_descriptor_database import (
     ProtoReflectionDescriptorDatabase,
 )
 from grpc_status import rpc_status
-from grpc_tools import protoc
+from requests import post
 from waiting import TIMEOUT
 
-PROTO = Path(__file__).parents[2] / "proto"
 # Requests documents as JSON. The default is CBOR.
 JSON = [("blockdb-documents", "json")]
-
-
-@pytest.fixture(scope="session")
-def v1(tmp_path_factory: pytest.TempPathFactory) -> ModuleType:
-    """The generated messages."""
-    folder = tmp_path_factory.mktemp("stubs")
-    options = [f"-I{PROTO}", f"--python_out={folder}", f"--grpc_python_out={folder}"]
-    assert protoc.main(["protoc", *options, "blockdb/v1/blockdb.proto"]) == 0
-    sys.path.append(str(folder))
-    return importlib.import_module("blockdb.v1.blockdb_pb2")
-
-
-@pytest.fixture
-def channel(url: str) -> Iterator[grpc.Channel]:
-    with grpc.insecure_channel(url.removeprefix("http://")) as channel:
-        yield channel
-
-
-@pytest.fixture
-def blockdb(v1: ModuleType, channel: grpc.Channel) -> Any:
-    """The generated client."""
-    return importlib.import_module("blockdb.v1.blockdb_pb2_grpc").BlockDBStub(channel)
 
 
 def test_any_text_can_be_a_key(v1: ModuleType, blockdb: Any, collection: str) -> None:
@@ -177,3 +151,71 @@ def test_the_health_service_reports_that_the_server_serves(
     health = health_pb2_grpc.HealthStub(channel)
     answer = health.Check(health_pb2.HealthCheckRequest(service=service))
     assert answer.status == health_pb2.HealthCheckResponse.SERVING
+
+
+def test_a_feed_continues_after_a_cursor_in_either_field(
+    v1: ModuleType, blockdb: Any, collection: str
+) -> None:
+    for key in "first", "second":
+        blockdb.Put(v1.PutRequest(collection=collection, key=key, document={"json": "{}"}))
+    cursor = next(blockdb.Feed(v1.FeedRequest(prefix=collection))).events[0].cursor
+    for scope in {"collection": collection}, {"prefix": collection}:
+        for start in {"cursor": cursor}, {"after": {"record": cursor}}:
+            feed = blockdb.Feed(v1.FeedRequest(follow=True, **scope, **start), timeout=TIMEOUT)
+            assert next(event for it in feed for event in it.events).record.key == "second"
+            feed.cancel()
+
+
+def test_a_call_does_not_wait_for_the_feeds_of_its_connection(
+    v1: ModuleType, blockdb: Any, collection: str
+) -> None:
+    request = v1.FeedRequest(collection=collection, follow=True)
+    feeds = [blockdb.Feed(request, timeout=TIMEOUT) for _ in range(150)]
+    assert all(next(feed).begins_us for feed in feeds)
+    assert blockdb.Count(v1.CountRequest(collection=collection), timeout=TIMEOUT).count == 0
+
+
+@pytest.mark.parametrize("skip", [False, True])
+def test_an_import_has_the_same_result_as_over_http(
+    v1: ModuleType, blockdb: Any, url: str, collection: str, skip: bool
+) -> None:
+    records = [("a", "{}"), ("a", "{}"), ("b", "{}"), ("c", f'{{"n": {2**64 - 1}}}'), ("d", "{}")]
+    lines = "".join(f'{{"key": "http-{key}", "document": {text}}}\n' for key, text in records)
+    over_http = post(
+        f"{url}/v1/collections/{collection}/import?batch=2&on_error={'skip' if skip else 'stop'}",
+        data=lines,
+        headers={"Content-Type": "application/x-ndjson"},
+    ).json()
+    options = {"collection": collection, "batch": 2, "skip": skip, "skip_identical": True}
+    items = [{"key": key, "document": {"json": text}} for key, text in records]
+    responses = blockdb.InsertMany(iter([v1.InsertManyRequest(options=options, items=items)]))
+    if skip:
+        result = list(responses)[-1].result
+        assert (result.inserted, result.rejected) == (3, 2)
+        assert (over_http["inserted"], over_http["rejected"]) == (3, 2)
+        errors = [(error.index, error.detail) for error in result.errors]
+        assert errors == [(3, error["detail"]) for error in over_http["errors"]] != []
+    else:
+        with pytest.raises(grpc.RpcError) as raised:
+            list(responses)
+        info = ErrorInfo()
+        assert rpc_status.from_call(raised.value).details[0].Unpack(info)
+        assert (info.metadata["item"], info.metadata["inserted"]) == ("3", "1")
+        assert (over_http["item"], over_http["inserted"]) == (3, 1)
+
+
+def test_perform_takes_the_body_of_the_http_route(
+    v1: ModuleType, blockdb: Any, collection: str
+) -> None:
+    blockdb.Put(v1.PutRequest(collection=collection, key="a", document={"json": '{"n": 7}'}))
+    for body in {"by": ["n"]}, {"query": {"by": ["n"]}}:
+        arguments = {"json": json.dumps({"collection": collection, **body})}
+        request = v1.PerformRequest(operation="collection.aggregate", arguments=arguments)
+        assert json.loads(next(blockdb.Perform(request)).answer)["groups"][0]["by"]["n"] == 7
+
+
+def test_reflection_describes_the_details_of_errors(channel: grpc.Channel) -> None:
+    file = ProtoReflectionDescriptorDatabase(channel).FindFileContainingSymbol(
+        "google.rpc.ErrorInfo"
+    )
+    assert file.package == "google.rpc"

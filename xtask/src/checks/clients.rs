@@ -1,12 +1,13 @@
 //! `clients`: uses a running server with clients that others made (`tests/clients`). Their versions are pinned, and
-//! they are installed once below the build folder. Node 20.18 or later is required for its EventSource.
+//! they are installed once below the build folder. Node 20.18 or later is required for its EventSource. Some tests also
+//! need nginx, Maven or Go.
 
 use std::path::PathBuf;
 
 use crate::server::Server;
 use crate::step::Step;
 use crate::workspace::word;
-use crate::{packages, workspace};
+use crate::{packages, products, workspace};
 
 fn source() -> PathBuf {
     workspace::root().join("tests/clients")
@@ -24,6 +25,7 @@ pub fn run() -> anyhow::Result<()> {
     Step::cargo("clients", ["-m", "pytest", "-q", "-rfExs", "-p", "no:cacheprovider", "--url"])
         .program(python)
         .arg(&server.url)
+        .arg(format!("--command={}", word(&products::command())))
         .arg(word(&source()))
         .run()
 }

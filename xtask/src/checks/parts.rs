@@ -46,7 +46,7 @@ pub enum Part {
     Foreign,
     /// Requests generated from the OpenAPI document, sent to a running server
     Openapi,
-    /// HTTP, gRPC, generated and browser clients that others made, and Prometheus, against a running server
+    /// HTTP, gRPC, generated and browser clients that others made, nginx and Prometheus, against a running server
     Clients,
     /// The installed Python package
     Python,

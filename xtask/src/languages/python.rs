@@ -188,9 +188,10 @@ pub fn steps() -> anyhow::Result<Vec<Step>> {
     let parts = ["src/blockdb", "tests", "examples", "../examples/fastapi"]
         .map(|part| word(&source().join(part)));
     let verifier = word(&source().join("../tests/foreign/python/answers"));
-    let [archive, ledger] =
-        ["../tests/archive", "../examples/fastapi"].map(|part| word(&source().join(part)));
-    let scripts = [settings.clone(), archive, ledger, verifier.clone()];
+    let [archive, clients, ledger] =
+        ["../tests/archive", "../tests/clients", "../examples/fastapi"]
+            .map(|part| word(&source().join(part)));
+    let scripts = [settings.clone(), archive, clients, ledger, verifier.clone()];
     Ok(vec![
         module("python ruff", &python, "ruff").arg("check").arg(word(&source())),
         module("python format", &python, "ruff")
