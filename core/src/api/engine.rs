@@ -24,7 +24,7 @@ use crate::api::Db;
 use crate::api::find::aggregate::group;
 use crate::api::find::{Explain, FindQuery, Page};
 use crate::api::guarded::Guardable;
-use crate::api::incoming::Incoming;
+use crate::api::incoming::{BulkRules, Incoming};
 use crate::api::info::CollectionInfo;
 use crate::api::leaves::VerifiedLeaves;
 use crate::api::operation::Execution;
@@ -120,6 +120,16 @@ pub trait Engine: Debug + Send + Sync {
         name: &str,
         items: &mut dyn Iterator<Item = Incoming>,
         options: InsertMany,
+        committed: Committed<'_>,
+    ) -> Result<BulkResult> {
+        self.insert_by_rules(name, items, options.into(), committed)
+    }
+    /// [`Engine::insert_many`] with the options that only servers set
+    fn insert_by_rules(
+        &self,
+        name: &str,
+        items: &mut dyn Iterator<Item = Incoming>,
+        options: BulkRules,
         committed: Committed<'_>,
     ) -> Result<BulkResult>;
     /// [`Collection::get`](crate::Collection::get) of `revision`, or of the newest revision if it is `None`

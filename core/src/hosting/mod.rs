@@ -60,8 +60,9 @@ pub mod backups {
 
 /// Names, settings and schemas of collections, and the parts of queries. None of them reads a database.
 pub mod collections {
-    pub use crate::collection::descriptor::{HOLDS, Hold};
+    pub use crate::collection::descriptor::{HOLDS, Hold, ImportProfile};
     pub use crate::collection::name::{is_reserved, validate_name};
+    pub use crate::collection::query::network::Network;
     pub use crate::collection::query::words::{Phrase, QUOTES, WORDS};
     pub use crate::collection::query::{
         Cursor, Encoded, EventTime, FieldPath, Filter, Reached, Reading, Sort, Source, Target,
@@ -70,6 +71,14 @@ pub mod collections {
     pub use crate::collection::schema::{Schema, SubjectMarks};
     pub use crate::collection::settings::{CONFIRM, Settings, parse_change};
     pub use crate::collection::{Descriptor, SYSTEM_NAME, Status};
+}
+
+/// The rules by which `verify` and the monitor judge erasures, drops and restores.
+pub mod judge {
+    pub use crate::database::verify::judge::{
+        Event, Judge, Judged, ReadLeaves, Reading, Rules, Sources, Waiting, Watch, Watches,
+        describe_replacement, judge_time, kept,
+    };
 }
 
 /// Serving the other processes that share a folder.

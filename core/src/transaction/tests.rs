@@ -195,7 +195,8 @@ fn batches_are_committed_together_up_to_the_size_of_one_batch() {
     // Two times 36 MiB are more than the 64 MiB that a message between cluster nodes can contain.
     for (documents, are_together) in [(1, true), (3, false)] {
         let batches = vec![batch("a", documents), batch("b", documents)];
-        let checked = check_batches(shard, room.locks(), &room.view, batches, OnError::Stop);
+        let skipping = super::Skipping { on_error: OnError::Stop, identical: false };
+        let checked = check_batches(shard, room.locks(), &room.view, batches, skipping);
         assert_eq!(checked.expect("no failure").is_ok(), are_together);
     }
     assert_eq!(room.locks().figures(), LockFigures::default());

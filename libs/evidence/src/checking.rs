@@ -19,6 +19,8 @@ pub struct CheckedEvidence {
     pub receipts: Vec<Vec<u8>>,
     /// Its answer, as `check_answer` takes it.
     pub answer: Option<Vec<u8>>,
+    /// The signed checkpoints of its proofs.
+    pub notes: Vec<String>,
     /// The maker's description, which is not proven.
     pub remarks: Remarks,
     /// Whether the HTML around the data is a page that BlockDB writes. If not, a browser may show other records.
@@ -73,24 +75,35 @@ fn assess_data(
     let file = EvidenceFile::read(html)?;
     let (findings, assessment) = assessing::assess(&file, reader, options, asked)?;
     let Findings { records, anchor, fingerprints, completeness } = findings;
+    let notes = assessing::notes(&file, &completeness)?.into_iter().collect();
     let records = records.into_iter().map(|record| Checked::of(record, assessment.clone()));
     let records = records.collect::<Result<_>>()?;
     Ok(CheckedEvidence {
         findings: Findings { records, anchor, fingerprints, completeness },
         is_page_known: pages::is_known(&file.page_hash),
         receipts: file.receipts,
+        notes,
         answer: file.answer,
         remarks: file.remarks,
         assessment,
     })
 }
 
-/// The answer in an evidence file, for a database that audits it. Nothing is verified. Fails with `invalid_argument` if it has none.
-pub fn answer_of(html: &[u8]) -> Result<Vec<u8>> {
-    let lacks = || {
-        Error::invalid(
-            "this evidence file has no completeness proof to audit; `check` verifies its records and its period",
-        )
-    };
-    EvidenceFile::read(html)?.answer.filter(|bytes| !is_period(bytes)).ok_or_else(lacks)
+/// What a database must contain if an evidence file is of its history.
+#[derive(Clone, Debug)]
+pub struct Expectation {
+    /// The signed checkpoints of the file, one after the other.
+    pub notes: String,
+    /// Its answer, for a database that audits it.
+    pub answer: Option<Vec<u8>>,
+}
+
+/// Checks the data of an evidence file with `keys`, and returns what `verify` compares with the log.
+pub fn expectation(html: &[u8], keys: &VerifierKeys) -> Result<Expectation> {
+    let file = EvidenceFile::read(html)?;
+    let keys = keys.without_requirements();
+    let (findings, _) =
+        assessing::assess(&file, &Reader::new(&keys), CheckOptions::default(), None)?;
+    let notes = assessing::notes(&file, &findings.completeness)?.into_iter().collect();
+    Ok(Expectation { notes, answer: file.answer.filter(|bytes| !is_period(bytes)) })
 }

@@ -21,6 +21,7 @@ use http_body::Frame;
 use tokio::time::timeout;
 use tonic::Status;
 
+use crate::config::proxies::FORWARDED_FOR;
 use crate::requests::forwarded::FORWARDED;
 use crate::requests::front::{Front, SERVICE};
 use crate::running::{Phase, Running, ms};
@@ -75,7 +76,7 @@ impl CallStreams {
         let has_room = self.running().config.load().limits.streams_max >= streams_needed;
         // A proxy has to see each call, and a node of an earlier version would pass the offer on as its own.
         let headers = request.headers();
-        has_room && !headers.contains_key(FORWARDED) && !headers.contains_key("x-forwarded-for")
+        has_room && !headers.contains_key(FORWARDED) && !headers.contains_key(FORWARDED_FOR)
     }
 
     /// Returns the response whose body executes the calls. If the client resets the stream, this body is dropped, and with it the

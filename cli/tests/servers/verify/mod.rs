@@ -80,7 +80,7 @@ fn an_honest_server_is_proven_also_after_a_rotation_of_its_key() {
         for arguments in BROUGHT {
             let ran = expect(verify(&shell, db, arguments), 0, "clean: 5 records");
             assert!(
-                ran.stdout.contains("proven here") && !ran.stdout.contains("own word"),
+                ran.stdout.contains("\tproven: ") && !ran.stdout.contains("own word"),
                 "{ran:?}"
             );
         }
@@ -116,7 +116,7 @@ fn the_keys_of_one_log_do_not_make_the_other_logs_corrupt() {
         expect(
             verify(&shell, db, "--verifier-key orders.key --against orders.checkpoint"),
             0,
-            "open: ",
+            "warning: ",
         );
     }
 }

@@ -4,6 +4,7 @@
 mod admin;
 mod answers;
 mod growth;
+mod imports;
 mod proofs;
 pub(super) mod update;
 mod verified;
@@ -12,7 +13,7 @@ use std::sync::Arc;
 
 use crate::api::engine::{Engine, Records};
 use crate::api::find::{Find, FindQuery, IntoFilter};
-use crate::api::incoming::Incoming;
+use crate::api::incoming::{BulkRules, Incoming};
 use crate::api::operation::aggregation::AggregateRecords;
 use crate::api::operation::{self, Control, Operation};
 use crate::api::place::{LogBound, Span};
@@ -145,6 +146,17 @@ impl Collection {
         committed: &mut dyn FnMut(u64, &BulkResult),
     ) -> Result<BulkResult> {
         self.engine.insert_many(&self.name, &mut items, options, committed)
+    }
+
+    /// [`Collection::insert_incoming`] with the options that only servers set.
+    #[doc(hidden)]
+    pub fn insert_by_rules(
+        &self,
+        mut items: impl Iterator<Item = Incoming>,
+        rules: BulkRules,
+        committed: &mut dyn FnMut(u64, &BulkResult),
+    ) -> Result<BulkResult> {
+        self.engine.insert_by_rules(&self.name, &mut items, rules, committed)
     }
 
     /// Notes that an import begins. In a folder, the usual fields of a large one get columns.

@@ -31,14 +31,15 @@ use crate::api::engine::{
 };
 use crate::api::find::{Explain, FindQuery, Page};
 use crate::api::guarded::Guardable;
-use crate::api::incoming::Incoming;
+use crate::api::incoming::{BulkRules, Incoming};
+use crate::api::leaves::VerifiedLeaves;
 use crate::api::operation::Execution;
 use crate::api::operation_list::{OperationList, OperationResults};
 use crate::api::place::{LogBound, Span};
 use crate::api::range::Keyed;
 use crate::api::record::Record;
 use crate::api::request::RequestId;
-use crate::api::results::{BulkResult, InsertMany};
+use crate::api::results::BulkResult;
 use crate::api::transaction::{CommitInfo, Transaction};
 use crate::api::trust::Trust;
 use crate::database::Database;
@@ -159,11 +160,11 @@ impl Engine for Embedded {
         self.on(name).put(key, document, expect, request)
     }
 
-    fn insert_many(
+    fn insert_by_rules(
         &self,
         name: &str,
         items: &mut dyn Iterator<Item = Incoming>,
-        options: InsertMany,
+        options: BulkRules,
         committed: Committed<'_>,
     ) -> Result<BulkResult> {
         bulk::insert_many(self.on(name), items, options, committed)
@@ -253,6 +254,28 @@ impl Engine for Embedded {
         trust: &Arc<Trust>,
     ) -> Result<Records> {
         verified::scan(self.on(name), after, until, trust)
+    }
+
+    fn leaves_verified(
+        &self,
+        name: &str,
+        first_seq: u64,
+        end_seq: u64,
+        trust: &Arc<Trust>,
+    ) -> Result<VerifiedLeaves> {
+        verified::leaves(self.on(name), first_seq..end_seq, trust)
+    }
+
+    fn visit_leaves(
+        &self,
+        (name, origin): (&str, &str),
+        seqs: std::ops::Range<u64>,
+        trust: &Arc<Trust>,
+        visit: &mut dyn FnMut(Vec<crate::proof::Leaf>) -> Result<()>,
+    ) -> Result<()> {
+        let mut batches = verified::leaves(self.on(name), seqs, trust)?;
+        trust.require_log(origin, name)?;
+        batches.try_for_each(|batch| visit(batch?.into_iter().map(|it| it.leaf).collect()))
     }
 
     fn embedded(&self) -> Option<&Arc<Database>> {

@@ -13,10 +13,10 @@ blockdb('--db', 'data', 'insert', 'any', '{}')
 blockdb('--db', 'data', 'evidence', 'any', '-o', 'any.html')
 const paged = data => read('any.html').replace(/^blockdb\/evidence@\d\n[^<]*/m, () => data)
 
-// A page takes no question and no audit. So it must show what its reader has to compare.
+// This reader enters no query, and a page takes no audit. So it must show what its reader has to compare.
 const SHOWN = {
   StatesFalsely: /operator's signed word/,
-  Withholds: /other records may match/i,
+  Withholds: /others may match/,
   AnswersForOtherCollection: /accounts/,
 }
 
@@ -28,7 +28,7 @@ for (const each of LIES.filter(({ kind }) => kind === 'evidence')) {
       const state = await choose(page, 'key', write('auditor.key', keys))
       const text = await page.locator('main').innerText()
       if (['open', 'other-history', 'invalid'].includes(state)) return assertFits('refusal', each)
-      assert.equal(state, 'proven')
+      assert.equal(state, demand === 'disclosure' ? 'warned' : 'proven')
       if (lie in SHOWN) return assert.match(text, SHOWN[lie])
       assertFits(/erased/.test(text) ? 'disclosure' : 'success', each)
     }))
