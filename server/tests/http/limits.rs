@@ -157,7 +157,9 @@ fn a_compressed_line_is_refused_at_the_limit_and_not_at_its_end() {
     let part = vec![b'x'; 1 << 20];
     (0..LINE_MIB).for_each(|_| encoder.write_all(&part).unwrap());
     let headers = [("content-type", NDJSON), ("content-encoding", "gzip")];
-    let answer = server.send("POST", RECORDS, &headers, &encoder.finish().unwrap());
+    // In a larger batch, the first line would only be stored if the second one came slowly.
+    let path = format!("{RECORDS}?batch=1");
+    let answer = server.send("POST", &path, &headers, &encoder.finish().unwrap());
     let (code, detail) = answer.problem(413);
     assert_eq!(code, "too_large");
     // The message contains the length that the server had read when it refused the line.
