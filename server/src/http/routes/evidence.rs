@@ -55,7 +55,6 @@ pub fn routes() -> Vec<Route> {
             Code::Conflict,
             Code::ReadOnly,
             Code::Unsupported,
-            Code::Unverified,
             Code::IntegrityViolation,
         ]),
     ]
@@ -113,6 +112,7 @@ async fn make_evidence(mut call: Call) -> Answer {
                 now,
                 Recipient { keys: keys.as_ref(), is_served },
             )
+            .map_err(with_http_status)
         })
         .await?;
     let response = typed("text/html; charset=utf-8", evidence.html);
@@ -127,4 +127,12 @@ async fn make_evidence(mut call: Call) -> Answer {
     }
     let response = with(response, CONTENT_DISPOSITION, "attachment; filename=\"evidence.html\"");
     Ok(with(response, CACHE_CONTROL, "no-store"))
+}
+
+/// The code `unverified` has no HTTP status. Here it means that the keys in the request would not accept the file.
+fn with_http_status(error: Error) -> Error {
+    match error.code() {
+        Code::Unverified => Error::new(Code::PreconditionFailed, error.detail()),
+        _ => error,
+    }
 }
