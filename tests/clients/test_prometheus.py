@@ -34,13 +34,18 @@ def test_metrics_count_records_and_requests(
                 sums[f"own {sample.name}"] = sample.value
         return sums
 
+    # Only the largest collections have metrics of their own, and other tests leave many small ones.
+    lines = '{"document": {}}\n' * 1000
+    headers = {"Content-Type": "application/x-ndjson"}
+    filled = requests.post(f"{url}/v1/collections/{collection}/import", lines, headers=headers)
+    filled.raise_for_status()
     before = read()
     for number in range(3):
         document = {"document": {"number": number}}
         made = requests.post(f"{url}/v1/collections/{collection}/records", json=document)
         made.raise_for_status()
     after = read()
-    assert after["own blockdb_collection_documents"] == 3
+    assert after["own blockdb_collection_documents"] == 1003
     # The three requests, and the first request for metrics.
     for name in ["blockdb_requests_total", "blockdb_request_seconds_count"]:
         assert after[name] - before[name] == 4
