@@ -189,11 +189,23 @@ impl Mixed {
         // Builds without archives cannot open the folder any more.
         if self.has_archive {
             assert!(self.nodes[2].take().unwrap().terminate().success());
-            let returned = Server::spawn(self.serve(Command::new(&self.older), 2));
-            let is_refused = || self.problems(0).contains("node 3 is refused");
-            wait::until("the status names the refused node", is_refused);
+            let mut earlier = self.serve(Command::new(&self.older), 2);
+            // Builds with `init` read the level of their cluster, and end by themselves.
+            let knows_levels = self.shell.run(&format!("'{}' init --help", self.older)).status == 0;
+            let mut returned = None;
+            if knows_levels {
+                let ended = earlier.output().unwrap();
+                let is_explained = String::from_utf8_lossy(&ended.stderr).contains("was upgraded");
+                assert!(!ended.status.success() && is_explained, "{ended:?}");
+            } else {
+                returned = Some(Server::spawn(earlier));
+                let is_refused = || self.problems(0).contains("node 3 is refused");
+                wait::until("the status names the refused node", is_refused);
+            }
             self.shell.ok(&format!("blockdb --db {} insert left --key late '{{}}'", self.url(0)));
-            returned.kill();
+            if let Some(returned) = returned {
+                returned.kill();
+            }
             self.nodes[2] = Some(Server::of(self.serve(process::blockdb(), 2)));
             self.await_end_of_upgrade();
         }
