@@ -253,6 +253,7 @@ impl Database {
         self.shard.signing.note_all_unsigned(&self.shard, self.recovery.created);
         self.shard.purges.finish(&self.shard)?;
         self.shard.removals.complete(&self.shard)?;
+        options.later_retention.apply(&self.shard)?;
         self.keys().open(options)?;
         if self.archive().is_used() {
             self.shard.jobs.use_archive(&self.shard);

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use crate::database::Database;
 use crate::database::background::Crew;
+use crate::database::backup::restore::LaterRetention;
 use crate::database::folder_lock::make_private_folder;
 use crate::database::groups::Parent;
 use crate::database::guests::{GuestServer, Participant};
@@ -42,6 +43,8 @@ pub struct Options {
     pub(crate) assumes_writer: bool,
     /// The file of erasures that a restore applies.
     pub(crate) erasures: Option<Arc<str>>,
+    /// The rules that the first opening after a restore adds.
+    pub(crate) later_retention: LaterRetention,
     /// Whether a restore may use a state that lacks some groups.
     pub(crate) accepts_partial: bool,
     /// The number of nodes of the new cluster, if a restore keeps the groups.
@@ -86,6 +89,7 @@ impl Default for Options {
             encrypts: false,
             assumes_writer: false,
             erasures: None,
+            later_retention: LaterRetention::default(),
             accepts_partial: false,
             restored_nodes: None,
             archive: None,

@@ -689,6 +689,49 @@ fn each_moment_within_a_block_is_restored_with_whole_transactions() {
 }
 
 #[test]
+fn a_restored_moment_has_the_stricter_of_its_own_and_the_later_retention_rules() {
+    let machine = machine(9);
+    let db = filled(&machine, 0);
+    let expiring = || blockdb::CollectionOptions::new().set("retain_max_days", 10);
+    let days = |setting: &str, days: i64| (setting.to_owned(), blockdb::Value::Int(days));
+    let extended = db.create_collection("extended", expiring()).expect("made");
+    let unlimited = db.create_collection("unlimited", expiring()).expect("made");
+    let shortened = db.create_collection("shortened", expiring()).expect("made");
+    shortened.hold("released", &[], None).expect("placed");
+    let moment = extended.insert(("k", doc! {})).expect("new").timestamp;
+
+    extended.hold("later", &["k"], None).expect("placed");
+    extended
+        .configure(&[days("retain_max_days", 30), days("retain_min_days", 20)])
+        .expect("changed");
+    unlimited.configure(&[days("retain_max_days", 0)]).expect("changed");
+    shortened.configure(&[days("retain_max_days", 5)]).expect("changed");
+    shortened.release("released").expect("released");
+    db.backup(BACKUP).expect("a backup");
+
+    let report = machine.options().restore_at(BACKUP, "/moment", moment).expect("restores");
+    let notes = [
+        r#"retain_max_days of "extended" was raised since, and stays 30"#,
+        r#"retain_max_days of "unlimited" was removed since, and stays removed"#,
+        r#"retain_min_days of "extended" was raised since, and stays 20"#,
+        r#"the legal hold "later" on "extended" was placed since, and stays"#,
+    ];
+    assert_eq!(report.since, notes);
+    let restored = machine.options().open("/moment").expect("opens");
+    let rules = |name: &str| {
+        let collection = restored.collection(name);
+        let settings = collection.describe().expect("exists").settings;
+        let holds = collection.holds().expect("lists").into_iter().map(|hold| hold.name);
+        (settings.retain_min_days, settings.retain_max_days, Vec::from_iter(holds))
+    };
+    assert_eq!(rules("extended"), (20, 30, vec!["later".to_owned()]));
+    assert_eq!(rules("unlimited"), (0, 0, vec![]));
+    assert_eq!(rules("shortened"), (0, 10, vec!["released".to_owned()]));
+    let verified = restored.verify(&Default::default(), &|_, _| {}).expect("verifies");
+    assert!(verified.is_clean(), "{:?}", verified.faults);
+}
+
+#[test]
 fn earlier_states_are_removed_by_the_rule_and_all_others_can_be_restored() {
     let machine = machine(10);
     let db = filled(&machine, 10);

@@ -13,6 +13,7 @@ mod ledgers;
 mod losses;
 mod moment;
 mod one;
+mod retention;
 mod revocations;
 
 use std::collections::BTreeMap;
@@ -21,6 +22,7 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 use self::ledgers::{check_name, check_new};
+pub(crate) use self::retention::LaterRetention;
 pub(crate) use self::revocations::{PROTECTIONS_KEY, TOKEN_PREFIX};
 use crate::collection::{CollectionId, Descriptor};
 use crate::database::Options;
@@ -184,7 +186,8 @@ impl Options {
     /// Restores all transactions in the backup that were committed until `time`. A cluster with several groups is restored as the
     /// last backup until then found it, and [`Options::backup_times`] returns these states.
     ///
-    /// What was erased, purged or revoked since stays so, and [`RestoreReport::since`] names it. The errors are those of
+    /// What was erased, purged or revoked since stays so. Later legal holds and longer retention periods stay in force too.
+    /// [`RestoreReport::since`] names all this. The errors are those of
     /// [`restore`]; `not_found` if the database did not exist at `time`, or if such a cluster has no state until then.
     pub fn restore_at(
         &self,

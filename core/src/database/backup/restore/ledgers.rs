@@ -5,6 +5,7 @@ use std::path::Path;
 
 use super::losses::Losses;
 use super::one::{OneLedger, Restored, count_records, explain_outage};
+use super::retention::LaterRetention;
 use super::revocations::Revocations;
 use super::{
     RestoreReport, RestoredCollection, Scope, StoredState, descriptors, erasures_from, unfinished,
@@ -279,7 +280,14 @@ impl Options {
         let repair = losses.has_holes().then_some(RepairScope::All);
         // A revoked key must sign nothing, and the database does not know its replacement yet. The new folder has no keys.
         let keys = if revocations.has_keys { KeySource::Folder } else { self.keys.clone() };
-        let options = Options { create: false, read_only: false, repair, keys, ..self.clone() };
+        let options = Options {
+            create: false,
+            read_only: false,
+            repair,
+            keys,
+            later_retention: LaterRetention::between(&descriptors, &newest),
+            ..self.clone()
+        };
         let database = Database::open(dir, &options)?;
         revocations.repeat(&database)?;
         database.shard.opening.take_repaired().iter().for_each(|it| losses.note_unreadable(it));
@@ -308,6 +316,7 @@ impl Options {
         if matches!(scope, Scope::Whole) {
             report.note_collections(&descriptors, &newest);
         }
+        report.since.extend(options.later_retention.notes(&database.shard));
         report.since.cold_sort();
         report.since.extend(revocations.notes);
         database.close()?;
