@@ -62,10 +62,21 @@ pub fn ran_inside(test: &str) -> bool {
     let mut command = Command::new("ip");
     command.args(["netns", "exec", &name]).arg(std::env::current_exe().unwrap());
     let test = format!("faults::{test}");
-    let status = command.args([&test, "--exact", "--nocapture"]).env(INSIDE, &name).status();
+    command.args([&test, "--exact", "--nocapture"]).env(INSIDE, &name).stdout(Stdio::inherit());
+    let output = command.output().unwrap();
     drop(removed);
-    assert!(status.unwrap().success(), "the test failed within its namespaces");
+    let errors = String::from_utf8_lossy(&output.stderr);
+    eprint!("{errors}");
+    assert!(output.status.success(), "within its namespaces: {}", first_panic(&errors));
     true
+}
+
+/// The place and the message of the first panic. A summary shows only the last one, and the logs of the nodes are between them.
+fn first_panic(errors: &str) -> String {
+    let Some((_, panic)) = errors.split_once(" panicked at ") else {
+        return "the test ended without a panic".to_owned();
+    };
+    panic.lines().take(5).collect::<Vec<_>>().join("\n")
 }
 
 /// Removes the namespaces when it is dropped.
