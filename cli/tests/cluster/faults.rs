@@ -359,6 +359,7 @@ fn run(test: &str, has_groups: bool) {
             scope.spawn(move || work.read(10 + client));
         }
         scope.spawn(move || work.survey(20));
+        scope.spawn(move || work.scan());
         if has_groups {
             scope.spawn(|| keep_moving(work, &moved));
         }
@@ -377,7 +378,7 @@ fn run(test: &str, has_groups: bool) {
     let db = Db::connect(&nodes.urls()).unwrap();
     let (writes, receipts) = work.judge(&db);
     let report = db.verify(&Default::default(), &|_, _| {}).unwrap();
-    assert!(report.is_clean(), "{:?}", report.faults);
+    assert!(report.is_clean(), "{report:?}");
     println!(
         "seed {seed}: {writes} writes acknowledged, {} calls unanswered, {receipts} receipts, {faults} faults in {:.0} s: \
          {counts:?}",

@@ -1,6 +1,6 @@
 //! The clients of the cluster. They record every result that they get.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -242,21 +242,39 @@ impl Work {
         }
     }
 
+    /// Scans the inserted records. A scan may fail, but it must not end early.
+    pub fn scan(&self) {
+        let db = self.connect("");
+        while self.goes_on() {
+            if let Err(error) = self.find_acknowledged(&db) {
+                assert!(error.retryable(), "{error}");
+            }
+            wait::let_time_pass(PAUSE * 10);
+        }
+    }
+
+    /// Asserts that a scan has all records that were acknowledged before it. Returns their number.
+    fn find_acknowledged(&self, db: &Db) -> blockdb::Result<u64> {
+        let acknowledged = lock(&self.acknowledged).clone();
+        let records = db.collection("events").scan(..).iter()?;
+        let keys: HashSet<String> =
+            records.map(|record| Ok(record?.key)).collect::<blockdb::Result<_>>()?;
+        let mut count = 0;
+        for (writer, batches) in acknowledged {
+            for number in batches.into_iter().flat_map(|first| first..first + BATCH) {
+                let key = format!("{writer}-{number:08}");
+                assert!(keys.contains(&key), "{key} was acknowledged and is lost");
+                count += 1;
+            }
+        }
+        Ok(count)
+    }
+
     /// Compares the results that clients got with the database. Returns the number of acknowledged writes and of
     /// receipts.
     pub fn judge(&self, db: &Db) -> (u64, usize) {
-        let keys: std::collections::HashSet<String> =
-            db.collection("events").scan(..).iter().unwrap().map(|one| one.unwrap().key).collect();
-        let mut writes = 0;
-        for (writer, batches) in &*lock(&self.acknowledged) {
-            for first in batches {
-                for number in *first..first + BATCH {
-                    let key = format!("{writer}-{number:08}");
-                    assert!(keys.contains(&key), "{key} was acknowledged and is lost");
-                    writes += 1;
-                }
-            }
-        }
+        // The last move may still run, and a scan fails if its copy is deleted.
+        let writes = wait::until_ok("a scan is complete", || self.find_acknowledged(db));
         let pinned = VerifierKeys::parse(&self.key).unwrap();
         let receipts = lock(&self.receipts);
         for receipt in receipts.iter() {

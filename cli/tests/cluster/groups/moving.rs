@@ -83,6 +83,33 @@ fn a_collection_moves_three_times_around_while_it_is_written_read_and_watched() 
 }
 
 #[test]
+fn a_scan_follows_a_collection_that_moves_before_its_first_record() {
+    const RECORDS: usize = 500;
+    let stage = Stage::start(&["events"]);
+    let db = ConnectOptions::new().connect(&stage.cluster.urls()).unwrap();
+    let events = db.collection("events");
+    events.insert_many((0..RECORDS).map(|n| (n.to_string(), doc! {}))).unwrap();
+    let is_over = AtomicBool::new(false);
+    let keep_scanning = || {
+        while !is_over.load(Ordering::Relaxed) {
+            match events.scan(..).iter().and_then(Iterator::collect::<Result<Vec<Record>, _>>) {
+                Ok(records) => assert_eq!(records.len(), RECORDS),
+                // The old group has deleted its copy during the scan.
+                Err(error) => assert_eq!(error.code(), Code::Conflict, "{error}"),
+            }
+        }
+    };
+    std::thread::scope(|scope| {
+        let _ending = Ending(&is_over);
+        scope.spawn(keep_scanning);
+        scope.spawn(keep_scanning);
+        for turn in 1..=6 {
+            stage.ok(&format!("cluster move events --to {}", turn % 3));
+        }
+    });
+}
+
+#[test]
 fn settings_indexes_holds_and_erasures_move_with_a_collection() {
     let mut stage = Stage::start(&[]);
     stage.ok("create users --personal-keys --revisions --block-records 4 --group 1");

@@ -6,6 +6,7 @@ pub(super) mod resuming;
 use std::sync::Arc;
 
 use blockdb_proto::{Message, v1};
+use tokio::time::Instant;
 use tonic::{Response, Status, Streaming};
 
 use crate::api::place::LogBound;
@@ -17,6 +18,7 @@ use crate::api::remote::wire;
 use crate::collection::query::Tally;
 use crate::error::{Error, Result};
 use crate::host::quick::QUICK_RECORDS_MAX;
+use crate::shard::state::is_elsewhere;
 
 /// A result with a small limit is read at once up to this size. This is more than a page of the bindings, so that their
 /// first page waits only once.
@@ -57,11 +59,22 @@ impl RecordStream {
         let deadline = transport.deadline();
         let is_short = limit.is_some_and(|limit| limit <= QUICK_RECORDS_MAX);
         let (first, stream, failed) = transport.complete(|transport| async move {
-            let mut stream = transport.call(deadline, repeat, &to, ask).await?;
+            let mut stream = transport.call(deadline, repeat, &to, &ask).await?;
             let mut first = v1::Records::default();
             loop {
                 let next = match stream.message().await.map_err(|status| error_of(&status)) {
                     Ok(Some(next)) => next,
+                    // The collection has moved after the response began, so the node could not forward the call any more.
+                    Err(error)
+                        if first.records.is_empty()
+                            && repeat == Repeat::Safe
+                            && is_elsewhere(&error)
+                            && Instant::now() < deadline =>
+                    {
+                        stream = transport.call(deadline, repeat, &to, &ask).await?;
+                        first = v1::Records::default();
+                        continue;
+                    }
                     Err(error) if first.records.is_empty() => return Err(error),
                     ended => return Ok((first, None, ended.err())),
                 };
