@@ -115,23 +115,24 @@ pub fn limits(engines: &[Kind], outcomes: &[Outcome]) -> String {
 
 /// Returns the table of latencies of single durable calls.
 pub fn latencies(engines: &[Kind], outcomes: &[Outcome]) -> String {
-    let mut head = vec!["workload".to_owned()];
-    head.extend(engines.iter().map(|engine| format!("{} p50 / p99 us", engine.name())));
+    let head = ["workload", "engine", "p50, us", "p99, us"].map(str::to_owned).to_vec();
     let timed = outcomes.iter().filter(|outcome| {
         outcome.runs.values().flatten().any(|measured| measured.latency_us.is_some())
     });
-    let rows = timed.map(|outcome| {
-        let mut row = vec![name(outcome.workload)];
+    let mut rows = Vec::new();
+    for outcome in timed {
         for engine in engines {
             let p50 = median(outcome, *engine, |m| m.latency_us.map_or(0.0, |l| l.p50));
             let p99 = median(outcome, *engine, |m| m.latency_us.map_or(0.0, |l| l.p99));
-            let cell =
-                p50.zip(p99).map(|(p50, p99)| format!("{} / {}", grouped(p50), grouped(p99)));
-            row.push(cell.unwrap_or_default());
+            rows.push(vec![
+                name(outcome.workload),
+                engine.name().to_owned(),
+                p50.map(grouped).unwrap_or_default(),
+                p99.map(grouped).unwrap_or_default(),
+            ]);
         }
-        row
-    });
-    format!("## Latency of a durable call\n\n{}", table(head, rows))
+    }
+    format!("## Latency of a durable call\n\n{}", table(head, rows.into_iter()))
 }
 
 /// Returns the table of background work, disk space, bytes written and memory, per workload and engine.
