@@ -50,7 +50,7 @@ public struct Ledger: Sendable {
             let synced = try await state.get("synced")?.decode([String: Int64].self)["seq"] ?? 0
             let changes = try await notes.changes(after: .seq(synced), limit: 100).all()
             guard let last = changes.last else { return sent }
-            // A restored ledger uses numbers again. Together with its time, the number names one change.
+            // After a restore, new changes can reuse a `seq`. The timestamp keeps their keys unique.
             let items = try changes.map { change in
                 let content = try change.decode(default: Note(text: ""))
                 return (

@@ -36,7 +36,7 @@ class Ledger private constructor(val db: Database, val notes: Collection, privat
             val synced = state.get("synced")?.document?.get("seq") as Long? ?: 0
             val changes = notes.changes(after = Place(synced), limit = 100).toList()
             if (changes.isEmpty()) return sent
-            // A restored ledger uses numbers again. Together with its time, the number names one change.
+            // After a restore, new changes can reuse a `seq`. The timestamp keeps their keys unique.
             val items = changes.map { "$device/${it.seq}@${it.timestamp}" to Change(it.key, it.revision, it.decode()) }
             val result = log.insertMany(items, onError = OnError.SKIP)
             result.errors.find { it.code != "duplicate_key" }?.let { error("the server refused a change: ${it.detail}") }
