@@ -1,5 +1,5 @@
 //! Passes records as Arrow streams to pyarrow, Polars, pandas and DuckDB. A stream is a capsule
-//! (<https://arrow.apache.org/docs/internals/format/CDataInterface/PyCapsuleInterface.html>), which these libraries request with
+//! (<https://arrow.apache.org/docs/format/CDataInterface/PyCapsuleInterface.html>), which these libraries request with
 //! `__arrow_c_stream__`.
 
 use std::sync::{Mutex, PoisonError};

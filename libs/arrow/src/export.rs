@@ -1,5 +1,5 @@
 //! Passes batches to other languages through the Arrow C stream interface
-//! (<https://arrow.apache.org/docs/internals/format/CStreamInterface.html>).
+//! (<https://arrow.apache.org/docs/format/CStreamInterface.html>).
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
