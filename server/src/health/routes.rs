@@ -67,6 +67,7 @@ async fn ready(State(running): State<Arc<Running>>, uri: Uri, extensions: Extens
     let body = match is_operator || !running.app.access.is_required() {
         true => json!({
             "status": word,
+            "version": env!("CARGO_PKG_VERSION"),
             "checks": report.checks,
             "alerts": report.alerts,
             "oldest_check": report.oldest_check,

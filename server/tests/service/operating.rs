@@ -253,6 +253,7 @@ fn a_disk_without_room_makes_the_server_unready_and_raises_the_alert() {
     assert!(answer.starts_with("HTTP/1.1 503"), "{answer}");
     let body: serde_json::Value = serde_json::from_str(answer.lines().last().unwrap()).unwrap();
     assert_eq!(body["status"], "not_ready");
+    assert_eq!(body["version"], env!("CARGO_PKG_VERSION"));
     assert_eq!(body["checks"]["disk_space"]["ok"], false);
     for check in ["read", "write", "verification"] {
         assert_eq!(body["checks"][check]["ok"], true, "{check}");
