@@ -18,7 +18,10 @@ static ZEROS: Page = [0; PAGE_BYTES];
 /// File content. After `cut`, all bytes at and beyond `len` are zero or have no page.
 #[derive(Clone, Default)]
 pub(super) struct Content {
+    /// The pages in the order of the file; `None` reads as zeros. A write copies the list and the
+    /// page if a clone shares them.
     pages: Arc<Vec<Option<Arc<Page>>>>,
+    /// The length of the file in bytes. It can reach beyond the last page.
     len: u64,
 }
 

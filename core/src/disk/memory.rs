@@ -19,7 +19,9 @@ use crate::host::sync::{Mutex, RwLock};
 /// A file system in memory.
 #[derive(Debug)]
 pub struct MemoryVfs {
+    /// Only the paths below this folder are in memory.
     root: PathBuf,
+    /// The file system for all paths outside of `root`.
     others: Arc<dyn Vfs>,
     /// `None` after [`Vfs::free_memory`].
     folders: Mutex<Option<Folders>>,
@@ -38,6 +40,7 @@ enum Entry {
 struct Node {
     /// `None` after [`Vfs::free_memory`].
     content: RwLock<Option<Content>>,
+    /// Whether a `MemoryLock` exists for the file. It does not guard `content`.
     is_locked: AtomicBool,
 }
 

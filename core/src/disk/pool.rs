@@ -30,10 +30,13 @@ pub use shared::SharedHandles;
 /// A bounded set of open files.
 #[derive(Debug)]
 pub struct FilePool {
+    /// The file system on which the files are opened.
     vfs: Arc<dyn Vfs>,
+    /// The number of handles above which idle ones are closed.
     capacity: usize,
     /// The limit for this and other pools, if there is a common one.
     shared: Option<Arc<SharedHandles>>,
+    /// Never held while a file is opened or closed, because both can be slow.
     state: Mutex<State>,
     /// Notified whenever an open or create call has ended.
     opened: Condvar,
@@ -43,8 +46,10 @@ pub struct FilePool {
     archive: OnceLock<Arc<Archive>>,
 }
 
+/// The handles of a pool, guarded by `FilePool::state`.
 #[derive(Debug, Default)]
 struct State {
+    /// The open handles by path. A handle is idle if this map has its only strong reference.
     files: HashMap<OsString, Pooled>,
     /// Paths that are being opened. The mutex is not held during that time.
     opening: HashSet<OsString>,

@@ -205,12 +205,15 @@ struct Job {
     end: Arc<AtomicUsize>,
     /// The number of helpers that run.
     helpers: AtomicUsize,
+    /// Any worker replaces it if a lower task fails, and lowers `end` under the same lock.
     failure: Mutex<Option<Failure>>,
 }
 
 /// The lowest task that has failed.
 struct Failure {
+    /// The index of the task.
     task: usize,
+    /// The error that the whole job returns.
     error: Error,
 }
 
@@ -268,6 +271,7 @@ impl Drop for StopOnPanic<'_> {
 struct Helper {
     /// `None` if the caller has no supervisor.
     turn: Option<Box<dyn SpareTurn>>,
+    /// The tenant of the caller, on whose behalf the helper works.
     tenant: Option<Arc<str>>,
     /// See [`Job::end`].
     end: Arc<AtomicUsize>,

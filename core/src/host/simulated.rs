@@ -29,8 +29,11 @@ impl Host {
 
 #[derive(Debug)]
 struct Times {
+    /// The time since the Unix epoch. A test can move it in both directions.
     wall_us: AtomicI64,
+    /// The monotonic time, which does not advance during a simulated sleep.
     monotonic_us: AtomicU64,
+    /// The total length of the simulated sleeps. The elapsed time includes it.
     asleep_us: AtomicU64,
 }
 
@@ -104,6 +107,7 @@ impl Clock for SimClock {
 /// OOPSLA 2014). For simulations only.
 #[derive(Clone, Debug)]
 pub struct Dice {
+    /// The seed plus one fixed increment for each number that was drawn.
     state: u64,
 }
 

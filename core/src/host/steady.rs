@@ -22,13 +22,19 @@ const STEP_US_MAX: i64 = CLOCK_STEP_MS_MAX * 1_000;
 /// The time of a process that does not follow jumps of its machine's clock.
 #[derive(Debug)]
 pub struct SteadyClock {
+    /// The clock of the machine, whose wall time may jump.
     clock: Arc<dyn Clock>,
+    /// Each call of `now_us` replaces it. The clock is read under this lock, so that the readings
+    /// are in order.
     last: Mutex<Reading>,
 }
 
+/// The last reading of the clock, guarded by `SteadyClock::last`.
 #[derive(Debug)]
 struct Reading {
+    /// The steady time of this reading, since the Unix epoch.
     time_us: i64,
+    /// The value of `Clock::elapsed_us` at this reading.
     elapsed_us: u64,
     /// Time that passed and was not yet used for corrections: each microsecond of correction costs
     /// [`CLOCK_CORRECTION_DIVISOR`] of it.

@@ -42,12 +42,18 @@ pub enum Patience {
 
 /// A call that can wait without a thread.
 pub struct Resumable {
+    /// Schedules the next run. It runs on the thread that ends the wait or cancels the call.
     wake: Box<dyn Fn() + Send + Sync>,
+    /// How long a run may block its thread for the response of a server.
     patience: Patience,
+    /// Set by `cancel` from any thread, and never cleared. `stop_flag` shares it with long
+    /// operations.
     is_cancelled: Arc<AtomicBool>,
+    /// Written by the thread that runs the call. Each run can have another thread.
     state: Mutex<State>,
 }
 
+/// The wait of a call, guarded by `Resumable::state`.
 #[derive(Default)]
 struct State {
     /// True from the beginning of a wait until the end of the run.

@@ -133,11 +133,14 @@ enum Judges {
     Majority(Anchor),
 }
 
+/// The basis of the trusted time, guarded by `TrustedClock::trust`.
 #[derive(Debug)]
 struct Trust {
     /// The last reading of the own clock that followed no jump.
     own: Anchor,
+    /// How much time is doubted. `advance` keeps it current.
     mark: ClockMark,
+    /// Whether the clock of this machine or those of the voters decide.
     judges: Judges,
 }
 
@@ -159,7 +162,9 @@ impl Trust {
 /// [`SteadyClock`](super::steady::SteadyClock).
 #[derive(Debug)]
 pub struct TrustedClock {
+    /// The clock of the machine, which may be wrong.
     clock: Arc<dyn Clock>,
+    /// Readers of the time also write it, because they advance the mark.
     trust: Mutex<Trust>,
 }
 

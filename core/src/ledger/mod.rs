@@ -119,6 +119,7 @@ impl LedgerOptions {
 /// The chain of blocks and the Merkle tree of one collection.
 #[derive(Debug)]
 pub struct Ledger {
+    /// The files and their current view. Readers and iterators share them.
     store: Arc<Store>,
     /// The state after the last sealed block. Must be locked before the store's appender, never
     /// after it.

@@ -41,20 +41,31 @@ const FILES_MAX: usize = 128;
 /// A segment file that was read lately. The pool may have closed it since.
 #[derive(Debug)]
 struct SegmentFile {
+    /// The id of the segment in the block cache.
     id: u64,
+    /// Kept so that a read need not build the path again.
     path: Arc<Path>,
+    /// A weak reference, so that the pool can still close the file.
     file: Weak<dyn VfsFile>,
 }
 
 /// The files of one ledger.
 #[derive(Debug)]
 pub(super) struct Store {
+    /// The open files, shared with other collections.
     pool: Arc<FilePool>,
+    /// The block cache, shared with other collections.
     cache: Arc<BlockCache>,
+    /// The folder of the collection, which has the segments.
     dir: PathBuf,
+    /// The id of the collection, which is part of every leaf.
     collection: [u8; 16],
+    /// The options at the time of opening. The field `compression` overrides theirs.
     options: LedgerOptions,
+    /// The number of the `Compression` for new frames. It is atomic because the setting can change
+    /// while blocks are sealed.
     compression: AtomicU8,
+    /// Only `publish` replaces it, under the lock of `appender`. Readers load it without a lock.
     view: ArcSwap<View>,
     /// The epoch of the view. It is set after the view, and costs less to read.
     epoch: AtomicU64,
@@ -64,15 +75,19 @@ pub(super) struct Store {
     pub hidden: Hidden,
     /// The cache id of tile hashes.
     tiles_file_id: AtomicU64,
+    /// Makes and checks the headers of segment and tile files.
     pub headers: FileHeaders,
     /// The segment files that were read last.
     files: Mutex<Vec<SegmentFile>>,
+    /// Serializes the changes of files and the publication of views. It is locked after
+    /// `Ledger::sealer` and `rewriting`.
     appender: Mutex<Appender>,
     /// Locked by a purge or an erasure from the replacement of a file until the view of the new file is published.
     pub replacing: Mutex<()>,
     /// Locked by a purge, and by an erasure for each segment, because both write the same new file. Lock it before
     /// the appender.
     pub rewriting: Mutex<()>,
+    /// The state of the archived segments in memory.
     stubs: Stubs,
 }
 

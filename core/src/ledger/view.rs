@@ -52,10 +52,14 @@ pub(super) struct Tail {
 }
 
 /// One state of the ledger.
+/// It is published through `Store::view`. A writer changes only its own copy.
 #[derive(Clone, Debug)]
 pub(super) struct View {
+    /// The position after the last appended block, which may not be synced yet.
     pub end: LedgerPosition,
+    /// Views share this list until one of its segments changes.
     pub finished: Arc<Finished>,
+    /// `None` if the next block has to begin a new segment.
     pub tail: Option<Tail>,
     /// Incremented when files are replaced under their names. Files of an older view may then be
     /// gone.

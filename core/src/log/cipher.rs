@@ -27,6 +27,7 @@ const BOUND: std::ops::Range<usize> = 4..FRAME_HEADER_BYTES;
 /// The key of a segment.
 #[derive(Clone, Debug)]
 pub(super) struct SegmentCipher {
+    /// Encrypts the frames of this segment only.
     key: DataKey,
     /// The number of the folder key that encrypts `key`.
     pub folder_key: u32,

@@ -43,11 +43,16 @@ impl FramePlace {
 /// Reads frames from the log in one folder.
 #[derive(Debug)]
 pub struct FrameReader {
+    /// Keeps the segments open between reads.
     pool: Arc<FilePool>,
+    /// The folder with the segments.
     dir: PathBuf,
+    /// The owner that the header of each segment must name.
     database_id: [u8; 16],
     /// The ciphers of the encrypted segments that were read.
     ciphers: Mutex<BTreeMap<u64, SegmentCipher>>,
+    /// Each `Reading` holds it shared, and `retire` holds it exclusively. It is locked before
+    /// `ciphers`.
     recycling: RwLock<()>,
 }
 

@@ -17,7 +17,11 @@ use crate::host::sync::atomic::{AtomicBool, Ordering};
 /// State that the writer shares with its sync handles.
 #[derive(Debug, Default)]
 pub(super) struct Gate {
+    /// Held during each sync, because the kernel reports lost data to only one of two concurrent
+    /// syncs.
     turn: Mutex<()>,
+    /// Set by the first failure, and never cleared. A failed sync sets it before it releases
+    /// `turn`, so the next sync sees it.
     failed: AtomicBool,
 }
 

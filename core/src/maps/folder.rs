@@ -21,9 +21,14 @@ pub const FOLDER: &str = "maps";
 /// A folder of runs. It is created with its first file.
 #[derive(Debug)]
 pub struct Folder {
+    /// Opens the run files, and collects the reports of damage.
     pub(super) pool: Arc<FilePool>,
+    /// The id of the collection, which each run file must name.
     pub(super) owner: [u8; 16],
+    /// The path of the folder, which may not exist yet.
     dir: PathBuf,
+    /// Makes the names of new runs unique. `open_all` raises it above the serial numbers of the
+    /// existing files.
     next_serial: AtomicU64,
 }
 

@@ -58,17 +58,29 @@ fn ghost_bytes(capacity: u64) -> u64 {
 
 /// A concurrent cache of immutable blocks.
 pub struct BlockCache {
+    /// The pools of small pieces, indexed by `Kind`. Their own locks are taken after `budget`.
     pools: [PiecePool; COLUMNS],
     /// Small pieces lock this for a missed hit, and after a step of inserts.
     budget: Mutex<Budget>,
+    /// The number for the next file id. Ids are never reused, so the pieces of a replaced file
+    /// cannot be found again.
     next_file: AtomicU64,
+    /// The lookups that have found their piece, for the metrics.
     hits: StripedCounter,
+    /// The calls of `get` that have found nothing. `find` does not count its misses.
     misses: StripedCounter,
+    /// The admission filter: a full cache prefers pieces that were missed twice.
     recent_misses: RecentKeys,
     /// The bytes that were inserted since the pools were measured, and after how many they are measured again.
     inserted_bytes: [AtomicU64; COLUMNS],
+    /// The value of `inserted_bytes` at which the pools are measured. It is written under `budget`,
+    /// and read without it.
     step_bytes: AtomicU64,
+    /// Whether seven eighths of the capacity were in use at the last measurement. It is written
+    /// under `budget`, and read without it.
     is_full: AtomicBool,
+    /// The memory that memtables do not need at the moment. It is written under `budget`, and
+    /// `lend` compares it without the lock.
     lent_bytes: AtomicU64,
 }
 
@@ -77,11 +89,13 @@ pub struct BlockCache {
 struct Budget {
     /// The capacity without lent memory.
     own_bytes: u64,
+    /// The shares that the pools should have. `apply` resizes the pools to them.
     division: Division,
     /// The shares that the pools have at the moment.
     applied: PerPool,
     /// The free memory that each pool has even when it is full: up to a piece per shard.
     gaps: PerPool,
+    /// The cached columns. They have no lock of their own.
     columns: ColumnPool,
 }
 

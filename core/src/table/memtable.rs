@@ -119,7 +119,9 @@ pub struct MemTable {
     runs: ArcSwap<Vec<Arc<Run>>>,
     /// Number of entries in the runs.
     chunked: AtomicUsize,
+    /// A Bloom filter over the keys of both `entries` and `runs`.
     presence: Presence,
+    /// The estimated memory, including the filter. Only the writer adds to it.
     bytes: AtomicU64,
 }
 

@@ -22,6 +22,8 @@ const BITS: u32 = 4;
 /// The keys that may be in a memtable.
 #[derive(Debug, Default)]
 pub(super) struct Presence {
+    /// One filter for each of `CAPACITIES`, allocated when it is needed. Only the writer of the
+    /// memtable sets bits, and readers take no lock.
     filters: [OnceLock<Box<[AtomicU64]>>; CAPACITIES.len()],
 }
 

@@ -39,11 +39,18 @@ pub enum Keep {
 /// An immutable table file.
 #[derive(Debug)]
 pub struct Table {
+    /// Names, opens and deletes the table files of this LSM tree.
     files: Arc<TableFiles>,
+    /// Holds the filter pages, the index and the data blocks that were read.
     cache: Arc<BlockCache>,
+    /// The entry of the manifest, against which the footer is checked.
     meta: TableMeta,
+    /// The id of this table in the block cache. It is not the number of the file.
     file_id: u64,
+    /// Set by the first reader that has verified it.
     footer: OnceLock<Footer>,
+    /// Set when no manifest names the table any more. Only `drop` reads it, and then deletes the
+    /// file.
     obsolete: AtomicBool,
 }
 

@@ -17,6 +17,7 @@ const CHUNKS_MAX: usize = 1024;
 /// The blocks of checked chunks, by the hashes of these chunks.
 #[derive(Debug)]
 pub struct ChunkCache {
+    /// The limit of the total size of `chunks`. Only a single chunk can exceed it.
     bytes_max: usize,
     /// The chunk that was used last is at the front.
     chunks: Mutex<VecDeque<(Hash, Bytes)>>,

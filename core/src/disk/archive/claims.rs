@@ -16,8 +16,10 @@ pub const CLAIMS_FILE: &str = "archive.claims";
 const FILE_BYTES_MAX: usize = 64 << 20;
 
 /// The content of the file.
+/// The mutex `Archive::claims` guards the copy in memory, and is held while the file is replaced.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Claims {
+    /// One claim for each pair of an address and a folder.
     pub claims: Vec<Claim>,
     /// The backups that a copy of the folder has begun, with its fingerprint.
     #[serde(default)]

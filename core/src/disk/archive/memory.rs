@@ -35,6 +35,8 @@ pub struct Held {
     pub is_locked: bool,
     /// The number of requests that hang at the moment.
     pub hanging: u64,
+    /// Whether requests block. `MemoryStores::hang` changes it, and notifies the condition
+    /// variable.
     hangs: bool,
 }
 

@@ -92,20 +92,29 @@ pub trait Stores: Send + Sync + Debug {
 /// The settings, places and cache of the archive of one database. All its groups share it.
 #[derive(Debug)]
 pub struct Archive {
+    /// Fixed when the database is opened. They are empty if it has no archive.
     settings: ArchiveSettings,
+    /// Opens the object stores. `None` if this program cannot use archives.
     stores: Option<Arc<dyn Stores>>,
+    /// Times the rests, the checks of the ownership and the outages of places.
     clock: Arc<dyn Clock>,
+    /// The source of the tokens in markers.
     random: Arc<dyn Random>,
+    /// The places by address, each opened at its first use. Lock order: this mutex, then `claims`.
     places: Mutex<BTreeMap<String, Arc<Place>>>,
+    /// The chunks that were fetched last, from any place.
     cache: ChunkCache,
+    /// The file system of the local folder `dir`.
     vfs: Arc<dyn Vfs>,
     /// The folder of the database.
     dir: PathBuf,
     /// Locked while [`SPARE_FILE`] changes.
     spare: Mutex<()>,
+    /// Which copy of the database this is. Group 0 sets it, and all groups read it.
     identity: Mutex<Identity>,
     /// `None` until the file is read.
     claims: Mutex<Option<Claims>>,
+    /// The results of the checks that this database owns its objects.
     ownership: Ownership,
     /// Until when background work rests, in monotonic microseconds. 0 if it does not.
     rest_us: AtomicU64,

@@ -39,6 +39,7 @@ pub(crate) struct Identity {
     pub incarnation: u64,
     /// When it was created or restored, in microseconds since the epoch.
     pub created_us: Option<i64>,
+    /// Whether the folder belongs to a node of a cluster.
     pub is_replica: bool,
     /// Whether another process or node can have erasures that this one lacks.
     pub can_be_late: bool,
@@ -71,8 +72,11 @@ pub struct NodeReport {
 /// A marker that a node has read.
 #[derive(Clone, Debug)]
 struct Seen {
+    /// The id of the marker. Nodes that read the same id use the same storage.
     id: String,
+    /// The generation of the ownership. It increases when the ownership is taken or disputed.
     term: u64,
+    /// Whether the marker showed that this node is an owner.
     is_owner: bool,
 }
 
@@ -86,9 +90,13 @@ fields! {
 pub(super) struct Ownership {
     /// When this process last replaced its token in each folder, in monotonic microseconds. Locked while a marker is read or written.
     pub renewed_us: Mutex<BTreeMap<String, u64>>,
+    /// The markers that were last read, by the paths of their folders. It is locked after
+    /// `renewed_us`, and never during a request.
     seen: Mutex<BTreeMap<String, Seen>>,
     /// When all checks last passed, in monotonic microseconds. Locked during a check.
     checked_us: Mutex<Option<u64>>,
+    /// Fetches the reports of the other nodes. `None` until `set_peers`. Callers clone it, so that
+    /// the lock is not held during a request.
     pub peers: Mutex<Option<Arc<dyn Peers>>>,
 }
 

@@ -48,12 +48,16 @@ impl Traffic {
 /// A bucket or a folder with objects.
 #[derive(Debug)]
 pub struct Place {
+    /// The path or URL that identifies the place in claims and errors.
     address: String,
     /// They say how it is reached.
     settings: ArchiveSettings,
     /// An error if it cannot be opened, for example without credentials.
     store: Result<Arc<dyn ObjectStore>>,
+    /// Times the next attempt during an outage.
     clock: Arc<dyn Clock>,
+    /// Set after `prepare` has succeeded. Until then, several threads may prepare the store at the
+    /// same time.
     is_prepared: AtomicBool,
     /// The cause of an outage, and the time of the next attempt in monotonic microseconds.
     outage: Mutex<Option<(String, u64)>>,

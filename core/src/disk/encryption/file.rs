@@ -64,7 +64,10 @@ impl std::error::Error for Damage {}
 /// The end of the file.
 #[derive(Clone, Debug, Default)]
 struct Tail {
+    /// Identifies the content for the decrypted chunk that each thread caches. An append keeps it,
+    /// and a truncation replaces it.
     content: ContentId,
+    /// The length of the plain text in bytes.
     size: u64,
     /// The incomplete last chunk.
     rest: Vec<u8>,
@@ -82,6 +85,7 @@ impl Tail {
 struct Slots {
     /// The version in the newest slot, and the slot.
     version: u64,
+    /// The index of the slot that was written last. `None` in a new file.
     newest: Option<usize>,
     /// The last version that this process has synced.
     durable: u64,
@@ -114,12 +118,18 @@ impl Slots {
 /// An open encrypted file.
 #[derive(Debug)]
 pub(super) struct EncryptedFile {
+    /// The underlying file, which has the encrypted pages.
     file: Arc<dyn VfsFile>,
+    /// The key of this file. `preamble` has it in encrypted form.
     key: DataKey,
+    /// The first bytes of the file. They are kept because their copy is written with the first
+    /// chunk.
     preamble: [u8; PREAMBLE_BYTES],
+    /// Gives each written page a new nonce.
     random: Arc<dyn Random>,
     /// Whether nothing else changes the file. Otherwise its end is read again when it is needed.
     is_owned: bool,
+    /// Replaced only under the lock of `slots`. Readers load it without a lock.
     tail: ArcSwap<Tail>,
     /// Locked by every change of the file.
     slots: Mutex<Slots>,

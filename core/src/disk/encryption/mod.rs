@@ -101,25 +101,34 @@ const COPY_OFFSET: u64 = COPY_PAGE * PAGE_BYTES as u64;
 /// An encrypted folder.
 #[derive(Debug)]
 struct Folder {
+    /// The folder with the key files.
     dir: PathBuf,
+    /// Replaced as a whole when the keys change or are read again. Readers take no lock.
     keys: ArcSwap<FolderKeys>,
 }
 
 /// The folders that were used.
 #[derive(Debug, Default)]
 struct Folders {
+    /// The folders whose keys were loaded or created.
     encrypted: Vec<Arc<Folder>>,
     /// Folders that do not belong to an encrypted one.
     plain: HashSet<PathBuf>,
 }
 
 struct Shared {
+    /// The file system below this layer.
     files: Arc<dyn Vfs>,
+    /// The source of keys and nonces.
     random: Arc<dyn Random>,
+    /// The source of the master key. `rotate` replaces it while it holds `changing_keys`.
     master: Mutex<MasterKey>,
+    /// Caches which folders are encrypted. It is locked after `changing_keys`, and not while keys
+    /// are read from disk.
     folders: RwLock<Folders>,
     /// Locked exclusively while names change, so that a node always belongs to the file at its path.
     names: RwLock<()>,
+    /// The open files in the folders of `owned`, so that all handles of a file share one node.
     nodes: Mutex<HashMap<PathBuf, Weak<Node>>>,
     /// Folders that this process has locked. Nothing else changes their files.
     owned: RwLock<Vec<PathBuf>>,

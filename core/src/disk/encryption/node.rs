@@ -46,7 +46,10 @@ impl Content {
 /// An open file.
 #[derive(Debug)]
 pub(super) struct Node {
+    /// The current path of the file. A rename updates it.
     pub path: Mutex<PathBuf>,
+    /// A rewrite replaces it under the exclusive lock of `changes`, and `make_writable` under
+    /// `is_writable`. Readers load it without a lock.
     pub content: ArcSwap<Content>,
     /// Held by every change of the content, and exclusively while the content is replaced.
     pub changes: RwLock<()>,

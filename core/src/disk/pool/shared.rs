@@ -11,7 +11,9 @@ use crate::sorting::ColdSort;
 /// The pools that have a common limit.
 #[derive(Debug)]
 pub struct SharedHandles {
+    /// The number of handles in all pools above which idle ones are closed.
     capacity: usize,
+    /// The pools under this limit. The lock is released before a pool is locked.
     pools: Mutex<Vec<Weak<FilePool>>>,
 }
 

@@ -23,9 +23,12 @@ const WRITE_BYTES_MAX: usize = 256 << 10;
 #[derive(Debug)]
 pub(super) struct DirectWriter(Mutex<Option<State>>);
 
+/// The state of a `DirectWriter`, whose mutex is held for each whole write.
 #[derive(Debug)]
 struct State {
+    /// The handle that was opened with `O_DIRECT`.
     file: File,
+    /// The write buffer. It has one spare page, so that a part of it is aligned.
     memory: Vec<u8>,
     /// Where the part of `memory` begins whose address is a multiple of `PAGE_BYTES`.
     start: usize,

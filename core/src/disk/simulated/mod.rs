@@ -66,14 +66,21 @@ pub struct SimDisk {
 }
 
 struct Shared {
+    /// One lock for all files and faults, so that the operations have a total order.
     state: Mutex<State>,
+    /// Called without the lock of `state`, so that it can take crash images.
     observer: Mutex<Option<Observer>>,
 }
 
+/// The content and the faults of a disk, guarded by `Shared::state`.
 struct State {
+    /// The files and folders: as processes see them, and as they are on the medium.
     tree: Tree,
+    /// Counts the operations, and injects the faults.
     gate: Gate,
+    /// The files that are locked. A crash image has none.
     locks: BTreeSet<NodeId>,
+    /// The free space that the disk reports. It does not limit writes.
     free_bytes: Option<u64>,
     /// Tells its folders from those of its copies.
     volume: u64,

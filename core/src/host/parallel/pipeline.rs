@@ -25,12 +25,17 @@ pub struct Pipeline<'p, I, T> {
 
 /// What the workers of a pipeline share.
 struct Line<'t, I, T> {
+    /// Computes the result of one input. It runs without the lock of `queues`.
     task: &'t (dyn Fn(I) -> T + Sync),
+    /// The only lock of the pipeline. Both condition variables wait with it.
     queues: Mutex<Queues<I, T>>,
+    /// Wakes idle helpers when a task is added, or when the pipeline is closed.
     has_task: Condvar,
+    /// Wakes the caller when a helper has finished a task.
     has_result: Condvar,
 }
 
+/// The tasks and the helpers of a pipeline, guarded by `Line::queues`.
 struct Queues<I, T> {
     /// The inputs of the newest tasks, which no worker has taken.
     inputs: VecDeque<I>,
@@ -38,9 +43,11 @@ struct Queues<I, T> {
     results: VecDeque<Option<std::thread::Result<T>>>,
     /// The number of the oldest task.
     first: usize,
+    /// The number of helpers that run or are being started.
     helpers: usize,
     /// The helpers that wait for a task.
     idle_helpers: usize,
+    /// Set when the caller has finished or panicked, so that the helpers exit.
     is_closed: bool,
 }
 

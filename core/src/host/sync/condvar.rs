@@ -15,6 +15,8 @@ use parking_lot::MutexGuard;
 /// A condition variable. Waiting threads are woken in their order, and only by a notification or their timeout.
 #[derive(Debug, Default)]
 pub struct Condvar {
+    /// The waiting threads, oldest first. It is locked after the mutex of the condition, and
+    /// released before a thread is woken.
     queue: std::sync::Mutex<VecDeque<Arc<Sleeper>>>,
     /// Lets a notification skip the lock of an empty queue. A thread sets it while it holds the mutex of the condition.
     has_sleepers: AtomicBool,
@@ -22,7 +24,9 @@ pub struct Condvar {
 
 #[derive(Debug)]
 struct Sleeper {
+    /// The thread that a notification unparks.
     thread: Thread,
+    /// Set before the thread is unparked, so that it can recognise a spurious wakeup.
     is_woken: AtomicBool,
 }
 

@@ -49,7 +49,9 @@ impl<T> Mutex<T> {
 /// The guard of a [`Mutex`]. The inner guard is missing while a condition variable waits.
 #[derive(Debug)]
 pub struct MutexGuard<'a, T> {
+    /// Lets `Condvar::wait_for` take the lock again.
     mutex: &'a shuttle::sync::Mutex<T>,
+    /// `None` only during a wait on a condition variable.
     guard: Option<shuttle::sync::MutexGuard<'a, T>>,
 }
 

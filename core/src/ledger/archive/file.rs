@@ -27,15 +27,21 @@ use crate::ledger::write::recover::segment_number;
 struct ArchivedFile {
     /// The stub on disk.
     local: Arc<dyn VfsFile>,
+    /// The number of the segment in its ledger.
     number: u32,
+    /// The path of the stub, which errors name.
     path: PathBuf,
+    /// The file header, as read from the stub.
     header: [u8; HEADER_BYTES],
+    /// The trailer that readers see. It also gives the length of the file.
     trailer: Trailer,
+    /// Fetches and caches the chunks. With `None`, a read of a block fails with `unsupported`.
     archive: Option<Arc<Archive>>,
     /// Where it reports that its objects were replaced.
     replaced: Arc<Mutex<Replaced>>,
     /// A search among the segments needs only their trailers. So the rest is read when it is needed.
     layout: OnceLock<Layout>,
+    /// The location of the objects. The first fetch resolves it.
     shelf: OnceLock<Shelf>,
     /// The offset after the chunks that were fetched last. A reader that continues there is scanning.
     fetched_end: AtomicU64,

@@ -19,8 +19,11 @@ use crate::proof::Positions;
 pub(in crate::ledger) const REPLACED: &str = "an erasure has replaced this object, and it has the erased documents; `blockdb archive --clean --yes` deletes it";
 
 /// The segments whose objects readers have found replaced.
+/// The mutex `Stubs::replaced` guards them.
 #[derive(Debug, Default)]
 pub(super) struct Replaced {
+    /// Readers add the numbers of segments. `follow_replaced` takes them, and holds the mutex until
+    /// it has followed all.
     pub numbers: BTreeSet<u32>,
     /// Why the new objects cannot be used. The next reader that needs them returns it.
     pub failure: Option<Error>,

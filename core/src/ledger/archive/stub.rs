@@ -44,7 +44,9 @@ pub(super) struct Outline {
 /// The content of a stub.
 #[derive(Clone, Debug)]
 pub(super) struct Stub {
+    /// The summary of the segment, which can be read without the list of the objects.
     pub outline: Outline,
+    /// The objects that hold the blocks of the segment, in their order.
     pub objects: Vec<Object>,
 }
 

@@ -19,6 +19,8 @@ use crate::proof::Positions;
 pub(in crate::ledger) struct Hidden {
     /// Whether records are hidden or lost. Usually there are none, and reads need only this flag.
     is_used: AtomicBool,
+    /// The sequence numbers of the hidden records. `change` writes them, `lost` and `is_used` under
+    /// both locks.
     positions: RwLock<Positions>,
     /// Records whose documents an object lacks without an erasure (`archive/following.rs`). Lock it after `positions`.
     lost: RwLock<Positions>,

@@ -228,7 +228,10 @@ fn hash_at(bytes: &[u8], at: usize) -> Hash {
 /// Reads the hashes of a ledger's tree, from tiles or from leaves, and compares blocks with them.
 #[derive(Clone, Copy)]
 pub(in crate::ledger) struct MerkleTree<'a> {
+    /// The ledger whose tiles and leaves are read.
     pub(super) store: &'a Store,
+    /// The id of the tile hashes in the block cache. `forget_cached` replaces it, which invalidates
+    /// all of them.
     cache_id: &'a AtomicU64,
 }
 

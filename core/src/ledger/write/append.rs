@@ -25,11 +25,15 @@ use crate::proof::Hash;
 use crate::table::cache::Kind;
 
 /// Writes blocks and their tile hashes, and knows which files are not synced yet.
+/// The mutex `Store::appender` guards it.
 #[derive(Debug, Default)]
 pub(in crate::ledger) struct Appender {
+    /// The changes since the last sync. `Ledger::sync` takes them, syncs without the lock, and puts
+    /// them back after a failure.
     dirty: Dirty,
     /// Length of the blocks appended since the last sync, early or not.
     unsynced_bytes: u64,
+    /// Whether the folder of the tiles is known to exist.
     tiles_dir_made: bool,
 }
 

@@ -142,6 +142,7 @@ impl BlockCopier<'_> {
 
     fn read_block(&mut self, view: &View, id: u64) -> Result<SealedBlock> {
         let BlockCopier { source, has_leaf_level, ref mut edge, ref mut held } = *self;
+        // Read the block, and hash its leaves.
         let (head, place) = source.find(view, Wanted::Block(id))?;
         let offset = place.offset;
         if held.as_ref().is_none_or(|(file_id, _)| *file_id != place.file_id) {
@@ -157,6 +158,7 @@ impl BlockCopier<'_> {
         let (header, hash) = (head.header(), head.hash());
         let hashes = found.whole_hashes();
         let mut hashes = hashes.ok_or_else(|| wrong("leaves of the block are lost"))?;
+        // Extend a copy of the tree, and check it against the header of the block.
         let mut tiles = Levels::default();
         let mut grown = edge.clone();
         extend(&mut grown, &hashes, &mut tiles);
@@ -171,6 +173,7 @@ impl BlockCopier<'_> {
             hashes.push(hash);
             tiles[0] = hashes;
         }
+        // Make the bytes for the target, without the documents of hidden records.
         let end_seq = header.first_seq + header.count;
         source.archived().check_not_lost(header.first_seq, end_seq)?;
         let is_hidden = |seq| source.hidden.contains(seq);
@@ -203,6 +206,7 @@ impl BlockCopier<'_> {
             // The block may be from the old file, and contain documents that are not hidden any more.
             return Err(source.replaced());
         }
+        // The tree advances only now, so that a failed read can be repeated.
         *edge = grown;
         let (first_seq, count, tally) = (header.first_seq, header.count, found.tally);
         Ok(SealedBlock { header, hash, first_seq, count, bytes, tiles, tally })

@@ -58,10 +58,15 @@ impl SealedBlock {
 }
 
 /// The state after the last sealed block.
+/// The mutex `Ledger::sealer` guards it.
 #[derive(Clone, Debug)]
 pub(in crate::ledger) struct Sealer {
+    /// The right edge of the Merkle tree over all sealed leaves. It can be ahead of the appended
+    /// blocks.
     frontier: Frontier,
+    /// The number of sealed blocks, which is also the id of the next one.
     blocks: u64,
+    /// The hash of the last header leaf, to which the next header links.
     head: Hash,
 }
 

@@ -147,6 +147,7 @@ impl<'a> Audit<'a> {
 
     fn audit(&mut self, seq: u64, is_wanted: bool) -> Result<Vec<Finding>> {
         let wrong = |why: String| Ok(vec![Finding::Wrong(seq, why)]);
+        // Read and decode the statement.
         let leaf = log::leaf(self.ledger.read(seq)?, seq)?;
         let Some(body) = leaf.body() else { return wrong("its body is withheld".to_owned()) };
         let statement = match Statement::of_leaf(leaf.kind, seq, &body) {
@@ -157,6 +158,7 @@ impl<'a> Audit<'a> {
             }
             Err(error) => return wrong(error.detail().to_owned()),
         };
+        // Check its end and its number of erased records against the log.
         let (end, last_end) = (statement.end, self.log.seen.stated_end);
         if end < last_end {
             return wrong(format!(
@@ -180,6 +182,7 @@ impl<'a> Audit<'a> {
         if !is_wanted {
             return Ok(Vec::new());
         }
+        // Rebuild each map, and keep only the runs of the maps that this statement has.
         let (mut findings, mut right_maps) = (Vec::new(), Vec::new());
         for (at, map) in (0..).zip(&statement.maps) {
             match self.audit_map(seq, map)? {
@@ -190,6 +193,8 @@ impl<'a> Audit<'a> {
         self.runs
             .retain(|run| statement.maps.iter().any(|map| map.definition == run.footer.definition));
         self.folder.keep_only(&self.runs)?;
+        // One wrong map makes the statement wrong. If a map could not be checked, the right ones
+        // are reported one by one.
         let mut encoded = Vec::new();
         leaf.encode(self.ledger.collection(), &mut encoded)?;
         let right = Audited {
@@ -232,6 +237,7 @@ impl<'a> Audit<'a> {
         if let Some(lost) = self.lost_seq.filter(is_lost_again) {
             return Ok(Some(unchecked(lost)));
         }
+        // Build the runs. If a kept run is damaged, build its range from the ledger alone.
         let mut builder = Builder::new(self.ledger, self.folder, definition, erased, self.cancel);
         builder.is_durable = self.is_continued;
         let mut runs = Vec::new();
@@ -249,11 +255,14 @@ impl<'a> Audit<'a> {
             };
             run.map(|run| runs.push(run))
         });
+        // Keep the new runs for the next statement, in place of those that they cover.
         let (found, lost) = (stated(definition, &runs), builder.missing_seq.get());
         let made_end = found.ends.last().copied().unwrap_or(0);
         self.runs
             .retain(|run| run.footer.definition != *definition || run.seqs().start >= made_end);
         self.runs.extend(runs);
+        // Compare the maps. A missing document makes the statement wrong unless an erasure explains
+        // it.
         Ok(match (made, lost) {
             (Ok(()), _) => (found != *map && !bug!("audit_trusts_roots")).then(|| {
                 Finding::Wrong(seq, format!("{name} differs from the one that the log gives"))

@@ -25,6 +25,8 @@ const KIB_MAX: u64 = (1 << 12) - 1;
 /// A sample of the pieces that were evicted last.
 #[derive(Debug)]
 pub struct Ghosts {
+    /// A hash table without locks, in which a new ghost overwrites the one in its slot. 0 means
+    /// empty.
     slots: Box<[AtomicU64]>,
     /// The bytes of all sampled pieces that were evicted. It wraps around.
     clock: AtomicU32,

@@ -59,8 +59,11 @@ impl Lifecycle<CacheKey, Bytes> for Evictions {
 
 /// A concurrent cache of small pieces.
 pub struct PiecePool {
+    /// The cached pieces. Each shard of this cache has its own lock.
     pieces: Cache<CacheKey, Bytes, ByBytes, BuildHasherDefault<PlaceHasher>, Evictions>,
+    /// Shares its state with the eviction hook of `pieces`.
     evictions: Evictions,
+    /// The capacity of one shard. It is written under `BlockCache::budget`, and read without it.
     shard_bytes: AtomicU64,
 }
 

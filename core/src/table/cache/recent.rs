@@ -12,6 +12,7 @@ const BYTES_PER_KEY: u64 = 4 << 10;
 pub struct RecentKeys {
     /// Half of the hash of a key, and the number of its event. The slot follows from the hash.
     slots: Box<[AtomicU64]>,
+    /// The number of the next event. It wraps around.
     events: AtomicU32,
 }
 
