@@ -153,12 +153,20 @@ impl Waiting for tokio::runtime::Handle {
 
 /// The Raft group of a shard.
 struct Consensus<C: GroupTypes, W> {
+    /// The handle of the local Raft node, which takes the proposals.
     node: Node<C>,
+    /// The Raft log, which replaces the WAL of the shard.
     log: RaftLog,
+    /// The entries that the newest erasure has to purge. Only `begin_erasure` and `stop_keeping`
+    /// write it.
     erasing: Mutex<LogErasure>,
+    /// How much of the log is kept even if no other node needs it.
     log_bytes_max: u64,
+    /// How much of the log a leader keeps for nodes that lack entries.
     behind_bytes_max: u64,
+    /// Lets threads of the engine block on the runtime of Raft.
     waiting: W,
+    /// The timeout of a proposal.
     patience: Duration,
     /// Wakes the task that opens epochs.
     suspended: Arc<Notify>,

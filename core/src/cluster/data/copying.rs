@@ -56,6 +56,7 @@ pub fn send(
         );
         return Err(Error::new(Code::Unavailable, detail));
     }
+    // Turn the restart point into that of the receiver.
     member.identity.node = node;
     restart.clean = false;
     restart.copied = Some(Copied::Replica);
@@ -67,6 +68,7 @@ pub fn send(
         let detail = "this is a light node, which has only the system collection of group 0; copy from another one";
         return Err(Error::new(Code::Unavailable, detail));
     }
+    // Send the keys, the tiles and the ledgers.
     let vfs = &*env.host.vfs;
     let mut folders = vec![PathBuf::from("global_metadata").join("keys")];
     for id in restart.collections.keys() {
@@ -86,6 +88,7 @@ pub fn send(
         }
     }
     drop(pause);
+    // Send the derived files, and then the restart point as the last piece.
     for of_collection in derived.iter().filter(|it| restart.collections.contains_key(&it.id())) {
         of_collection.send(env, &mut |piece| {
             shard.erasure.note_copying(env.host.clock.monotonic_us());

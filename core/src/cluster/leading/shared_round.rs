@@ -16,11 +16,15 @@ const PAUSES_MAX: usize = 4;
 
 /// The rounds of a question whose answer has the type `T`.
 pub struct SharedRound<T> {
+    /// Whether a caller runs a round. It is set by compare-and-swap, and cleared when the
+    /// `RoundGuard` is dropped.
     is_running: AtomicBool,
     /// Number of rounds that have begun.
     begun: AtomicU64,
     /// Number of calls so far.
     calls: AtomicU64,
+    /// The result of the newest completed round. A cancelled round also notifies the receivers, so
+    /// that one of them takes over.
     last: watch::Sender<RoundResult<T>>,
 }
 

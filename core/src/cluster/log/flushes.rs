@@ -20,6 +20,7 @@ type Report = Box<dyn FnOnce(io::Result<()>) + Send>;
 
 /// The entries that wait for a sync.
 pub(in crate::cluster) struct Flushes {
+    /// Decides on which thread a sync runs.
     syncing: Syncing,
     /// The batches that contain these entries, oldest first, each with its callback.
     waiting: Mutex<Vec<(u64, Report)>>,

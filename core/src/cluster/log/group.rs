@@ -12,7 +12,7 @@ use crate::host::sync::Mutex;
 pub(in crate::cluster) struct Group {
     /// The field `shard` of each frame.
     pub number: u32,
-    /// Changed only by the thread that holds the writer.
+    /// Changed only by the thread that holds the writer, except for its field `unneeded`.
     pub state: Mutex<GroupState>,
     /// Code and text of the first failure.
     failure: Mutex<Option<(Code, String)>>,

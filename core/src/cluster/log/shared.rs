@@ -23,10 +23,16 @@ use crate::shard::environment::Environment;
 /// Data shared by the log, its store and its readers.
 #[derive(Debug)]
 pub(in crate::cluster) struct Shared {
+    /// Buffers and writes the frames. It is locked after `turn`, and before the state of the group.
     pub writer: Mutex<RaftLogWriter>,
+    /// Lets one thread at a time commit a batch for all waiting threads.
     turn: CommitterRole,
+    /// Reads the entries that are no longer in memory. A read holds it, so that its segments are
+    /// not recycled meanwhile.
     frames: FrameReader,
+    /// The state of the group in memory, and the failure that has made the log unusable.
     pub group: Arc<Group>,
+    /// Receives the metrics of the syncs. With `None`, they are not measured.
     env: Option<Arc<Environment>>,
 }
 

@@ -12,10 +12,14 @@ use crate::error::{Code, Error, Result};
 use crate::log::{Frame, FrameKind, FramePlace};
 
 /// State of one group.
+/// The mutex `Group::state` guards it, and is locked after the writer.
 #[derive(Debug)]
 pub(in crate::cluster) struct GroupState {
+    /// The vote, and the last committed and purged entries. They may not be synced yet.
     pub hard: HardState,
+    /// The id and the position on disk of each entry.
     pub index: EntryIndex,
+    /// A cache of the newest entries.
     pub tail: Tail,
     /// Entries up to this one are to be deleted. They still exist while another node receives them.
     pub unneeded: u64,

@@ -7,12 +7,16 @@ use crate::host::sync::{Condvar, Mutex};
 /// The role of the committer.
 #[derive(Debug, Default)]
 pub(in crate::cluster) struct CommitterRole {
+    /// Locked only to take or release the role, and not during the commit.
     state: Mutex<RoleState>,
+    /// Wakes all waiting threads when the role is released.
     ended: Condvar,
 }
 
+/// The holder and the progress of the role, guarded by `CommitterRole::state`.
 #[derive(Debug, Default)]
 struct RoleState {
+    /// Whether a thread holds a `RoleGuard`.
     taken: bool,
     /// The last completed batch, whether or not it succeeded.
     done_batch: u64,

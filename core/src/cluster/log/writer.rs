@@ -11,16 +11,20 @@ use crate::limits::RAFT_WRITE_BYTES_MAX;
 use crate::log::{FrameKind, FrameMeta, FramePlace, LogWriter, Position};
 
 /// The writer, and the frames that are not written yet.
+/// The mutex `Shared::writer` guards it.
 #[derive(Debug)]
 pub(in crate::cluster) struct RaftLogWriter {
     /// `None` if the log is closed.
     log: Option<LogWriter>,
+    /// The frames in the buffer of `log`, in their order.
     pending: Vec<PendingFrame>,
+    /// The total size of the frames in `pending`.
     pending_bytes: usize,
     /// Bytes written since the last call of [`RaftLogWriter::take_written_bytes`].
     written_bytes: u64,
     /// Number of the batch that is being collected.
     batch: u64,
+    /// The group whose state is updated after each write.
     group: Arc<Group>,
 }
 

@@ -128,6 +128,8 @@ enum Phase {
 /// The state of the probation. The connections with other nodes check it for each message.
 #[derive(Debug)]
 pub struct Probation {
+    /// `Returning::run` advances it while the node rejoins its group. The handlers of messages read
+    /// it, and can set `Phase::Failed`.
     phase: Mutex<Phase>,
     /// Whether the node was the only voter of its group when it started.
     was_alone: bool,
@@ -239,6 +241,7 @@ impl<C: GroupTypes> Returning<C> {
     ) where
         F: Future<Output = Option<Known>> + Send,
     {
+        // The only voter has no member to ask. It waits for a sign that another node leads.
         if self.probation.was_alone {
             C::sleep(OTHERS_WITHIN).await;
             let has_failed = *self.probation.phase.lock() == Phase::Failed;
@@ -247,6 +250,7 @@ impl<C: GroupTypes> Returning<C> {
             }
             return;
         }
+        // Send a request to each other voter.
         let own = self.node.metrics().borrow_watched().id;
         let ask = &ask;
         let asked_after = |other: NodeId, pause: Duration| async move {
@@ -276,6 +280,7 @@ impl<C: GroupTypes> Returning<C> {
                 answers = Answers { promised: answers.promised, ..Answers::default() };
                 begun = C::now();
             }
+            // Wait for the next response, or until the state has to be checked again.
             let look = if self.probation.is_over() { ASK_LATER } else { LOOK };
             let answer = match questions.is_empty() {
                 true => {
@@ -284,6 +289,8 @@ impl<C: GroupTypes> Returning<C> {
                 }
                 false => C::timeout(look, questions.next()).await.ok().flatten(),
             };
+            // If this node has lost entries that it has acknowledged, it stops voting and begins
+            // again.
             let lost = answer.and_then(|(_, known)| known?.lost_by(&self.log));
             if let Some(lost) = lost {
                 self.node.runtime_config().elect(false);
@@ -298,6 +305,7 @@ impl<C: GroupTypes> Returning<C> {
                 (begun, settled) = (C::now(), None);
                 continue;
             }
+            // Record the response, or repeat a request that got none.
             if let Some((other, known)) = answer {
                 answers.asked.insert(other);
                 match known {
@@ -308,6 +316,8 @@ impl<C: GroupTypes> Returning<C> {
                     }
                 }
             }
+            // With enough responses, adopt the newest vote, and rejoin the group as far as the log
+            // allows.
             let waited = C::now() - begun;
             if settled.is_none() && answers.are_enough(&self.voters, own, waited) {
                 self.adopt_vote(&answers).await;

@@ -32,7 +32,10 @@ const EACH_MIB: Duration = Duration::from_secs(1);
 /// Creates the connections to other nodes.
 #[derive(Clone)]
 pub struct Peers {
+    /// The cluster, the number and the group of this node.
     own: Recipient,
+    /// The current TLS certificate of this node. The server replaces it, and connections only read
+    /// it.
     certificate: Arc<ArcSwapOption<NodeCertificate>>,
     /// The connections for votes. They stay open between elections. A new connection needs several round trips, and in a slow
     /// network, an answer over it would come too late.
@@ -89,12 +92,20 @@ impl RaftNetworkFactory<TypeConfig> for Peers {
 
 /// The connection to another node.
 pub struct Peer {
+    /// The cluster, node and group that each request names. The receiver refuses a request for
+    /// another one.
     to: Recipient,
+    /// The address on which the other node listens for its peers.
     pub(super) address: String,
+    /// The current TLS certificate of this node, shared with `Peers`.
     pub(super) certificate: Arc<ArcSwapOption<NodeCertificate>>,
+    /// The connection for all requests that do not use `votes`.
     client: Channels,
+    /// The connection for votes and leadership transfers. It stays open between elections.
     votes: Channels,
+    /// Keeps a call open for the AppendEntries requests.
     sending: AppendCalls,
+    /// Keeps a call open for the ReadIndex requests.
     pub(super) asking: ReadIndexCalls,
     /// The only collection that the node stores, if its last answer has named one.
     only: Option<CollectionId>,

@@ -9,7 +9,9 @@ use super::channels::{Certificates, Used, is_same};
 
 /// The side of the call that asks. Dropping this value ends the call.
 pub(super) struct Dialogue<Q, A> {
+    /// Feeds the request stream of the call. Only one request is in flight at a time.
     requests: mpsc::Sender<Q>,
+    /// Yields one response for each request.
     responses: Streaming<A>,
 }
 

@@ -4,10 +4,15 @@ use crate::cluster::types::NodeId;
 use crate::host::sync::Mutex;
 
 /// What a node knows from the requests of others, and what it reports to them.
+/// Each field has its own mutex, and no two are held together.
 #[derive(Debug, Default)]
 pub struct Notes {
+    /// The nodes that are copying the data of this node, with one element for each running copy.
     receivers: Mutex<Vec<NodeId>>,
+    /// Counts the leadership transfers that this node has seen.
     transfers: Mutex<Transfers>,
+    /// The latest findings of the health checks. The server writes them, and the service reports
+    /// them to other nodes.
     problems: Mutex<Vec<String>>,
     /// The field `protections` of its reports.
     protections: Mutex<String>,
@@ -18,7 +23,9 @@ pub struct Notes {
 /// Planned changes of the leader.
 #[derive(Debug, Default)]
 struct Transfers {
+    /// The term that the newest transfer has begun. It keeps a transfer from being counted twice.
     last_term: u64,
+    /// The number of transfers since the start of this node.
     count: u64,
 }
 

@@ -59,16 +59,28 @@ pub(super) const ON_PROBATION: &str =
 
 /// The service of a running node.
 pub struct PeerService {
+    /// The cluster and the number of this node. Requests for another one are refused.
     identity: Identity,
+    /// The local Raft node, which handles votes and leadership transfers.
     node: Node<TypeConfig>,
+    /// Confirms the leadership for the reads of other nodes, and grants their leases.
     rounds: Arc<Rounds>,
+    /// This node's replica of the group.
     database: Arc<Database>,
+    /// The Raft log of the group.
     log: RaftLog,
+    /// Handles the AppendEntries requests of the leader.
     follower: Follower,
+    /// Decides whether this node may vote while it rejoins its group.
     probation: Arc<Probation>,
+    /// Passes requests that need a restart to the server. If the channel is full, the request is
+    /// dropped, and the leader repeats it.
     wanted: mpsc::Sender<Wanted>,
+    /// Whether this node refuses to transfer its leadership to a node that requests it.
     prefers_lead: bool,
+    /// Whether the node is drained. The server writes it, and this service only reports it.
     is_drained: Arc<AtomicBool>,
+    /// The state that this service shares with the server.
     notes: Arc<Notes>,
     /// Places for requests that block a thread.
     acts: Arc<Semaphore>,

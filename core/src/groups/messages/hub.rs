@@ -27,9 +27,13 @@ const ASK_AGAIN: Duration = Duration::from_millis(20);
 
 /// A running replica.
 pub(in crate::groups) struct Replica {
+    /// The id of this replica in its Raft group.
     pub id: ReplicaId,
+    /// The collections of the group on this node.
     pub database: Arc<Database>,
+    /// Reports which replica leads the group.
     pub lead: Arc<dyn Lead>,
+    /// The open transactions in this group while this replica leads. They are not replicated.
     pub branches: Branches,
 }
 
@@ -40,14 +44,20 @@ pub struct Hub {
     pub(in crate::groups) node: u64,
     /// Its replica of group 0.
     pub(in crate::groups) root: Arc<Database>,
+    /// Sends requests to the other nodes.
     pub(in crate::groups) links: Arc<dyn Links>,
+    /// The running replicas by the number of their group. Callers clone a replica, so that the lock
+    /// is not held during a request.
     replicas: RwLock<BTreeMap<u32, Arc<Replica>>>,
     /// The replicas from which a group could be recovered.
     pub survivors: Survivors,
     /// For each group, the node that is asked next if this one does not know the leader.
     guesses: Mutex<BTreeMap<u32, u64>>,
+    /// The transactions that this node coordinates.
     pub(in crate::groups) coordinated: OpenTransactions,
+    /// The usage of the tenants as each group has last reported it, for their quotas.
     pub(in crate::groups) counted: UsageCache,
+    /// Set by `stop` at shutdown, and never cleared. Calls that wait for other nodes poll it.
     is_stopping: AtomicBool,
 }
 

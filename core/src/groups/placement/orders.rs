@@ -88,6 +88,7 @@ impl Hub {
 
     /// Records that the collection `name` moves to the group `to`. Does nothing if it is there, or on its way.
     pub fn begin_move(self: &Arc<Self>, name: &str, to: u32) -> Result<()> {
+        // Check that the collection may move, and that the target group exists.
         validate_name(name)?;
         if is_reserved(name) {
             return Err(Error::invalid(format!(
@@ -100,6 +101,8 @@ impl Hub {
                 format!("the cluster has no group {to}; see `blockdb cluster groups`"),
             ));
         }
+        // Complete an earlier move that has settled. One that is still running excludes a different
+        // move.
         let from = self.locate(name)?;
         let mut before = self.directory().places.get(name).cloned();
         if before.as_ref().is_some_and(|place| place.moving.is_some() && place.is_settled())
@@ -116,6 +119,7 @@ impl Hub {
             Some(moving) => return Err(busy(name, moving.to)),
             None => {}
         }
+        // Check that both groups and the indexes of the collection are ready.
         let descriptor = match before.as_ref().filter(|_| from != 0) {
             Some(place) => self.call(from, &Describe { id: place.id })?,
             None => (*self.root.shard.snapshot().by_name(name)?.descriptor).clone(),
@@ -132,6 +136,7 @@ impl Hub {
         self.find_leader(to).map_err(|error| error.note("the collection stays where it is"))?;
         check_indexes(&descriptor, &descriptor)
             .map_err(|error| error.note("move it when the index is ready"))?;
+        // Record the move in the directory, unless the entry has changed meanwhile.
         let place = Placement {
             id: descriptor.id,
             incarnation: descriptor.incarnation(),

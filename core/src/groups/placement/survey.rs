@@ -184,6 +184,7 @@ impl Survey {
     /// The problems of the groups, each with what solves it.
     pub fn problems(&self) -> Vec<String> {
         let mut problems = Vec::new();
+        // Report only the first problem that applies to each group.
         for (number, group) in self.directory.groups.iter().filter(|(_, group)| group.is_founded) {
             let nodes = || group.replicas.iter().copied().map(node_of);
             let silent: Vec<String> = self.silent(*number).iter().map(u64::to_string).collect();
@@ -232,6 +233,7 @@ impl Survey {
                 ));
             }
         }
+        // Add the unfinished removals of nodes, and the problems that the nodes report themselves.
         for node in
             self.directory.wishes.leaving.iter().filter(|node| self.members.contains_key(node))
         {

@@ -28,8 +28,11 @@ const FENCE_US: u64 = 60_000_000;
 #[derive(Default)]
 pub struct Branches(Mutex<BranchTable>);
 
+/// The state of `Branches`. Its one mutex orders the beginning of a commit against cuts and fences.
 #[derive(Default)]
 struct BranchTable {
+    /// The branches by transaction. A branch is rolled back and dropped without the lock of this
+    /// table.
     open: BTreeMap<TxnId, Branch>,
     /// The cuts for which no further branch passes its check, each with its end, and with the permit under which the running commits have
     /// ended.

@@ -57,15 +57,19 @@ impl Grantee {
 }
 
 /// The leases of the newest term in which this node has led.
+/// The mutex `Leases::grants` guards them.
 #[derive(Debug)]
 pub(super) struct Grants {
     /// The length of this node's leases.
     length: Duration,
+    /// The term of these leases. An acknowledgement from a later term resets all fields except
+    /// `length`.
     term: u64,
     /// The end of all leases of earlier leaders.
     inherited_until: Duration,
     /// The newest entry that Raft knows to be stored on another node. No later one is committed.
     released: u64,
+    /// The progress and the lease of each other node in this term.
     others: BTreeMap<NodeId, Grantee>,
 }
 

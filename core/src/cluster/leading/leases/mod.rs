@@ -55,17 +55,25 @@ pub struct Lease {
 /// The lease of this node.
 #[derive(Clone, Copy, Debug)]
 struct HeldLease {
+    /// The lease as the leader has granted it.
     lease: Lease,
+    /// When it expires, as the time since `Leases::origin`.
     until: Duration,
 }
 
 /// The lease that a node holds in its group, and those that it has granted as the leader.
 pub struct Leases<C: GroupTypes> {
+    /// The log of this node. Its last entry and its last change of members decide whether a lease
+    /// is valid.
     log: RaftLog,
+    /// The length of the leases that this node requests, and waits for as a new leader.
     length: Duration,
     /// All times count from this moment.
     origin: InstantOf<C>,
+    /// The newest lease of this node, which may have expired. Only `renew` writes it.
     held: Mutex<Option<HeldLease>>,
+    /// The leases that this node has granted. The lock is never held across an `await`, or together
+    /// with `held`.
     grants: Mutex<Grants>,
     /// Wakes the answers that wait for a holder.
     stored: Notify,
