@@ -118,7 +118,10 @@ impl<'a> Event<'a> {
 /// Writes events to the audit log.
 #[derive(Debug)]
 pub struct AuditLog {
+    /// The database whose collection `_audit` gets the events.
     database: Arc<Database>,
+    /// Counts the repetitions of recent refusals and failures. `is_any_full` changes only under
+    /// this lock, which is released before an event is stored.
     repeats: Mutex<Repeats>,
     /// Whether calls of a user are refused because of its many events.
     is_any_full: AtomicBool,

@@ -85,8 +85,11 @@ struct Known {
 pub struct Table {
     /// The end of the system collection when this table was read, to detect later changes.
     end_seq: Option<u64>,
+    /// The tokens by their ids, including expired and revoked ones.
     tokens: HashMap<String, Known>,
+    /// The grants of the user-defined roles, by name. Removed roles are left out.
     pub(super) roles: BTreeMap<String, Vec<Grant>>,
+    /// The tenants by name. Removed tenants are left out.
     pub(super) tenants: BTreeMap<String, Arc<Tenant>>,
 }
 
@@ -217,7 +220,10 @@ impl Table {
 /// The tokens, roles and tenants of a database, always in their newest state.
 #[derive(Debug)]
 pub struct Registry {
+    /// The shard with the system collection.
     shard: Arc<Shard>,
+    /// A cache that any caller replaces when it is outdated. A race can store an older table, which
+    /// the next caller detects by `end_seq`.
     table: ArcSwap<Table>,
 }
 

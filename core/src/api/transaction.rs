@@ -51,8 +51,12 @@ pub use order::WriteOrder;
 /// ```
 #[derive(Debug)]
 pub struct Transaction {
+    /// Executes the calls, in this process or on a server.
     session: Box<dyn Session>,
+    /// Decides whether an abort is followed by another attempt.
     retries: Retries,
+    /// The order in which the collections were written, for sorting the records in the result of
+    /// the commit. It is locked after a write has succeeded, and not during the write.
     written: Mutex<WriteOrder>,
 }
 
@@ -402,8 +406,11 @@ impl Transaction {
 /// committed yet have `seq` 0 and no meaningful timestamp.
 #[derive(Clone, Debug)]
 pub struct TransactionCollection<'t> {
+    /// The session of the transaction, which executes the calls.
     session: &'t dyn Session,
+    /// The `written` of the transaction. Each successful write adds to it.
     written: &'t Mutex<WriteOrder>,
+    /// The collection that each call names.
     name: String,
 }
 

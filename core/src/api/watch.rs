@@ -25,7 +25,9 @@ pub struct Watch {
 /// Ends a [`Watch`] from another thread, also while it waits there.
 #[derive(Clone)]
 pub struct Stopper {
+    /// Set by `stop` before it calls `wake`, and never cleared. All clones share it.
     stopped: Arc<AtomicBool>,
+    /// Interrupts the wait of the reader. It runs on the thread that calls `stop`.
     wake: Arc<dyn Fn() + Send + Sync>,
 }
 

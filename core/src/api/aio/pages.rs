@@ -97,6 +97,7 @@ pub(super) struct Pages<T> {
     read: Option<Arc<Mutex<Read<T>>>>,
     /// The call that reads the next page. Dropping it cancels the call.
     pending: Option<Pending<Page<T>>>,
+    /// The items of the last page that the consumer has not taken yet.
     ready: VecDeque<Result<T>>,
     /// The limit of the next page.
     items_max: usize,

@@ -55,13 +55,18 @@ pub struct Call(Arc<Resumable>);
 /// The result of a call, for async code. If it is dropped early, the call is cancelled.
 #[derive(Debug)]
 pub struct Pending<T> {
+    /// The handle with which `drop` cancels the call.
     call: Call,
+    /// Shared between the future and the thread that completes the call.
     outcome: Arc<Mutex<Outcome<T>>>,
 }
 
+/// The handover of a result to its future, guarded by `Pending::outcome`.
 #[derive(Debug)]
 struct Outcome<T> {
+    /// Set when the call ends, and taken by the next poll.
     result: Option<Result<T>>,
+    /// The waker of the last poll. It is called after the lock is released.
     waker: Option<Waker>,
 }
 
@@ -178,6 +183,7 @@ fn step_of<T: 'static>(
 }
 
 struct Task {
+    /// The state that the call keeps between its runs.
     call: Arc<Resumable>,
     /// `None` after the end.
     step: Mutex<Option<Step>>,
@@ -240,13 +246,19 @@ impl Task {
 
 #[derive(Debug, Default)]
 struct Pool {
+    /// Guards the queues and the thread counts. Lock order: this mutex, then the `phase` of a task.
+    /// No call runs under it.
     state: Mutex<State>,
+    /// Wakes an idle thread when a call is ready, or when a new wait has the earliest deadline.
     changed: Condvar,
+    /// Measures the timeouts of suspended calls and idle threads.
     clock: RealClock,
 }
 
+/// The calls and the threads of a pool, guarded by `Pool::state`.
 #[derive(Debug, Default)]
 struct State {
+    /// The calls that wait for a thread, oldest first.
     ready: VecDeque<Arc<Task>>,
     /// Suspended calls by the end of their wait, in monotonic microseconds, and a number that makes the key unique.
     suspended: BTreeMap<(u64, u64), Arc<Task>>,
@@ -254,6 +266,7 @@ struct State {
     last: u64,
     /// When a thread last took a call, in monotonic microseconds.
     taken_us: u64,
+    /// The number of threads, both busy and idle.
     threads: usize,
     /// Number of threads without a call, including those that are starting.
     idle: usize,

@@ -22,13 +22,18 @@ thread_local! {
 /// the turn ends the wait, and the call has no effect.
 #[derive(Debug)]
 pub struct Turn {
+    /// The state that the call keeps between its runs.
     call: Arc<Resumable>,
+    /// Shared with the thread that ends the wait.
     woken: Arc<Mutex<Woken>>,
 }
 
+/// The handover of a wakeup to the waiting task, guarded by `Turn::woken`.
 #[derive(Debug, Default)]
 struct Woken {
+    /// Whether the call was woken since the last `Turn::enter`.
     is_woken: bool,
+    /// The task that awaits `Turn::ready`. It is woken after the lock is released.
     waker: Option<Waker>,
 }
 

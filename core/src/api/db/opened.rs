@@ -15,9 +15,12 @@ use crate::error::{Code, Error, Result};
 use crate::host::sync;
 
 /// The handles of one folder, and the options of the first one.
+/// Its mutex is held while the folder is being opened.
 #[derive(Default)]
 struct Opened {
+    /// The options against which each further `open` is checked. `None` before the first one.
     options: Option<Options>,
+    /// These references are weak, so that dropping the last handle still closes the database.
     handles: Vec<Weak<Database>>,
     /// [`Database::closing`] of these handles.
     closing: Arc<sync::Mutex<()>>,
@@ -27,7 +30,10 @@ type Folder = Arc<Mutex<Opened>>;
 
 /// The open folders of one process.
 struct Folders {
+    /// The id of the process that has made this map. A forked child has another id.
     process: u32,
+    /// The folders by their identity in the file system. A thread releases this lock before it
+    /// waits for the lock of a folder.
     by_path: Mutex<HashMap<PathBuf, Folder>>,
 }
 

@@ -58,9 +58,12 @@ const LOOK_FOR_OWNER: Duration = Duration::from_millis(5);
 /// A shared folder, for one handle of this process.
 #[derive(Debug)]
 pub struct SharedFolder {
+    /// The options with which this process opens the folder if it becomes the owner.
     options: Options,
     /// The absolute path, because the process can change its working directory.
     dir: PathBuf,
+    /// Locked during all of `dial`, so that only one connection of the handle tries to take
+    /// ownership.
     own: Arc<Mutex<Own>>,
 }
 
@@ -180,6 +183,7 @@ impl SharedFolder {
         let is_server = matches!(options.participant, Participant::Server { .. });
         let mut claim = None;
         loop {
+            // Become a guest if an owner responds.
             let can_own = options.guest_server.is_some();
             let is_owner = can_own && opened::is_open(&options, &self.dir);
             let gives_way = !is_server && is_server_waiting(&options, &self.dir)?;
@@ -195,6 +199,7 @@ impl SharedFolder {
                     "the process that shared the database has ended, and no other one shares it";
                 return Err(Error::new(Code::Unavailable, detail));
             }
+            // A server that waits for the folder has priority, so do not compete for its lock.
             if gives_way {
                 if has_waited(patience_ms) {
                     return Err(self.silent("a server that is starting", patience_ms));
@@ -215,6 +220,7 @@ impl SharedFolder {
                 }
                 opened => return Ok(Entered::Owner(opened?)),
             };
+            // Another process has the lock. Fail if the timeout has passed, or else try again.
             let waits_ms = self.options.wait_ms;
             match locked.reason() == Some(Reason::FolderShared) {
                 true if has_waited(patience_ms) && is_server => {

@@ -26,18 +26,27 @@ use crate::transaction::TransactionState;
 /// A transaction with the rights of its caller.
 #[derive(Debug)]
 pub struct GuardedSession {
+    /// Executes the calls that have passed the checks.
     session: Box<dyn Session>,
+    /// Checks each call against the rights of the caller.
     guard: Arc<Guard>,
+    /// Used to look up the remaining quota of the caller's tenant.
     database: Arc<Database>,
+    /// Whether the transaction only reads. It then takes no locks, so it may read the audit log.
     is_read_only: bool,
+    /// Updated after each successful write, and locked during the commit.
     staged: Mutex<Staged>,
 }
 
 /// The writes of a transaction so far.
 #[derive(Debug, Default)]
 struct Staged {
+    /// The number of writes, which counts against the quota of the tenant.
     records: u64,
+    /// The total size of their documents.
     bytes: u64,
+    /// The collections that were written. The error of a commit must not reveal their data to a
+    /// caller that may not read it.
     collections: BTreeSet<String>,
 }
 

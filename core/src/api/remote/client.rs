@@ -25,7 +25,9 @@ use crate::host::{Random, suspension};
 /// The client of a server's database.
 #[derive(Debug)]
 pub struct Remote {
+    /// The connections, which transactions, feeds and iterators share with this client.
     pub(super) transport: Arc<Transport>,
+    /// The queues that batch single requests of concurrent callers.
     pub(super) shared: Arc<SharedCalls>,
     /// Whether the server is known to read earlier states ([`Remote::require_as_of`]).
     reads_past: AtomicBool,

@@ -51,16 +51,21 @@ type Heard = (Streaming<v1::Events>, Option<Result<Option<v1::Events>, Status>>)
 
 /// A feed of events.
 pub struct Feed {
+    /// The connections of the client that has begun the feed.
     transport: Arc<Transport>,
+    /// Advances with each returned event, so that a new connection resumes after this event.
     scope: Scope,
+    /// The filter that the server applies. Each new connection sends it again.
     filter: Option<v1::Document>,
     /// True if the feed continues with new commits, false if it ends at the present.
     follows: bool,
     /// The wait for the next message. `None` while the feed is not connected.
     hearing: Option<Act<Heard>>,
+    /// The events of the last message that were not returned yet.
     ready: std::vec::IntoIter<v1::Event>,
     /// An error that the next call returns.
     failed: Option<Error>,
+    /// Lets another thread end the feed.
     stopper: Stopper,
     /// Notified by the stopper. If the transport is closed, [`Transport::closing`] reports it instead.
     stopped: Arc<Notify>,

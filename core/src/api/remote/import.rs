@@ -44,6 +44,7 @@ pub fn insert_many(
     options: BulkRules,
     committed: Committed<'_>,
 ) -> Result<BulkResult> {
+    // Open the stream with a message that has only the options.
     let first = v1::InsertManyRequest {
         options: Some(v1::InsertManyOptions {
             collection: name.to_owned(),
@@ -70,6 +71,7 @@ pub fn insert_many(
     let mut answers = remote.transport.ask(remote.transport.deadline(), Repeat::Safe, to, begin)?;
     let give = opened.lock().take().expect("the call has begun");
     remote.transport.leave(keep_alive(give.downgrade()));
+    // A task passes the responses to this thread, which reports each committed batch.
     let (told, tell) = std::sync::mpsc::channel();
     remote.transport.leave(async move {
         while let Some(answer) = answers.message().await.transpose() {
@@ -88,6 +90,7 @@ pub fn insert_many(
         }
         Ok::<bool, Error>(answer.done)
     };
+    // Send the items, and handle the responses that have arrived between two messages.
     let mut messages = Messages { items };
     while let Some(message) = messages.next() {
         for answer in tell.try_iter() {
@@ -99,6 +102,7 @@ pub fn insert_many(
             break;
         }
     }
+    // End the request stream, and wait for the final response.
     drop(give);
     for answer in tell {
         if heard(answer)? {

@@ -53,15 +53,20 @@ pub fn read(header: &str) -> Option<(u128, Vec<u64>)> {
 #[derive(Debug, Default)]
 pub struct Writes(Mutex<State>);
 
+/// The state of `Writes`. Its one mutex assigns the number and the lane of a write together.
 #[derive(Debug, Default)]
 struct State {
+    /// The random id of the client, which is part of the id of each lane.
     client: u128,
+    /// The number of the newest write. All lanes share this counter.
     last: u64,
     /// Whether each write was given up. A cancelled call sets its flag at once, before its caller can make the next call.
     open: BTreeMap<u64, Arc<AtomicBool>>,
     /// The numbers of the puts that the server may still execute, by the hash of their key and their lane.
     puts: BTreeMap<(u64, u32), u64>,
+    /// The lanes whose last write has ended, and which can be reused.
     free_lanes: Vec<u32>,
+    /// The number of the newest lane.
     lanes: u32,
 }
 

@@ -76,9 +76,12 @@ fn choose_any(loads: &[Load], requests_max: u32) -> Option<usize> {
 pub struct Pool<C>(Arc<Shared<C>>);
 
 struct Shared<C> {
+    /// Creates a connection. It runs while `connections` is locked.
     connect: Box<dyn Fn() -> C + Send + Sync>,
     /// [`REQUESTS_MAX`], or the limit of the server if that is lower.
     requests_max: AtomicU32,
+    /// The connections, and the load of each at the same index. None is ever removed, so the index
+    /// in a `Place` stays valid.
     connections: Mutex<(Vec<C>, Vec<Load>)>,
 }
 

@@ -85,7 +85,9 @@ impl FromStr for Reads {
 /// The headers of reads that any node may answer.
 #[derive(Clone, Debug)]
 pub(super) struct Mark {
+    /// The value of the header `READS`.
     reads: MetadataValue<Ascii>,
+    /// The log position in `Spread::seen`. It is only read here.
     seen: Arc<AtomicU64>,
 }
 
@@ -101,6 +103,7 @@ impl Mark {
 pub(super) struct Spread {
     /// The newest position in the cluster's log that this client has received.
     seen: Arc<AtomicU64>,
+    /// The round-robin counter that chooses the node for the next read.
     next: AtomicUsize,
     /// Host and port of each node.
     addresses: Vec<String>,

@@ -44,12 +44,17 @@ impl Destination {
 pub struct Routes {
     /// True once an answer has named a group.
     has_groups: AtomicBool,
+    /// Responses add entries, and a failed call removes its leader. The lock is never held during a
+    /// call.
     known: Mutex<KnownRoutes>,
 }
 
+/// The routing tables, guarded by `Routes::known`.
 #[derive(Debug, Default)]
 struct KnownRoutes {
+    /// The group of each collection, by its name.
     groups: HashMap<Box<str>, u32>,
+    /// The leader of each group, as an index into the addresses of the client.
     leaders: HashMap<u32, usize>,
 }
 

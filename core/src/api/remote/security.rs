@@ -178,6 +178,7 @@ impl Security {
     /// Returns the endpoint of the server at `url`, which must begin with `http://` or `https://`. If there
     /// is a token, another machine must be reached over https.
     pub fn endpoint(&self, url: &str) -> Result<Endpoint> {
+        // Check that the address has only a scheme, a host and a port.
         let after_scheme = url.split_once("://").map_or(url, |(_, rest)| rest);
         let end_of_host = after_scheme.find(['/', '?', '#']).unwrap_or(after_scheme.len());
         if after_scheme[..end_of_host].contains('@') {
@@ -215,6 +216,7 @@ impl Security {
             return Err(wrong());
         }
         let host = endpoint.uri().host().ok_or_else(wrong)?.trim_matches(['[', ']']).to_owned();
+        // Without TLS, a token may only be sent to this machine.
         if !is_encrypted {
             let address = host.parse::<std::net::IpAddr>();
             let is_here = host == "localhost" || address.is_ok_and(|address| address.is_loopback());
@@ -225,6 +227,7 @@ impl Security {
                 false => Ok(endpoint),
             };
         }
+        // Configure TLS with the trusted authorities and the certificate of the client.
         let tls = match &self.authority {
             Some(authority) => ClientTlsConfig::new().ca_certificate(authority.clone()),
             // iOS does not list its authorities, so the library has those of Mozilla. On Android, the Kotlin layer passes them.

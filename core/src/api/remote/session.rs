@@ -37,12 +37,21 @@ const RENEWED_EVERY: Duration = Duration::from_secs(3);
 /// executed them.
 #[derive(Debug)]
 pub struct RemoteSession {
+    /// The connections of the client that has begun the transaction.
     transport: Arc<Transport>,
+    /// The id that the server has assigned.
     id: String,
+    /// When the server began the transaction, in microseconds since the epoch.
     started_us: i64,
+    /// Kept so that the next attempt begins with the same options.
     options: TransactionOptions,
+    /// The state as far as this client knows it. Only `set` changes it, and the lock is never held
+    /// during a call.
     state: Mutex<TransactionState>,
+    /// Shared with the iterators, because a failed read can also abort the transaction.
     progress: Arc<Progress>,
+    /// The writes of this transaction that have no response yet. If one was given up, the
+    /// transaction cannot commit.
     writes: Arc<Writes>,
     /// Renews the lease while the transaction is open.
     renewing: JoinHandle<()>,

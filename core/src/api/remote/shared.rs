@@ -223,6 +223,8 @@ impl<Q: Message + Clone + 'static, A: Send + 'static> SharedByGroup<Q, A> {
 /// Requests of one kind that wait for the next call.
 #[derive(Debug)]
 struct Shared<Q, A> {
+    /// Callers add requests, and the newest sender takes them. The lock is never held during a
+    /// call.
     queue: Mutex<Queue<Q, A>>,
     /// Sends requests in one call.
     exchange: fn(Arc<Transport>, Vec<Q>) -> Exchanged<A>,
@@ -230,8 +232,10 @@ struct Shared<Q, A> {
     is_unknown: AtomicBool,
 }
 
+/// The waiting requests and their senders, guarded by `Shared::queue`.
 #[derive(Debug)]
 struct Queue<Q, A> {
+    /// The requests that were not sent yet, oldest first. Each has the channel for its response.
     waiting: VecDeque<(Q, Reply<A>)>,
     /// Number of requests that have left the queue.
     sent: u64,

@@ -110,19 +110,24 @@ pub enum Repeat {
 /// The connections to one server, or to several nodes of one cluster.
 #[derive(Debug)]
 pub struct Transport {
+    /// Owns the runtime, and decides which thread runs it.
     pub(super) driver: Driver,
     /// The connections to each address.
     connections: Vec<Connections>,
+    /// Checks that all addresses serve the same database.
     pub(super) identity: Arc<Identity>,
+    /// One gRPC client for each address, in the order of `connections`.
     clients: Vec<Client>,
     /// The clients for reads that any node may answer. Empty if the leader answers all reads.
     readers: Vec<Client>,
+    /// Chooses the node for each read that any node may serve.
     spread: Spread,
     /// Index of the address that calls go to: the last one that worked, or that of the leader if an answer
     /// named it.
     current: AtomicUsize,
     /// Calls on a collection go to the leader of its group instead, if it is known.
     routes: Routes,
+    /// The timeout of a call, including its retries.
     timeout: Duration,
     /// True once the transport is closed.
     closed: watch::Sender<bool>,

@@ -66,6 +66,7 @@ impl Transport {
 
 /// An operation on the runtime of its client. Dropping this cancels it.
 struct Underway<T> {
+    /// The operation stores its result here, and the call takes it. `None` until then.
     result: Arc<Mutex<Option<Result<T>>>>,
     /// `None` if it has ended immediately.
     _started: Option<Started>,
@@ -94,7 +95,9 @@ impl<T: Send + 'static> Underway<T> {
 
 /// Wakes the call at the end of its operation, also after a panic.
 struct Given<T> {
+    /// Shared with `Underway`. If the operation has stored nothing, `drop` stores an error.
     result: Arc<Mutex<Option<Result<T>>>>,
+    /// The call that waits for the result, unless it was dropped.
     call: Weak<Resumable>,
 }
 

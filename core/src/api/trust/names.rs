@@ -10,8 +10,10 @@ use crate::proof::LogName;
 #[derive(Default)]
 pub(super) struct Names(RwLock<HashMap<String, Logs>>);
 
+/// The logs of one name, guarded by the lock of `Names`.
 #[derive(Default)]
 struct Logs {
+    /// The numbers of all logs that were seen under this name. A later log has a higher number.
     numbers: BTreeSet<u64>,
     /// The highest number of a log that this client has dropped itself, or 0.
     dropped: u64,

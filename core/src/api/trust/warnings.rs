@@ -12,10 +12,12 @@ const UNREQUIRED: &str = "the witnesses in the verifier keys are not required, s
     add the line `witnesses 1` to the keys";
 
 /// The warnings of one handle.
+/// The mutex `Trust::warnings` guards them.
 #[derive(Default)]
 pub(super) struct Warnings {
     /// Those that were taken. They are not repeated.
     taken: BTreeSet<String>,
+    /// The warnings since the last `take_warnings`, at most `REMEMBERED_MAX`.
     waiting: BTreeSet<String>,
 }
 

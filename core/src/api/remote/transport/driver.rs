@@ -41,6 +41,8 @@ pub struct Driver(Arc<Drivers>);
 struct Drivers {
     /// `drop` takes it and shuts it down without waiting, because waiting panics on a thread that runs async code.
     runtime: Option<Runtime>,
+    /// Shared between the callers and the client's thread, which waits on `returns` with this
+    /// mutex.
     state: Mutex<DriverState>,
     /// Asks the own thread to leave the runtime.
     leaves: Notify,
@@ -48,15 +50,18 @@ struct Drivers {
     returns: Condvar,
 }
 
+/// Decides which thread runs the runtime. The mutex `Drivers::state` guards it.
 #[derive(Debug, Default)]
 struct DriverState {
     /// The number of [`Need`]s.
     operations: usize,
     /// Calls in a row that have begun without another operation.
     lone_calls: u64,
+    /// Whether the client's thread was asked to leave the runtime to the callers.
     is_resting: bool,
     /// Whether a caller has taken the runtime since the own thread last looked.
     was_taken: bool,
+    /// Set when the `Driver` is dropped, so that the client's thread exits.
     has_ended: bool,
 }
 

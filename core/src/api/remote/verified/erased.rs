@@ -16,10 +16,14 @@ use crate::proof::{LeafKind, Positions};
 const CHECKPOINTS_MAX: usize = 3;
 
 /// The erasures in a range of one log.
+/// A scan takes them out of `Remote::searched`, so it does not hold that lock while it searches.
 #[derive(Debug)]
 pub struct Searched {
+    /// The origin of the log. A scan of another log discards this result.
     origin: String,
+    /// The sequence numbers that were searched. The search resumes at the end of this range.
     leaves: Range<u64>,
+    /// The verified erasure leaves that were found so far.
     erasures: ProvenErasures,
 }
 

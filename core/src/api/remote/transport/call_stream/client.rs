@@ -31,12 +31,14 @@ const RESPONSE_BYTES_MAX: usize = MESSAGE_BYTES_MAX + (1 << 20);
 
 /// An HTTP/2 connection, which is opened when it is needed, and again after a failure.
 pub struct Connection {
+    /// Carries both the ordinary calls and the call streams.
     channel: Channel,
     /// The methods whose last ordinary response has offered call streams.
     offers: Mutex<Vec<Offer>>,
 }
 
 struct Offer {
+    /// The URI path of the gRPC method.
     path: String,
     /// Locked while its stream is opened, or carries a call.
     slot: Arc<AsyncMutex<StreamSlot>>,
@@ -55,7 +57,9 @@ struct StreamSlot {
 
 /// An open stream. Dropping it resets it.
 struct CallStream {
+    /// Feeds the request body of the stream. It never holds more than one message.
     requests: mpsc::UnboundedSender<Bytes>,
+    /// Yields one message for each request.
     responses: MessageReader<Body>,
 }
 
