@@ -32,10 +32,13 @@ const SEGMENTS_LOOK: Duration = Duration::from_secs(1);
 /// Running threads.
 #[derive(Debug, Default)]
 pub struct Workers {
+    /// The threads that belong to this database alone. `stop` joins them.
     threads: Vec<JoinHandle<()>>,
     /// The threads that this database shares with others, instead of a sealer and table workers of its own.
     shared: Option<Membership>,
+    /// Requests the shutdown of the workers. They check it between rounds, and during long work.
     stop: Arc<CancelFlag>,
+    /// The shard that the threads work on. `None` before they are started, and after `stop`.
     shard: Option<Arc<Shard>>,
     /// Starts the threads when it is woken.
     start: Option<Arc<Resumable>>,

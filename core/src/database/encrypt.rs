@@ -119,8 +119,11 @@ pub(super) fn is_unfinished(shard: &Shard) -> Result<bool> {
 /// Encrypts the files of an open database, and changes its master key.
 #[derive(Debug)]
 pub struct Encryptor<'a> {
+    /// Checks that the handle is open and writable, and lists the shards of all groups.
     scope: Scope<'a>,
+    /// The shard whose folder has the keys.
     shard: &'a Shard,
+    /// The threads of the database. They are locked only to start the encryption in the background.
     workers: &'a Mutex<Workers>,
 }
 

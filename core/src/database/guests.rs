@@ -73,7 +73,9 @@ pub trait GuestServer: Debug + Send + Sync {
 /// The running server for guests.
 #[derive(Debug)]
 pub(super) struct Serving {
+    /// The folder with the socket, which `drop` removes.
     dir: PathBuf,
+    /// Dropping it shuts the server down.
     _server: Box<dyn Debug + Send>,
 }
 

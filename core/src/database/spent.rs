@@ -16,10 +16,12 @@ const READ_MAX: usize = 100_000;
 #[derive(Debug, Default)]
 pub struct Spent(Mutex<Sums>);
 
+/// The sums so far. The mutex of `Spent` is held while further events are read.
 #[derive(Debug, Default)]
 struct Sums {
     /// The first event that was not read.
     next_seq: u64,
+    /// The total size of the events before `next_seq`, by the name of the tenant.
     bytes: HashMap<String, u64>,
 }
 

@@ -33,7 +33,9 @@ impl Clock for Ticking {
 
 /// A database and the threads that use it.
 pub struct Machine {
+    /// The disk of `db`, from which the crash images are taken.
     pub disk: Arc<SimDisk>,
+    /// This thread's handle of the database under test.
     pub db: Db,
     /// Keys of acknowledged writes, with their collections.
     acknowledged: Arc<Mutex<Vec<(&'static str, String)>>>,

@@ -46,7 +46,9 @@ impl Environment {
 
 /// Compares the machine's clock with the last run and with the other nodes, and decides which times are trusted.
 pub struct ClockGuard<'a> {
+    /// Has the machine's clock, the steady clock and the trusted one.
     env: &'a Environment,
+    /// The published state of the shard. Only the time of its last commit is read here.
     state: &'a ArcSwap<ShardState>,
     /// Its restart point stores the doubt.
     sealer: &'a Sealer,

@@ -13,7 +13,9 @@ use crate::shard::state::ShardState;
 pub struct Context<'a> {
     /// The resources of the shard.
     pub env: &'a Environment,
+    /// The published state of the shard. It is only read through this reference.
     pub(super) state: &'a ArcSwap<ShardState>,
+    /// Gives access to the log and the write epoch.
     pub(super) committer: &'a Committer,
 }
 

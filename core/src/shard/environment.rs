@@ -178,6 +178,8 @@ pub struct Environment {
     pub workers: WorkerHealth,
     /// Code and text of the failure that disabled all writes.
     poison: Mutex<Option<(Code, String)>>,
+    /// Lets `check_healthy` skip the lock of `poison`. It is set after the failure is stored, and
+    /// never cleared.
     poisoned: AtomicBool,
     /// Notified when background work has made progress.
     pub progress: Signal,
@@ -198,6 +200,7 @@ impl Environment {
         read_only: bool,
         resources: Option<Arc<Resources>>,
     ) -> Self {
+        // Use the shared resources, or create them for this shard alone.
         let vfs = host.vfs.clone();
         let (pool, cache, work, pending, memtables) = match &resources {
             None => (
@@ -264,6 +267,8 @@ impl Environment {
             work,
             published: Signal::default(),
         };
+        // Give the unused memory of the memtables to the cache, and let new damage wake the
+        // workers.
         env.lend_memory();
         let work = env.work.clone();
         env.pool.damages().listen(Arc::new(move || work.notify()));
@@ -366,14 +371,18 @@ impl Environment {
 /// then waits for a change of the counter. So it never misses a notification between the check and the wait.
 #[derive(Debug, Default)]
 pub struct Signal {
+    /// Released before threads and calls are woken, because waking a call runs its callback.
     state: Mutex<SignalState>,
+    /// Wakes all waiting threads after the counter has grown.
     changed: Condvar,
     /// Also notified.
     whole: Option<Arc<Signal>>,
 }
 
+/// The counter and its suspended calls, guarded by `Signal::state`.
 #[derive(Debug, Default)]
 struct SignalState {
+    /// The number of notifications so far.
     count: u64,
     /// Calls that wait without a thread.
     suspended: Vec<Weak<Resumable>>,

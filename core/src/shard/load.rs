@@ -152,6 +152,7 @@ impl Opening {
         if !is_tolerant && !shard.env.read_only && has_outdated_index(descriptor, &manifest) {
             manifest = self.renew_indexes(shard, collection, descriptor, manifest)?;
         }
+        // Find the end of the ledger. An emptied collection needs no tables.
         let entries = match shard.env.read_only {
             true => extend(&shard.env, collection).map(|()| Vec::new())?,
             false => cut(&shard.env, collection)?,
@@ -168,6 +169,7 @@ impl Opening {
             && shard.env.repair.as_ref().is_some_and(|scope| scope.covers(descriptor));
         let removed_seq = if is_repaired { 0 } else { self.removed_seq(collection.id) };
         collection.load_erasures(manifest.erasures.clone(), removed_seq)?;
+        // Rebuild the memtables from the leaves after the watermark, and count their memory.
         load_indexes(&shard.env, collection, descriptor, &manifest)?;
         let memtable = Arc::new(MemTable::new());
         let counted = rebuild_memtables(
@@ -186,6 +188,7 @@ impl Opening {
             let now_us = shard.env.host.clock.monotonic_us();
             collection.memtable_since_us.store(now_us.max(1), Ordering::Relaxed);
         }
+        // Delete the files that the manifest does not name, and publish the tables.
         if collection.lost_keys.get().is_none() {
             // Otherwise the files may help a later repair.
             remove_orphans(&shard.env, collection, &manifest, &entries)?;

@@ -111,9 +111,14 @@ use crate::shard::two_phase::{Machinery, Participant, Readers};
 pub struct Shard {
     /// Resources shared by all collections of the shard.
     pub env: Arc<Environment>,
+    /// The newest published snapshot. It is replaced under the lock of the commit state, and
+    /// readers load it without a lock.
     state: ArcSwap<ShardState>,
+    /// Orders all writes by group commit, and owns the log.
     pub(crate) committer: Committer,
+    /// Writes sealed blocks to the ledgers, and makes restart points.
     pub(crate) sealer: Sealer,
+    /// The queues of flushes, compactions and index builds.
     pub(crate) tables: TableWorkers,
     /// Signs checkpoints, and remembers which collections wait for a signature.
     pub signing: signing::Signing,
@@ -121,18 +126,28 @@ pub struct Shard {
     pub(crate) sessions: Sessions,
     /// Named requests in progress.
     requests: commit::requests::Turns,
+    /// Schedules the expiry of records and the purges of dropped collections.
     pub(crate) purges: Purges,
+    /// Removes erased documents from the log.
     pub(crate) erasure: LogCleaner,
+    /// The progress of the current round of expiry.
     expiring: Expiring,
     /// Counts expired records and purged collections.
     pub trace: trace::Trace,
+    /// The collections whose erased documents still have to be removed from their files.
     pub(crate) removals: Removals,
+    /// The damaged files that wait to be corrected or rebuilt.
     heals: Heals,
+    /// The collections that have moved to another group, and whose files have to be deleted.
     pub(crate) departed: placement::departed::Departed,
     /// Moves segments to the archive.
     pub archiver: archive::Archiver,
+    /// The state of the background jobs that have no field of their own.
     pub(crate) jobs: Jobs,
+    /// Keeps the TOML files that describe the collections up to date.
     pub(crate) rendering: Rendering,
+    /// The progress of recovery, and the parts of the restart point that the collections have not
+    /// taken yet.
     pub(crate) opening: Opening,
     /// Held while an administrative operation is evaluated and logged, so that these run one at a time.
     admin: Mutex<()>,

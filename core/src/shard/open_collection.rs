@@ -33,6 +33,7 @@ use crate::shard::signing::cosigned::Cosigned;
 use crate::table::{Manifest, MemTable, TableFiles, TableSet};
 
 /// Position of a collection in the sequence of entries, with its totals.
+/// The mutex `OpenCollection::progress` guards it.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Progress {
     /// Sequence number of the next leaf.
@@ -103,6 +104,7 @@ pub struct FlushUnit {
 }
 
 /// Memtables that wait to be flushed.
+/// The mutex `OpenCollection::flushing` guards them.
 #[derive(Debug, Default)]
 pub struct Flushing {
     /// The memtables, oldest first.

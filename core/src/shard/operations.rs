@@ -70,6 +70,8 @@ pub struct Pass {
 /// Counters of one collection.
 #[derive(Debug, Default)]
 pub struct Operations {
+    /// For each `Counted`, the number of calls and their time in microseconds. The counts of
+    /// accepted and rejected documents follow.
     counters: [AtomicU64; COUNTED],
     /// The progress of the regular verification. It is stored with the counters, because a restart must not begin the
     /// verification again.
@@ -90,10 +92,14 @@ pub struct OperationStats {
 }
 
 /// Counters of one kind of internal work.
+/// Each is updated on its own, so a reader can see them from different moments.
 #[derive(Debug, Default)]
 pub struct Effort {
+    /// How often the work has ended.
     count: AtomicU64,
+    /// The sum of its durations.
     total_us: AtomicU64,
+    /// The bytes that it has written.
     bytes: AtomicU64,
 }
 

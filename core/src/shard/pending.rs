@@ -79,6 +79,8 @@ type Parts = VecDeque<(u64, Arc<PendingPart>)>;
 /// The pending records of one collection.
 #[derive(Debug)]
 pub struct Pending {
+    /// Applying an entry adds at the back. The sealer removes from the front after it has appended
+    /// a block.
     parts: RwLock<Parts>,
     /// All records below this sequence number are in the ledger. Raised before they are removed from memory.
     floor_seq: AtomicU64,

@@ -18,9 +18,13 @@ const RESERVED_PART: u64 = 8;
 /// Resources that several shards share.
 #[derive(Debug)]
 pub struct Resources {
+    /// The one block cache of all shards.
     pub(super) cache: Arc<BlockCache>,
+    /// The common limit of the file pools, of which each shard has its own.
     pub(super) handles: Arc<SharedHandles>,
+    /// The memory of the memtables of all shards.
     memtables: Arc<Total>,
+    /// The memory of the pending records of all shards.
     pending: Arc<Total>,
     /// Notified when one of the shards has work for its workers.
     pub(crate) work: Arc<Signal>,
@@ -77,13 +81,17 @@ impl Resources {
 /// The memory that all shards use for one purpose.
 #[derive(Debug, Default)]
 struct Total {
+    /// The sum of all `Usage::own_bytes`. The counters are updated one after the other, so they can
+    /// differ for a moment.
     bytes: AtomicU64,
+    /// The number of shards that share the budget. Each `Usage` counts until it is dropped.
     shards: AtomicU64,
 }
 
 /// The memory that one shard uses for one purpose.
 #[derive(Debug, Default)]
 pub struct Usage {
+    /// The part of this shard, which `drop` subtracts from the total.
     own_bytes: AtomicU64,
     /// `None` if the shard has the budget for itself.
     all: Option<Arc<Total>>,

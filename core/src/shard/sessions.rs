@@ -60,10 +60,14 @@ pub enum Ending {
 /// The open transactions.
 #[derive(Default)]
 pub struct Sessions {
+    /// The transactions in the order of their deadlines. `wake_us` is read and written under this
+    /// lock, which is released before a transaction is expired.
     open: Mutex<BTreeMap<SessionKey, Weak<dyn Expire>>>,
+    /// The number for the next `SessionKey`.
     next: AtomicU64,
     /// When the sealer checks the transactions next, in monotonic microseconds. 0 if it does not.
     wake_us: AtomicU64,
+    /// The number of ended transactions, indexed by `Ending`.
     endings: [AtomicU64; 5],
 }
 

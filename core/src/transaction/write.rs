@@ -141,6 +141,7 @@ impl Rule {
         mut ready: Ready,
     ) -> Result<Evaluated<'a>> {
         let Rule { expect, wait_ms, throttles, is_shared, .. } = self;
+        // Refuse a batch that is too large, and apply backpressure before any lock is taken.
         if items.len() > BATCH_RECORDS_MAX {
             let (limit, found) = ("the number of records in a batch", items.len() as u64);
             return Err(Error::too_large(limit, found, BATCH_RECORDS_MAX as u64));
@@ -159,6 +160,7 @@ impl Rule {
         let admission = Admission { shard, collection, name, replaces, wait_ms };
         let mut releases = 0;
         loop {
+            // Take the locks, and try to check the items without the archive.
             let admitted = admission.admit(locks, &mut items, &mut ready)?;
             let Ready { model, items: prepared, actor } = ready;
             // The locks are held from here on, so the state of these keys cannot change.
@@ -200,6 +202,8 @@ impl Rule {
                     verdicts: verdicts?,
                 });
             }
+            // An administrative operation has taken the collection's lock meanwhile, so begin
+            // again.
             ready = Ready::of(shard, collection, &mut items, actor);
             releases += 1;
         }

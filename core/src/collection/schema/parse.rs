@@ -42,6 +42,8 @@ struct Reader<'s, 'f> {
 
 impl<'s> Reader<'s, '_> {
     fn read(&mut self, at: PartId, source: &'s Object) {
+        // Store each keyword in the part `at`. An invalid value is recorded as a fault, and the
+        // loop continues.
         for (word, value) in source.iter() {
             match word {
                 "type" => self.types(at, value),

@@ -277,6 +277,7 @@ impl ArchiveManager<'_> {
         deletes: bool,
         report: &mut ArchiveReport,
     ) -> Result<()> {
+        // Choose the folders, and list their objects.
         let (archive, shards) = (&self.shard.env.archive, self.scope.all_shards());
         let mut folders = self.folders()?;
         let given_up = Vec::from_iter(given_up.map(|name| self.given_up(name)).transpose()?);
@@ -292,6 +293,7 @@ impl ArchiveManager<'_> {
             Listed::read(place, folder)
         };
         let listed: Vec<_> = folders.iter().map(list).collect();
+        // Find out which objects are in use. In a cluster, this needs all groups.
         let uses = |checks: bool| match self.scope.other_groups() {
             Some(others) => others.archive_uses(checks.then_some(deletes)).map(Uses::sorted),
             None if self.shard.is_replica() => Err(Error::new(
@@ -320,6 +322,8 @@ impl ArchiveManager<'_> {
         let used = uses(false)?;
         report.checked = checked.checked;
 
+        // Report the unused objects of each folder, and delete them if the caller has confirmed
+        // this.
         let (own, settings) = (archive.own_folder(), archive.settings());
         for ((place, folder), listed) in folders.iter().zip(listed) {
             let is_given_up = has(&given_up, place, folder);
@@ -370,6 +374,7 @@ impl ArchiveManager<'_> {
                 (!is_needed).then(|| archive.give_up(place, folder, !is_alias)).transpose()?;
             }
         }
+        // Warn about backups and copies that may still need the objects.
         report.is_deleted = deletes;
         if !report.unused.is_empty() {
             report.notes.push("older backups with references may need these objects; make a new backup before they are deleted".to_owned());

@@ -27,27 +27,36 @@ pub(crate) struct Crew {
 
 #[derive(Debug)]
 struct Shared {
+    /// The memory and the open files of all databases, and the signal that wakes the threads.
     resources: Arc<Resources>,
+    /// Lock order: this mutex, then a post of a member. It is not held during a round.
     state: Mutex<CrewRoster>,
     /// Notified when a thread has ended a round.
     ended: Condvar,
 }
 
+/// The databases and the threads of a crew, guarded by `Shared::state`.
 #[derive(Debug, Default)]
 struct CrewRoster {
     /// The databases, in the order of their numbers.
     members: Vec<Arc<Member>>,
+    /// The number of the newest member. Numbers are never reused.
     last_number: u64,
+    /// The threads that were started, in the order of `THREADS`.
     threads: Vec<JoinHandle<()>>,
     /// The number of the database for which each thread works.
     busy: [Option<u64>; THREADS.len()],
+    /// Set when the `Crew` is dropped, so that the threads exit.
     is_ending: bool,
 }
 
 /// A database.
 struct Member {
+    /// Identifies the database in the roster, and gives its position in the round-robin order.
     number: u64,
+    /// Its signal `work` shows whether the database has new work.
     env: Arc<Environment>,
+    /// One post for each thread. Only this thread locks it, and holds the lock for a whole round.
     posts: [Mutex<Post>; THREADS.len()],
 }
 
@@ -59,6 +68,7 @@ impl std::fmt::Debug for Member {
 
 /// What one thread knows of one database.
 struct Post {
+    /// Runs the rounds, and reports their state to the health checks of the database.
     worker: Worker,
     /// Notifications, and shortages of memory, that were known before the last round. `None` before the first one.
     seen: Option<(u64, u64)>,

@@ -30,12 +30,15 @@ const CLEAN_BEFORE: &str = "clean_before";
 const PURGED: u64 = i64::MAX as u64;
 
 /// A removal of a follower that waits for the leader.
+/// The mutex `Archiver::awaited` guards it.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::shard) struct Awaited {
     /// The number of the waiting erasures that it covers. Their documents are in no local file.
     pub erasures: usize,
     /// When it began to wait, and when it last looked at the objects, in monotonic microseconds.
     since_us: u64,
+    /// When the follower last listed the objects. It waits at least `LOOK_US` before the next
+    /// attempt.
     looked_us: u64,
 }
 

@@ -48,9 +48,13 @@ enum Step {
 }
 
 /// Queue of indexes that need another build step, and the collections of the steps in progress.
+/// The mutex `TableWorkers::builds` guards it.
 #[derive(Debug, Default)]
 pub(in crate::shard) struct Builds {
+    /// The collection and the id of each index. A worker removes an entry for one step, and adds it
+    /// again if work is left.
     pub waiting: VecDeque<(CollectionId, u32)>,
+    /// One element for each step in progress, so a collection can occur twice.
     running: Vec<CollectionId>,
 }
 

@@ -148,6 +148,7 @@ impl Job {
 pub(crate) struct Jobs {
     /// Whether the archiver and the archive worker run.
     uses_archive: AtomicBool,
+    /// Decides when the log is synced in the durability mode `interval`.
     syncer: syncer::Timer,
 }
 

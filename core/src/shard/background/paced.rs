@@ -12,16 +12,19 @@ use crate::shard::environment::Signal;
 /// The collections that wait for one kind of work.
 #[derive(Debug)]
 pub struct PacedQueue {
+    /// Measures each step, and times the rest after it.
     clock: Arc<dyn Clock>,
     /// A rest takes this many times as long as the work before it.
     rest_factor: u64,
     /// Wakes the workers; `None` if the database is read-only.
     signal: Option<Arc<Signal>>,
+    /// Any thread adds collections, and workers take them. The lock is not held during a step.
     queue: Mutex<Queue>,
     /// Collections whose new descriptor is not published yet. A worker that began now would see the old one.
     unpublished: Mutex<Vec<(CollectionId, bool)>>,
 }
 
+/// The waiting and the running steps, guarded by `PacedQueue::queue`.
 #[derive(Debug, Default)]
 struct Queue {
     /// Each collection, and whether a caller waits for the result.

@@ -71,6 +71,7 @@ fn decode_body(mut body: &[u8]) -> Option<Counters> {
 /// The counters of all collections as last stored.
 #[derive(Default)]
 pub(crate) struct Statistics {
+    /// The content of the file. The lock is held while the file is replaced.
     stored: Mutex<Counters>,
 }
 

@@ -23,14 +23,19 @@ const FAILURE_IS_NEW_US: u64 = 1_000_000;
 /// State of all worker threads.
 #[derive(Debug, Default)]
 pub struct WorkerHealth {
+    /// Indexed by the number that `add` returns. Each worker updates its own element, and waiting
+    /// callers read all.
     workers: Mutex<Vec<Worker>>,
     /// Number of finished pieces of work. Long work is counted in several pieces.
     finished: AtomicU64,
 }
 
+/// The state of one worker, guarded by `WorkerHealth::workers`.
 #[derive(Debug)]
 struct Worker {
+    /// The name of its thread, for errors.
     name: &'static str,
+    /// True from `add` until `ended`, also while the worker is idle.
     is_running: bool,
     /// When the worker began its current work, in monotonic microseconds. `None` if it is idle.
     busy_since_us: Option<u64>,

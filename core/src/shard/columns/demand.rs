@@ -32,14 +32,20 @@ pub(super) struct LeafBytes {
 }
 
 /// The use of the fields of a collection since the database was opened.
+/// The mutex `Columns::demand` guards it.
 #[derive(Debug, Default)]
 pub(super) struct Demand {
+    /// The remembered fields. From `REMEMBERED_MAX` on, a new one replaces the least recently used
+    /// one without files.
     fields: Vec<Used>,
     /// The records that queries have read for wanted fields since the columns were last complete.
     pub missed: u64,
     /// The first leaves of the stripes that cannot be read.
     pub damaged: Vec<u64>,
+    /// Whether an import has begun. Closing then completes all columns.
     pub has_import: bool,
+    /// Whether damage, an erasure or a repair has removed files. Closing then completes all columns
+    /// too.
     pub has_lost_files: bool,
     /// The fields that an erasure or a repair has left without files. They are offered again if the records still have them.
     pub lost_fields: BTreeSet<u64>,

@@ -73,6 +73,7 @@ impl View {
         if collection.dropped.load(Ordering::Acquire) {
             return Ok(false);
         }
+        // Choose the fields that get columns, and delete the files of all others.
         let choice = ColumnChoice::parse(self.descriptor.settings.columns.as_deref())?;
         let used = self.used_fields(env, &choice, is_closing)?;
         let mut wanted: Vec<Wanted> =
@@ -92,6 +93,7 @@ impl View {
                 one.as_ref().map_or(!choice.named().is_empty(), |it| !used.contains(it))
             });
         }
+        // Plan as many passes over stripes as fit into the memory budget.
         let one_bytes = collection.columns.stripe_rows() * ROW_MEMORY_BYTES;
         let fields_max = (env.tuning.memory_bytes / MEMORY_SHARE / one_bytes).max(1) as usize;
         let is_urgent = is_closing || collection.columns.has_import();
@@ -109,6 +111,7 @@ impl View {
             collection.columns.demand.lock().missed = 0;
             return Ok(false);
         }
+        // Encode the columns, in parallel if there are several passes.
         collection.check_space(env, "making columns", FREE_LOGS_MIN * env.tuning.log_bytes_max)?;
         let made = match &passes[..] {
             [pass] => vec![collection.encode_files(pass, cancel)],
@@ -117,6 +120,7 @@ impl View {
                 Ok(collection.encode_files(pass, &CancelFlag::default()))
             })?,
         };
+        // Write the files. A damaged stripe is remembered, and does not stop the others.
         for ((seqs, _), files) in passes.iter().zip(made) {
             match files {
                 Err(error) if error.code() == Code::Corrupt => {

@@ -71,6 +71,7 @@ pub type Files = OrdMap<(u64, u64), Arc<ColumnFile>>;
 /// The columns of one collection.
 #[derive(Debug)]
 pub struct Columns {
+    /// The queue, the cache and the workers that all collections of the shard share.
     work: Arc<ColumnWork>,
     /// Identifies their pieces in the cache.
     cache_id: u64,
@@ -78,7 +79,11 @@ pub struct Columns {
     files: Mutex<Option<Files>>,
     /// Held while files are made or deleted. So a file that was begun before an erasure cannot appear after its removal.
     turn: Mutex<()>,
+    /// Queries and imports record their fields here, and the worker chooses columns from them. It
+    /// is locked after `turn`.
     demand: Mutex<Demand>,
+    /// Whether the folder is known to exist. Otherwise an erasure does not queue the collection for
+    /// new columns.
     has_folder: AtomicBool,
     /// Whether the folder may have files that `files` does not name.
     has_strays: AtomicBool,

@@ -108,7 +108,11 @@ impl EndedGroup {
 
 /// The queue of waiting writers, the state with which groups are numbered, and the write epoch of this node.
 pub(crate) struct Committer {
+    /// The waiting writers, and the role of the committer. It is not held while a group is logged,
+    /// so that the next group can form.
     queue: Mutex<Queue>,
+    /// The log and the newest applied state. Entries are numbered, applied and published under this
+    /// lock.
     commit_state: Mutex<CommitState>,
     /// The epoch in which this node evaluates writes.
     pub(in crate::shard) epoch: OwnEpoch,

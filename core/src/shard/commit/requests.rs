@@ -326,7 +326,9 @@ impl Field for Requests {
 /// The lanes on which a request is in progress.
 #[derive(Debug, Default)]
 pub struct Turns {
+    /// A lane is in this set for as long as its `Turn` exists.
     busy: Mutex<HashSet<[u8; 16]>>,
+    /// Wakes all waiting requests whenever any lane is released.
     freed: Condvar,
 }
 

@@ -26,6 +26,7 @@ pub enum Journal {
 }
 
 /// State that only one thread uses at a time: the committer, or the thread that applies replicated entries.
+/// The mutex `Committer::commit_state` guards it.
 pub struct CommitState {
     /// Destination of new entries.
     pub journal: Journal,

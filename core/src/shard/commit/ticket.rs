@@ -41,8 +41,11 @@ pub(in crate::shard) struct Ticket {
     pub permit: Option<Permit>,
     /// Approximate encoded size of the work.
     pub bytes: usize,
+    /// The thread that commits the group takes it out, exactly once.
     work: Mutex<Option<Work>>,
+    /// Another thread stores a message here, and the waiting caller takes it.
     outcome: Mutex<Option<Outcome>>,
+    /// Wakes the caller after `outcome` was set.
     signal: Condvar,
 }
 
@@ -80,8 +83,10 @@ impl Ticket {
 }
 
 /// The waiting callers, and the state of the next group.
+/// The mutex `Committer::queue` guards it.
 #[derive(Default)]
 pub(in crate::shard) struct Queue {
+    /// The work that belongs to no group yet, in the order of arrival.
     pub waiting: VecDeque<Arc<Ticket>>,
     /// The collectors that wait for the role of the committer.
     pub collectors: VecDeque<Arc<Ticket>>,

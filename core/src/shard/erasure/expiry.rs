@@ -29,6 +29,7 @@ const LEAVES_AT_ONCE: u64 = 20_000;
 /// Collections whose records expire.
 #[derive(Default)]
 pub(in crate::shard) struct Expiring {
+    /// The number of collections whose records expire. It is updated when a descriptor is applied.
     count: AtomicU64,
     /// The collection that the last step has examined, and where to continue in it. `None` between two rounds.
     last: Mutex<Option<(CollectionId, Option<u64>)>>,

@@ -54,6 +54,7 @@ pub(in crate::shard) fn clean_tables(
             return Ok(true);
         }
         for (index, level, number) in found {
+            // Reserve the table, so that no compaction takes it meanwhile.
             let mut work = collection.table_work.lock();
             if work.are_damaged || !work.busy.insert(number) {
                 return Ok(false);
@@ -68,6 +69,7 @@ pub(in crate::shard) fn clean_tables(
                 continue;
             }
             drop(tables);
+            // Compact the table into its own level, which drops the erased entries.
             let job = Job {
                 level_from: level,
                 level_to: level,
@@ -104,6 +106,7 @@ fn tables_with(
     // Archived records whose documents cannot be read. Another replica may have removed them before this one has used them.
     let archived_end = collection.ledger.archived_end()?;
     let mut unknown = Positions::default();
+    // Compute the keys of each record from its document, and look them up in all tables.
     for seq in due.iter() {
         cancel.check()?;
         if unknown.contains(seq) {
@@ -152,6 +155,8 @@ fn tables_with(
             }
         }
     }
+    // The keys of the unreadable records are unknown, so scan the tables for their sequence
+    // numbers.
     let searched = sets.len() - usize::from(!collection.has_personal_keys);
     for (at, set) in sets.iter().enumerate().take(if unknown.is_empty() { 0 } else { searched }) {
         for level in 0..set.level_count() {

@@ -54,9 +54,12 @@ pub struct Maps {
     held: Mutex<Option<Held>>,
     /// The files.
     pub folder: Folder,
+    /// Whether the database is read-only. Outdated and damaged files are then ignored, and not
+    /// deleted.
     is_read_only: bool,
 }
 
+/// The runs and the statements of a collection, guarded by `Maps::held`.
 #[derive(Debug, Default)]
 struct Held {
     /// The runs that the schedule wants. Those of one map do not overlap.

@@ -7,6 +7,7 @@ use crate::host::sync::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 /// The lock of a collection.
 #[derive(Debug, Default)]
 pub struct Gate {
+    /// Guards no data of its own. `shard/mod.rs` gives its position in the lock order.
     lock: RwLock<()>,
     /// How often it was held exclusively. The lock orders all accesses.
     closings: AtomicU64,

@@ -37,6 +37,8 @@ fields!(Epoch { id, next });
 /// The epoch in which this node evaluates writes, if any.
 #[derive(Debug, Default)]
 pub struct OwnEpoch {
+    /// The open epoch, or `NONE`. `begin` stores it after `term`, and writers read it without a
+    /// lock for their permits.
     id: AtomicU64,
     /// The Raft term of the entry that opened the epoch.
     term: AtomicU64,

@@ -33,6 +33,7 @@ const HEAD_BYTES: usize = MARK.len() + 9;
 /// The last cosigned checkpoint of a collection.
 #[derive(Debug, Default)]
 pub struct Cosigned {
+    /// Caches the file. The lock is held while the file is read or replaced.
     known: Mutex<Known>,
     /// Whether a power loss can bring the earlier file back.
     is_unsynced: AtomicBool,

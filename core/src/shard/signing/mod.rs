@@ -75,6 +75,8 @@ pub struct SignedNote {
 /// The signer of a shard. The sealer knows the collections that wait for a signature.
 #[derive(Debug, Default)]
 pub struct Signing {
+    /// `None` until `set` is called. Callers clone the signer, so that the lock is not held while
+    /// it signs.
     signer: Mutex<Option<Arc<dyn CheckpointSigner>>>,
     /// Held while checkpoints are signed, so that only one thread signs at a time.
     turn: Mutex<()>,
@@ -313,11 +315,15 @@ impl Signing {
         {
             shard.write_blocks()?;
         }
+        // Fetch the leaves that the checks need before the lock is taken, because they may be in
+        // the archive.
         let later =
             |_: &Error| ids.iter().for_each(|id| shard.sealer.note_unsigned(&shard.env, *id));
         let state = shard.snapshot();
         let mut views = ids.iter().filter_map(|id| state.collections.get(id));
         views.try_for_each(fetch_signed_leaves).inspect_err(later)?;
+        // Compute and check the next root of each collection, and collect those that lack a
+        // signature.
         let _turn = self.turn.lock();
         let state = shard.snapshot();
         let mut due = Vec::new();
@@ -341,6 +347,7 @@ impl Signing {
                 }
             }
         }
+        // Log the new sizes and roots. No signature may exist before its entry is durable.
         let entries: Vec<_> = due
             .iter()
             .filter(|(.., is_new)| *is_new)
@@ -351,6 +358,7 @@ impl Signing {
         for entries in entries.chunks(SIGNED_OF_ENTRY_MAX) {
             shard.commit(Work::Sign(entries.to_vec())).inspect_err(again)?;
         }
+        // Sign the checkpoints, and store them.
         let syncs = due.len() <= NOTES_SYNCED_MAX;
         for (view, next, _) in &due {
             shard

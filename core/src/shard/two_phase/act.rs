@@ -26,6 +26,7 @@ use crate::shard::state::{ShardState, collection_not_found};
 /// The parts of two-phase commit that are not replicated.
 #[derive(Debug, Default)]
 pub(in crate::shard) struct Machinery {
+    /// Lock order: the commit state, this mutex, then the mutexes of the lock manager.
     owners: Mutex<Owners>,
     /// Notified when a transaction has ended.
     pub(super) ended: Signal,
@@ -49,7 +50,9 @@ impl Machinery {
 /// The locks of prepared transactions.
 #[derive(Debug, Default)]
 struct Owners {
+    /// Takes and releases the key locks. `None` during recovery, until `attach_locks`.
     keeper: Option<Arc<dyn LockKeeper>>,
+    /// For each prepared transaction, the number of the detached owner that holds its locks.
     numbers: BTreeMap<TxnId, u64>,
 }
 

@@ -89,12 +89,21 @@ pub(super) struct Wait {
 
 #[derive(Debug)]
 pub(super) struct Inner {
+    /// The holders of all locks. It has a mutex for each stripe, so the fast path does not need
+    /// `waits`.
     pub(super) table: Table,
+    /// The predicates of scans, and the intents of writers. They have a mutex for each slot.
     pub(super) predicates: Predicates,
+    /// The monotonic clock of all deadlines.
     clock: Arc<dyn Clock>,
+    /// With `Background::Manual`, each wait fails at once, because no other thread could end it.
     background: Background,
+    /// The queues of waiting owners, in which deadlocks are detected. This mutex comes first in the
+    /// lock order.
     pub(super) waits: SharedWaits,
+    /// The id of the next owner. A higher id means a younger owner.
     pub(super) next_owner: AtomicU64,
+    /// The locks of prepared transactions, which have no handle. It is locked after `waits`.
     pub(super) detached: Mutex<HashMap<OwnerId, Holdings>>,
 }
 

@@ -74,10 +74,15 @@ enum Kind {
     Writes { intent: Intent, firm: bool },
 }
 
+/// A predicate, an intent or prepared writes, guarded by `Slot::entries`.
 struct Entry {
+    /// Never reused, so a waiting owner cannot mistake a later entry for this one.
     id: u64,
+    /// Distinguishes the collections that share a slot.
     collection: CollectionId,
+    /// The owner that has registered it. Its own entries never block it.
     owner: OwnerId,
+    /// An intent is replaced in place by the next one of its owner, and keeps its `id`.
     kind: Kind,
     /// Whether an owner waits until this entry is removed.
     watched: bool,
@@ -112,14 +117,19 @@ pub(super) struct EntryRef {
 
 #[derive(Debug, Default)]
 struct Slot {
+    /// The number of predicates in `entries`. It changes under their lock, and writers read it
+    /// without the lock.
     predicates: AtomicUsize,
+    /// Predicates are cloned out of this list, so that they are evaluated without the lock.
     entries: Mutex<Vec<Entry>>,
 }
 
 /// All predicates, intents and prepared writes.
 #[derive(Debug)]
 pub(super) struct Predicates {
+    /// A fixed number of slots, indexed by `slot_of`. A thread locks one of them at a time.
     slots: Vec<Slot>,
+    /// The id of the next entry, in any slot.
     next_id: AtomicU64,
 }
 

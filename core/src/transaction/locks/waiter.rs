@@ -30,8 +30,12 @@ pub(super) enum Outcome {
 /// Delivers an outcome to one waiting thread, or to one suspended call.
 #[derive(Debug, Default)]
 pub(super) struct Waiter {
+    /// Set at most once, by a thread that holds the `waits` mutex.
     outcome: Mutex<Option<Outcome>>,
+    /// Wakes the sleeping thread after `outcome` was set.
     signal: Condvar,
+    /// The suspended call to wake. `suspend` sets it before it reads `outcome`, and `deliver` takes
+    /// it after it has set `outcome`. So no wakeup is lost.
     call: Mutex<Option<Weak<Resumable>>>,
 }
 

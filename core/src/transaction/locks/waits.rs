@@ -124,10 +124,15 @@ impl Drop for Woken {
 }
 
 /// All waits, queues and watchers.
+/// The mutex `SharedWaits` guards them.
 #[derive(Debug, Default)]
 pub(super) struct Waits {
+    /// The one wait of each blocked owner.
     waiting: HashMap<OwnerId, Wait>,
+    /// The requests for each contended lock. Upgrades come first, and then the others by the age of
+    /// their owners.
     queues: HashMap<u64, VecDeque<Queued>>,
+    /// For the id of each entry of the predicates, the owners that wait for its removal.
     watchers: HashMap<u64, Vec<OwnerId>>,
     /// Transactions whose function made calls that wait, with the owners of these calls. An
     /// asynchronous function can make several calls at the same time.

@@ -39,7 +39,9 @@ pub use self::adder::Adder;
 
 /// The groups of the records that were added so far.
 pub struct Groups<'a> {
+    /// The query, which defines the keys and the functions of the groups.
     aggregation: &'a Aggregation,
+    /// The threads that compute the results of a pass.
     workers: Workers,
     /// The memory for one pass.
     bytes_max: u64,
@@ -47,6 +49,7 @@ pub struct Groups<'a> {
     partitions: RwLock<Partitions>,
     /// The results of earlier passes, and their memory.
     ranking: Ranking<'a>,
+    /// The estimated memory of the rows in `ranking`.
     rows_bytes: u64,
 }
 

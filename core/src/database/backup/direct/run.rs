@@ -144,6 +144,7 @@ impl<'a> Run<'a> {
         leaders: &'a dyn Leaders,
         attempt: &'a Attempt<'a>,
     ) -> Result<Self> {
+        // Begin with an empty catalog and without a key.
         let (database_id, address) = (env.database_id, attempt.bucket.address());
         env.archive.check_backup(address, attempt.base.is_none())?;
         let mut run = Run {
@@ -161,6 +162,7 @@ impl<'a> Run<'a> {
             has_progress: false,
             progress_us: env.host.clock.monotonic_us() + PROGRESS_US,
         };
+        // Load the catalog and the key of the backup that this attempt continues.
         let mut earlier = None;
         if let Some(head) = attempt.base {
             let unpacker = Unpacker::new(&env.host, attempt.bucket, head, false)?;
@@ -184,6 +186,7 @@ impl<'a> Run<'a> {
         // A rule of the bucket may have deleted old objects.
         run.catalog.states.retain(|_, state| is_held(attempt, &state.object));
 
+        // The run is ready, unless the backup needs a new key.
         let encryption = env.host.vfs.encryption();
         let next = encryption.map(|it| it.next_backup_key(&env.dir, run.wrapped_key.as_ref()));
         let Some((key, wrapped)) = next.transpose()?.flatten() else { return Ok(run) };
@@ -199,6 +202,8 @@ impl<'a> Run<'a> {
                 Err(Error::new(Code::PreconditionFailed, detail))
             };
         }
+        // Switch to the new key. All pieces have to be sent again, and the earlier states are
+        // encrypted with it now.
         (run.packer.key, run.wrapped_key) = (Some(key), Some(wrapped));
         run.catalog.logs.values_mut().for_each(|log| log.pieces.clear());
         if let Some(earlier) = earlier {

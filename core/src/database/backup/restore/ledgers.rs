@@ -41,6 +41,7 @@ impl Options {
         blocks: &[(&str, u64)],
         scope: &Scope,
     ) -> Result<RestoreReport> {
+        // Open the backup, its archive and the file of erasures.
         let StoredState { dir: backup, database_id, whole, mut promised, elsewhere, shortened } =
             source;
         let file = self.erasures.as_deref().map(|text| ErasureFile::for_restore(text, database_id));
@@ -64,6 +65,8 @@ impl Options {
         let ledger = |id: &CollectionId| {
             followed.get(id).map_or_else(|| stored(id), |(ledger, _)| ledger.for_reading())
         };
+        // Read the catalog twice: as of the restored state, and as of the newest state of the
+        // backup.
         let system_end = |point: &RestartPoint| {
             point.collections.get(&database_id).map_or(0, |system| system.end_seq)
         };
@@ -85,6 +88,8 @@ impl Options {
             Scope::Whole | Scope::Root(_) => Revocations::after(&ledger(&database_id), system_seq)?,
         };
 
+        // Lock and prepare the target folder. Its first restart point marks the restore as
+        // unfinished.
         let vfs = &*self.host.vfs;
         let mut next = RestartPoint { copied: Some(Copied::Unfinished), ..RestartPoint::default() };
         let (lock, system_id, incarnation, mut abandoned) = match scope {
@@ -120,6 +125,7 @@ impl Options {
         let target = Copy::new(&self.host, dir, segment_bytes).with_archive(&archive);
         target.store(&next, system_id)?;
 
+        // Copy one ledger after the other, and collect their ends in the restart point `next`.
         let time = Timestamp::from_micros(promised.last_time_us).to_string();
         let lacks = promised.partial.as_ref().map(partial::lacking);
         let (mut report, mut requested) =
@@ -142,6 +148,7 @@ impl Options {
                 false => ends.get(id).copied().unwrap_or(promised.end_seq),
             };
             let descriptor = descriptors.get(id).filter(|_| *id != database_id);
+            // Apply the file of erasures to this collection.
             let mut listed = Positions::default();
             if let Some(file) = &file {
                 let applied = report.erasures.get_or_insert_default();
@@ -155,6 +162,7 @@ impl Options {
                     from.hide(&listed);
                 }
             }
+            // Copy the blocks up to `end_seq`, and note the documents that are missing.
             let status = match is_purged_since {
                 true => Some(Status::Purged),
                 false => descriptor.map(|each| each.status),
@@ -202,6 +210,7 @@ impl Options {
                 _ => copied_end,
             };
             next.collections.insert(*id, end);
+            // Record the erasures that the first opening has to repeat or to log.
             if is_purged_since {
                 next.removed.insert(*id, 0);
                 next.lost_erasures.insert(*id, Positions::all());
@@ -238,6 +247,7 @@ impl Options {
                 next.removed.entry(*id).or_insert(0);
                 next.lost_erasures.entry(*id).or_default().add(&listed);
             }
+            // Add the collection to the report.
             if let Some(descriptor) = descriptor.filter(|_| status == Some(Status::Live)) {
                 let name = &descriptor.name;
                 let later = from.position().records.saturating_sub(copied_end.records);
@@ -256,6 +266,7 @@ impl Options {
             }
         }
         report.collections.cold_sort_by(|a, b| a.name.cmp(&b.name));
+        // Keep the checkpoints that are still valid for the restored logs.
         for (id, signed) in whole.signed.iter().filter(|(id, _)| !unsigned.contains(*id)) {
             // Of the others, the log continues under a new origin.
             if promised.signed.contains_key(id)
@@ -273,10 +284,12 @@ impl Options {
         next.described = promised.described;
         next.described.retain(|it| abandoned.iter().all(|other| other.id != it.id));
         next.described.extend(abandoned.iter().cloned());
+        // Mark the copy as complete, and release the folder.
         next.copied = Some(Copied::Whole { incarnation });
         target.store(&next, system_id)?;
         drop((lock, target));
 
+        // Open the restored database, and commit the changes that need a running engine.
         let repair = losses.has_holes().then_some(RepairScope::All);
         // A revoked key must sign nothing, and the database does not know its replacement yet. The new folder has no keys.
         let keys = if revocations.has_keys { KeySource::Folder } else { self.keys.clone() };
@@ -313,6 +326,7 @@ impl Options {
         if !losses.has_holes() {
             report.count_readable(&database)?;
         }
+        // Complete the report with the changes since the restored state, and with all losses.
         if matches!(scope, Scope::Whole) {
             report.note_collections(&descriptors, &newest);
         }

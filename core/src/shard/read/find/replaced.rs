@@ -11,9 +11,11 @@ use crate::shard::state::View;
 
 /// One bit for each leaf of a range.
 pub(super) struct Replaced {
+    /// The range that was examined. Bit 0 belongs to its first leaf.
     seqs: Range<u64>,
     /// Empty while no bit is set.
     bits: Vec<u64>,
+    /// Reserves the memory of `bits` until the set is dropped.
     _memory: LargeMemory,
     /// The leaves that were read, because no column has them.
     pub scanned: u64,

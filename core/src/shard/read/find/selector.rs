@@ -59,11 +59,15 @@ pub(super) struct Narrowed {
 
 /// Selects rows for one query.
 pub(super) struct Selector {
+    /// The snapshot that the query reads.
     pub view: View,
+    /// The filter of the query, which is evaluated on the columns as far as possible.
     pub filter: Filter,
     /// The values that the caller needs of a match. `None` if it needs the record.
     pub values: Option<Vec<Target>>,
+    /// The column files that could serve the query when it began.
     usable: Usable,
+    /// All leaves that the query reads, over all stripes.
     seqs: Range<u64>,
     /// Found when the first stripe needs them.
     replaced: Mutex<Option<Arc<Replaced>>>,

@@ -61,6 +61,7 @@ impl Adder<'_> {
         rows: &[Row],
         by: &[(&Column, &[Row])],
     ) -> Result<bool> {
+        // Divide the rows into classes that have the same values and the same period.
         let aggregation = self.groups.aggregation;
         let mut classes = Classes::new(rows.len());
         by.iter().for_each(|(column, rows)| classes.divide_by(column, rows));
@@ -72,6 +73,8 @@ impl Adder<'_> {
             divide_by_period(&mut classes, calendar, column, rows);
         }
         let listed = classes.list();
+        // Compute the periods and the measures of all classes first, so that an unusable value
+        // leaves the groups unchanged.
         let mut periods = Vec::new();
         for ((calendar, column), class) in times.into_iter().cycle().zip(&listed) {
             let time = column.value(column.code(rows[class.example]))?;
@@ -96,6 +99,7 @@ impl Adder<'_> {
         let keys_max = STATES_BYTES_MAX / size_of::<Total>() / added.len().max(1);
         // A share can only become narrower meanwhile, and the partitions check it again.
         let share = self.groups.partitions.read().group_share;
+        // Encode the keys of each class, and add them to the groups in batches.
         for at in 0..listed.len() {
             let keys = &mut self.keys;
             let mut put_key = |element: &[u8]| -> Result<()> {

@@ -73,15 +73,23 @@ pub(super) struct Buffers {
 }
 
 /// The groups and pairs of the current shares. A partition is `None` until it has any.
+/// The fields without a lock or an atomic change only with exclusive access to
+/// `Groups::partitions`.
 pub(super) struct Partitions {
+    /// The partitions of `tables` that this pass covers.
     pub group_share: Share,
+    /// The partitions of `pairs` that this pass covers.
     pub value_share: Share,
     /// Whether an earlier pass has computed everything of these groups, except for some different values.
     pub counts_only_values: bool,
+    /// The groups of each partition. A worker holds one of these locks at a time.
     pub tables: Vec<Mutex<Option<Table>>>,
     /// For each function. Empty unless it counts different values.
     pub pairs: Vec<Vec<Mutex<Option<ByteSet>>>>,
+    /// The estimated memory of `tables`. A worker adds to it after each batch, without the lock of
+    /// a table.
     pub tables_bytes: AtomicU64,
+    /// The estimated memory of `pairs`, which is updated in the same way.
     pub pairs_bytes: AtomicU64,
 }
 
@@ -193,8 +201,12 @@ impl Partitions {
 
 /// Collects the values of one function for the keys of a batch.
 pub(super) struct Pairs<'a> {
+    /// Has the shares of the pass, and counts the memory of the new pairs.
     partitions: &'a Partitions,
+    /// The element of `Partitions::pairs` for this function. All workers share it, and `flush`
+    /// locks one set at a time.
     sets: &'a [Mutex<Option<ByteSet>>],
+    /// Belongs to this worker, and holds its pairs until `flush`.
     buffers: &'a mut Buffers,
 }
 

@@ -6,6 +6,7 @@ use crate::collection::query::set::ByteSet;
 
 /// The position of a group's key is also that of its values.
 pub(super) struct Table {
+    /// The encoded key of each group.
     pub keys: ByteSet,
     /// The number of records.
     pub counts: Vec<u64>,
