@@ -66,6 +66,7 @@ pub struct Running {
     pub replicas: Replicas,
     /// Reports readiness to clients of the gRPC health protocol (`grpc.health.v1`).
     pub grpc_health: HealthReporter,
+    /// The phase of the shutdown. Only `enter` changes it, and only to a later one.
     phase: watch::Sender<Phase>,
 }
 

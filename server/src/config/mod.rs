@@ -431,6 +431,7 @@ impl Config {
 
     /// Refuses settings with which no server can run. The error names the setting.
     pub fn check(&self) -> Result<()> {
+        // Check that numbers are positive, unless 0 has a meaning.
         for setting in SETTINGS {
             let is_positive = match self.value(setting) {
                 // 0 means no limit.
@@ -452,6 +453,7 @@ impl Config {
                 return Err(Error::invalid(format!("{section}.{name} must be more than 0")));
             }
         }
+        // Let each part of the server check its own settings.
         Durability::parse(&self.server.durability)
             .map_err(|error| Error::invalid(format!("server.durability: {}", error.detail())))?;
         self.log.filter()?;
@@ -467,6 +469,7 @@ impl Config {
         timestamping::check(&self.timestamp)?;
         following::check(&self.follow)?;
         protection::check(self)?;
+        // Check the settings that depend on each other.
         let TlsSettings { certificate, key, authority, node_certificate, node_key, .. } = &self.tls;
         let needs_authority = self.tls.client_certificates || !node_certificate.is_empty();
         for (is_wrong, detail) in [
@@ -496,6 +499,7 @@ impl Config {
                 return Err(Error::invalid(detail));
             }
         }
+        // Check the audited patterns, the features of this build and the address.
         for pattern in &self.auth.audited_reads {
             Pattern::parse(pattern).map_err(|error| {
                 Error::invalid(format!("auth.audited_reads: {}", error.detail()))

@@ -16,6 +16,7 @@ use crate::requests::stream::Pieces;
 
 /// Reports the progress of a long operation to its client.
 pub struct Reports<'p, T> {
+    /// The response stream, which carries the reports before the result.
     pieces: &'p Pieces<T>,
     /// Makes a message of the amount of work done, and the total.
     message: fn(u64, u64) -> T,

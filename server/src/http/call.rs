@@ -47,8 +47,12 @@ pub struct Call {
     pub is_safe: bool,
     /// The media type that the path asks for. It has priority over `Accept`.
     pub format: Option<&'static str>,
+    /// The names and the decoded values of the path parameters.
     path: Vec<(String, String)>,
+    /// The names and the decoded values of the query parameters. Only the name of an array can
+    /// occur several times.
     query: Vec<(String, String)>,
+    /// The request headers, which have passed `check_headers`.
     headers: HeaderMap,
     /// Never locked. The mutex only allows other threads to share the rest of the call, because a body cannot be
     /// shared.

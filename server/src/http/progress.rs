@@ -22,7 +22,9 @@ const EVERY: Duration = Duration::from_millis(250);
 /// How far a call is. Its threads set this, and never wait for the client.
 #[derive(Debug, Default)]
 pub struct Progress {
+    /// The completed units. It never decreases, even if threads report out of order.
     done: AtomicU64,
+    /// The number of all units, as last reported.
     total: AtomicU64,
 }
 

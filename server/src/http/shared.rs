@@ -13,6 +13,8 @@ use crate::requests::sharing::{BodyForm, TenantBody};
 pub struct Shared {
     /// The database, without the rights of a caller.
     pub app: App,
+    /// The total size of all decompressed bodies. Each `Room` adds its bytes, and subtracts them
+    /// when it is dropped.
     bodies: Arc<AtomicU64>,
 }
 
@@ -34,7 +36,9 @@ impl Shared {
 pub struct Room {
     /// Bytes of the bodies of all requests.
     all: Arc<AtomicU64>,
+    /// The bytes that this body has added to `all`.
     own: u64,
+    /// Counts the same bytes against the limit of the caller's tenant.
     tenant: TenantBody,
 }
 

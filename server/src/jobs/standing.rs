@@ -11,16 +11,22 @@ use tokio::time::Instant;
 /// adds the methods that record and report them.
 #[derive(Debug, Default)]
 pub struct Standing<F> {
+    /// The checkpoints that were attested since the start. `reset` keeps this count.
     successes: AtomicU64,
+    /// The requests that were refused or got no response. `reset` keeps this count too.
     failures: AtomicU64,
+    /// The last backoff. It stays after it has expired, because the next one is computed from it.
     pause: Mutex<Option<Pause>>,
+    /// The tasks of the job write them, and the alert reads them.
     findings: Mutex<F>,
 }
 
 /// An outsider that has failed gets no requests before `until`.
 #[derive(Clone, Copy, Debug)]
 struct Pause {
+    /// The earliest time of the next request.
     until: Instant,
+    /// The whole length of this pause, from which the next one is computed.
     length: Duration,
 }
 

@@ -110,6 +110,7 @@ async fn serve_node(
     logs: &Logs,
 ) -> Result<()> {
     let NodeFolder { dir, options, seeds, .. } = folder;
+    // A new node joins its cluster first.
     if !founding::is_member(options, dir)? {
         let (new, certificate) = (folder.clone(), Tls::new(&config.tls)?.node.load_full());
         let joining = spawn(async move {
@@ -122,6 +123,7 @@ async fn serve_node(
             return Ok(());
         }
     }
+    // Repeat a copy of the ledgers that the last process has not finished.
     if let Some((target, mut addresses)) = recovering::interrupted(options, dir)? {
         tracing::warn!("the process ended while it copied the ledgers; copying them again");
         let folder = ReceivingFolder::without_data(dir, options)?;
@@ -132,6 +134,8 @@ async fn serve_node(
     }
     let mut wants_administrator = folder.wants_administrator;
     loop {
+        // Open the database, and serve it until the shutdown, or until this node needs the data of
+        // another one.
         let (opening, place) = (options.clone().share_resources().as_member(), dir.clone());
         let opening = spawn_blocking(move || opening.open(place));
         let Some(db) = unless_asked_to_end(&mut signals, opening).await? else { return Ok(()) };
@@ -148,6 +152,7 @@ async fn serve_node(
         };
         let ended = serve(db, sources, config.clone(), &mut signals, logs, when_ready).await?;
         let Ended::CopyWanted(missing) = ended else { return Ok(()) };
+        // Replace the data by a copy from another node, and start again.
         let (target, mut addresses) = members::sources(&database, missing.as_ref())?;
         drop(database);
         let Some(folder) = ReceivingFolder::of_node(dir, options, missing.as_ref())? else {
@@ -263,6 +268,7 @@ async fn serve(
         Ok(server) => server,
         Err(missing) => return Ok(Ended::CopyWanted(Some(missing))),
     };
+    // Report that the server is ready, with the warnings about its settings.
     if !opened.can_sign() {
         tracing::warn!("the signing key is missing: nothing is signed");
     }

@@ -60,6 +60,7 @@ impl Server {
         db: Db,
         config: Config,
     ) -> Result<Result<Server, MissingEntries>> {
+        // Set up TLS and authentication, which the port for nodes needs too.
         let tls = Arc::new(Tls::new(&config.tls)?);
         let required = protections::demands_tokens(db.database(), &config)?;
         if required && !config.auth.required {
@@ -68,6 +69,7 @@ impl Server {
             );
         }
         let access = Arc::new(Access::new(&db, &AuthSettings { required, ..config.auth.clone() })?);
+        // A node rejoins its cluster before it opens the port for clients.
         let is_node = Hosted(db.database()).is_replica();
         let listen =
             if is_node { config.node_listen_address()? } else { config.listen_address()? };
@@ -94,6 +96,7 @@ impl Server {
             }
         };
         let address = listener.local_addr().unwrap_or(listen);
+        // Create the shared state, and start the further groups.
         let contact = cluster.as_ref().map(|cluster| cluster.contact().clone());
         let app = App::with_access(db, access, contact, &config.limits);
         let running = Arc::new(Running::new(app, config, tls, cluster));
@@ -101,6 +104,8 @@ impl Server {
         let groups = running.cluster.clone().map(start_groups).transpose()?;
         let schedule: Arc<dyn BackupSchedule> = running.app.backups.clone();
         running.database().backups().set_schedule(&schedule);
+        // Bootstrap the first administrator. A node does this in the background, because it has to
+        // lead first.
         if running.app.access.is_required() {
             warn_of_open_folder(running.database());
             let creating = running.app.access.clone().ensure_administrator();
@@ -112,6 +117,7 @@ impl Server {
                 "the required protections are not checked yet; a disk or a mounted folder is slow"
             );
         }
+        // Run the first health checks, and start the background jobs.
         let mut monitor = Monitor::default();
         monitor.round(&running).await;
         let further = groups.clone();
@@ -125,6 +131,7 @@ impl Server {
             spawn(protections::run(running.clone())),
             spawn(unusual::run(running.clone())),
         ];
+        // Accept clients only now, when all parts are running.
         let front = Front::new(Routing::new(&running, groups.clone()), running.clone());
         let front = Arc::new(CallStreams::new(front));
         let connections = spawn(connections::accept(Listener::Network(listener), front));

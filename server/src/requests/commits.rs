@@ -19,7 +19,11 @@ const ASK_AGAIN: Duration = Duration::from_millis(50);
 pub struct Commits {
     /// `None` if the commits happen on other nodes.
     signal: Option<CommitSignal>,
+    /// The counter of the commit signal. Only the notifying thread sends, and each feed holds a
+    /// receiver.
     news: watch::Sender<u64>,
+    /// Whether the notifying thread runs. It is started and decides to exit under this lock, so no
+    /// feed is left without it.
     is_running: Arc<Mutex<bool>>,
 }
 

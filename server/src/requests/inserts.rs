@@ -43,12 +43,15 @@ pub struct Sent {
 
 /// The inserts of one call in the queue.
 struct Waiting {
+    /// The decoded and validated inserts, by collection.
     parts: Vec<Part>,
     /// Number of inserts.
     count: u32,
     /// Size of the request.
     bytes: usize,
+    /// Shows at the commit whether the client has cancelled these writes.
     client: Option<Arc<Presence>>,
+    /// Delivers the results to the task of the request.
     answer: oneshot::Sender<Answer>,
     /// Queue permit. Held until the inserts complete, even if the client disconnects; this bounds the queue.
     place: Permit,
@@ -62,8 +65,10 @@ struct Answer {
     written: Option<raft::Permit>,
 }
 
+/// The waiting calls. The mutex of `Inserts` guards them, and is not held during a commit.
 #[derive(Default)]
 struct Queue {
+    /// The calls that belong to no batch yet, oldest first.
     waiting: VecDeque<Waiting>,
     /// Whether a thread is working on the queue.
     served: bool,

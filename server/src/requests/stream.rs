@@ -31,6 +31,7 @@ const PIECES_AHEAD: usize = 4;
 /// The sending end of a stream.
 #[derive(Debug)]
 pub struct Pieces<T> {
+    /// The bounded buffer for the client. It is closed when the client disconnects.
     sender: mpsc::Sender<T>,
     /// How long the client may read nothing.
     idle_max: Duration,

@@ -15,12 +15,18 @@ use crate::requests::front::{Kind, Outcome};
 const TOKENS_MAX: usize = 2 * SUBJECTS_MAX;
 
 /// The counts of one subject in the current step.
+/// Requests add to them without a lock, and `take` resets one after the other.
 #[derive(Debug, Default)]
 struct Tally {
+    /// The write requests that have succeeded.
     writes: AtomicU64,
+    /// The read requests that have succeeded.
     reads: AtomicU64,
+    /// The size of the responses.
     sent_bytes: AtomicU64,
+    /// The requests that were refused, including those that have met a limit.
     refusals: AtomicU64,
+    /// The total time until the responses of `writes` and `reads` began.
     timed_us: AtomicU64,
 }
 

@@ -23,8 +23,11 @@ use crate::requests::access::Counts;
 /// Reads the metrics from the engine.
 #[derive(Debug)]
 pub struct Figures {
+    /// Gives the statistics of group 0, the tenants and the number of panics.
     pub app: App,
+    /// The configuration in force. Each scrape reads `metrics.collections_max` from it.
     pub config: Arc<ArcSwap<Config>>,
+    /// The further groups of this node, whose statistics are added.
     pub replicas: Replicas,
 }
 

@@ -53,11 +53,16 @@ pub struct Metrics {
     cluster: Option<Arc<Cluster>>,
 }
 
+/// The counters behind `Counts`. Any task adds to them without a lock, and they are never reset.
 #[derive(Debug, Default)]
 struct Totals {
+    /// All requests that have got a response.
     requests: AtomicU64,
+    /// The requests that failed through no fault of their clients.
     failed: AtomicU64,
+    /// The requests that took longer than `alerts.latency_ms_max`.
     slow: AtomicU64,
+    /// The connections that were refused, or closed after a timeout.
     connections_lost: AtomicU64,
 }
 

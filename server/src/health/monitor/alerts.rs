@@ -254,6 +254,7 @@ impl Figures {
             let check = report.checks.get(name).filter(|check| !check.ok);
             check.map(|check| format!("{name}: {}", check.detail))
         };
+        // Find the voters that have stopped responding.
         let cluster = running.cluster.as_ref();
         let status = cluster.map(|cluster| cluster.lasting_status()).unwrap_or_default();
         // A new leader has not heard from any node yet.
@@ -263,6 +264,7 @@ impl Figures {
             is_silent && node.behind.is_some() && node.role == "voter"
         };
         let lost = status.nodes.iter().filter(is_lost).map(|node| node.node.to_string());
+        // Collect the findings of the health checks and the jobs, and the counts within the window.
         let tuning = Hosted(running.database()).tuning();
         let mut figures = Figures {
             node: complaint("read").or_else(|| complaint("write")),
@@ -342,6 +344,7 @@ pub fn judge(figures: &Figures, limits: &Thresholds) -> Vec<Raised> {
     let share = |count: u64| count as f64 / recent.requests.max(1) as f64;
     let enough = recent.requests >= REQUESTS_MIN;
     let when = |is_raised: bool, detail: String| is_raised.then_some(detail);
+    // Give each alert its text if its condition holds.
     let detail_of = |alert: Alert| match alert {
         Alert::NodeFailure => figures.node.clone(),
         Alert::IntegrityFailure => figures.integrity.clone(),
@@ -419,6 +422,7 @@ pub fn judge(figures: &Figures, limits: &Thresholds) -> Vec<Raised> {
         ),
         Alert::Unusual => figures.unusual.clone(),
     };
+    // Return these alerts in the order of `Alert::ALL`.
     let raise = |alert: &Alert| {
         let detail = detail_of(*alert)?;
         Some(Raised { alert: *alert, severity: alert.severity(), detail })

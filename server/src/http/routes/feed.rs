@@ -125,9 +125,13 @@ pub async fn follow(
 }
 
 struct Feed {
+    /// The state of the server, with the rights of the feed's client.
     app: App,
+    /// The collections whose state is compared after each commit, to skip needless reads.
     scope: Arc<Scope>,
+    /// Locked by the blocking thread of each read. The reads of one feed never overlap.
     source: Arc<Mutex<Source>>,
+    /// The bounded buffer of encoded events for the connection.
     pieces: Pieces<Bytes>,
     /// Whether the feed may stay on a node that is cut off from its cluster.
     accepts_old: bool,
@@ -193,8 +197,11 @@ impl Feed {
     }
 }
 
+/// The reading side of a feed, guarded by `Feed::source`.
 struct Source {
+    /// Holds the position of the feed. It is only read with a timeout of zero.
     watch: Watch,
+    /// Whether each event carries the receipt of its record.
     with_receipts: bool,
 }
 

@@ -198,12 +198,15 @@ struct Lines {
     length: usize,
     /// Why the current line is refused.
     fault: Option<Error>,
+    /// Set at the end of the body, or after a fault that ends the import.
     has_ended: bool,
+    /// Decides whether a line that is too long is skipped, or ends the import.
     on_error: OnError,
     /// Size limit of a line.
     bytes_max: usize,
     /// The memory of the current line.
     room: Room,
+    /// The limits at the start of the request, against which `room` is checked.
     limits: Limits,
     /// Why the rest of the body was not read.
     failure: Option<Error>,

@@ -72,6 +72,7 @@ struct Arguments {
 
 fn route(offer: &'static Offer, generic: Generic, method: &str, path: String) -> Route {
     let facts = offer.facts;
+    // Divide the arguments of the operation into path parameters and others.
     let (mut asked, mut answered) = generators();
     let mut schema = schema::plain((generic.arguments)(&mut asked).to_value());
     let fields = schema["properties"].take();
@@ -84,6 +85,7 @@ fn route(offer: &'static Offer, generic: Generic, method: &str, path: String) ->
     };
     let (in_path, others): (Vec<_>, Vec<_>) =
         fields.into_iter().partition(|(name, _)| path_params(&path).any(|param| param == name));
+    // The other arguments form the body, or the query if the method has no body.
     let has_body = !matches!(method, "GET" | "DELETE") && !others.is_empty();
     let needs_body = has_body && others.iter().any(|(name, _)| is_required(name));
     let body = has_body.then(|| {
@@ -116,6 +118,7 @@ fn route(offer: &'static Offer, generic: Generic, method: &str, path: String) ->
             about: about.into(),
         }
     });
+    // Derive the status and the body of the response from the type of the result.
     let answer = schema::plain((generic.answer)(&mut answered).to_value());
     let has_answer = answer["type"] != "null";
     let (status, about) = match facts.route.creates {
@@ -124,6 +127,7 @@ fn route(offer: &'static Offer, generic: Generic, method: &str, path: String) ->
         None => (200, "The result."),
     };
     let media = if has_answer { vec![(JSON, answer)] } else { Vec::new() };
+    // Assemble the route with its handler.
     let name = facts.route.id.map_or_else(|| camel(facts.name), str::to_owned);
     let arguments =
         Arc::new(Arguments { facts, in_path, in_query: in_query.clone(), has_body, needs_body });

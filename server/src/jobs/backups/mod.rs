@@ -52,10 +52,15 @@ const OWN_BACKUPS: &str = "Until then, each node has its own backup: the named p
 /// The backups of a running server.
 #[derive(Debug, Default)]
 pub struct Backups {
+    /// `None` without valid settings for backups. `configure` replaces it under the lock of
+    /// `state`. A running backup compares the pointer to detect this.
     plan: ArcSwapOption<Plan>,
     /// Held while a backup is made or read.
     turn: TurnMutex<Stored>,
+    /// It is locked after `turn`, and never across an `await`. So health checks can read it during
+    /// a backup.
     state: Mutex<State>,
+    /// Set at shutdown. It cancels the running backup.
     is_stopping: watch::Sender<bool>,
     /// Asks the process to look at its configuration file. Empty if no process does this.
     looks: OnceLock<mpsc::UnboundedSender<oneshot::Sender<()>>>,
@@ -64,6 +69,8 @@ pub struct Backups {
 /// The results of backups so far. Times are microseconds since 1970.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct State {
+    /// The settings that this state belongs to. Other ones reset everything except `made` and
+    /// `failed`.
     settings: BackupSettings,
     /// When these settings came into force.
     since_us: i64,
@@ -91,6 +98,7 @@ pub struct State {
     pub failed: u64,
     /// The schedule makes no attempt before this time.
     again_us: i64,
+    /// The last backoff, from which the next one is computed. `None` after a good backup.
     pause: Option<Duration>,
     /// Only the holder of the turn changes it.
     scrubbing: Scrubbing,

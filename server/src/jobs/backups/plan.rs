@@ -50,6 +50,7 @@ pub struct Plan {
     pub schedule: Schedule,
     /// The groups that they leave out, in ascending order.
     pub without: Vec<u32>,
+    /// The retention rules for earlier backups.
     keep: Keep,
     /// Where they are stored.
     pub target: Target,
@@ -58,10 +59,12 @@ pub struct Plan {
 }
 
 /// What this process knows about the local copy, so that unchanged files are not read again.
+/// The mutex `Backups::turn` guards it.
 #[derive(Debug, Default)]
 pub struct Stored {
     /// The number of the backup that the copy equals, or continues if storing the next one has failed.
     number: u64,
+    /// The checksums of the files of the copy. `None` if all files have to be read again.
     sums: Option<Sums>,
 }
 

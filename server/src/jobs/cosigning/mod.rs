@@ -113,10 +113,16 @@ async fn refreshed(witnesses: &Arc<Witnesses>, db: &Db, mut targets: Targets) ->
 
 /// A checkpoint for one witness.
 struct Question {
+    /// Marks the request to this witness as running until it is dropped.
     request: Request,
+    /// Gives the consistency proof, and stores the cosigned checkpoint.
     collection: Collection,
+    /// The id of the collection, under which the result is recorded for the witness.
     id: CollectionId,
+    /// The size and the root that the witness has to cosign.
     signed: Signed,
+    /// The checkpoint with its signatures so far. The tasks of all witnesses share it, and each
+    /// adds its own. The lock is never held across an `await`.
     note: Arc<Mutex<Note>>,
 }
 

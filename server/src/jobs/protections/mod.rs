@@ -73,6 +73,7 @@ struct CheckedProtections {
 struct SettingSources {
     /// From the file, the environment and the flags.
     own: Arc<Config>,
+    /// The recorded settings that apply because the database requires their protections.
     inherited: Inherited,
 }
 

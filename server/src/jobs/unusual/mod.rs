@@ -29,10 +29,13 @@ const LATE_S_MAX: i64 = 30;
 /// The learned activity of a server.
 #[derive(Debug, Default)]
 pub struct Unusual {
+    /// Locked for a whole step, and while the file is saved.
     learner: Mutex<Learner>,
+    /// The text of the alert. Each step replaces it, so that readers do not wait for `learner`.
     complaint: ArcSwapOption<String>,
 }
 
+/// The state between two steps, guarded by `Unusual::learner`.
 #[derive(Debug, Default)]
 struct Learner {
     /// `None` until the file has been read.
@@ -41,6 +44,7 @@ struct Learner {
     start: Option<Reading>,
     /// Whether the watch has learned something since it was saved.
     is_changed: bool,
+    /// Whether a subject was left out because of `SUBJECTS_MAX`. This is logged only once.
     has_logged_limit: bool,
 }
 

@@ -56,6 +56,7 @@ pub async fn compare(
         beat::next(if knows_time { EVERY } else { EVERY_AT_START }).await;
         // The time of each voter, and when it arrived by the monotonic clock.
         let mut clocks = Vec::new();
+        // Send each other node the ends of the ledgers that it has not confirmed yet.
         let own = ends(&database);
         let (mut different, mut reported) = (Vec::new(), BTreeMap::new());
         let others = members::others_of(&node, identity.node);
@@ -93,12 +94,14 @@ pub async fn compare(
                 different.push(*number);
             }
         }
+        // Advance the reported times to the present, and pass them to the trusted clock.
         let now_us = clock.monotonic_us();
         let current =
             |(time_us, at_us): (i64, u64)| time_us.saturating_add_unsigned(now_us - at_us);
         let mut times_us: Vec<i64> = clocks.into_iter().map(current).collect();
         times_us.extend(voters.contains(&identity.node).then(|| clock.wall_us()));
         LocalReplica(&database).note_clocks(&times_us, voters.len());
+        // Publish the results. If most voters have other data, this node must stop writing.
         let against = different.iter().filter(|number| voters.contains(number)).count();
         *differing.0.lock().unwrap_or_else(PoisonError::into_inner) = different;
         conditions.store(Arc::new(reported));

@@ -25,6 +25,7 @@ pub type Conditions = Arc<ArcSwap<BTreeMap<u64, Condition>>>;
 pub struct Condition {
     /// By how much the clock of the node is ahead of the clock of this one. `None` if it was not measured.
     ahead_ms: Option<i64>,
+    /// Whether the node was prepared for maintenance, so that it does not lead.
     is_drained: bool,
     /// Version of the program. Empty if it is unknown.
     version: String,

@@ -23,6 +23,7 @@ const ELECTION: Duration = Duration::from_secs(4);
 /// When a node last had contact with a leader that has a majority.
 #[derive(Clone, Debug)]
 pub struct Contact {
+    /// Only the task `keep` writes it. Requests and health checks read it.
     last: Arc<Mutex<Last>>,
     /// Why this node does not belong to the cluster any more.
     ended: Arc<OnceLock<String>>,
@@ -31,7 +32,9 @@ pub struct Contact {
 /// The last contact.
 #[derive(Clone, Copy, Debug)]
 struct Last {
+    /// When a leader last confirmed its majority, or else when this node started.
     at: Instant,
+    /// How long this confirmation took. Zero until the first one.
     took: Duration,
 }
 

@@ -103,6 +103,7 @@ pub async fn serve(
     (services, answering): (Services, Answering),
     access: Arc<Access>,
 ) {
+    // The port has two services: that of Raft, and that of the calls between groups.
     let peer = PeerServer::new(services)
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX);
@@ -113,6 +114,7 @@ pub async fn serve(
     let handshakes = Arc::new(Semaphore::new(HANDSHAKES_MAX));
     let mut connections = JoinSet::new();
     loop {
+        // Accept the next connection, unless too many handshakes are in progress.
         let accepted = tokio::select! {
             accepted = listener.accept() => accepted,
             // Remove a closed connection from the set.
@@ -130,12 +132,14 @@ pub async fn serve(
             tracing::warn!(%address, "too many connections to the port for nodes");
             continue;
         };
+        // Serve it in a task of its own, which holds the permit only during the handshake.
         let (port, service) = (tls.nodes.load_full(), service.clone());
         let (access, tls) = (access.clone(), tls.clone());
         connections.spawn(async move {
             let Some((socket, peer)) = shake(stream, address, port).await else { return };
             drop(place);
             let has_certificate = peer.is_some();
+            // Pass each request to its service. A node that wants to join must be admitted first.
             let answering = service_fn(move |request: Request<Incoming>| {
                 let (service, access) = (service.clone(), access.clone());
                 async move {
@@ -157,6 +161,8 @@ pub async fn serve(
             builder.max_concurrent_streams(None).max_frame_size(FRAME_BYTES_MAX);
             builder.timer(TokioTimer::new()).keep_alive_interval(ALIVE).keep_alive_timeout(ALIVE);
             let connection = builder.serve_connection(TokioIo::new(socket), answering);
+            // Run until the connection ends, or until the certificate of the other node is no
+            // longer accepted.
             let refused = async {
                 match peer {
                     Some(peer) => peer.refused_by_nodes(&tls).await,

@@ -90,26 +90,46 @@ pub enum Leader {
 /// A running node in one group.
 #[derive(blockdb_derive::ThreadSafe)]
 pub struct Cluster {
+    /// The cluster, and the id of this replica in its group.
     identity: Identity,
+    /// The handle of the local Raft node.
     node: Node<TypeConfig>,
+    /// The Raft log of the group. `stop` closes it after the shutdown of Raft.
     log: RaftLog,
+    /// This node's replica, which is the state machine of the group.
     database: Arc<Database>,
     /// Confirms the lead for reads of all nodes.
     rounds: Arc<Rounds>,
+    /// The thread of Raft, the services and the connections that all groups of this node share.
     common: Common,
     /// The problems of further groups, while this node leads group 0.
     problems_of_groups: ArcSwap<Vec<String>>,
     /// What the cluster does about silent nodes, while this node leads group 0.
     problems_of_healing: ArcSwap<Vec<String>>,
+    /// The state that is shared with the `PeerService`, such as the problems that this node reports
+    /// to others.
     notes: Arc<Notes>,
+    /// The newest entry that the leader has reported, and the ReadIndex requests that concurrent
+    /// reads share.
     latest: reading::Latest,
+    /// Receives the requests to copy all data and restart. `Cluster::wanted` holds the lock while
+    /// it waits for one.
     wanted: Mutex<mpsc::Receiver<Wanted>>,
+    /// The current certificates, for connections to other nodes.
     tls: Arc<Tls>,
+    /// The nodes whose ledgers differed from those of this node at the last comparison. Only the
+    /// task `comparing::compare` writes it.
     differing: Differing,
+    /// The clocks, versions and problems that the other nodes have reported. The same task replaces
+    /// them after each round.
     conditions: Conditions,
+    /// When this node last reached a leader with a majority, and whether its membership has ended.
     contact: Contact,
+    /// Checks with the other nodes that this one is still a member.
     standing: Standing,
+    /// Tracks the nodes that are joining, so that they raise no alert.
     joiners: Joiners,
+    /// Sends this node's own requests to the current leader.
     way: Way,
     /// Background tasks. They are stopped when the set is dropped.
     tasks: Mutex<JoinSet<()>>,

@@ -31,6 +31,7 @@ const SYNCS_OF_SLOW_DISK: u32 = 1000;
 /// A runtime with one thread, which ends when all clones of this value are dropped.
 #[derive(Clone, Debug)]
 pub struct RaftThread {
+    /// Starts tasks on the thread of Raft, from any thread.
     handle: Handle,
     /// Sends nothing. The thread ends when this is dropped.
     _in_use: Arc<oneshot::Sender<()>>,

@@ -27,10 +27,15 @@ const ONCE_WITHIN: Duration = Duration::from_secs(2);
 /// The standing of this node among the others. Clones share their state.
 #[derive(Clone)]
 pub struct Standing {
+    /// The cluster and the number of this node.
     identity: Identity,
+    /// Lists the other members. Its elections are disabled when the membership ends.
     node: Node<TypeConfig>,
+    /// Its folder stores the end of the membership.
     database: Arc<Database>,
+    /// Creates the connections to the other members.
     peers: Peers,
+    /// Shared with the `Cluster`. Ending it makes all requests for data fail.
     contact: Contact,
     /// Members whose address belongs to another cluster now, each with a message for operators. The other cluster may
     /// continue this one.

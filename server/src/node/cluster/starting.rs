@@ -44,12 +44,19 @@ const TELL: Duration = Duration::from_secs(5);
 /// What all groups of a node have in common. Clones share it.
 #[derive(Clone)]
 pub(super) struct Common {
+    /// The one thread that runs Raft for all groups.
     pub raft: RaftThread,
+    /// The `PeerService` of each running group. A group adds its own at its start, and removes it
+    /// at its shutdown.
     pub services: Services,
+    /// Serves the requests that the `Hub` of another node sends.
     pub answering: Answering,
+    /// Set by `Cluster::drain`, and not cleared before a restart. While it is set, each group of
+    /// this node hands over its leadership as soon as it can.
     pub is_drained: Arc<AtomicBool>,
     /// The connections that further groups share: those of the thread of Raft, and those of all other tasks.
     raft_channels: Channels,
+    /// The connections of the tasks outside of Raft, as opposed to `raft_channels`.
     other_channels: Channels,
     /// Connections to the ports of other nodes for clients, and the certificates that they use.
     pub forwarding: Arc<ArcSwap<(Arc<ClientConfig>, Forwarding)>>,
@@ -179,6 +186,7 @@ impl Cluster {
             .await?;
         // The node asks the others what it has promised to them, before it takes part in their decisions.
         let returning = Returning::begin(node.clone(), log.clone()).await?;
+        // Serve the requests of the other nodes, and connect the database to the leader.
         let rounds = Arc::new(Rounds::new(
             node.clone(),
             log.clone(),

@@ -39,7 +39,10 @@ type Connected = (Weak<Hub>, Arc<ArcSwap<Shares>>);
 /// Answers the calls of other nodes. Clones share their state.
 #[derive(Clone, Debug)]
 pub struct Answering {
+    /// The cluster and the number of this node. Requests for another one are refused.
     identity: Identity,
+    /// Set once by `connect`. Requests fail with `not_leader` before that, and after the hub is
+    /// dropped.
     node: Arc<OnceLock<Connected>>,
     /// The runtime of the server. Calls must not use the threads that sync the Raft logs, because they wait for them.
     runtime: Handle,
@@ -111,9 +114,15 @@ type Cached = (Option<Arc<NodeCertificate>>, CallsClient<Channel>);
 /// The connections to the other nodes. Clones share them.
 #[derive(Clone, Debug)]
 pub struct Network {
+    /// This node in group 0, which knows the addresses of all nodes.
     root: Arc<Cluster>,
+    /// Set by `Groups::start`. The reference is weak, because the groups own this network through
+    /// their hub.
     groups: Arc<OnceLock<Weak<Groups>>>,
+    /// One client for each node, replaced when the certificate changes. The lock is never held
+    /// during a request.
     clients: Arc<Mutex<BTreeMap<u64, Cached>>>,
+    /// The runtime of the server, which sends the requests while threads of the engine wait.
     runtime: Handle,
 }
 

@@ -82,6 +82,7 @@ pub fn databases(root: &Db, replicas: &Replicas) -> Vec<Db> {
 /// The groups of a running node.
 #[derive(Debug, blockdb_derive::ThreadSafe)]
 pub struct Groups {
+    /// The engine's side of the groups, which sends each call to the leader of its group.
     hub: Arc<Hub>,
     /// This node in group 0.
     root: Arc<Cluster>,
@@ -89,7 +90,9 @@ pub struct Groups {
     app: App,
     /// Answers requests for the whole database.
     whole: App,
+    /// The configuration in force. It is only read here.
     config: Arc<ArcSwap<Config>>,
+    /// Shared with `Running`, whose metrics and health checks read it without a lock.
     replicas: Replicas,
     /// Why replicas do not run, by group.
     failures: Mutex<BTreeMap<u32, String>>,
@@ -99,7 +102,9 @@ pub struct Groups {
     tokens_at: Mutex<Option<Instant>>,
     /// Wakes the tasks that carry out what an operator has asked for.
     ordered: Notify,
+    /// Set by `stop`, so that the background tasks end.
     is_stopping: watch::Sender<bool>,
+    /// The background tasks. `stop` holds the lock until all of them have ended.
     tasks: tokio::sync::Mutex<JoinSet<()>>,
 }
 

@@ -12,11 +12,14 @@ use tokio::time::Instant;
 #[derive(Debug, Default)]
 pub struct Limits(Mutex<HashMap<String, State>>);
 
+/// The rate limit and the counts of one tenant. One mutex in `Limits` guards those of all tenants.
 #[derive(Debug)]
 struct State {
     /// Requests that the tenant may send now (token bucket). Refills over time, up to the requests of one second.
     credit: f64,
+    /// When `credit` was last refilled.
     counted: Instant,
+    /// The metrics. Their number of open feeds is also checked against the limit.
     counts: Counts,
 }
 

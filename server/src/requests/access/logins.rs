@@ -22,8 +22,10 @@ const CLIENTS_MAX: usize = 10_000;
 #[derive(Debug, Default)]
 pub struct Logins(Mutex<HashMap<String, Session>>);
 
+/// The login of one client, guarded by the mutex of `Logins`.
 #[derive(Clone, Copy, Debug)]
 struct Session {
+    /// The time of the client's last request.
     seen: Instant,
     /// When the login could not be recorded.
     failed: Option<Instant>,

@@ -57,22 +57,31 @@ impl Caller {
 /// The settings that can change at run time.
 #[derive(Debug, Default)]
 struct Rules {
+    /// Verifies JSON Web Tokens. `None` if they are not configured.
     web_tokens: Option<WebTokens>,
+    /// The collections whose reads are recorded in the audit log.
     audited_reads: Arc<[Pattern]>,
 }
 
 /// Authenticates requests.
 #[derive(Debug)]
 pub struct Access {
+    /// Whether tokens were required at the start. Use the method `is_required`, which also
+    /// considers the cluster.
     is_required: bool,
     /// Whether each client could open the files of the database itself.
     pub(crate) has_files: bool,
+    /// The database without access checks, in which the first administrator is created.
     db: Db,
+    /// The tokens, roles and tenants. Each `Guard` shares it, so that it notices a revocation.
     registry: Arc<Registry>,
+    /// Records logins and refusals, and is passed to each `Guard`.
     audit: Arc<AuditLog>,
+    /// `reconfigure` replaces them as a whole, and requests load them without a lock.
     rules: ArcSwap<Rules>,
     /// Limits of tenants.
     pub limits: Arc<Limits>,
+    /// The recent clients, so that a login is recorded once and not with each request.
     logins: Logins,
 }
 

@@ -21,12 +21,17 @@ use crate::requests::sharing::TenantBody;
 pub struct Intake {
     /// Bytes of the bodies of all requests.
     all: Arc<AtomicU64>,
+    /// The bytes of this body so far. `drop` subtracts them from `all`.
     own: AtomicU64,
+    /// The limit of `own`. A larger body fails with `too_large`.
     own_max: u64,
+    /// The limit of `all`. A body that exceeds it fails with `rate_limited`.
     all_max: u64,
     /// The bytes of all bodies of the caller's tenant, and their limit.
     tenant: OnceLock<TenantBody>,
+    /// The limit of all bodies of one tenant together.
     tenant_max: u64,
+    /// The first limit that was exceeded. This error replaces the response of the route.
     refusal: OnceLock<Error>,
 }
 

@@ -78,10 +78,13 @@ impl Routes for Router {
 /// The entry point for all requests of a server.
 #[derive(Debug)]
 pub struct Front {
+    /// Handles the requests that have passed the common checks.
     routes: Box<dyn Routes>,
+    /// Gives the configuration in force, the metrics and the phase of the shutdown.
     running: Arc<Running>,
     /// The beginning of generated request ids. It has the start time of the server, so that they stay unique after a restart.
     id_prefix: String,
+    /// The number in the next generated request id.
     next: AtomicU64,
     /// Total size of the request bodies that are held in memory.
     bodies: Arc<AtomicU64>,
@@ -95,6 +98,7 @@ impl Handler for Front {
     }
 
     async fn answer(&self, mut request: Request<Body>, busy: Busy) -> Response<Answer> {
+        // Classify the request, and give it an id and a tracing span.
         let begun = Instant::now();
         let call = Call::of(request.method(), request.uri().path(), request.headers());
         let id = self.request_id(request.headers());

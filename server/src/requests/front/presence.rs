@@ -20,10 +20,15 @@ const CHECK_EVERY: Duration = Duration::from_millis(500);
 pub struct Presence {
     /// The authenticated caller.
     caller: OnceLock<Arc<Guard>>,
+    /// Set when the client has disconnected, its deadline has passed or the response is complete.
+    /// It is never cleared.
     has_left: AtomicBool,
+    /// The numbered writes of this request. The thread that executes them checks whether the client
+    /// has cancelled one.
     writes: Mutex<Vec<Write>>,
     /// Why the caller has lost its rights.
     refusal: OnceLock<Error>,
+    /// Wakes the callers of `ended` after `has_left` or `refusal` was set.
     changed: Notify,
     /// The token and the collection for which the request counts.
     pub(crate) account: Account,

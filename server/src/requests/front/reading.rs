@@ -37,7 +37,9 @@ impl Reading {
 }
 
 struct Observed {
+    /// The request body, whose frames are passed on unchanged.
     body: Body,
+    /// Set at the end of `body`. `Reading::finish` reads it.
     is_read: Arc<AtomicBool>,
 }
 

@@ -59,6 +59,7 @@ struct Pool {
     name: Arc<str>,
     /// The permits for each [`Use`], with their number.
     permits: [(Arc<Semaphore>, usize); 4],
+    /// Limits how many long operations use the processors at the same time.
     turns: Turns,
     /// Bytes of request bodies, as they were received and after decompression.
     bodies: [AtomicU64; 2],
@@ -168,8 +169,11 @@ pub enum BodyForm {
 /// The bytes of one request body. They count for the caller's tenant until this is dropped.
 #[derive(Debug)]
 pub struct TenantBody {
+    /// The pool whose `bodies` count these bytes. `None` if the caller has no tenant.
     tenant: Option<Arc<Pool>>,
+    /// Selects the counter in `Pool::bodies`.
     form: BodyForm,
+    /// The bytes that this body has added. `drop` subtracts them again.
     own: AtomicU64,
 }
 
@@ -208,12 +212,17 @@ impl Drop for TenantBody {
 /// The permits of all callers.
 #[derive(Debug)]
 pub struct Shares {
+    /// The settings from which the permits were computed, to detect a change.
     limits: Limits,
+    /// The permits of all clients. A tenant takes one of its own first, and then one of these.
     all: Arc<Pool>,
+    /// The number of processors. Further threads of a query run only while one is idle.
     processors: usize,
+    /// Separate permits, so that administrative calls can run on an overloaded server.
     administration: Arc<Semaphore>,
     /// The number of permits that a tenant gets for each [`Use`], and of its turns.
     tenant_counts: ([usize; 4], usize),
+    /// The pools by the name of their tenant. Each is created at its first use, and never removed.
     tenants: Mutex<HashMap<String, Arc<Pool>>>,
 }
 

@@ -20,18 +20,25 @@ const SHORT: Duration = Duration::from_millis(5);
 const TURN: Duration = Duration::from_millis(10);
 
 /// A call on a thread for blocking work.
+/// Only this thread uses it, so the cells need no lock.
 #[derive(Debug)]
 pub struct Running {
+    /// The pools from which the call gets its permits and turns.
     share: Share,
+    /// Reports a disconnect or a revoked token. `None` if the call has no client on this node.
     presence: Option<Arc<Presence>>,
     /// Whether the call ends when its client disconnects.
     ends_with_client: bool,
     /// The permit of a short call.
     permit: RefCell<Option<Permit>>,
+    /// The turns that a long call holds: that of its tenant, if it has one, and that of all
+    /// clients.
     turn: RefCell<Option<(Option<Turn>, Turn)>>,
+    /// Whether the call has had a turn. Its first turn has priority over later ones.
     had_turn: Cell<bool>,
     /// When the next turn is due.
     until: Cell<Instant>,
+    /// The permit for large memory, while a part of the call holds it. Further parts share it.
     memory: RefCell<Weak<Permit>>,
     /// Tells the further threads of the call that it waits for memory. Most calls have none.
     is_waiting: OnceCell<Arc<AtomicBool>>,
@@ -39,10 +46,15 @@ pub struct Running {
 
 /// The turn of a further thread of a call.
 struct Spare {
+    /// Passed on to the next operation when this value is dropped.
     _turn: (Option<Turn>, Turn),
+    /// Shows whether other operations wait for a turn.
     share: Share,
+    /// The client of the call, as in `Running`.
     presence: Option<Arc<Presence>>,
+    /// Whether the thread stops when this client disconnects.
     ends_with_client: bool,
+    /// Set by the call's own thread while it waits for memory. This thread then gives up its turn.
     is_call_waiting: Arc<AtomicBool>,
 }
 

@@ -14,12 +14,16 @@ const FIRST_IN_A_ROW: u32 = 4;
 #[derive(Clone, Debug)]
 pub struct Turns(Arc<Mutex<State>>);
 
+/// The state of `Turns`. Its mutex is released before a turn is sent to a waiting operation.
 #[derive(Debug)]
 struct State {
+    /// The number of all turns. It never changes.
     count: usize,
+    /// The unused turns. While there are any, both queues are empty.
     free: usize,
     /// Operations that wait for their first turn, and for a later one.
     first: VecDeque<oneshot::Sender<Turn>>,
+    /// The operations that have had a turn before, in the order of arrival.
     later: VecDeque<oneshot::Sender<Turn>>,
     /// Number of first turns since the last later one.
     firsts: u32,

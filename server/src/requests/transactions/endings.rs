@@ -24,12 +24,16 @@ pub struct Ending {
 /// Outcomes by transaction.
 #[derive(Debug, Default)]
 pub struct Endings {
+    /// `note` adds an outcome and evicts the oldest ones under this lock.
     known: Mutex<Known>,
 }
 
+/// The remembered outcomes, guarded by `Endings::known`.
 #[derive(Debug, Default)]
 struct Known {
+    /// The outcomes. A later one of the same transaction replaces the earlier one.
     by_id: HashMap<String, Ending>,
+    /// The keys of `by_id`, in the order in which they are evicted.
     oldest_first: VecDeque<String>,
     /// The number of writes in the orders of `by_id`.
     writes: usize,

@@ -37,16 +37,23 @@ pub struct Transactions {
 /// The open transactions by id, and the outcomes of recent ones.
 #[derive(Debug)]
 struct All {
+    /// Looks up the stored result of a commit whose transaction is not open any more.
     db: Db,
+    /// The outcomes of recent transactions. They are lost at a restart.
     endings: Endings,
+    /// The transactions of all callers, by id. A request clones its transaction, and releases this
+    /// lock before it uses it.
     open: Mutex<HashMap<String, Held>>,
 }
 
+/// An open transaction with its lease. The mutex `All::open` guards it.
 #[derive(Debug)]
 struct Held {
+    /// The caller that has begun it. No other one can find it.
     caller: Option<Arc<str>>,
     /// The rights of the caller.
     guard: Option<Arc<Guard>>,
+    /// Each `Using` holds another reference.
     transaction: Arc<Transaction>,
     /// Calls in progress. The lease does not run out during a call.
     busy: usize,

@@ -30,6 +30,7 @@ const PART_BYTES_MIN: usize = 1 << 10;
 /// means "none".
 #[derive(Debug)]
 pub struct Activity {
+    /// The origin of all times in this struct.
     opened: Instant,
     /// Requests whose response is not complete.
     requests: AtomicU64,
@@ -43,6 +44,8 @@ pub struct Activity {
     header_since: AtomicU64,
     /// Since when the client accepts no bytes; 0 if it does.
     unread_since: AtomicU64,
+    /// Set when the preface of HTTP/2 has arrived. The timeout for headers does not apply from then
+    /// on.
     http2: AtomicBool,
     /// Whether [`Activity::poll`] has to poll the connection again.
     is_unsent: AtomicBool,

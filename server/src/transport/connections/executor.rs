@@ -36,6 +36,8 @@ struct Repolled<F> {
 /// The waker of the inner future.
 #[derive(Default)]
 struct Wakeups {
+    /// The polling task sets `POLLING`, and any waker sets `WOKEN`. A wake-up during a poll is not
+    /// passed to `task`.
     state: AtomicU8,
     /// Gets the wake-ups between two polls.
     task: AtomicWaker,

@@ -155,6 +155,7 @@ async fn refuse(socket: Socket, address: SocketAddr, error: Error, handler: Arc<
 
 /// Serves one connection to its end.
 async fn serve(socket: Socket, address: SocketAddr, place: Place, handler: Arc<impl Handler>) {
+    // Complete the handshake, and connect the socket to the handler of the requests.
     let running = handler.running().clone();
     let shaken = handshake::shake(socket, address, &running).await;
     let Some((socket, mut peer)) = shaken else { return };
@@ -229,6 +230,8 @@ async fn serve(socket: Socket, address: SocketAddr, place: Place, handler: Arc<i
             }
         }
     }
+    // Count a connection that has exceeded a limit, unless it was only idle. Then release its
+    // permit.
     if let Some(overdue) = overdue.filter(|overdue| *overdue != Overdue::Idle) {
         running.metrics.connection_lost(overdue.as_str());
         tracing::debug!(%address, reason = overdue.as_str(), "closed a connection after a timeout");

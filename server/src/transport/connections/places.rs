@@ -12,12 +12,16 @@ use crate::config::Limits;
 /// Counts the open connections.
 #[derive(Debug, Default)]
 pub struct Places {
+    /// One lock for both limits, so that a connection counts for both or for neither.
     taken: Mutex<Taken>,
 }
 
+/// The counts of the connections, guarded by `Places::taken`.
 #[derive(Debug, Default)]
 struct Taken {
+    /// The number of open connections, which is the sum of `by_address`.
     all: u32,
+    /// The connections of each address. An address is removed with its last connection.
     by_address: HashMap<IpAddr, u32>,
 }
 

@@ -17,6 +17,7 @@ use crate::transport::socket::Socket;
 
 /// A socket that can end with a reset unless it is shut down.
 pub struct Resetting {
+    /// Its linger time is changed before the first write after `is_needed` was set.
     socket: Socket,
     /// Set before a response that ends with the connection.
     is_needed: Arc<AtomicBool>,

@@ -41,6 +41,8 @@ pub struct Tls {
     pub forwarding: ArcSwap<ClientConfig>,
     /// The files as they were read last.
     read: ArcSwap<Files>,
+    /// When the certificates in use expire, for the alert. `take_over` replaces them with the
+    /// configurations.
     expiries: ArcSwap<Vec<Expiry>>,
     /// Why the newest files are not in use.
     failure: ArcSwapOption<String>,
@@ -57,11 +59,18 @@ impl fmt::Debug for Tls {
 /// The content of all files, each empty if it is not configured.
 #[derive(Clone, Default, PartialEq, Eq)]
 struct Files {
+    /// The certificate chain for the port of the clients, in PEM.
     certificate: Vec<u8>,
+    /// The private key of `certificate`.
     key: Vec<u8>,
+    /// The authority that signs the certificates of clients and nodes.
     authority: Vec<u8>,
+    /// The certificate with which this node accepts other nodes, and connects to them.
     node_certificate: Vec<u8>,
+    /// The private key of `node_certificate`.
     node_key: Vec<u8>,
+    /// The setting `tls.client_certificates`. It is here so that its change also rebuilds the
+    /// configurations.
     demands_certificates: bool,
 }
 

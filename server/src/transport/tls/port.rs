@@ -26,7 +26,9 @@ const READ_WITHIN: Duration = Duration::from_secs(1);
 
 /// The configuration of a port.
 pub struct Port {
+    /// Used for the handshake of each new connection.
     pub(super) config: Arc<ServerConfig>,
+    /// The verifier of `config`. It is kept to check the certificates of open connections again.
     verifier: Arc<dyn ClientCertVerifier>,
     /// The certificates of the authority in PEM.
     authority: Vec<u8>,

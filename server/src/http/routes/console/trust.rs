@@ -22,6 +22,7 @@ use crate::http::schema::{
 
 /// The routes of this module.
 pub fn routes() -> Vec<Route> {
+    // Describe the bodies of the responses.
     let one_of = |words: &[&str]| json!({ "type": "string", "enum": words });
     let fact = object(json!({
         "name": one_of(&["signed", "witnessed", "published", "verified", "backed_up"]),
@@ -45,6 +46,7 @@ pub fn routes() -> Vec<Route> {
         "seq": count(), "origin": text(), "size": count(), "signed": flag(),
         "leaf_hash": text(), "root": text(), "path": list(step),
     }));
+    // Define the routes. Query parameters are optional by default, but `seq` is required.
     let mut inclusion = on!(
         Method::GET,
         "/inclusion",
