@@ -39,7 +39,9 @@ type Source = Box<dyn Iterator<Item = blockdb::Result<NativeRecord>> + Send>;
 #[derive(uniffi::Object)]
 pub struct NativeReader(Mutex<Reading>);
 
+/// The position in a result. `NativeReader` holds its mutex while it reads a page.
 struct Reading {
+    /// The records that no page has returned yet.
     source: Source,
     /// An error that occurred after the records of the last page. The next call returns it.
     failed: Option<Error>,

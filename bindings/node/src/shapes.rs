@@ -25,7 +25,10 @@ pub struct Shape {
 /// All shapes found since the process started. They are never freed, so no reference counting is needed.
 #[derive(Default)]
 struct Shapes {
+    /// Finds a shape by its encoded names. It is changed together with `by_number`, under the write
+    /// lock of `SHAPES`.
     by_names: HashMap<&'static [u8], &'static Shape>,
+    /// The same shapes, indexed by `Shape::number`.
     by_number: Vec<&'static Shape>,
 }
 

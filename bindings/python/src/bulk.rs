@@ -155,8 +155,11 @@ impl Open {
 
 /// The side of the writing thread.
 struct Taker {
+    /// Receives the complete batches from the caller's thread.
     batches: Receiver<Vec<Keyed>>,
+    /// The incomplete batch, which the caller's thread fills.
     open: Open,
+    /// Whether this thread may take the incomplete batch after a timeout.
     splits: bool,
     /// Whether all items so far were followed by a pause.
     is_paused: bool,
@@ -195,12 +198,19 @@ enum Stop {
 struct Source<'py> {
     /// Whether nothing waits for the result. The remaining items are not inserted then.
     is_cancelled: &'py AtomicBool,
+    /// The iterator of the program. It can block for any time.
     items: Bound<'py, PyIterator>,
+    /// Converts the objects of the program to documents.
     model: Model,
+    /// The maximum number of items in a batch.
     batch: usize,
+    /// The incomplete batch, shared with `Taker`. It is not locked while Python code runs.
     open: Open,
+    /// Whether an invalid item is added to `refused`. Otherwise it ends the insert.
     skip: bool,
+    /// The index of the next item of the iterator.
     taken: u64,
+    /// The skipped items, which are merged into the result of the engine.
     refused: Refused,
 }
 

@@ -32,6 +32,7 @@ pub struct Database(pub Owned<Home>);
 
 /// A database, with the state that decides whether a call may block.
 pub struct Home {
+    /// The handle that the collections and transactions of this database share.
     pub db: Db,
     /// How the calls of its handles return their results.
     pub style: Style,

@@ -21,7 +21,10 @@ use crate::wait::until;
 pub struct Outbox(Owned<Started>);
 
 struct Started {
+    /// The buffer and the writing thread of this process.
     outbox: blockdb_logs::Outbox,
+    /// The destination, from which a forked process starts its own outbox. `close` can replace it.
+    /// It has no lock that a fork could inherit.
     target: ArcSwap<Target>,
     /// The database, if the program has given one.
     home: Option<Arc<Home>>,

@@ -12,6 +12,7 @@ use crate::fork::forks;
 
 /// The origin of a database handle and of the collections that were taken from it.
 pub struct Origin {
+    /// Opens the database in a forked process. It runs while `state` is locked.
     open: Box<dyn Fn() -> Result<Db> + Send + Sync>,
     /// Only a thread that holds the interpreter locks this, so it is not locked during a fork.
     state: Mutex<State>,
@@ -19,6 +20,7 @@ pub struct Origin {
 
 #[derive(Default)]
 struct State {
+    /// Set by `close`. Later forks inherit it, and do not open the database.
     is_closed: bool,
     /// The database of a forked process, with its number of forks.
     renewed: Option<(u64, Weak<Home>)>,

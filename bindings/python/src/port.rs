@@ -26,14 +26,20 @@ thread_local! {
 
 /// An event loop with pending calls.
 struct Port {
+    /// The asyncio loop that the futures belong to.
     event_loop: Py<PyAny>,
+    /// The bound method of `event_loop`, with which native threads schedule `Deliver`.
     call_soon_threadsafe: Py<PyAny>,
+    /// Native threads add results, and the loop takes all of them. The thread that adds the first
+    /// one schedules the callback. It releases this lock before it takes the interpreter.
     ready: Mutex<Vec<Finished>>,
 }
 
 /// The result of a call, to be converted on the thread of the event loop.
 struct Finished {
+    /// The future that the program awaits. It may have been cancelled meanwhile.
     future: Py<PyAny>,
+    /// Makes the Python value or exception of the result.
     convert: Box<dyn FnOnce(Python<'_>) -> Given + Send>,
 }
 

@@ -22,8 +22,11 @@ use crate::wait::{Given, Nothing, Reply};
 pub struct Transaction(Owned<Session>);
 
 struct Session {
+    /// The database, whose counter `transactions` includes this one until `end`.
     home: Arc<Home>,
+    /// The transaction of the engine. `drop` rolls it back if it is still open.
     session: blockdb::Transaction,
+    /// Set by the first `end`, so that the counter is decremented only once.
     ended: AtomicBool,
 }
 

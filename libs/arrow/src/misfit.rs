@@ -46,6 +46,7 @@ impl Misfit {
         let exclude = "exclude it with find(..., fields=[...])";
         let choose = |kind: &str| format!("use schema={{{field:?}: {kind:?}}}, or {exclude}");
         let is_reserved = ATTRIBUTES.contains(&field);
+        // Describe the cause, with advice on how to avoid it.
         let (rule, detail) = match self {
             Misfit::NoColumn(_) if is_reserved => {
                 ("name", format!("{subject} has the name of a built-in column; {exclude}"))
@@ -100,6 +101,7 @@ impl Misfit {
             }
             Misfit::Failed(error) => return error,
         };
+        // Add the cause as a violation, which programs can read.
         let found = match rule {
             "name" => "reserved",
             "columns" => "too many",

@@ -9,8 +9,11 @@ use blockdb::proof::hash_leaf;
 
 /// The token of one run of `blockdb ui`, and the one ticket that is valid.
 pub struct Tickets {
+    /// Draws the next ticket after each exchange.
     random: Arc<dyn Random>,
+    /// The secret that each request needs. It never changes.
     token: String,
+    /// Compared and replaced under one lock, so that a ticket works only once.
     ticket: Mutex<String>,
 }
 

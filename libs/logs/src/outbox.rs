@@ -31,9 +31,15 @@ const THREAD: &str = "blockdb-logs";
 pub struct Outbox(Arc<Shared>);
 
 struct Shared {
+    /// The destination and the size of the buffer. The writing thread has its own copy, in which it
+    /// can replace `open`.
     target: Target,
+    /// The real clock, randomness and threads.
     host: Host,
+    /// Generates the key of a line when it is added, so that a retry writes the same key.
     keys: KeySource,
+    /// Shared between the callers and the writing thread. It is never held during a write, and both
+    /// condition variables wait with it.
     state: Mutex<State>,
     /// Wakes the writing thread.
     added: Condvar,
@@ -48,21 +54,31 @@ enum Item {
     Close(Option<Open>),
 }
 
+/// The buffer and the progress of the writing thread, guarded by `Shared::state`.
 #[derive(Default)]
 struct State {
+    /// The items that the writing thread has not taken yet, oldest first.
     queue: VecDeque<Item>,
     /// The number of all items so far, and of those that are finished.
     added: u64,
+    /// Only the writing thread advances it, after each batch. A `Wait` ends when it reaches its
+    /// `mark`.
     finished: u64,
     /// Size and number of the lines that are not stored. The number includes dropped ones that are not yet reported.
     bytes: u64,
+    /// The number of lines that would be reported as not stored if the process ended now.
     lines: u64,
     /// The number of lines that were refused even as text.
     lost: u64,
+    /// Whether the database was opened since the last `Item::Close`. Until then, a caller waits
+    /// only briefly for a server.
     is_connected: bool,
+    /// Whether the current batch has failed, and is being retried. A full buffer then drops new
+    /// lines.
     is_failing: bool,
     /// Whether a caller has waited in vain, and nothing was stored since then.
     is_stalled: bool,
+    /// Set when the `Outbox` is dropped. The writing thread exits as soon as the queue is empty.
     is_dropped: bool,
 }
 

@@ -211,6 +211,7 @@ impl Published {
         keys: Option<&VerifierKeys>,
         evidence: impl Into<PathBuf>,
     ) -> Result<PublishedReport> {
+        // Choose the keys and the collections, and note what this check cannot cover.
         let (evidence, own_keys) = (evidence.into(), keys.is_none());
         let keys = match keys {
             Some(keys) => keys.clone(),
@@ -233,6 +234,7 @@ impl Published {
             let what = "replaced or deleted checkpoints: this service does not list versions";
             report.not_checked.push(what.to_owned());
         }
+        // Find the origin of each collection, and the checkpoints that were published.
         let mut live = BTreeMap::new();
         for name in names {
             match db.collection(&name).origin() {
@@ -254,6 +256,7 @@ impl Published {
                 (&newest, db.refreshed()?)
             }
         };
+        // Check each published log against the collection of its name.
         for (origin, name) in &live {
             let before = report.checkpoints;
             for (published, objects) in logs_of_name(logs, origin) {

@@ -10,7 +10,11 @@ const HEADER: &str = "x-amz-bucket-region";
 /// The region in the options, and the one that the service has named.
 #[derive(Debug)]
 pub struct Region {
+    /// The region in the options. It stays in the host name of each request until `address_in`
+    /// replaces it.
     pub configured: String,
+    /// The region for which requests are signed. Any request replaces it if the service names
+    /// another one.
     current: Mutex<String>,
 }
 

@@ -74,6 +74,7 @@ impl Bucket {
             prefix => format!("s3://{bucket}/{prefix}"),
         };
         let refuse = |error: &dyn fmt::Display| Error::invalid(format!("{address}: {error}"));
+        // Set up the retries, the credentials and the HTTP client that signs the requests.
         let timeout = options.timeout.unwrap_or(TIMEOUT);
         let retry = RetryConfig {
             backoff: BackoffConfig {
@@ -97,6 +98,7 @@ impl Bucket {
         };
         let connector = Connector::new(timeout, options.authority_file().as_deref(), Some(signer))?;
         let client = connector.client();
+        // Configure the object store for Amazon, or for the service at the given endpoint.
         let mut builder = AmazonS3Builder::new()
             .with_bucket_name(bucket)
             .with_region(&region)
@@ -122,6 +124,7 @@ impl Bucket {
         }
         let store = builder.build().map_err(|error| refuse(&error))?;
         let prefix = Key::parse(prefix).map_err(|error| refuse(&error))?;
+        // Add a client for the requests that the object store does not offer.
         let endpoint = options.endpoint();
         let endpoint = endpoint.unwrap_or_else(|| format!("https://s3.{region}.amazonaws.com"));
         let endpoint =

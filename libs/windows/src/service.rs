@@ -23,8 +23,12 @@ const STOPS_WITHIN: Duration = Duration::from_secs(60);
 static STARTED: Mutex<Option<Started>> = Mutex::new(None);
 
 struct Started {
+    /// Begins the shutdown. It runs in the handler that the service manager calls.
     stop: Box<dyn Fn() + Send>,
+    /// Lets `Service::begin` return. If it is dropped without a message, the process is not a
+    /// service.
     is_running: Sender<()>,
+    /// The handler and the `Service` send on this channel, and `report` receives.
     events: (Sender<Event>, Receiver<Event>),
 }
 
@@ -38,8 +42,11 @@ enum Event {
 /// process for a failure, and can start it again.
 #[derive(Debug)]
 pub struct Service {
+    /// Set by the handler before it calls `stop`. Only then does `drop` report a regular end.
     is_asked: Arc<AtomicBool>,
+    /// Sends `Event::Ended` to `report`.
     events: Sender<Event>,
+    /// The thread that is connected to the service manager. `drop` joins it after a regular end.
     dispatcher: Option<JoinHandle<()>>,
 }
 

@@ -19,7 +19,10 @@ const PIECES_AHEAD: usize = 1;
 
 /// The JavaScript side of an import. Dropping it ends the source; the items pushed so far are inserted.
 pub struct Import {
+    /// Sends chunks to the inserting thread. `None` after `finish`. It is locked for each whole
+    /// operation, and before `outcome`.
     pieces: Mutex<Option<SyncSender<Vec<Incoming>>>>,
+    /// Receives the one result of the inserting thread.
     outcome: Mutex<Receiver<Result<BulkResult>>>,
 }
 

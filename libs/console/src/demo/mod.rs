@@ -73,7 +73,9 @@ fn month(now_us: i64) -> Vec<Entry> {
 /// A clock whose date is set. Waits take real time.
 #[derive(Debug)]
 struct SetClock {
+    /// `create` sets it before each write, and the threads of the database read it.
     wall_us: AtomicI64,
+    /// Gives the monotonic time.
     real: Arc<dyn Clock>,
 }
 

@@ -28,11 +28,16 @@ const BEGUN: &str = "begun";
 /// A place for callers that block. It has a runtime of its own.
 #[derive(Debug)]
 pub struct BlockingBucket {
+    /// The destination of the backup.
     pub(super) place: Place,
+    /// The address of `place`, as text that `Bucket::address` can borrow.
     address: String,
+    /// The options of `place`. An archive that is copied from is opened with them, but with its own
+    /// service and region.
     options: PlaceOptions,
     /// The place of the archive from which it has last copied, and its address.
     source: Mutex<Option<(String, Place)>>,
+    /// Runs the requests while the caller blocks.
     pub(super) runtime: OwnRuntime,
 }
 
@@ -97,6 +102,7 @@ impl BlockingBucket {
         without: &[u32],
         damaged: &BTreeSet<String>,
     ) -> Result<(BackupReport, i64)> {
+        // Find the state to continue: that of an interrupted run, or else the last backup.
         let (place, id) = (&self.place, Hosted(database).status().id.to_string());
         let last = self.runtime.wait(|| newest_of(place, &id))?;
         last.iter().try_for_each(|(_, list)| list.check_kind(place, true))?;
@@ -113,6 +119,7 @@ impl BlockingBucket {
         });
         let is_continued = begun.is_some();
         let base = begun.map(|it| it.direct).or(last.and_then(|(_, list)| list.direct));
+        // Let the engine send the parts that the bucket lacks.
         let note_progress = |direct| {
             let text = to_json(&Begun { number, incarnation, lacks: without.to_vec(), direct })?;
             self.runtime.wait(|| place.put(BEGUN, text))
@@ -134,6 +141,7 @@ impl BlockingBucket {
             Err(error) => return Err(self.give_up(error, is_continued, is_taken_over)),
         };
 
+        // Check that the bucket has each new part with its full size.
         let held: HashMap<String, u64> = self.runtime.wait(|| held_parts(place))?;
         let mut new = objects.iter().filter(|(name, _)| name.starts_with(&prefix));
         if let Some((name, _)) = new.find(|(name, bytes)| held.get(*name) != Some(*bytes)) {
@@ -143,6 +151,8 @@ impl BlockingBucket {
             );
             return Err(Error::new(Code::Unavailable, detail));
         }
+        // Store the list, which completes the backup. Then remove the marks of damage and the saved
+        // progress.
         let list = List {
             format: if has_archived { FORMAT_COPIES } else { FORMAT_DIRECT },
             time_us,
