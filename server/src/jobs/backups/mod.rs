@@ -242,18 +242,21 @@ impl Backups {
             .await;
         self.set_scrubbing(plan, scrubbing);
         let now_us = clock.wall_us();
-        let mut state = self.lock();
-        match self.plan.load_full() {
-            Some(now) if Arc::ptr_eq(&now, plan) => state.note(plan, done, began_us, now_us),
-            // The settings have changed meanwhile, so the state describes another place.
-            _ => done.map(|(report, _)| report),
+        match self.state_of(plan) {
+            Some(mut state) => state.note(plan, done, began_us, now_us),
+            None => done.map(|(report, _)| report),
         }
+    }
+
+    /// Locks the state. Returns `None` if new settings have replaced `plan`, because the state then describes another place.
+    fn state_of(&self, plan: &Arc<Plan>) -> Option<MutexGuard<'_, State>> {
+        let state = self.lock();
+        self.plan.load_full().is_some_and(|current| Arc::ptr_eq(&current, plan)).then_some(state)
     }
 
     /// Stores what was found in the place of `plan`, unless the settings have changed meanwhile.
     fn set_scrubbing(&self, plan: &Arc<Plan>, scrubbing: Scrubbing) {
-        let mut state = self.lock();
-        if self.plan.load_full().is_some_and(|now| Arc::ptr_eq(&now, plan)) {
+        if let Some(mut state) = self.state_of(plan) {
             state.scrubbing = scrubbing;
         }
     }
@@ -299,13 +302,16 @@ impl Backups {
                     scrubbing.note_backups(database).await;
                     self.set_scrubbing(&plan, scrubbing);
                 }
-                let (mut state, (last_us, lacks)) = (self.lock(), newest.unzip());
+                let Some(mut state) = self.state_of(&plan) else { return };
+                let (last_us, lacks) = newest.unzip();
                 state.note_last(&plan, last_us, now_us);
                 state.lacks = lacks.unwrap_or_default();
             }
             Err(error) => {
                 tracing::warn!(%error, "the destination of the backups cannot be read");
-                self.lock().note_failure(&error, now_us);
+                if let Some(mut state) = self.state_of(&plan) {
+                    state.note_failure(&error, now_us);
+                }
                 return;
             }
         }
