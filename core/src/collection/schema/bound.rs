@@ -134,7 +134,7 @@ pub(super) fn is_multiple(number: Number, unit: Number) -> bool {
     match u32::try_from(shift) {
         Ok(shift) => {
             let power = (0..shift).fold(1 % unit.digits, |power, _| power * 10 % unit.digits);
-            (number.digits % unit.digits) * power % unit.digits == 0
+            ((number.digits % unit.digits) * power).is_multiple_of(unit.digits)
         }
         // The shift exceeds the number of digits, so `unit` is greater than `number`.
         Err(_) if shift < -19 => false,
