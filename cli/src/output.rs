@@ -5,8 +5,7 @@
 use std::fmt::Write as _;
 use std::io::{BufWriter, IsTerminal, Stdout, Write};
 
-use blockdb::proof::answer::followed::GAPS;
-use blockdb::{Find, LeftOut, Record};
+use blockdb::{Find, Record, Warning};
 use blockdb_transfer::similar;
 use comfy_table::{ContentArrangement, Table, presets};
 use indicatif::{HumanBytes, ProgressBar, ProgressStyle};
@@ -380,11 +379,25 @@ pub fn note(format: Format, sentence: &str) {
 }
 
 /// Prints what a query has left out, and the sentences about `unknown` fields. They replace the entries with exactly 0 records.
-pub fn note_left_out(left_out: &[LeftOut], unknown: &[String], format: Format) {
-    // `source::moment` has named the gaps, also with a server of an earlier version.
-    let entries = left_out.iter().filter(|it| it.field != GAPS);
-    let entries = entries.filter(|it| unknown.is_empty() || it.count > 0 || !it.is_exact);
-    entries.map(|it| &it.message).chain(unknown).for_each(|sentence| note(format, sentence));
+pub fn note_left_out(left_out: &[Warning], unknown: &[String], format: Format) {
+    let is_shown = |it: &&Warning| unknown.is_empty() || it.count > 0 || !it.is_exact;
+    warn(format, left_out.iter().filter(is_shown));
+    unknown.iter().for_each(|sentence| note(format, sentence));
+}
+
+/// Prints warnings of the engine as notes. In JSON, the field `warning` has their codes and fields.
+pub fn warn<'w>(format: Format, warnings: impl IntoIterator<Item = &'w Warning>) {
+    for warning in warnings {
+        match format {
+            // A note that cannot be printed must not stop the command.
+            Format::Json => drop(writeln!(
+                std::io::stderr(),
+                "{}",
+                serde_json::json!({ "note": warning.message, "warning": warning })
+            )),
+            Format::Table => note(format, &warning.message),
+        }
+    }
 }
 
 /// Prints the notes about the types in a query.

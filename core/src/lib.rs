@@ -107,7 +107,7 @@ pub use api::{
 pub use api::{ConnectOptions, Reads};
 pub use collection::CollectionOptions;
 pub use collection::descriptor::Tombstone;
-pub use collection::query::{Aggregate, Aggregation, LeftOut, Period, Tally};
+pub use collection::query::{Aggregate, Aggregation, LeftOut, Period, Tally, Warning};
 pub use database::archive::ArchiveInfo;
 pub use database::archive::unused::{ArchiveOptions, ArchiveReport, UnusedObjects};
 pub use database::backup::BackupReport;

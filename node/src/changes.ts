@@ -37,6 +37,8 @@ export interface FieldChange {
   revision: number
   timestamp: Timestamp
   actor: string | null
+  /** Set if a migration of a followed table has changed it. It then has no actor. */
+  migrated?: true
 }
 
 /** @internal */

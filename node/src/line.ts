@@ -141,10 +141,11 @@ export function contentOf(answer: Buffer, length = answer.length): Reader {
     return new Reader(answer, 1, answer.readUInt32BE(length - 4))
   }
   if (answer[0] === 3) {
-    // Warnings about the values that a query has left out precede the response.
+    // The warnings of a read precede the response.
     const end = 5 + answer.readUInt32BE(1)
     const entries = JSON.parse(answer.toString('utf8', 5, end)) as { message: string }[]
-    for (const { message } of entries) process.emitWarning(message, 'QueryWarning')
+    for (const entry of entries)
+      process.emitWarning(Object.assign(new Error(), entry, { name: 'QueryWarning' }))
     return contentOf(answer.subarray(end, length))
   }
   const told = JSON.parse(answer.toString('utf8', 1, length)) as BlockDBError

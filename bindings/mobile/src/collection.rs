@@ -91,6 +91,7 @@ impl NativeDatabase {
     ) -> Result<Option<NativeRecord>> {
         let revision = revision.map(|revision| natural("revision", revision)).transpose()?;
         let as_of = place(as_of.as_deref())?;
+        crate::warning::report(self.0.collection(collection).warnings_at(as_of)?);
         let found = self.0.collection(collection).get_given(key, revision, as_of)?;
         Ok(found.map(NativeRecord::from))
     }
@@ -116,6 +117,7 @@ impl NativeDatabase {
     pub fn scan(&self, collection: &str, range: NativeRange) -> Result<NativePage> {
         let as_of = place(range.as_of.as_deref())?;
         let (range, limit) = range.read()?;
+        crate::warning::report(self.0.collection(collection).warnings_at(as_of)?);
         let scan = self.0.collection(collection).scan_range(range).as_of(as_of);
         NativePage::of_records(limit.map_or(scan.clone(), |limit| scan.limit(limit)).iter()?)
     }

@@ -20,6 +20,7 @@ impl NativeDatabase {
         let (after, until) = (place(after.as_deref())?, place(until.as_deref())?);
         let limit = limit.map(|limit| natural("limit", limit)).transpose()?;
         let collection = self.0.collection(collection);
+        crate::warning::report(collection.warnings_between(after, until)?);
         let changes = match key {
             Some(key) => collection.diff_key(&key, after, until)?,
             None => collection.diff(after, until)?,

@@ -31,6 +31,11 @@ pub fn warn(message: String) {
     }
 }
 
+/// Passes the warnings about the coverage of a history to the app.
+pub fn report(warnings: Vec<blockdb::Warning>) {
+    warnings.into_iter().for_each(|it| warn(it.message));
+}
+
 /// A collection during a verified read. It reports what the read has not proven, at the latest when it is dropped.
 pub struct Verified(pub Collection);
 
@@ -74,7 +79,8 @@ impl Drop for Warnings {
             if reported.len() >= FIELDS_MAX {
                 reported.clear();
             }
-            if reported.insert(entry.field) {
+            if entry.field == blockdb::proof::answer::followed::GAPS || reported.insert(entry.field)
+            {
                 drop(reported);
                 warn(entry.message);
             }

@@ -149,6 +149,13 @@ impl Collection {
         as_of: Option<&Bound<'_, PyAny>>,
     ) -> Given {
         let as_of = place("as_of", as_of)?;
+        if as_of != blockdb::LogBound::Open {
+            return self.call(py, None, move |collection| {
+                let warnings = collection.warnings_at(as_of)?;
+                let found = collection.get_given(&key.0, revision.0, as_of)?;
+                Ok(Warned(found.map(|record| collection.model.record(record)), warnings.into()))
+            });
+        }
         let handle = self.0.get().or_raise(py)?;
         if handle.home.reads_in_place() {
             // This is the most frequent call, so it borrows the handle.
@@ -203,11 +210,20 @@ impl Collection {
         ));
         let scan = scan.as_of(as_of);
         let (style, model) = (handle.home.style, &handle.model);
-        let answer = Answer::of_records(style, model, move |first| match least(limit.0, first) {
-            Some(limit) => scan.clone().limit(limit).iter(),
-            None => scan.iter(),
+        let tally = Tally::default();
+        let warnings = tally.clone();
+        let collection = handle.collection.clone();
+        let answer = Answer::of_records(style, model, move |first| {
+            warnings.add(collection.warnings_at(as_of)?);
+            match least(limit.0, first) {
+                Some(limit) => scan.clone().limit(limit).iter(),
+                None => scan.iter(),
+            }
         });
-        Ok(answer.limited_to(limit.0).of_collection(&handle.collection, Vec::new()))
+        Ok(answer
+            .warning_of(tally)
+            .limited_to(limit.0)
+            .of_collection(&handle.collection, Vec::new()))
     }
 
     #[allow(clippy::too_many_arguments, reason = "one per Python argument")]

@@ -8,6 +8,7 @@ use crate::argument::{Arg, Key, place};
 use crate::collection::Collection;
 use crate::value;
 use crate::wait::Given;
+use crate::warning::Warned;
 
 /// `Collection.diff`
 #[pyfunction]
@@ -22,6 +23,7 @@ pub fn diff(
     let (after, until) = (place("after", after)?, place("until", until)?);
     of.call(py, None, move |collection| {
         blocking(|| {
+            let warnings = collection.warnings_between(after, until)?;
             let changes = match &key.0 {
                 Some(key) => collection.diff_key(key, after, until)?,
                 None => collection.diff(after, until)?,
@@ -30,6 +32,7 @@ pub fn diff(
             changes
                 .map(|change| Document::from_serialize(&change?).map(value::Dict))
                 .collect::<blockdb::Result<Vec<_>>>()
+                .map(|changes| Warned(changes, warnings.into()))
         })
     })
 }

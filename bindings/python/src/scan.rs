@@ -48,6 +48,11 @@ impl Answer {
         Answer { is_embedded: Some(is_embedded), tally, ..self }
     }
 
+    /// Emits the entries of `tally` as warnings.
+    pub fn warning_of(self, tally: Tally) -> Self {
+        Answer { tally, ..self }
+    }
+
     /// Names the limit of the query. If it is small, the first page has room for one more record, and so finds the end.
     pub fn limited_to(self, limit: Option<u64>) -> Self {
         Answer { limit, ..self }

@@ -1,4 +1,4 @@
-//! Warnings about the values that a query has left out.
+//! Emits the warnings of reads.
 
 use blockdb::Tally;
 use pyo3::IntoPyObjectExt;
@@ -17,7 +17,15 @@ impl<'py, T: IntoPyObject<'py>> IntoPyObject<'py> for Warned<T> {
         static WARN: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
         for entry in self.1.take() {
             let warn = WARN.import(py, "blockdb.left_out", "warn")?;
-            warn.call1((entry.message, entry.field, entry.count, entry.is_exact))?;
+            warn.call1((
+                entry.message,
+                entry.field,
+                entry.count,
+                entry.is_exact,
+                entry.code,
+                entry.since,
+                entry.until,
+            ))?;
         }
         self.0.into_bound_py_any(py)
     }

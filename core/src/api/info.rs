@@ -230,6 +230,11 @@ pub struct SettingsInfo {
 }
 
 impl SettingsInfo {
+    /// Whether its revisions have the form and the times of a table of PostgreSQL.
+    pub fn is_followed(&self) -> bool {
+        self.ended_field.as_deref() == Some(crate::proof::answer::followed::ENDED)
+    }
+
     /// How the collection reads the times of its events, for [`Filter::with_event_time`](crate::collection::query::Filter).
     pub fn event_time(&self) -> crate::Result<Option<std::sync::Arc<EventTime>>> {
         EventTime::of_settings([&self.time_field, &self.time_format, &self.time_zone])

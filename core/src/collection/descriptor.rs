@@ -108,6 +108,8 @@ pub struct Descriptor {
     pub recovered_from: Option<u64>,
     /// What imports of files have remembered.
     pub import_profile: Option<ImportProfile>,
+    /// The journal of the follower that owns it (`owner.rs`). A journal names itself.
+    pub journal: Option<String>,
 }
 
 /// A legal hold: records that nobody may erase until it is released. Without keys and filter, it covers all records.
@@ -248,6 +250,7 @@ impl Descriptor {
             object.insert("import_profile", profile.text.as_str());
             object.insert("import_secret", profile.secret.as_str());
         }
+        object.extend(self.journal.as_deref().map(|name| ("journal", name)));
         if let Some(seq) = self.postponed_seq {
             object.insert("postponed_erasure", Value::Int(seq as i64));
         }
@@ -321,6 +324,7 @@ impl Descriptor {
             postponed_seq: Some(number(&object, "postponed_erasure")?).filter(|seq| *seq > 0),
             recovered_seq: Some(number(&object, "recovered")?).filter(|seq| *seq > 0),
             recovered_from: Some(number(&object, "recovered_from")?).filter(|it| *it > 0),
+            journal: optional("journal"),
             import_profile: (optional("import_profile").zip(optional("import_secret")))
                 .map(|(text, secret)| ImportProfile { text, secret }),
         })

@@ -17,6 +17,7 @@ pub mod descriptor;
 pub mod id;
 pub mod index;
 pub mod name;
+pub mod owner;
 pub mod query;
 pub mod render;
 pub mod schema;

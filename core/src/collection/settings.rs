@@ -88,14 +88,9 @@ impl Settings {
         EventTime::of_settings(self.time_settings())
     }
 
-    /// Whether the collection follows a table of PostgreSQL.
+    /// Whether its revisions have the form and the times of a table of PostgreSQL. A copy of such a collection has them too.
     pub fn is_followed(&self) -> bool {
-        Self::marks_followed(self.ended_field.as_deref())
-    }
-
-    /// Whether this `ended_field` is the one that a follower sets.
-    pub(crate) fn marks_followed(ended_field: Option<&str>) -> bool {
-        ended_field == Some(crate::proof::answer::followed::ENDED)
+        self.ended_field.as_deref() == Some(crate::proof::answer::followed::ENDED)
     }
 
     /// Whether records would expire earlier with `retain_max_days` set to `days`.

@@ -86,6 +86,7 @@ impl Database {
             recovered_seq: None,
             recovered_from: None,
             import_profile: None,
+            journal: None,
         };
         let genesis = descriptor.genesis_body(self.shard.env.root_id)?;
         act.record(&descriptor, Some((LeafKind::Genesis, &genesis)))?;
@@ -185,6 +186,7 @@ impl Database {
         {
             return self.purge_dropped(name, actor)?.ok_or(missing);
         }
+        self.refuse_needed_journal(name)?;
         // Writers and other operations must not wait for the archive. If it is away, the last blocks are not signed now.
         match fetch_signed_leaves(self.shard.snapshot().by_name(name)?) {
             Err(error) if error.code() == Code::Unavailable => {}

@@ -23,6 +23,7 @@ mod declaration;
 pub mod encrypt;
 pub mod erasure;
 pub(crate) mod folder_lock;
+mod followed;
 mod groups;
 pub mod guests;
 pub mod leader;

@@ -12,6 +12,7 @@ use crate::database::backup::BackupReport;
 use crate::database::backup::direct::{Attempt, Sent};
 use crate::database::backup::keep::Keep;
 use crate::database::proofs::timestamps::KeptStamp;
+use crate::document::Document;
 use crate::error::Result;
 use crate::shard::commit::entry::Actor;
 use crate::shard::placement::carried::CarriedLeaf;
@@ -48,6 +49,9 @@ pub trait OtherGroups: Debug + Send + Sync {
 
     /// Returns some leaves of the collection `id` of a further group. Empty if no such group has the leaf `first_seq`.
     fn leaves(&self, id: CollectionId, first_seq: u64) -> Result<Vec<CarriedLeaf>>;
+
+    /// Returns the newest document of a key, from the leader of its group.
+    fn document(&self, collection: &str, key: &str) -> Result<Option<Document>>;
 
     /// Purges the dropped collections with this name in all groups. Returns the last one of each group.
     fn purge_dropped(&self, name: &str, actor: &Actor) -> Result<Vec<Tombstone>>;

@@ -369,6 +369,7 @@ fn system_descriptor(database_id: CollectionId, part: Option<PartOf>) -> Descrip
         recovered_seq: None,
         recovered_from: None,
         import_profile: None,
+        journal: None,
     }
 }
 

@@ -12,7 +12,8 @@ use crate::shard::Shard;
 /// A handle of one group, without its locks, keys and threads.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Scope<'a> {
-    shard: &'a Arc<Shard>,
+    /// The log of this group.
+    pub shard: &'a Arc<Shard>,
     closed: &'a AtomicBool,
     is_full: bool,
     /// The other groups, if this is group 0.

@@ -62,6 +62,7 @@ pub mod backups {
 pub mod collections {
     pub use crate::collection::descriptor::{HOLDS, Hold, ImportProfile};
     pub use crate::collection::name::{is_reserved, validate_name};
+    pub use crate::collection::owner::accepts_all;
     pub use crate::collection::query::network::Network;
     pub use crate::collection::query::words::{Phrase, QUOTES, WORDS};
     pub use crate::collection::query::{

@@ -60,6 +60,8 @@ pub struct Index {
     pub building: Mutex<()>,
     /// Its map, if it is provable. New records must fit into it.
     pub map: ArcSwapOption<Definition>,
+    /// Whether it also takes a document whose values exceed its limits, because no row may stop a follower.
+    pub accepts_all: AtomicBool,
     /// Whether the array marker was found.
     arrays_seen: AtomicBool,
     /// Number of queries that used the index since the database was opened.
@@ -96,6 +98,7 @@ impl Index {
             outdated: AtomicBool::new(false),
             building: Mutex::new(()),
             map: ArcSwapOption::empty(),
+            accepts_all: AtomicBool::new(false),
             arrays_seen: AtomicBool::new(false),
             uses: AtomicU64::new(0),
         })
@@ -133,9 +136,17 @@ impl Index {
     }
 
     /// Returns the index keys of a document. There are none if the index is sparse and the document has none of its
-    /// fields.
-    fn keys(&self, object: &Object, actor: Option<&str>) -> Result<IndexKeys> {
-        let mut keys = self.fields.keys_by(object, actor)?;
+    /// fields. With `accepts_all`, a document that does not fit gets [`OVERFLOW_KEY`].
+    fn keys(&self, object: &Object, actor: Option<&str>, accepts_all: bool) -> Result<IndexKeys> {
+        let mut keys = match self.fields.keys_by(object, actor) {
+            Err(_) if accepts_all && !self.unique => IndexKeys {
+                keys: vec![OVERFLOW_KEY.to_vec()],
+                from_array: true,
+                from_elements: true,
+                all_missing: false,
+            },
+            keys => keys?,
+        };
         if self.sparse {
             self.fields.omit_missing(&mut keys);
         }
@@ -184,8 +195,7 @@ impl Index {
 
     /// Whether a record below `end_seq` has more values than the index can take.
     pub fn has_overflow(&self, end_seq: u64) -> Result<bool> {
-        let can_overflow = self.fields.is_nested() || self.fields.words().is_some();
-        Ok(can_overflow && self.tables.load().newest(OVERFLOW_KEY, end_seq)?.is_some())
+        Ok(self.tables.load().newest(OVERFLOW_KEY, end_seq)?.is_some())
     }
 
     /// Returns the sequence number of another record whose newest revision has the values `key`, if the index contains
@@ -255,7 +265,9 @@ pub fn record_keys(
     let object = document.fields_named(|name| indexes.iter().any(|it| it.fields.reads(name)))?;
     let mut keys = Vec::with_capacity(indexes.len());
     for index in indexes {
-        let found = index.keys(&object, actor).map_err(|error| of_index(&index.name, error))?;
+        let found = index
+            .keys(&object, actor, index.accepts_all.load(Ordering::Acquire))
+            .map_err(|error| of_index(&index.name, error))?;
         keys.push((index.id, found));
     }
     Ok(keys)
@@ -296,7 +308,7 @@ pub fn check_provable(
 /// Adds the record at `seq` to the memtables of its indexes while the database is opened or repaired. Each index has a
 /// first sequence number, and older records are skipped.
 ///
-/// If an index rejects the record, the record is left out without an error. Either the write was rejected as well, or a
+/// If a unique index rejects the record, the record is left out without an error. Either the write was rejected as well, or a
 /// later log entry removes the index, or the index builder finds the record and reports it.
 pub fn enter_recovered(
     indexes: &[(Arc<Index>, Arc<MemTable>, u64)],
@@ -310,7 +322,7 @@ pub fn enter_recovered(
             Some(object) => object,
             none => none.insert(Document::from_trusted(body.clone()).try_to_object()?),
         };
-        if let Ok(keys) = index.keys(object, actor) {
+        if let Ok(keys) = index.keys(object, actor, true) {
             Index::insert(memtable, &keys, seq);
         }
     }

@@ -15,6 +15,14 @@ use crate::transaction::locks::Owner;
 use crate::transaction::session::{Inner, Session, TransactionState};
 
 impl Session {
+    /// Notes the journals whose positions the transaction revises in any group, so that it may write to their collections.
+    pub fn note_journals(&self, journals: &[String]) -> Result<()> {
+        self.run(|inner| {
+            inner.journals = journals.to_vec();
+            Ok(())
+        })
+    }
+
     /// Waits until no other transaction has read a range that the writes would change, and keeps later ones waiting. The
     /// transaction must make no further reads or writes.
     pub fn check_branch(&self) -> Result<()> {

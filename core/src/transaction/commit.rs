@@ -16,6 +16,7 @@ use crate::host::bugs::bug;
 use crate::host::suspension;
 use crate::host::sync::RwLockReadGuard;
 use crate::ledger::Slot;
+use crate::proof::answer::followed::POSITION_KEY;
 use crate::shard::commit::committer::{Committed, Work};
 use crate::shard::commit::entry::{BatchBuilder, Proposal};
 use crate::shard::commit::requests::Mark;
@@ -160,6 +161,10 @@ impl Session {
         self.check_places(inner, &state)?;
         for part in inner.parts.iter() {
             let view = state.view_of(&part.collection, &part.name)?;
+            view.descriptor.check_writer(|journal| {
+                let revises = |it: &Part| it.name == journal && it.newest(POSITION_KEY).is_some();
+                inner.parts.iter().any(revises) || inner.journals.iter().any(|it| it == journal)
+            })?;
             if !view.descriptor.settings.revisions && part.has_further_revisions() {
                 return Err(no_revisions(&part.name));
             }

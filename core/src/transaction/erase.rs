@@ -10,6 +10,7 @@ use crate::host::sync::RwLockReadGuard;
 use crate::host::{offline, suspension};
 use crate::ledger::Slot;
 use crate::limits::{BATCH_RECORDS_MAX, LOCK_WAIT_MS_MAX};
+use crate::proof::answer::followed::GAPS_KEY;
 use crate::proof::{Erasure, LeafKind, Positions};
 use crate::shard::Shard;
 use crate::shard::commit::acts::add_own_leaf;
@@ -205,6 +206,17 @@ fn find(
     retention: &Retention<'_>,
 ) -> Result<(Erasure, u64)> {
     let (collection, name) = (&view.collection, &view.descriptor.name);
+    if view.descriptor.is_journal() {
+        let detail = format!(
+            "{name} is the journal of a follower: it shows what the history covers, and cannot be erased"
+        );
+        return Err(Error::new(Code::PreconditionFailed, detail));
+    }
+    if view.descriptor.settings.is_followed() && keys.contains(&GAPS_KEY) {
+        let detail =
+            format!("{GAPS_KEY} lists the gaps of {name} for its proofs, and cannot be erased");
+        return Err(Error::new(Code::PreconditionFailed, detail));
+    }
     collection.check_keys()?;
     let erasures = collection.erasures.load_full();
     let (mut erased, mut newest_erased, mut retained) = (Vec::new(), 0, 0);

@@ -4,7 +4,9 @@ use blockdb::api::operation::answers::{AnswerPiece, ProveFind};
 use blockdb::proof::answer::{Head, Pieces};
 use blockdb::proof::period::{self, Period, PeriodVerdict, check_period};
 use blockdb::proof::{ConsistencyProof, VerifierKeys};
-use blockdb::{AnswerOptions, Code, Collection, Db, Document, Error, Record, Result, check_answer};
+use blockdb::{
+    AnswerOptions, Code, Collection, Db, Document, Error, Object, Record, Result, check_answer,
+};
 
 use crate::collecting::{RECEIPTS_BYTES_MAX, Selection, check_bytes, too_large};
 use crate::reader::file::RECORDS_MAX;
@@ -86,7 +88,10 @@ pub(crate) fn ask(
         return Ok(Err(Unanswered::invalid(detail)));
     }
     let filter = Document::from_value(&selection.filter)?;
-    let is_period = period::times_of(&filter).is_some();
+    let is_of_source = period::source_times_of(&filter).is_some()
+        && selection.as_of_seq.is_none()
+        && db.collection(name).describe()?.settings.is_followed();
+    let is_period = is_of_source || period::times_of(&filter).is_some();
     // A period has all its revisions. Where there can be none, the file keeps the form that earlier checkers expect.
     let history =
         selection.all_revisions || is_period && db.collection(name).describe()?.settings.revisions;
@@ -136,7 +141,7 @@ pub(crate) fn ask(
         ..AnswerOptions::default()
     };
     let answered = match request.period {
-        true => of_period(&db.collection(name), selection, &bytes, keys, expected)?,
+        true => of_period(&db.collection(name), &bytes, keys, expected)?,
         false => of_answer(&bytes, keys, expected)?,
     };
     Ok(match answered.records.len() {
@@ -167,14 +172,18 @@ fn of_answer(bytes: &[u8], keys: &VerifierKeys, expected: AnswerOptions<'_>) -> 
 /// The proof names the records of the period, and a search in all revisions reads them.
 fn of_period(
     collection: &Collection,
-    selection: &Selection,
     bytes: &[u8],
     keys: &VerifierKeys,
     expected: AnswerOptions<'_>,
 ) -> Result<Answered> {
     let PeriodVerdict { period: proven, checkpoint, .. } = check_period(bytes, keys, expected)?;
-    let all =
-        Selection { filter: selection.filter.clone(), all_revisions: true, ..Selection::default() };
+    let seqs =
+        Object::from_iter([("$gte", proven.seqs.start as i64), ("$lt", proven.seqs.end as i64)]);
+    let all = Selection {
+        filter: Object::from_iter([("$seq", seqs)]),
+        all_revisions: true,
+        ..Selection::default()
+    };
     let (mut records, mut size) = (Vec::new(), 0);
     for record in all.find(collection)?.iter()? {
         let record = record?;

@@ -4,7 +4,6 @@
 use std::collections::{BTreeSet, HashMap};
 
 use blockdb::api::witnessed::Recipient;
-use blockdb::proof::answer::followed::{GAPS_KEY, committed};
 use blockdb::proof::period::Period;
 use blockdb::proof::timestamp::is_timestamp;
 use blockdb::proof::{
@@ -90,8 +89,6 @@ pub struct Evidence {
     pub lacks_witnesses: bool,
     /// The names of the witnesses whose signatures are in each proof of the file. Only a reader with their keys verifies them.
     pub witnesses: BTreeSet<String>,
-    /// The positions of the records that name no commit of PostgreSQL. In a followed collection, another program has written them.
-    pub without_commit: Vec<u64>,
     /// What it proves, if it has all records of a period.
     pub period: Option<Period>,
 }
@@ -181,13 +178,9 @@ pub(crate) fn complete(
     let check_one = |receipt: &[u8], options: CheckOptions<'_>| check_with(receipt, &keys, options);
     let included = answer.as_deref().ok();
     let findings = examine(&receipts, included, &keys, CheckOptions::default(), check_one)?;
-    let mut without_commit = Vec::new();
     for (found, proven) in records.iter().zip(&findings.records) {
         if found.seq != proven.record.seq || found.document != proven.record.document {
             return Err(removed(found));
-        }
-        if found.key != GAPS_KEY && committed(&found.document)?.is_none() {
-            without_commit.push(found.seq);
         }
     }
     let html = evidence_page(&selection.remarks(key_lines, now)?, included, &receipts);
@@ -200,7 +193,6 @@ pub(crate) fn complete(
         is_stale,
         lacks_witnesses: made.lacks_witnesses,
         witnesses,
-        without_commit,
     })
 }
 

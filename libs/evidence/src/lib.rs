@@ -38,6 +38,7 @@
 //! ```
 
 mod answering;
+mod changes;
 mod checking;
 mod collecting;
 mod connecting;
@@ -52,6 +53,7 @@ use blockdb::hosting::text;
 use blockdb::{error, proof};
 
 pub use answering::Unanswered;
+pub use changes::with_before;
 pub use checking::{CheckedEvidence, Expectation, assess, check, expectation};
 pub use collecting::{Evidence, RECEIPTS_BYTES_MAX, Selection, collect, collect_for};
 pub use period::{CheckedPeriod, PeriodReader, PeriodWriter};

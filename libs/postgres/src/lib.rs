@@ -10,7 +10,6 @@
 //! | `source` | PostgreSQL's settings, tables, publication, slot and snapshots |
 //! | `history` | keys and documents of rows, and the journal with the position |
 //! | `follow`, `compare` | the two operations |
-//! | `origin` | the gaps of the source, for readers |
 //!
 //! ```no_run
 //! use std::sync::atomic::AtomicBool;
@@ -24,10 +23,10 @@
 
 pub mod client;
 mod compare;
+mod exclusion;
 mod follow;
 mod history;
 mod lsn;
-mod origin;
 mod pgoutput;
 mod progress;
 mod settings;
@@ -37,6 +36,5 @@ pub mod values;
 
 pub use compare::{Comparison, Difference, DifferenceKind, compare};
 pub use follow::{Removed, check, follow, followed_tables, remove};
-pub use origin::Origin;
 pub use progress::{Phase, Progress, Status, Weight};
 pub use settings::{Settings, split_names};

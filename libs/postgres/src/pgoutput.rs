@@ -1,12 +1,18 @@
 //! The messages of logical replication, and those of the plugin `pgoutput` in version 1 inside of them. PostgreSQL's manual
 //! specifies them in "Streaming Replication Protocol" and "Logical Replication Message Formats".
 
+use std::borrow::Cow;
+
 use blockdb::{Code, Error, Result};
 
+use crate::client::charset::Charset;
 use crate::lsn::Lsn;
 
 /// PostgreSQL counts microseconds from the year 2000.
 const EPOCH_US: i64 = 946_684_800_000_000;
+
+/// The tag, two positions and a time.
+const DATA_HEAD_BYTES: usize = 25;
 
 /// A message of the server's replication stream.
 pub(crate) enum Frame<'a> {
@@ -78,6 +84,16 @@ pub(crate) enum Cell<'a> {
 }
 
 impl<'a> Frame<'a> {
+    /// The bytes of a frame, with its texts converted from `charset`.
+    pub fn in_utf8(bytes: &'a [u8], charset: Option<Charset>) -> Result<Cow<'a, [u8]>> {
+        match bytes.split_at_checked(DATA_HEAD_BYTES) {
+            Some((head @ [b'w', ..], message)) if charset.is_some() => {
+                Ok([head, &Message::in_utf8(message, charset)?].concat().into())
+            }
+            _ => Ok(bytes.into()),
+        }
+    }
+
     pub fn decode(bytes: &'a [u8]) -> Result<Self> {
         let mut input = Input(bytes);
         match input.byte()? {
@@ -96,6 +112,54 @@ impl<'a> Frame<'a> {
 }
 
 impl<'a> Message<'a> {
+    /// The bytes of a message, with its texts converted from `charset`.
+    pub fn in_utf8(bytes: &'a [u8], charset: Option<Charset>) -> Result<Cow<'a, [u8]>> {
+        let Some(charset) = charset else { return Ok(bytes.into()) };
+        let mut input = Input(bytes);
+        let mut out = Vec::with_capacity(bytes.len());
+        let name = |text: &[u8]| [&charset.decode(text)[..], &[0]].concat();
+        let counted = |text: &[u8]| [&(text.len() as u32).to_be_bytes(), text].concat();
+        match bytes.first() {
+            Some(b'R') => {
+                // The tag and the OID, the schema and the table, then the identity and the number of columns.
+                out.extend(input.take(5)?);
+                out.extend(name(input.text()?));
+                out.extend(name(input.text()?));
+                out.extend(input.take(3)?);
+                while !input.0.is_empty() {
+                    out.push(input.byte()?);
+                    out.extend(name(input.text()?));
+                    out.extend(input.take(8)?);
+                }
+            }
+            Some(b'I' | b'U' | b'D') => {
+                out.extend(input.take(5)?);
+                while !input.0.is_empty() {
+                    let tag = input.byte()?;
+                    out.push(tag);
+                    match tag {
+                        b'K' | b'O' | b'N' => out.extend(input.take(2)?),
+                        b't' => out.extend(counted(&charset.decode(input.counted()?))),
+                        _ => {}
+                    }
+                }
+            }
+            Some(b'M') => {
+                out.extend(input.take(10)?);
+                out.extend(name(input.text()?));
+                // An application can also pass UTF-8 as bytes.
+                let content = input.counted()?;
+                out.extend(counted(&if str::from_utf8(content).is_ok() {
+                    content.into()
+                } else {
+                    charset.decode(content)
+                }));
+            }
+            _ => return Ok(bytes.into()),
+        }
+        Ok(out.into())
+    }
+
     pub fn decode(bytes: &'a [u8]) -> Result<Self> {
         let mut input = Input(bytes);
         Ok(match input.byte()? {

@@ -7,6 +7,7 @@ use blockdb::{Error, Result};
 use ring::digest::{SHA256, digest};
 
 use crate::client::Address;
+use crate::exclusion::{Exclusion, matches};
 
 /// PostgreSQL's limit for the names of slots and publications.
 const NAME_BYTES_MAX: usize = 63;
@@ -20,6 +21,7 @@ pub struct Settings {
     /// the present and future tables of a schema.
     pub tables: Vec<String>,
     /// Columns that are never stored, as `table.column`. `table.*` leaves a table of a schema out. They stay excluded in later runs.
+    /// They need not exist yet, and `*` in a name stands for any text.
     pub exclude: Vec<String>,
     /// Name of the replication slot and of the publication. The default is `blockdb_` and the name of the database.
     pub name: Option<String>,
@@ -79,24 +81,30 @@ impl Settings {
         }
         for text in &self.exclude {
             let mut words = identifiers(text).unwrap_or_default();
-            let (Some(column), Some(table)) = (words.pop(), TableName::of(words)) else {
+            let has_schema = words.len() > 2;
+            let (Some(column), Some(mut table)) = (words.pop(), TableName::of(words)) else {
                 return Err(Error::invalid(format!(
                     "invalid excluded column {text:?}; write it as table.column"
                 )));
             };
-            if !listing.has(&table) {
+            let is_wide = table.table.contains('*');
+            if is_wide && !has_schema {
+                "*".clone_into(&mut table.schema);
+            }
+            let exclusion = Exclusion { table, column: (!is_pattern(text)).then_some(column) };
+            let table = &exclusion.table;
+            let is_named = listing.names.iter().any(|name| exclusion.concerns(name));
+            if !is_named && !listing.schemas.iter().any(|schema| matches(&table.schema, schema)) {
                 return Err(Error::invalid(format!(
                     "the excluded column {text} belongs to {table}, which is not followed; correct the name"
                 )));
-            } else if !is_pattern(text) {
-                listing.columns.push((table, column));
-            } else if listing.names.contains(&table) {
+            }
+            if is_named && !is_wide && exclusion.column.is_none() {
                 return Err(Error::invalid(format!(
                     "the table {table} is both named and excluded; remove one of them"
                 )));
-            } else {
-                listing.skipped.push(table);
             }
+            listing.exclusions.insert(exclusion);
         }
         Ok(listing)
     }
@@ -107,10 +115,7 @@ impl Settings {
 pub(crate) struct Listing {
     pub names: Vec<TableName>,
     pub schemas: Vec<String>,
-    /// Tables of the schemas that are left out.
-    pub skipped: Vec<TableName>,
-    /// The excluded columns with their tables.
-    pub columns: Vec<(TableName, String)>,
+    pub exclusions: BTreeSet<Exclusion>,
 }
 
 impl Listing {
@@ -171,7 +176,7 @@ impl TableName {
     }
 
     /// The name of its collection. Characters that a collection's name cannot have become `_`. Names in other scripts
-    /// would then differ only in their lengths, so they end with a hash.
+    /// would then differ only in their lengths, so they end with a hash. A name that cannot begin as it does gets a word before it.
     pub fn collection(&self, prefix: &str) -> String {
         let name = match self.schema.as_str() {
             "public" => self.table.clone(),
@@ -180,7 +185,12 @@ impl TableName {
         let is_allowed = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
         let plain: String = name.chars().map(|c| if is_allowed(c) { c } else { '_' }).collect();
         if name.is_ascii() {
-            return format!("{prefix}{plain}");
+            let name = format!("{prefix}{plain}");
+            return match self.schema.as_str() {
+                _ if blockdb::hosting::collections::validate_name(&name).is_ok() => name,
+                "public" => format!("{prefix}public.{plain}"),
+                _ => format!("{prefix}schema.{plain}"),
+            };
         }
         let rest = plain.trim_matches(|c: char| !c.is_ascii_alphanumeric());
         let hash = hex(&digest(&SHA256, name.as_bytes()).as_ref()[..4]);

@@ -55,7 +55,7 @@ pub struct Records {
     /// Only in a response of `History` with `in_parts`. Absent in the last part.
     #[prost(string, optional, tag = "2")]
     pub next_cursor: ::core::option::Option<::prost::alloc::string::String>,
-    /// Only in the last message of `Find` with `count_left_out`. This message has no records.
+    /// Only in the last message of `Find` with `count_left_out`, or of `Scan` with `as_of`. This message has no records.
     #[prost(message, repeated, tag = "3")]
     pub left_out: ::prost::alloc::vec::Vec<LeftOut>,
     /// The state that `Scan`, `Find` or `Changes` reads. Only in the second message, and not in a transaction. If the stream
@@ -66,7 +66,7 @@ pub struct Records {
     #[prost(bool, tag = "5")]
     pub has_skipped: bool,
 }
-/// The records in which a query could not compare or sort the value of one field.
+/// A warning: why a result can differ from what the caller expects.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LeftOut {
     #[prost(string, tag = "1")]
@@ -79,6 +79,14 @@ pub struct LeftOut {
     /// A sentence with one of the values, and advice.
     #[prost(string, tag = "4")]
     pub message: ::prost::alloc::string::String,
+    /// The kind, such as `unfit_values` or `gap`. Empty from a server of an earlier version.
+    #[prost(string, tag = "5")]
+    pub code: ::prost::alloc::string::String,
+    /// The period that the history of a followed table does not cover, in RFC 3339.
+    #[prost(string, optional, tag = "6")]
+    pub since: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "7")]
+    pub until: ::core::option::Option<::prost::alloc::string::String>,
 }
 /// Identifies a write, so that a client that got no response can repeat it. A repeated write has no second effect, and
 /// returns the first result. The server stores the last result of each lane for an hour. A write in an open
@@ -426,11 +434,14 @@ pub struct GetRequest {
     #[prost(message, optional, tag = "6")]
     pub as_of: ::core::option::Option<Place>,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct GetResponse {
     /// Absent if the key or the revision does not exist.
     #[prost(message, optional, tag = "1")]
     pub record: ::core::option::Option<Record>,
+    /// What the history of a followed table does not cover at `as_of`.
+    #[prost(message, repeated, tag = "2")]
+    pub left_out: ::prost::alloc::vec::Vec<LeftOut>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct GetEachRequest {
@@ -445,7 +456,7 @@ pub struct GetEachResponse {
     #[prost(message, repeated, tag = "1")]
     pub results: ::prost::alloc::vec::Vec<GetEachResult>,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct GetEachResult {
     /// Absent if the read failed, or if the others returned too much data. `Get` returns the error or the record.
     #[prost(message, optional, tag = "1")]
@@ -693,14 +704,14 @@ pub struct TransactResponse {
     #[prost(message, repeated, tag = "3")]
     pub results: ::prost::alloc::vec::Vec<OperationResult>,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct OperationResult {
     #[prost(oneof = "operation_result::Result", tags = "1, 2")]
     pub result: ::core::option::Option<operation_result::Result>,
 }
 /// Nested message and enum types in `OperationResult`.
 pub mod operation_result {
-    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
     pub enum Result {
         /// The result of `insert` and `put`.
         #[prost(message, tag = "1")]

@@ -1,28 +1,48 @@
-"""The warning about values that a query could not compare, sort or add."""
+"""The warning of reads."""
 
 from __future__ import annotations
 
 import inspect
 import warnings
+from datetime import datetime
+
+from blockdb.results.reading import time
 
 
 class QueryWarning(UserWarning):
-    """A query could not compare, sort or add some values, or has a misspelt field."""
+    """A read has left values out, has a misspelt field, or is not covered by a history."""
 
     __module__ = "blockdb"
 
+    code: str
+    """The kind, such as `unfit_values`, `unknown_field`, `gap` or `follower_behind`."""
     field: str
     """The field with these values."""
     count: int
     """The number of records."""
     is_exact: bool
     """False if `count` is a lower bound."""
+    since: datetime | None
+    """The beginning of the period that the history of a followed table does not cover."""
+    until: datetime | None
+    """The end of that period."""
 
 
-def warn(message: str, field: str, count: int, is_exact: bool) -> None:
+def warn(
+    message: str,
+    field: str,
+    count: int,
+    is_exact: bool,
+    code: str,
+    since: str | None,
+    until: str | None,
+) -> None:
     """Emits a `QueryWarning` at the line that has called the package."""
     warning = QueryWarning(message)
     warning.field, warning.count, warning.is_exact = field, count, is_exact
+    warning.code = code
+    warning.since = time(since) if since else None
+    warning.until = time(until) if until else None
     frame, level = inspect.currentframe(), 1
     while frame is not None and frame.f_globals.get("__name__", "").startswith("blockdb."):
         frame, level = frame.f_back, level + 1

@@ -83,7 +83,10 @@ pub async fn get(received: Received<v1::GetRequest>) -> Answer<v1::GetResponse> 
             true => collection.get_for_update(&request.key),
             false => collection.get(&request.key),
         }?;
-        Ok(v1::GetResponse { record: found.map(|record| form.record(record)) })
+        Ok(v1::GetResponse {
+            record: found.map(|record| form.record(record)),
+            left_out: Vec::new(),
+        })
     })
     .await
 }
@@ -100,11 +103,13 @@ async fn shown(app: &App, form: Form, record: Record) -> v1::Record {
 pub fn read(app: &App, form: Form, request: &v1::GetRequest) -> Result<v1::GetResponse> {
     let collection = app.db.collection(&request.collection);
     let as_of = wire::read_place(request.as_of.clone())?;
+    let warnings = collection.warnings_at(as_of)?;
+    let left_out = if warnings.is_empty() { Vec::new() } else { wire::left_out(&warnings.into()) };
     let found = collection.get_given(&request.key, request.revision, as_of)?;
     if let Some(record) = found.as_ref().filter(|_| form == Form::Json) {
         supervision::begin_conversion(record.document.len_bytes())?;
     }
-    Ok(v1::GetResponse { record: found.map(|record| form.record(record)) })
+    Ok(v1::GetResponse { record: found.map(|record| form.record(record)), left_out })
 }
 
 pub async fn get_many(received: Received<v1::GetManyRequest>) -> Answer<v1::GetManyResponse> {
@@ -116,7 +121,7 @@ pub async fn get_many(received: Received<v1::GetManyRequest>) -> Answer<v1::GetM
         let snapshot = Snapshot::of_keys(engine, name, &keys, request.cursor.as_deref())?;
         let found = keys.iter().map(|key| -> Result<v1::GetResponse> {
             let record = snapshot.get(key)?.map(|record| form.record(record));
-            Ok(v1::GetResponse { record })
+            Ok(v1::GetResponse { record, left_out: Vec::new() })
         });
         let (found, has_more) = snapshot.counted(|| part(found, request.in_parts))?;
         let next_cursor = has_more.then(|| snapshot.cursor()).transpose()?;
@@ -153,8 +158,16 @@ pub async fn scan(received: Received<v1::ScanRequest>) -> Answer<Answers<v1::Rec
             None => {
                 let as_of = wire::read_place(request.as_of)?;
                 let engine = app.reach("scan", name)?;
-                Snapshot::of_scan(engine, name, &range, request.limit, as_of)
-                    .map(Listed::of_snapshot)
+                let warnings = app.db.collection(name).warnings_at(as_of)?;
+                let listed = Listed::of_snapshot(Snapshot::of_scan(
+                    engine,
+                    name,
+                    &range,
+                    request.limit,
+                    as_of,
+                )?);
+                listed.tally.add(warnings);
+                Ok(listed)
             }
         }
     })

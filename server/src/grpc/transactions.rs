@@ -52,9 +52,10 @@ fn run(
         use v1::operation_result::Result as Told;
         let told = match app.complete(result)? {
             OperationResult::Written(written) => Told::Written(wire::written(written)),
-            OperationResult::Read(found) => {
-                Told::Read(v1::GetResponse { record: found.map(|record| form.record(record)) })
-            }
+            OperationResult::Read(found) => Told::Read(v1::GetResponse {
+                record: found.map(|record| form.record(record)),
+                left_out: Vec::new(),
+            }),
         };
         Ok(v1::OperationResult { result: Some(told) })
     });

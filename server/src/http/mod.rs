@@ -36,6 +36,8 @@ mod shared;
 mod spool;
 mod stream;
 
+pub(crate) use routes::warnings::WARNINGS;
+
 use std::sync::Arc;
 
 use axum::Router;

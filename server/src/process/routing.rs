@@ -195,5 +195,5 @@ fn pages(origins: &[String]) -> CorsLayer {
         .allow_origin(AllowOrigin::list(origins.iter().filter_map(|origin| origin.parse().ok())))
         .allow_headers(AllowHeaders::mirror_request())
         .allow_methods(AllowMethods::mirror_request())
-        .expose_headers([ETAG, LOCATION])
+        .expose_headers([ETAG, LOCATION, crate::http::WARNINGS])
 }

@@ -30,7 +30,10 @@ pub fn carry_out(events: &Collection, operation: &str, mut ask: Request<'_>) -> 
         }
         "get" => {
             let (key, revision) = (ask.text()?, ask.optional(Request::number)?);
-            events.get_given(key, revision, ask.place()?)?.into()
+            let as_of = ask.place()?;
+            let warnings = events.warnings_at(as_of)?;
+            let answer = Answer::from(events.get_given(key, revision, as_of)?);
+            if warnings.is_empty() { answer } else { answer.warning_of(&warnings.into()) }
         }
         "get_many" => {
             let keys = ask.texts()?;
@@ -41,15 +44,17 @@ pub fn carry_out(events: &Collection, operation: &str, mut ask: Request<'_>) -> 
         // A comparison is many operations, so it cannot run again after a wait.
         "diff" => blocking(|| {
             let (after, until) = (ask.place()?, ask.place()?);
+            let warnings = events.warnings_between(after, until)?;
             let changes = match ask.optional(Request::text)? {
                 Some(key) => events.diff_key(key, after, until)?,
                 None => events.diff(after, until)?,
             };
             let limit = ask.optional(Request::number)?.map_or(usize::MAX, |limit| limit as usize);
             let changes = changes.take(limit).map(|change| Document::from_serialize(&change?));
-            changes.collect::<Result<Vec<_>>>().map(|all| Items::new().documents(&all))
-        })?
-        .into(),
+            changes
+                .collect::<Result<Vec<_>>>()
+                .map(|all| Answer::from(Items::new().documents(&all)).warning_of(&warnings.into()))
+        })?,
         "diff_revisions" => {
             let (key, from) = (ask.text()?, ask.optional(Request::number)?);
             let to = ask.optional(Request::number)?;
@@ -61,7 +66,12 @@ pub fn carry_out(events: &Collection, operation: &str, mut ask: Request<'_>) -> 
             if let Some(limit) = ask.optional(Request::number)? {
                 scan = scan.limit(limit);
             }
-            records(scan.as_of(ask.place()?).iter()?)
+            let as_of = ask.place()?;
+            let warnings = events.warnings_at(as_of)?;
+            Answer::Resource(Resource::Records(super::cursor::Cursor::warning_of(
+                scan.as_of(as_of).iter()?,
+                warnings.into(),
+            )))
         }
         "find" => {
             let tally = Tally::default();

@@ -89,3 +89,10 @@ impl Feed {
         Ok(items.flag(true).into())
     }
 }
+
+impl Cursor<Record> {
+    /// A cursor whose first page carries the entries of `tally` as warnings.
+    pub fn warning_of(items: Records, tally: Tally) -> Self {
+        Cursor(Mutex::new(Reading { items, failure: None }), tally)
+    }
+}

@@ -7,7 +7,7 @@ use blockdb::hosting::collections::FieldPath;
 use blockdb::hosting::system::Host;
 use blockdb::proof::VerifierKeys;
 use blockdb::proof::answer::followed;
-use blockdb::proof::period::times_of;
+use blockdb::proof::period::any_times_of;
 use blockdb::{Code, Db, Document, Error, LogBound, Timestamp};
 use blockdb_evidence::{PeriodWriter, Selection, collect_for};
 use blockdb_transfer::files::check_output;
@@ -17,10 +17,9 @@ use clap::Args;
 use crate::args::{Cli, Moment};
 use crate::commands::proofs::prove::{delivered, recipient};
 use crate::commands::records::find::parse_filter;
-use crate::commands::records::source::Source;
 use crate::exit::{Failure, Outcome};
 use crate::files;
-use crate::output::{Output, note, note_types, progress_bar};
+use crate::output::{Output, note, note_types, progress_bar, warn};
 use crate::period::LogPeriod;
 
 #[derive(Args, Debug)]
@@ -77,15 +76,10 @@ impl Evidence {
         let path = Some(self.out.as_path()).filter(|out| *out != Path::new("-"));
         path.map(check_output).transpose()?;
         let filter = parse_filter(&self.filter)?;
-        // The range of the log that a period proves can lack changes that were stored late.
         let is_of_source = self.period.time.is_none()
             && !self.period.is_open()
-            && Source::of(&cli.open_to_read()?, &self.name, cli.output)?.is_followed();
-        if is_of_source {
-            let sentence = "the period is that of PostgreSQL's commits, and --all-revisions adds deleted rows; \
-                            --time '$time' proves all that BlockDB has stored in it";
-            note(cli.output, sentence);
-        } else if !self.period.is_open() {
+            && cli.open_to_read()?.collection(&self.name).describe()?.settings.is_followed();
+        if !is_of_source && !self.period.is_open() {
             self.period.note(&cli.open_to_read()?.collection(&self.name), cli.output)?;
         }
         let selection = Selection {
@@ -100,8 +94,9 @@ impl Evidence {
             limit: self.limit,
             as_of: self.moment.as_of.clone(),
             as_of_seq: self.moment.as_of_seq,
-            all_revisions: self.all_revisions,
+            all_revisions: self.all_revisions || is_of_source,
         };
+        self.warn_of_coverage(cli)?;
         let keys = self.verifier_key.as_ref().map(VerifierKeys::from_file).transpose()?;
         let extension = path.and_then(Path::extension).map(|it| it.to_ascii_lowercase());
         let is_named = |name: &str| extension.as_ref().is_some_and(|it| it == name);
@@ -138,6 +133,23 @@ impl Evidence {
             );
         }
         path.map_or(Ok(()), |path| self.summarize(evidence, path, cli, output))
+    }
+
+    /// Prints what the history of a followed table does not cover of the selection.
+    fn warn_of_coverage(&self, cli: &Cli) -> Outcome {
+        let db = cli.open_to_read()?;
+        let collection = db.collection(&self.name);
+        let (first, last) = self.period.times()?;
+        let moment = self.moment.read()?;
+        let warnings = match self.period.is_open() && !self.all_revisions {
+            true => collection.warnings_at(moment)?,
+            false => collection.warnings_between(
+                first.map_or(LogBound::Open, LogBound::from),
+                last.map_or(moment, LogBound::from),
+            )?,
+        };
+        warn(cli.output, &warnings);
+        Ok(())
     }
 
     /// Writes the period file for the filter `period`, to `path` or to standard output.
@@ -181,13 +193,7 @@ impl Evidence {
             let now = Timestamp::from_micros(Host::real().clock.wall_us());
             collect_for(db, &self.name, selection, now, recipient(db, keys))
         };
-        let explain = |db: &Db, made| {
-            let source = Source::of(db, &self.name, cli.output)?;
-            source.note_missing(LogBound::Open, self.moment.read()?)?;
-            let made = self.explain(db, selection, made, cli)?;
-            source.note_other_writers(&made.without_commit);
-            Ok::<_, blockdb::Error>(made)
-        };
+        let explain = |db: &Db, made| self.explain(db, selection, made, cli);
         // A missing signature or statement needs write access.
         let already = |db: &Db| match collect(db) {
             // The witnesses must be asked after a writer has added the leaves of this proof.
@@ -231,7 +237,10 @@ impl Evidence {
             let end = Timestamp::from_micros(period.time_us);
             rows.push(vec![
                 "complete".to_owned(),
-                format!("the file has every revision and erasure of the period, up to {end}"),
+                match period.is_of_source() {
+true => format!("the file has every change of the period that the history covers, up to {end}"),
+false => format!("the file has every revision and erasure of the period, up to {end}"),
+},
             ]);
             if period.erased.records() > 0 {
                 rows.push(vec!["erased".to_owned(), period.erased.records().to_string()]);
@@ -290,5 +299,5 @@ impl Evidence {
 fn whole_period(selection: &Selection) -> blockdb::Result<Option<Document>> {
     let Selection { filter, sort, limit, as_of, as_of_seq, .. } = selection;
     let is_whole = sort.is_empty() && limit.is_none() && as_of.is_none() && as_of_seq.is_none();
-    Ok(Some(Document::from_value(filter)?).filter(|it| is_whole && times_of(it).is_some()))
+    Ok(Some(Document::from_value(filter)?).filter(|it| is_whole && any_times_of(it).is_some()))
 }

@@ -6,7 +6,6 @@ use serde_json::json;
 
 use super::subject::{self, SubjectScope};
 use crate::args::Cli;
-use crate::commands::records::source::Source;
 use crate::exit::Outcome;
 use crate::output::{Output, note};
 
@@ -54,6 +53,20 @@ pub struct Erase {
     yes: bool,
 }
 
+/// Reminds of the table, if the collection `name` follows one.
+pub(super) fn note_source(db: &blockdb::Db, name: &str, cli: &Cli) -> blockdb::Result<()> {
+    if db.collection(name).describe()?.settings.is_followed() {
+        note(
+            cli.output,
+            &format!(
+                "{name} follows PostgreSQL; a row that is still there, or was not stored yet, can bring the data back. \
+             This cannot happen if you had deleted it there and run blockdb compare before"
+            ),
+        );
+    }
+    Ok(())
+}
+
 impl Erase {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
         let reason = self.reason.clone().unwrap_or_default();
@@ -75,8 +88,9 @@ impl Erase {
         let keys: Vec<&str> = self.keys.iter().map(String::as_str).collect();
         let name = self.name.as_deref().unwrap_or_default();
         let erased = cli.write(|db| {
-            let source = Source::of(db, name, cli.output)?;
-            Ok(db.collection(name).erase(&keys, &options).inspect(|_| source.note_erasure(name))?)
+            let erased = db.collection(name).erase(&keys, &options)?;
+            note_source(db, name, cli)?;
+            Ok(erased)
         })?;
         if !erased.is_removed {
             let program = &cli.program;

@@ -9,7 +9,6 @@ use clap::Args;
 use serde_json::json;
 
 use crate::args::Cli;
-use crate::commands::records::source::Source;
 use crate::exit::Outcome;
 use crate::output::{Output, note};
 
@@ -46,7 +45,7 @@ pub fn erase(
         false => cli.write(|db| {
             let report = db.erase_subject_with(subject, reason, options)?;
             for name in report.collections.iter().map(|searched| &searched.collection) {
-                Source::of(db, name, cli.output)?.note_erasure(name);
+                super::erase::note_source(db, name, cli)?;
             }
             Ok(report)
         })?,

@@ -106,7 +106,6 @@ impl Aggregate {
         let is_zone_of_groups = self.per.is_some() || self.period.period.is_open();
         let db = cli.open_to_read()?;
         let collection = db.collection(&self.name);
-        super::source::moment(&db, &self.name, self.moment.read()?, output.format())?;
         let typed = self.query.and(filter, &collection)?;
         let query = Query {
             filter: self.period.narrow(&collection, typed.filter.clone())?,

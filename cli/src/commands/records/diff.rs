@@ -3,10 +3,9 @@
 use blockdb::{Change, ChangeKind, Code, Db, Error, LogBound, Result, Timestamp, Value};
 use clap::Args;
 
-use super::source::Source;
 use crate::args::{Cli, parsed};
 use crate::exit::Outcome;
-use crate::output::{Output, note, printable};
+use crate::output::{Output, note, printable, warn};
 use crate::period::Period;
 
 #[derive(Args, Debug)]
@@ -54,7 +53,7 @@ impl Diff {
         let mut is_same = true;
         for name in self.names(&db)? {
             let collection = db.collection(&name);
-            Source::of(&db, &name, output.format())?.note_missing(after, until)?;
+            warn(output.format(), &collection.warnings_between(after, until)?);
             let changes: blockdb::Diff = match &self.key {
                 Some(key) if has_moments => collection.diff_key(key, after, until)?,
                 Some(key) => {
@@ -83,7 +82,13 @@ impl Diff {
         }
         // A sequence number belongs to one collection.
         self.period.times()?;
-        Ok(db.collections("")?.into_iter().map(|info| info.name).collect())
+        let journals = super::read::journals(db)?;
+        Ok(db
+            .collections("")?
+            .into_iter()
+            .map(|info| info.name)
+            .filter(|name| !journals.contains(name))
+            .collect())
     }
 }
 
@@ -127,7 +132,9 @@ fn lines(change: &Change) -> serde_json::Result<Vec<String>> {
                 format!("  + {name}: {}", text(after.as_ref().unwrap_or(&Value::Null))?)
             }
         };
-        if Some(field.revision) != change.revision {
+        if field.migrated {
+            line += "  (migration)";
+        } else if Some(field.revision) != change.revision {
             let when = written(field.timestamp, field.actor.as_deref());
             line += &format!("  (revision {}, {when})", field.revision);
         }

@@ -129,7 +129,7 @@ impl Export {
         let options = self.selection.add_to(options)?;
         let collection = db.collection(self.name.as_deref().unwrap_or_default());
         let as_of = options.as_of.unwrap_or_default();
-        super::source::moment(&db, collection.name(), as_of, output.format())?;
+        crate::output::warn(output.format(), &collection.warnings_at(as_of)?);
         let mut export = steps::Export::new(&collection, &options)?;
         if !self.skip_damaged {
             self.selection.period.note(&collection, output.format())?;

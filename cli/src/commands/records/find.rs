@@ -78,7 +78,7 @@ impl Find {
         let typed = self.query.and(filter, &collection)?;
         let filter = self.period.narrow(&collection, typed.filter.clone())?;
         let find = collection.find(filter.clone())?.tallying(&tally);
-        let as_of = super::source::moment(&db, &self.name, self.moment.read()?, output.format())?;
+        let as_of = self.moment.read()?;
         let mut find = find.all_revisions(self.all_revisions).as_of(as_of);
         if let Some(fields) = &self.sort {
             find = find.sort(fields)?;
@@ -143,7 +143,7 @@ impl Count {
         let filter = self.period.narrow(&collection, typed.filter.clone())?;
         let find = collection.find(filter.clone())?.all_revisions(self.all_revisions);
         let tally = Tally::default();
-        let as_of = super::source::moment(&db, &self.name, self.moment.read()?, output.format())?;
+        let as_of = self.moment.read()?;
         let count = find.as_of(as_of).tallying(&tally).count()?;
         match output.is_json() {
             true => output.object(&json!({ "count": count }))?,

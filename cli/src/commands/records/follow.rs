@@ -81,7 +81,7 @@ pub struct Follow {
     /// Tables to follow, with commas between them; SCHEMA.* also follows future tables [default with --resync: those of the last run]
     #[arg(long, value_name = "TABLES", required_unless_present_any = ["remove", "resync"])]
     tables: Vec<String>,
-    /// Columns that are never stored, as table.column, or table.* for a whole table. They stay excluded in later runs
+    /// Columns that are never stored, as table.column, or table.* for a whole table; * in a name is any text. They need not exist yet, and stay excluded in later runs
     #[arg(long, value_name = "COLUMNS")]
     exclude: Vec<String>,
     /// Record a gap if there is one, read the tables again, and continue
@@ -167,8 +167,8 @@ Example:
   blockdb compare postgres://audit@localhost/shop --tables orders
 
 Lists the rows that were inserted, changed or deleted without a revision in the history of blockdb
-follow. The application can keep writing. Exit status: 0 no row differs, 3 rows differ. To store
-the differences, run blockdb follow once with --resync.")]
+follow. The application can keep writing. Exit status: 0 no row differs, 3 rows differ or a
+selected table is not followed. To store the differences, run blockdb follow once with --resync.")]
 pub struct Compare {
     #[command(flatten)]
     source: Source,
@@ -214,7 +214,7 @@ impl Compare {
         let detail = match (differences, unfollowed) {
             (0, 0) => return Ok(()),
             (0, _) => {
-                "a table with a history is not followed now, so its rows were not compared; see the note above"
+                "a selected table is not followed, so its changes are not stored; see the note above, or add --exclude 'TABLE.*' to follow"
             }
             _ => {
                 "rows differ from their history; find the cause, and then store them with blockdb follow --resync"

@@ -11,7 +11,6 @@ mod listing;
 mod query;
 pub mod read;
 pub mod search;
-pub mod source;
 pub mod sql;
 #[cfg(feature = "server")]
 pub mod trace;

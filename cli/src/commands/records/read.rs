@@ -1,13 +1,12 @@
 //! `get`, `history` and `scan`: read records by key.
 
-use blockdb::proof::answer::followed::committed;
-use blockdb::{Code, Error, KeyRange, LogBound, Record};
+use blockdb::proof::answer::followed::{GAPS_KEY, author, committed, is_journal_name};
+use blockdb::{Code, Error, KeyRange, LogBound, Record, Result};
 use clap::Args;
 
-use super::source::Source;
 use crate::args::{Cli, Moment, quoted};
 use crate::exit::Outcome;
-use crate::output::{Columns, Output};
+use crate::output::{Columns, Output, warn};
 use crate::period::{LogPeriod, Period};
 
 #[derive(Args, Debug)]
@@ -34,10 +33,9 @@ impl Get {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
         let db = cli.open_to_read()?;
         let collection = db.collection(&self.name);
-        let as_of = super::source::moment(&db, &self.name, self.moment.read()?, output.format())?;
+        let as_of = self.moment.read()?;
+        warn(output.format(), &collection.warnings_at(as_of)?);
         let found = collection.get_given(&self.key, self.revision, as_of)?;
-        let row = (self.name.as_str(), self.key.as_str());
-        super::source::note_erased_successor(&db, row, found.as_ref(), as_of, output.format())?;
         match (found, self.revision) {
             (Some(record), _) => output.record(&record),
             (None, None) if as_of != LogBound::Open => {
@@ -80,9 +78,18 @@ impl History {
         let (is_within, last) = (self.period.includes()?, self.period.times()?.1);
         let (after, until) = self.period.span(None)?;
         let db = cli.open_to_read()?;
-        let source = self.name.as_ref().map(|name| Source::of(&db, name, output.format()));
-        let source = source.transpose()?.filter(Source::is_followed);
-        source.iter().try_for_each(|source| source.note_missing(after, until))?;
+        let named = self.name.as_ref().map(|name| db.collection(name));
+        let is_followed = named
+            .as_ref()
+            .map(|it| it.describe())
+            .transpose()?
+            .is_some_and(|it| it.settings.is_followed());
+        if let Some(collection) = named.filter(|_| is_followed) {
+            warn(output.format(), &collection.warnings_between(after, until)?);
+        }
+        // Programs read the time of storing and the token from pipes and from JSON.
+        let is_attributed = is_followed && output.is_terminal() && !output.is_json();
+        let shown = |record: Record| if is_attributed { attributed(record) } else { Ok(record) };
         let count = match (&self.name, &self.key) {
             (Some(name), Some(key)) => {
                 let mut revisions = db.collection(name).history(key)?;
@@ -90,23 +97,31 @@ impl History {
                     return Err(missing(cli, name, key).into());
                 }
                 let in_source = |record: &Record| {
-                    source.as_ref().and_then(|_| committed(&record.document).ok().flatten())
+                    committed(&record.document).ok().flatten().filter(|_| is_followed)
                 };
                 revisions.retain(|record| is_within(in_source(record).unwrap_or(record.timestamp)));
-                output.records_with(Columns::WithActor, revisions.into_iter().map(Ok))
+                output.records_with(Columns::WithActor, revisions.into_iter().map(shown))
             }
             (Some(name), None) => {
-                let bound = |bound| source.as_ref().map_or(Ok(bound), |it| it.bound(bound));
-                let records = db.collection(name).changes(bound(after)?, bound(until)?)?;
-                output.records_with(Columns::WithActor, records)
+                let collection = db.collection(name);
+                let bound =
+                    |bound| if is_followed { collection.position_at(bound) } else { Ok(bound) };
+                let records = collection.changes(bound(after)?, bound(until)?)?;
+                let rows = records
+                    .filter(|it| !it.as_ref().is_ok_and(|it| is_followed && it.key == GAPS_KEY));
+                output.records_with(Columns::WithActor, rows.map(|it| it.and_then(shown)))
             }
             (None, _) => {
                 let after = (after != LogBound::Open).then(|| after.to_string());
+                let journals = journals(&db)?;
                 let events = db.changes("", after.as_deref())?;
                 let is_late = |record: &Record| last.is_some_and(|last| record.timestamp > last);
                 let records = events
                     .map(|event| event.map(|event| event.record))
-                    .take_while(|record| !record.as_ref().is_ok_and(is_late));
+                    .take_while(|record| !record.as_ref().is_ok_and(is_late))
+                    .filter(|record| {
+                        !record.as_ref().is_ok_and(|it| journals.contains(&it.collection))
+                    });
                 output.records_with(Columns::WithCollection, records)
             }
         };
@@ -152,7 +167,8 @@ impl Scan {
         let prefix = self.prefix.as_deref().unwrap_or_default();
         let range = KeyRange::between(prefix, self.start.clone(), self.end.clone(), self.reverse);
         let collection = db.collection(&self.name);
-        let as_of = super::source::moment(&db, &self.name, self.moment.read()?, output.format())?;
+        let as_of = self.moment.read()?;
+        warn(output.format(), &collection.warnings_at(as_of)?);
         let mut scan = collection.scan_range(range).as_of(as_of);
         let period = self.period.narrow(&collection, Default::default())?;
         self.period.note(&collection, output.format())?;
@@ -167,6 +183,21 @@ impl Scan {
         crate::output::note_types(&find, output.format());
         Ok(())
     }
+}
+
+/// A revision of a followed row with the time of PostgreSQL's commit, and with the application's user.
+fn attributed(record: Record) -> Result<Record> {
+    let timestamp = committed(&record.document)?.unwrap_or(record.timestamp);
+    Ok(Record { timestamp, actor: author(&record.document.try_to_object()?), ..record })
+}
+
+/// The journals of followers. They are not data of users, so commands for all collections leave them out.
+pub(super) fn journals(db: &blockdb::Db) -> Result<Vec<String>> {
+    let mut journals = Vec::new();
+    for info in db.collections("")?.into_iter().filter(|it| is_journal_name(&it.name)) {
+        journals.extend(db.collection(&info.name).journal()?);
+    }
+    Ok(journals)
 }
 
 fn missing(cli: &Cli, name: &str, key: &str) -> Error {

@@ -73,7 +73,7 @@ impl Search {
         let filter = self.period.narrow(&collection, typed.filter.clone())?;
         let tally = blockdb::Tally::default();
         let find = collection.find(filter.clone())?.sort("-$seq")?.tallying(&tally);
-        let as_of = super::source::moment(&db, &self.name, self.moment.read()?, output.format())?;
+        let as_of = self.moment.read()?;
         let mut find = find.all_revisions(self.all_revisions).as_of(as_of);
         find = self.listing.narrow(&collection, find)?;
         if let Some(limit) = self.limit {

@@ -3,6 +3,7 @@
 
 mod admin;
 mod answers;
+mod followed;
 mod growth;
 mod imports;
 mod proofs;

@@ -7,6 +7,7 @@ use crate::api::record::Record;
 use crate::collection::query::{FieldPath, Reached};
 use crate::document::{Object, Timestamp, Value};
 use crate::error::Result;
+use crate::proof::answer::followed::is_migrated;
 
 /// The revision that has changed a field.
 #[derive(Clone)]
@@ -14,6 +15,7 @@ struct Author {
     revision: u64,
     timestamp: Timestamp,
     actor: Option<String>,
+    migrated: bool,
 }
 
 /// The names of a field, outermost first, with its earlier and its later value.
@@ -30,26 +32,28 @@ pub(super) struct Comparison {
     /// The last change of each field.
     authors: BTreeMap<Vec<String>, Author>,
     erased: Vec<u64>,
+    is_followed: bool,
 }
 
 impl Comparison {
     /// Begins with revision `from`. Without its `record`, this revision is erased, or 0.
-    pub fn new(from: u64, record: Option<Record>) -> Result<Self> {
+    pub fn new(from: u64, record: Option<Record>, is_followed: bool) -> Result<Self> {
         let erased = Vec::from_iter((from > 0 && record.is_none()).then_some(from));
         let first = record.map(|record| record.document.try_to_object()).transpose()?;
         let first = first.unwrap_or_default();
         let previous = (from, first.clone());
-        Ok(Comparison { from, first, previous, authors: BTreeMap::new(), erased })
+        Ok(Comparison { from, first, previous, authors: BTreeMap::new(), erased, is_followed })
     }
 
     /// Adds the next revision that is not erased.
     pub fn add(&mut self, record: Record) -> Result<()> {
         let document = record.document.try_to_object()?;
         let Record { revision, timestamp, actor, .. } = record;
-        let author = Author { revision, timestamp, actor };
         self.erased.extend(self.previous.0 + 1..revision);
         for (names, ..) in differences(&self.previous.1, &document) {
-            self.authors.insert(names, author.clone());
+            let migrated = self.is_followed && is_migrated(&self.previous.1, &document, &names[0]);
+            let actor = actor.clone().filter(|_| !migrated);
+            self.authors.insert(names, Author { revision, timestamp, actor, migrated });
         }
         self.previous = (revision, document);
         Ok(())
@@ -69,10 +73,10 @@ impl Comparison {
         };
         let mut fields = Vec::new();
         for (names, before, after) in differences(&self.first, document) {
-            let Author { revision, timestamp, actor } = self.author_of(&names).clone();
+            let Author { revision, timestamp, actor, migrated } = self.author_of(&names).clone();
             let field = FieldPath::from_names(&names).to_string();
             let (before, after) = (before.cloned(), after.cloned());
-            fields.push(FieldChange { field, before, after, revision, timestamp, actor });
+            fields.push(FieldChange { field, before, after, revision, timestamp, actor, migrated });
         }
         Ok(Change {
             collection: last.collection,

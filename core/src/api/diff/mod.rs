@@ -20,7 +20,6 @@ use crate::api::info::SettingsInfo;
 use crate::api::operation::erased::{ErasureInfo, ListErased};
 use crate::api::place::{LogBound, Place};
 use crate::api::record::Record;
-use crate::collection::Settings;
 use crate::collection::query::FieldPath;
 use crate::document::{Object, Timestamp, Value};
 use crate::error::{Code, Error, Result};
@@ -104,6 +103,9 @@ pub struct FieldChange {
     pub timestamp: Timestamp,
     /// The authenticated user who wrote it.
     pub actor: Option<String>,
+    /// Whether a migration of a followed table has changed it. It then has no actor.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub migrated: bool,
 }
 
 /// Writes a commit time as records do.
@@ -117,7 +119,8 @@ pub type Diff = Box<dyn Iterator<Item = Result<Change>> + Send>;
 impl Collection {
     /// Compares the state at the moment `after` with that at `until`; `None` means the beginning and the present. Returns the
     /// keys that differ, in key order. Then follow the records that were erased between the moments, and those that were
-    /// written between them and erased later. A change that was undone in between is not a difference.
+    /// written between them and erased later. A change that was undone in between is not a difference. For a followed table, see
+    /// [`Collection::warnings_between`].
     ///
     /// ```
     /// # let db = blockdb::Db::open(":memory:")?;
@@ -160,15 +163,15 @@ impl Collection {
                 last.revision
             )));
         }
-        let mut comparison = Comparison::new(from, self.readable(key, from)?)?;
+        let settings = self.describe()?.settings;
+        let ended = ended_field(&settings)?;
+        let is_followed = settings.is_followed();
+        let mut comparison = Comparison::new(from, self.readable(key, from)?, is_followed)?;
         let mut between = of_key(Some(key));
         between.insert(
             "$revision",
             Object::from_iter([("$gt", from as i64), ("$lt", last.revision as i64)]),
         );
-        let settings = self.describe()?.settings;
-        let ended = ended_field(&settings)?;
-        let is_followed = Settings::marks_followed(settings.ended_field.as_deref());
         for record in Revisions::new(self, between, LogBound::Open) {
             comparison.add(attribute(record?, is_followed)?)?;
         }
@@ -178,7 +181,7 @@ impl Collection {
     fn diff_of(&self, key: Option<&str>, after: LogBound, until: LogBound) -> Result<Diff> {
         let settings = self.describe()?.settings;
         let ended = ended_field(&settings)?;
-        let is_followed = Settings::marks_followed(settings.ended_field.as_deref());
+        let is_followed = settings.is_followed();
         let asked =
             ListErased { by_key: true, key: key.map(str::to_owned), ..ListErased::default() };
         // The first page is read now, because this call refuses places of another log.
@@ -187,20 +190,16 @@ impl Collection {
         let erased = first_erased.map(Ok).into_iter().chain(erased);
 
         let mut filter = of_key(key);
-        filter.extend(condition_after(match after {
-            LogBound::Place(Place::Time(_)) if is_followed => {
-                let earlier = self.find(Object::new())?.all_revisions(true).as_of(after);
-                earlier.sort("-$seq")?.limit(1).all()?.pop().map_or(0, |last| last.seq).into()
-            }
-            _ => after,
-        }));
-        let revisions = Revisions::new(self, filter, until);
+        filter.extend(condition_after(if is_followed { self.position_at(after)? } else { after }));
+        let is_gaps = move |it: &Record| is_followed && it.key == followed::GAPS_KEY;
+        let revisions =
+            Revisions::new(self, filter, until).filter(move |it| !it.as_ref().is_ok_and(is_gaps));
         let mut revisions = revisions.map(move |record| attribute(record?, is_followed)).peekable();
         let collection = self.clone();
         let mut next_key = move || -> Result<Option<Change>> {
             let Some(mut last) = revisions.next().transpose()? else { return Ok(None) };
             let (from, earlier) = collection.before(&last, after, settings.personal_keys)?;
-            let mut comparison = Comparison::new(from, earlier)?;
+            let mut comparison = Comparison::new(from, earlier, is_followed)?;
             // An error is taken too, so that no key is compared incompletely.
             while let Some(next) =
                 revisions.next_if(|next| next.as_ref().map_or(true, |next| next.key == last.key))
@@ -255,10 +254,7 @@ impl Collection {
 fn attribute(mut record: Record, is_followed: bool) -> Result<Record> {
     if is_followed && let Some(time) = followed::committed(&record.document)? {
         record.timestamp = time;
-        record.actor = record.document.get("_change.user")?.map(|user| match user {
-            Value::String(name) => name,
-            other => serde_json::to_string(&other).expect("each value has a JSON text"),
-        });
+        record.actor = followed::author(&record.document.try_to_object()?);
     }
     Ok(record)
 }

@@ -42,7 +42,7 @@ pub struct Part {
     actor: Actor,
     /// The result of each insert so far.
     results: Vec<Each>,
-    /// `None` if the collection is missing or reserved.
+    /// `None` if the collection is missing, reserved, or that of a follower.
     view: Option<View>,
     /// `None` if no insert can be executed together with others.
     candidates: Option<Candidates>,
@@ -59,7 +59,8 @@ impl Part {
     ) -> Part {
         let target = Target { database, name: &name, actor: &actor };
         // An insert that is executed alone reports these errors, or creates the default collection.
-        let view = target.view().ok().filter(|_| !is_reserved(&name));
+        let view =
+            target.view().ok().filter(|it| !is_reserved(&name) && it.descriptor.journal.is_none());
         let candidates = view.as_ref().and_then(|view| candidates_of(target, view, &inserts));
         let result = |insert: Result<Insert>| match insert {
             Ok(insert) => Each::Alone(insert),

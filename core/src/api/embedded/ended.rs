@@ -10,6 +10,7 @@ use crate::api::record::Record;
 use crate::collection::query::{FieldPath, Filter, Reached};
 use crate::document::DocumentRef;
 use crate::error::Result;
+use crate::proof::answer::followed::{ENDED, GAPS};
 use crate::shard::read::find::Query;
 use crate::shard::state::View;
 
@@ -66,7 +67,13 @@ impl Ended {
 
     /// Returns the query as the collection of `view` understands it: with its event time, and without ended records.
     pub fn query_in<'q>(view: &View, query: &'q Query) -> Result<Cow<'q, Query>> {
-        let query = Ended::of_query(view, view.shows_all_revisions)?.narrow(query);
+        let meets_gaps = view.descriptor.settings.is_followed() && meets_gaps(view, &query.filter)?;
+        let hidden = if meets_gaps {
+            Ended(Some(FieldPath::parse(GAPS)?))
+        } else {
+            Ended::of_query(view, view.shows_all_revisions)?
+        };
+        let query = hidden.narrow(query);
         let Some(time) = view.descriptor.settings.event_time()? else { return Ok(query) };
         let Query { filter, sort, limit, after_seq } = query.into_owned();
         let (filter, sort) = (filter.with_event_time(Some(&time)), sort.with_event_time(&time));
@@ -92,6 +99,13 @@ impl Ended {
         };
         Ok(view.count(&Filter::all())?.saturating_sub(ended))
     }
+}
+
+/// Whether a search for rows would find the record that lists the gaps. A filter on keys, positions or times of storing asks for the
+/// log as it is, as evidence does.
+fn meets_gaps(view: &View, filter: &Filter) -> Result<bool> {
+    let finds_ended = view.shows_all_revisions || filter.names(&FieldPath::parse(ENDED)?);
+    Ok(finds_ended && (filter.is_all() || filter.needs_document()) && view.gaps()?.is_some())
 }
 
 #[cfg(all(test, not(explored)))]

@@ -9,7 +9,7 @@ use crate::api::place::{LogBound, Place};
 use crate::api::record::Record;
 use crate::collection::query::left_out::Subject;
 use crate::collection::query::{
-    Aggregate, Aggregation, Cursor, LeftOut, Projection, Sort, Tally, query_hash,
+    Aggregate, Aggregation, Cursor, Projection, Sort, Tally, Warning, query_hash,
 };
 use crate::disk::archive::Traffic;
 use crate::document::{Document, Object, Value};
@@ -26,12 +26,12 @@ fn view_of(target: Target<'_>, as_of: LogBound, all_revisions: bool) -> Result<V
     Ok(target.settled_as_of(Reach::Collection, as_of)?.with_all_revisions(all_revisions))
 }
 
-/// Warnings about the changes in PostgreSQL that a followed collection can lack at `as_of`.
-fn missing_at(target: Target<'_>, as_of: LogBound) -> Result<Vec<LeftOut>> {
-    match as_of {
-        LogBound::Place(Place::Time(time)) => target.view()?.missing_at(time),
-        _ => Ok(Vec::new()),
+/// Adds to `tally` what the history of a followed table does not cover at `as_of`. It must precede the read.
+fn check_coverage(target: Target<'_>, as_of: LogBound, tally: Option<&Tally>) -> Result<()> {
+    if let (LogBound::Place(Place::Time(time)), Some(tally)) = (as_of, tally) {
+        tally.add(target.database.coverage_warnings(target.name, Some(time), Some(time))?);
     }
+    Ok(())
 }
 
 /// Finds the records that match. In an attempt (`host/quick.rs`), it reads all of them at once, or gives up without an effect.
@@ -46,6 +46,7 @@ pub fn find_with_view(target: Target<'_>, query: &FindQuery) -> Result<(View, Re
         quick::check()?;
     }
     let parsed = query.parse()?;
+    check_coverage(target, query.as_of, query.tally.as_ref())?;
     let view = view_of(target, query.as_of, query.all_revisions)?;
     if quick::is_attempted() {
         let found: Result<Vec<Record>> =
@@ -67,11 +68,10 @@ pub fn count(target: Target<'_>, query: Option<&FindQuery>) -> Result<u64> {
     let all = FindQuery::default();
     let asked = query.unwrap_or(&all);
     let search = asked.parse()?.search;
+    check_coverage(target, asked.as_of, asked.tally.as_ref())?;
     let view = view_of(target, asked.as_of, asked.all_revisions)?;
-    if let Some(tally) = &asked.tally {
-        tally.add(missing_at(target, asked.as_of)?);
-    }
-    if search.filter.is_all() {
+
+    if search.filter.is_all() && !(asked.all_revisions && view.gaps()?.is_some()) {
         return Ended::of_query(&view, asked.all_revisions)?.count(&view);
     }
     let view = view.with_doubts(asked.tally.is_some());
@@ -83,9 +83,11 @@ pub fn count(target: Target<'_>, query: Option<&FindQuery>) -> Result<u64> {
 }
 
 /// Returns the groups that `given` describes, and what they leave out.
-pub fn aggregate(target: Target<'_>, given: &Aggregate) -> Result<(Vec<Document>, Vec<LeftOut>)> {
+pub fn aggregate(target: Target<'_>, given: &Aggregate) -> Result<(Vec<Document>, Vec<Warning>)> {
     let mut aggregation = Aggregation::parse(given)?;
     let as_of = LogBound::moment(given.as_of.as_deref(), given.as_of_seq)?;
+    let uncovered = Tally::default();
+    check_coverage(target, as_of, Some(&uncovered))?;
     let view = view_of(target, as_of, given.all_revisions)?.with_doubts(true);
     if let Some(time) = view.descriptor.settings.event_time()? {
         aggregation = Aggregation::with_event_time(given, Some(&time))?;
@@ -98,7 +100,7 @@ pub fn aggregate(target: Target<'_>, given: &Aggregate) -> Result<(Vec<Document>
     };
     let (groups, mut left_out) =
         view.aggregate(&aggregation, &Ended::query_in(&view, &query)?.filter)?;
-    left_out.extend(missing_at(target, as_of)?);
+    left_out.extend(uncovered.take());
     Ok((groups, left_out))
 }
 
@@ -110,6 +112,7 @@ pub fn page(
     cursor: Option<&str>,
 ) -> Result<Page> {
     let mut parsed = query.parse()?;
+    check_coverage(target, query.as_of, query.tally.as_ref())?;
     // A cursor contains its moment.
     let as_of = if cursor.is_some() { LogBound::Open } else { query.as_of };
     let view = view_of(target, as_of, query.all_revisions)?;
@@ -227,9 +230,7 @@ impl Answer {
         let view = view.with_doubts(asked.tally.is_some());
         let query = Ended::query_in(&view, &parsed.search)?;
         let found = view.find(&query)?;
-        if let Some(tally) = &asked.tally {
-            tally.add(missing_at(target, asked.as_of)?);
-        }
+
         let tally = asked.tally.clone().map(|tally| (tally, view, query.into_owned()));
         Ok(Answer {
             found,

@@ -111,8 +111,15 @@ impl Target<'_> {
         }
     }
 
-    /// Returns the view for writing. Creates the default collection on its first write.
+    /// Returns the view for a write outside of transactions.
     pub fn writable(&self) -> Result<View> {
+        let view = self.writable_in_transaction()?;
+        view.descriptor.check_writer(|_| false)?;
+        Ok(view)
+    }
+
+    /// Returns the view for writing. Creates the default collection on its first write.
+    pub fn writable_in_transaction(&self) -> Result<View> {
         self.database.check_writable()?;
         if is_reserved(self.name) {
             return Err(Error::new(

@@ -86,8 +86,9 @@ impl EmbeddedSession {
 
     fn write(&self, name: &str, item: Keyed, expect: Expect, kind: Counted) -> Result<String> {
         let target = self.on(name);
-        let view = target.writable()?;
+        let view = target.writable_in_transaction()?;
         let item = target.item(&view, item)?;
+        view.check_gaps_stay(&item.key, &item.document)?;
         let key = item.key.clone();
         let write = || self.session.write(&view, item, expect);
         repeatable(|| target.counted(&view, kind, write))?;

@@ -1,7 +1,7 @@
 //! What a query has left out, because it could not compare or sort a value.
 
 use crate::api::find::{Find, FindQuery};
-use crate::collection::query::{LeftOut, Tally};
+use crate::collection::query::{Tally, Warning};
 use crate::error::Result;
 
 impl Find {
@@ -42,7 +42,7 @@ impl FindQuery {
     }
 
     /// Passes entries to the caller, if it wants them.
-    pub(crate) fn report(&self, left_out: impl IntoIterator<Item = LeftOut>) {
+    pub(crate) fn report(&self, left_out: impl IntoIterator<Item = Warning>) {
         if let Some(tally) = &self.tally {
             tally.add(left_out);
         }

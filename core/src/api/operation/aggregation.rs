@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use super::{Answer, Context, Facts, Offer, Operation, on_collection};
 use crate::access::Permission;
 use crate::api::embedded::aggregate;
-use crate::collection::query::{Aggregate, LeftOut};
+use crate::collection::query::{Aggregate, Warning};
 use crate::document::Document;
 use crate::error::{Code, Result};
 
@@ -33,7 +33,7 @@ pub struct GroupList {
     pub groups: Vec<Document>,
     /// The fields with values that could not be compared or added. Absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub left_out: Vec<LeftOut>,
+    pub left_out: Vec<Warning>,
 }
 
 impl Answer for GroupList {}

@@ -30,6 +30,7 @@ pub mod erased;
 pub mod erasure;
 pub mod expiry;
 mod facts;
+pub mod followed;
 pub mod imports;
 mod offer;
 pub mod proofs;

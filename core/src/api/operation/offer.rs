@@ -123,6 +123,7 @@ fn json_of(answer: &impl serde::Serialize) -> Result<String> {
 const FAMILIES: &[&[Offer]] = &[
     collections::OPERATIONS,
     super::erased::OPERATIONS,
+    super::followed::OPERATIONS,
     super::imports::OPERATIONS,
     super::erasure::OPERATIONS,
     super::expiry::OPERATIONS,

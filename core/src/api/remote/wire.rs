@@ -13,7 +13,7 @@ use crate::api::released;
 use crate::api::request::RequestId;
 use crate::api::results::{BulkCause, BulkError, BulkResult};
 use crate::api::transaction::WrittenInfo;
-use crate::collection::query::{LeftOut, Tally};
+use crate::collection::query::{Tally, Warning};
 use crate::document::{Document, Object, Timestamp};
 use crate::error::{Code, Error, Reason, Result};
 use crate::host::supervision;
@@ -202,22 +202,28 @@ pub fn query(name: &str, query: &FindQuery, transaction: Option<&str>) -> Result
 
 /// Takes the entries of a tally, for a response.
 pub fn left_out(tally: &Tally) -> Vec<v1::LeftOut> {
-    let write = |LeftOut { field, count, is_exact, message }| v1::LeftOut {
+    let write = |Warning { code, field, count, is_exact, message, since, until }| v1::LeftOut {
+        code,
         field,
         count,
         is_exact,
         message,
+        since,
+        until,
     };
     tally.take().into_iter().map(write).collect()
 }
 
 /// Adds the entries of a response to the caller's tally.
 pub(super) fn read_left_out(entries: Vec<v1::LeftOut>, tally: Option<&Tally>) {
-    let read = |v1::LeftOut { field, count, is_exact, message }| LeftOut {
+    let read = |v1::LeftOut { code, field, count, is_exact, message, since, until }| Warning {
+        code,
         field,
         count,
         is_exact,
         message,
+        since,
+        until,
     };
     if let Some(tally) = tally {
         tally.add(entries.into_iter().map(read));

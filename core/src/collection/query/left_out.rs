@@ -1,4 +1,4 @@
-//! The values that a query could not compare, sort or add: how callers receive their number, and the filters that count
+//! The values that a query could not compare, sort or add: their warnings, and the filters that count
 //! them.
 //!
 //! A query only notices whether it has met such a value, which costs little. If it has, each [`Subject`] is counted by a
@@ -7,64 +7,16 @@
 mod advice;
 pub(crate) mod names;
 
-use std::sync::{Arc, Mutex, PoisonError};
-
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use std::sync::Arc;
 
 pub(super) use self::advice::shown;
 use super::decimal::Decimal;
 use super::filter::unfit::{self, Unfit};
 use super::filter::{Node, Test};
-use super::{EventTime, FieldPath, Filter, IndexFields, Sort, Source, Target, time};
+use super::{EventTime, FieldPath, Filter, IndexFields, Sort, Source, Target, Warning, time};
 use crate::document::Value;
 use crate::error::Result;
 use crate::limits::{NOTED_FIELDS_MAX, SORT_FIELDS_MAX};
-
-/// The records in which a query could not compare, sort or add the value of one field.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct LeftOut {
-    /// The field.
-    pub field: String,
-    /// The number of records.
-    pub count: u64,
-    /// False if `count` is a lower bound, because only the newest records were examined.
-    pub is_exact: bool,
-    /// A sentence with one of the values, and advice.
-    pub message: String,
-}
-
-/// Receives what queries have left out. Clones share their content.
-///
-/// ```
-/// # let db = blockdb::Db::open(":memory:")?;
-/// # let payments = db.create_collection("payments", Default::default())?;
-/// use blockdb::{Tally, doc};
-/// payments.insert_many([doc! { "amount": "30.00" }, doc! { "amount": "1,200.00" }])?;
-/// let tally = Tally::default();
-/// assert_eq!(payments.find(doc! { "amount": { "$gt": 20 } })?.tallying(&tally).count()?, 1);
-/// assert_eq!(tally.take()[0].count, 1);
-/// # Ok::<(), blockdb::Error>(())
-/// ```
-#[derive(Clone, Debug, Default)]
-pub struct Tally(Arc<Mutex<Vec<LeftOut>>>);
-
-impl Tally {
-    /// Removes and returns the entries. Those of a query arrive at the end of its result.
-    pub fn take(&self) -> Vec<LeftOut> {
-        std::mem::take(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
-    }
-
-    /// Adds those entries that it does not have yet.
-    pub(crate) fn add(&self, entries: impl IntoIterator<Item = LeftOut>) {
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        for entry in entries {
-            if !known.contains(&entry) {
-                known.push(entry);
-            }
-        }
-    }
-}
 
 /// One use of a field for which values can be unfit.
 #[derive(Clone, Debug, PartialEq)]
@@ -154,15 +106,15 @@ impl Subject {
     }
 
     /// The entry for a query that has met an unfit value, if none is among the `examined` newest records.
-    pub fn uncounted(&self, examined: u64) -> LeftOut {
+    pub fn uncounted(&self, examined: u64) -> Warning {
         let message = format!(
             "the filter may have left out older records whose values it cannot compare; only the newest {examined} were examined"
         );
-        LeftOut { field: self.path.as_str().to_owned(), count: 0, is_exact: false, message }
+        Warning::new(Warning::UNFIT_VALUES, self.path.as_str(), message)
     }
 
     /// The entry for `count` records, one of which is `example`.
-    pub fn describe(&self, count: u64, is_exact: bool, example: &impl Source) -> Result<LeftOut> {
+    pub fn describe(&self, count: u64, is_exact: bool, example: &impl Source) -> Result<Warning> {
         let stored = unfit::stored(&self.path).filter(|_| self.unfit == Unfit::Any);
         let value = example.field(stored.as_ref().unwrap_or(&self.path))?.into_value();
         let records = match (is_exact, count) {
@@ -171,7 +123,11 @@ impl Subject {
             (false, _) => format!("{count} or more records"),
         };
         let message = advice::sentence(self, &records, &value);
-        Ok(LeftOut { field: self.path.as_str().to_owned(), count, is_exact, message })
+        Ok(Warning {
+            count,
+            is_exact,
+            ..Warning::new(Warning::UNFIT_VALUES, self.path.as_str(), message)
+        })
     }
 }
 

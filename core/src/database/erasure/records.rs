@@ -7,7 +7,6 @@ use crate::database::erasure::subjects::{Subject, plain};
 use crate::error::{Code, Error, Result, check_limit};
 use crate::limits::ERASURE_REASON_BYTES_MAX;
 use crate::proof::Positions;
-use crate::proof::answer::followed::GAPS_KEY;
 use crate::proof::assessment::removals::requested_reason;
 use crate::shard::erasure::removal::finish_erasures;
 use crate::shard::state::View;
@@ -49,11 +48,6 @@ impl Eraser<'_> {
         refuse_system(name, "erased from")?;
         check_reason(&options.reason)?;
         let view = self.shard.snapshot().by_name(name)?.clone();
-        if view.descriptor.settings.is_followed() && keys.contains(&GAPS_KEY) {
-            let detail =
-                format!("{GAPS_KEY} lists the gaps of {name} for its proofs, and cannot be erased");
-            return Err(Error::new(Code::PreconditionFailed, detail));
-        }
         if view.collection.has_personal_keys {
             keys.iter()
                 .filter(|key| !plain(key).is_empty())

@@ -12,6 +12,7 @@ use crate::disk::fields::Field;
 use crate::error::{Code, Error, Result};
 use crate::limits::{FRESH_US, PAGE_RECORDS_MAX};
 use crate::maps::{MapProver, show, types_line};
+use crate::proof::answer::followed::Coverage;
 use crate::proof::answer::{
     Bound, Checker, Definition, Form, Head, Kinds, LogFacts, Question, period,
 };
@@ -132,16 +133,30 @@ impl Prover<'_> {
 
     /// A statement that is complete for `view`. One from before `since_us` is used only if no new one can be made. The answer
     /// shows its time.
-    fn statement(&self, view: &View, since_us: i64) -> Result<Arc<Stated>> {
-        match view.current_statement()? {
+    fn statement(&self, view: &View, mut since_us: i64) -> Result<Arc<Stated>> {
+        let coverage = self.scope.coverage(&view.descriptor.name)?;
+        let current = view.current_statement()?;
+        // The follower of a quiet table advances without a new leaf.
+        if let Some(current) = &current
+            && current.facts.as_ref().and_then(|(_, facts)| facts.coverage.as_ref())
+                != coverage.as_ref()
+        {
+            since_us = since_us.max(current.time_us + 1);
+        }
+        match current {
             Some(current) if current.time_us >= since_us => Ok(current),
             current => self
-                .new_statement(view, since_us)
+                .new_statement(view, since_us, coverage.as_ref())
                 .or_else(|error| current.filter(|_| cannot_refresh(&error)).ok_or(error)),
         }
     }
 
-    fn new_statement(&self, view: &View, since_us: i64) -> Result<Arc<Stated>> {
+    fn new_statement(
+        &self,
+        view: &View,
+        since_us: i64,
+        coverage: Option<&Coverage>,
+    ) -> Result<Arc<Stated>> {
         if self.shard.env.read_only {
             let detail = "the newest records are in no statement, and a database that was opened read-only cannot make one; \
                           open it for writing, or ask for the last statement with `last`";
@@ -150,7 +165,7 @@ impl Prover<'_> {
         if self.shard.env.durability == Durability::None {
             return Err(unsigned_mode());
         }
-        StatementWriter::new(self.shard, view).state(since_us)
+        StatementWriter::new(self.shard, view).state(since_us, coverage)
     }
 
     /// The newest statement that witnesses have cosigned, or else the newest one.

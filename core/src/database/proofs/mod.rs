@@ -15,6 +15,7 @@ pub mod export_tlog;
 pub mod keyring;
 mod period;
 pub mod period_file;
+mod period_range;
 pub mod range;
 pub(super) mod replacement;
 pub mod timestamps;

@@ -1,10 +1,10 @@
 //! The proof of all records of a period (`proof/answer/period.rs`). It is checked as a client does before it is returned.
 
 use std::collections::BTreeMap;
-use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use super::answers::{AnswerRequest, cannot_refresh};
+use super::period_range::{PeriodTimes, opening_of, stated_coverage};
 use super::{Proven, Prover, damaged, encoded};
 use crate::document::Document;
 use crate::error::{Code, Error, Result};
@@ -27,16 +27,19 @@ impl Prover<'_> {
     pub fn prove_period(&self, name: &str, request: &AnswerRequest<'_>) -> Result<Vec<u8>> {
         self.scope.check_open()?;
         let question = &request.question;
-        let is_plain = question.form != Form::Totals && request.since.or(request.cursor).is_none();
-        let times = period::times_of(&question.filter).filter(|_| is_plain).ok_or_else(|| {
-            Error::invalid(
-                "the proof of a period takes a filter with only a range of $time, and no totals, since or cursor",
-            )
-        })?;
+        let asked = PeriodTimes::of(&question.filter)?;
+        if question.form == Form::Totals || request.since.or(request.cursor).is_some() {
+            return Err(Error::invalid("the proof of a period takes no totals, since or cursor"));
+        }
+        if asked.is_of_source && (question.form != Form::History || question.as_of_seq.is_some()) {
+            return Err(Error::invalid(
+                "a period of PostgreSQL's commits has all revisions, and takes no earlier state",
+            ));
+        }
         let (view, note) =
-            self.signed_after(name, *times.end(), question.as_of_seq, request.last)?;
+            self.signed_after(name, *asked.times.end(), question.as_of_seq, request.last)?;
         let end_seq = note.signed.size.min(view.end_seq);
-        let shown = Shown::of(&view.clone().before(end_seq), question, &times)?.leaves;
+        let shown = Shown::of(&view.clone().before(end_seq), question, &asked)?.leaves;
         let positions: Vec<u64> = shown.keys().copied().collect();
         let last_seq = positions.last().copied().unwrap_or(0);
         let proven = Proven::new(view.clone(), view.collection.read(last_seq)?, note)?;
@@ -57,7 +60,7 @@ impl Prover<'_> {
     }
 
     /// The checkpoint for a period that ends at `end_us`. A quiet log gets a leaf with the present time first, which shows that no
-    /// record is missing up to it.
+    /// record is missing up to it. The log of a followed table gets one with its coverage.
     pub(super) fn signed_after(
         &self,
         name: &str,
@@ -67,7 +70,14 @@ impl Prover<'_> {
     ) -> Result<(View, Arc<SignedNote>)> {
         let env = &self.shard.env;
         let settled = || self.shard.readers().settled_view(name, Reach::Collection);
+        let coverage = self.scope.coverage(name)?.filter(|_| !last);
         let view = settled()?;
+        if let Some(coverage) = coverage
+            && !stated_coverage(&view)?.is_some_and(|it| it.serves(&coverage, end_us))
+        {
+            self.scope.check_writable()?;
+            StatementWriter::new(self.shard, &view).state_coverage(coverage)?;
+        }
         let is_current = as_of_seq.is_none_or(|seq| seq.saturating_add(2) >= view.end_seq);
         if is_current && !last && !env.read_only && env.durability != Durability::None {
             let now_us = env.times.now_us();
@@ -96,14 +106,15 @@ struct Shown {
 }
 
 impl Shown {
-    /// Reads the range of `times`, and the leaves that erase or replace its records. All leaves of `view` are in the ledger.
-    fn of(view: &View, question: &Question, times: &RangeInclusive<i64>) -> Result<Shown> {
+    /// Reads the range of the period, and the leaves that erase or replace its records. All leaves of `view` are in the ledger.
+    fn of(view: &View, question: &Question, asked: &PeriodTimes) -> Result<Shown> {
         let asked_end = question.as_of_seq.map_or(u64::MAX, |seq| seq.saturating_add(1));
         let then = view.clone().before(asked_end.min(view.end_seq));
-        let first_seq = then.seq_at(*times.start())?.saturating_sub(1);
+        let range = asked.range(view)?;
+        let first_seq = range.start.min(then.end_seq.saturating_sub(1));
         let mut shown = Shown::default();
         for leaf in
-            view.collection.ledger.iter(first_seq, true).take((view.end_seq - first_seq) as usize)
+            view.collection.ledger.iter(first_seq, true).take((range.end - first_seq) as usize)
         {
             supervision::check()?;
             let leaf = leaf?;
@@ -111,35 +122,40 @@ impl Shown {
             if is_record && leaf.seq >= asked_end {
                 break;
             }
-            let opening = match &leaf.slot {
-                Slot::Live { salt, body }
-                    if leaf.kind == LeafKind::Erasure && times.contains(&leaf.time_us) =>
-                {
-                    Some(Opening { salt: *salt, body: body.to_vec() })
-                }
-                _ => None,
+            let is_opened = match leaf.kind {
+                LeafKind::Erasure => asked.times.contains(&leaf.time_us),
+                _ => is_record && asked.needs_document(&leaf, first_seq)?,
             };
-            shown.add(view, &leaf, opening)?;
-            if leaf.time_us > *times.end() {
-                break;
-            } else if !is_record || leaf.time_us < *times.start() {
+            shown.add(view, &leaf, if is_opened { opening_of(&leaf) } else { None })?;
+            if !is_record || leaf.seq == first_seq || !asked.has(&leaf)? {
                 continue;
             }
             if leaf.is_erased() {
                 shown.add_erasure(view, leaf.seq)?;
+            } else if let Some(seq) =
+                leaf.prev_seq.filter(|seq| asked.is_of_source && *seq <= first_seq)
+            {
+                shown.open(view, seq)?;
             } else if question.form == Form::Records && view.descriptor.settings.revisions {
                 let key = leaf.key.as_deref().unwrap_or_default();
                 let next = then.get(key, Some(leaf.revision.unwrap_or(1) + 1))?;
                 next.map(|next| shown.add(view, &next, None)).transpose()?;
             }
         }
-        // Only this record shows its document. One from before the range lists no later gap.
-        if let Some((leaf, _)) = view.gaps()?.filter(|(leaf, _)| leaf.seq >= first_seq)
-            && let (Slot::Live { salt, .. }, Some(body)) = (&leaf.slot, leaf.body())
-        {
-            shown.add(view, &leaf, Some(Opening { salt: *salt, body: body.to_vec() }))?;
+        // A record from before the range lists no later gap.
+        let gaps_seq = view.gaps()?.map(|(leaf, _)| leaf.seq);
+        for seq in gaps_seq.into_iter().chain(asked.coverage_seq(view)?) {
+            if seq >= first_seq || asked.is_of_source {
+                shown.open(view, seq)?;
+            }
         }
         Ok(shown)
+    }
+
+    /// Adds the leaf at `seq` with its body, unless that is erased.
+    fn open(&mut self, view: &View, seq: u64) -> Result<()> {
+        let leaf = view.collection.read(seq)?;
+        self.add(view, &leaf, opening_of(&leaf))
     }
 
     /// Adds the leaf that erases the record at `seq`.

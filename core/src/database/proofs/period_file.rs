@@ -1,20 +1,22 @@
 //! Makes a period file (`proof/answer/period/stream.rs`) piece by piece. The caller keeps the cursor, so a slow one holds nothing here.
 
-use std::ops::RangeInclusive;
+use std::collections::BTreeMap;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::period_range::{PeriodTimes, opened};
 use super::{Proven, Prover};
 use crate::document::Document;
 use crate::error::{Code, Error, Result};
 use crate::host::supervision;
 use crate::ledger::{Slot, StoredLeaf, encode_leaves};
 use crate::limits::PERIOD_BYTES_MAX;
-use crate::proof::answer::{Form, Head, Question};
+use crate::proof::answer::{Form, Head, LogFacts, Question};
 use crate::proof::batch::LeafBatch;
-use crate::proof::period::stream::{RUN_LEAVES_MAX, RunLeaf, write_run};
-use crate::proof::{LeafKind, period, range_proof};
+use crate::proof::multi::multi_path;
+use crate::proof::period::stream::{RUN_LEAVES_MAX, RunLeaf, write_earlier, write_run};
+use crate::proof::{LeafKind, range_proof};
 use crate::shard::state::View;
 
 /// Where a period file continues.
@@ -31,6 +33,9 @@ pub struct PeriodCursor {
     pub end_seq: u64,
     /// The leaves before this one are written.
     pub next_seq: u64,
+    /// The leaf that states what the history of a followed table covers.
+    #[serde(default)]
+    pub coverage_seq: Option<u64>,
 }
 
 impl Prover<'_> {
@@ -42,16 +47,20 @@ impl Prover<'_> {
         last: bool,
     ) -> Result<(Head, PeriodCursor)> {
         self.scope.check_open()?;
-        let times = times_of(filter)?;
-        let (view, note) = self.signed_after(name, *times.end(), None, last)?;
+        let asked = PeriodTimes::of(filter)?;
+        let (view, note) = self.signed_after(name, *asked.times.end(), None, last)?;
         let signed = view.clone().before(note.signed.size.min(view.end_seq));
-        let first_seq = signed.seq_at(*times.start())?.saturating_sub(1);
-        let after_seq = signed.seq_at(times.end().saturating_add(1))?.max(first_seq);
+        let range = asked.range(&signed)?;
+        let coverage_seq = asked.coverage_seq(&signed)?;
+        let first_seq = coverage_seq
+            .filter(|_| asked.is_of_source)
+            .map_or(range.start, |seq| seq.min(range.start));
         let mut cursor = PeriodCursor {
             origin: self.keys.origin(&view)?,
             size: signed.end_seq,
             first_seq,
-            end_seq: signed.end_seq.min(after_seq + 1),
+            end_seq: range.end,
+            coverage_seq,
             next_seq: first_seq,
         };
         let last_seq =
@@ -78,7 +87,7 @@ impl Prover<'_> {
         cursor: &mut PeriodCursor,
     ) -> Result<Vec<u8>> {
         self.scope.check_open()?;
-        let times = times_of(filter)?;
+        let asked = PeriodTimes::of(filter)?;
         let view = self.shard.snapshot().by_name(name)?.clone();
         let ledger = &view.collection.ledger;
         if cursor.origin != self.keys.origin(&view)?
@@ -88,16 +97,25 @@ impl Prover<'_> {
             return Err(changed("the collection has got another log"));
         }
         let explaining = explaining(&view, cursor)?;
+        let PeriodCursor { first_seq, coverage_seq, .. } = *cursor;
         let is_opened = |leaf: &StoredLeaf| match leaf.kind {
+            LeafKind::Record | LeafKind::Erasure if asked.is_of_source => leaf.seq > first_seq,
             LeafKind::Record | LeafKind::Erasure => {
-                times.contains(&leaf.time_us) || explaining.binary_search(&leaf.seq).is_ok()
+                asked.times.contains(&leaf.time_us) || explaining.binary_search(&leaf.seq).is_ok()
+            }
+            LeafKind::Settings => {
+                Some(leaf.seq) == coverage_seq
+                    && leaf.body().is_some_and(|it| LogFacts::is_claimed(leaf.kind, &it))
             }
             _ => false,
         };
         let mut frames = Vec::new();
         if cursor.next_seq < cursor.end_seq {
-            let run = read_run(&view, cursor.next_seq, cursor.end_seq)?;
-            refuse_later_erasure(&view, &run, &times, cursor.size)?;
+            let mut run = read_run(&view, cursor.next_seq, cursor.end_seq)?;
+            if asked.is_of_source {
+                append_earlier(&view, &asked, &mut run, cursor.size, &mut frames)?;
+            }
+            refuse_later_erasure(&view, &run, &asked, cursor.size)?;
             append(&view, &run, cursor.size, &is_opened, &mut frames)?;
             cursor.next_seq += run.len() as u64;
             return Ok(frames);
@@ -113,12 +131,42 @@ impl Prover<'_> {
     }
 }
 
-fn times_of(filter: &Document) -> Result<RangeInclusive<i64>> {
-    period::times_of(filter)
-        .ok_or_else(|| Error::invalid("a period file takes a filter with only a range of $time"))
+/// Appends the frame with the revisions that the changes in `run` replace. It shortens `run` if they are too large for one frame.
+fn append_earlier(
+    view: &View,
+    asked: &PeriodTimes,
+    run: &mut Vec<StoredLeaf>,
+    size: u64,
+    frames: &mut Vec<u8>,
+) -> Result<()> {
+    let mut earlier = BTreeMap::new();
+    let mut bytes = 0;
+    let mut count = 0;
+    for leaf in run.iter() {
+        if bytes > PERIOD_BYTES_MAX {
+            break;
+        }
+        count += 1;
+        // The leaves of a run keep a personal key in the body, so the record is read again.
+        if let Some(seq) = leaf.prev_seq
+            && !leaf.is_erased()
+            && asked.has(&view.collection.read(leaf.seq)?)?
+            && let Some(shown) = opened(view, seq)?
+        {
+            bytes += shown.leaf.len() + shown.opening.as_ref().map_or(0, |it| it.body.len());
+            earlier.insert(seq, shown);
+        }
+    }
+    run.truncate(count);
+    if !earlier.is_empty() {
+        let seqs = Vec::from_iter(earlier.keys().copied());
+        let path = multi_path(&view.collection.ledger.tiles().path(), &seqs, size)?;
+        write_earlier(&Vec::from_iter(earlier.into_values()), &path, frames);
+    }
+    Ok(())
 }
 
-/// The signed leaves that the reader needs wherever they are, in order: the erasures of records of the period, and the list of gaps.
+/// The signed leaves that the reader needs wherever they are, in order: the erasures of records of the period, the gaps and the coverage.
 fn explaining(view: &View, cursor: &PeriodCursor) -> Result<Vec<u64>> {
     // Reading each erasure pays only for the last frames. The leaves of the period are opened anyway.
     let is_near_end = cursor.end_seq.saturating_sub(cursor.next_seq) <= RUN_LEAVES_MAX as u64;
@@ -140,6 +188,11 @@ fn explaining(view: &View, cursor: &PeriodCursor) -> Result<Vec<u64>> {
         && leaf.seq >= cursor.first_seq
     {
         seqs.insert(seqs.partition_point(|seq| *seq < leaf.seq), leaf.seq);
+    }
+    if let Some(coverage_seq) =
+        cursor.coverage_seq.filter(|seq| (cursor.first_seq..cursor.size).contains(seq))
+    {
+        seqs.insert(seqs.partition_point(|seq| *seq < coverage_seq), coverage_seq);
     }
     Ok(seqs)
 }
@@ -168,10 +221,10 @@ fn read_run(view: &View, first_seq: u64, end_seq: u64) -> Result<Vec<StoredLeaf>
 fn refuse_later_erasure(
     view: &View,
     run: &[StoredLeaf],
-    times: &RangeInclusive<i64>,
+    asked: &PeriodTimes,
     size: u64,
 ) -> Result<()> {
-    let gone = || run.iter().filter(|it| it.is_erased() && times.contains(&it.time_us));
+    let gone = || run.iter().filter(|it| it.is_erased() && asked.seems_to_have(it));
     let erasures = view.collection.erasures_for_table();
     for later in erasures.leaves.iter().rev().take_while(|it| it.seq >= size) {
         if gone().any(|it| (later.first..=later.last).contains(&it.seq)) {

@@ -165,7 +165,7 @@ impl Hub {
             adopting { Enlist Copies Abandon }
             archive { DescribeArchive UsedShelves CheckObjects }
             backup { EndBlocks Refer }
-            branch_calls { Write Read Search Count More Check Prepare Confirm Commit End Keep }
+            branch_calls { Write Read Search Count More Journals Check Prepare Confirm Commit End Keep }
             cut { Hold Snap Release }
             feed { LastTime Events CheckCursor }
             gathering { Perform List HasLog Get }

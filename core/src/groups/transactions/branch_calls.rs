@@ -55,6 +55,8 @@ messages! {
     struct More { cursor: u64, is_wanted: bool, }
     /// Some records of a search, and the cursor for more.
     struct Found { records: Vec<Record>, cursor: Option<u64>, }
+    /// Precedes the commit of a follower. See [`Session::note_journals`](crate::transaction::Session::note_journals).
+    struct Journals { txn: TxnId, names: Vec<String>, }
     /// The first step of a commit over several groups. See [`Session::check_branch`](crate::transaction::Session::check_branch).
     struct Check { txn: TxnId, lock_timeout_ms: u64, }
     /// Logs the writes of a branch other than the home.
@@ -175,6 +177,9 @@ once! {
         })?;
         let rest = if call.is_wanted { records } else { Box::new(std::iter::empty()) };
         next_part(at, rest, usize::MAX)
+    }
+    Journals -> (): |call, at| {
+        at.replica.branches.get(call.txn)?.session.note_journals(&call.names)
     }
     Check -> (): |call, at| {
         let branches = &at.replica.branches;

@@ -13,7 +13,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::branch_calls::{Check, Commit, Confirm, Prepare, Staged};
+use super::branch_calls::{Check, Commit, Confirm, Journals, Prepare, Staged};
 use super::coordinator::{Coordinator, TxnProgress, lost_branch};
 use super::outcome::Outcome;
 use super::settling::{Decide, Resolve};
@@ -23,6 +23,7 @@ use crate::document::Timestamp;
 use crate::error::{Code, Error, Result};
 use crate::groups::messages::hub::{LEADER_WITHIN, is_unknown};
 use crate::host::bugs::bug;
+use crate::shard::replica::level::Level;
 use crate::shard::two_phase::{PrepareTerms, PreparedInfo, Share, Verdict};
 
 /// A transaction after its commit point.
@@ -48,6 +49,9 @@ impl Coordinator {
         let writers: Vec<u32> =
             inner.writes.iter().copied().collect::<BTreeSet<_>>().into_iter().collect();
         let is_checked = !writers.is_empty() && inner.branches.len() > 1;
+        if is_checked && !inner.journals.is_empty() {
+            self.name_journals(inner)?;
+        }
         if is_checked && !bug!("prepare_before_check") {
             self.check_all(inner)?;
         }
@@ -92,6 +96,19 @@ impl Coordinator {
         };
         let found = self.find_out(&terms(home), &prepared, request, &error)?;
         found.ok_or_else(|| self.abort(others, self.judged(error, u64::MAX)))
+    }
+
+    fn name_journals(&self, inner: &TxnProgress) -> Result<()> {
+        let call = || Journals { txn: self.txn, names: inner.journals.clone() };
+        let calls: Vec<_> =
+            inner.branches.iter().map(|(group, node)| (*node, *group, call())).collect();
+        let named: Result<()> = self.hub.call_each_at(&calls).into_iter().collect();
+        // An earlier node cannot read this call, and no collection has an owner while there is one.
+        if self.hub.root.shard.env.levels.all_read(Level::Followers) {
+            named.map_err(lost_branch)
+        } else {
+            Ok(())
+        }
     }
 
     fn check_all(&self, inner: &TxnProgress) -> Result<()> {

@@ -26,6 +26,7 @@ use crate::groups::messages::calls::Call;
 use crate::groups::messages::hub::{Hub, LEADER_WITHIN, is_unknown};
 use crate::host::patience;
 use crate::host::sync::Mutex;
+use crate::proof::answer::followed::{POSITION_KEY, is_journal_name};
 use crate::shard::commit::entry::Actor;
 use crate::shard::placement::directory::Directory;
 use crate::shard::read::KeyRange;
@@ -91,6 +92,8 @@ pub(in crate::groups) struct TxnProgress {
     pub branches: BTreeMap<u32, u64>,
     /// The group of each write, in the order of the calls.
     pub writes: Vec<u32>,
+    /// The journals of followers whose positions it revises.
+    pub journals: Vec<String>,
     /// The group of each collection that it has used.
     places: BTreeMap<String, u32>,
 }
@@ -118,7 +121,14 @@ impl Coordinator {
         let replicas = branches.iter().map(|(group, node)| (*node, *group));
         hub.coordinated.0.lock().insert(txn, replicas.collect());
         let (state, writes, places) = (TransactionState::Active, Vec::new(), BTreeMap::new());
-        let inner = Mutex::new(TxnProgress { state, failure: None, branches, writes, places });
+        let inner = Mutex::new(TxnProgress {
+            state,
+            failure: None,
+            branches,
+            writes,
+            journals: Vec::new(),
+            places,
+        });
         Ok(Coordinator {
             hub: hub.clone(),
             txn,
@@ -281,6 +291,9 @@ impl Coordinator {
                 |within| Write { within, key: key.clone(), document: document.clone(), put };
             let (group, key) = self.send(inner, name, write)?;
             inner.writes.push(group);
+            if key == POSITION_KEY && is_journal_name(name) {
+                inner.journals.push(name.to_owned());
+            }
             Ok(key)
         })
     }

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::{Arc, Weak};
 
+use super::gathering::Get;
 use super::timestamps::RecordTimestamp;
 use crate::collection::descriptor::Tombstone;
 use crate::collection::{CollectionId, Descriptor};
@@ -21,6 +22,7 @@ use crate::database::backup::references::{Pass, in_passes};
 use crate::database::backup::{BackupReport, CUTS_MAX, erased_too_fast};
 use crate::database::others::{OtherGroups, Usage};
 use crate::database::proofs::timestamps::KeptStamp;
+use crate::document::Document;
 use crate::error::{Code, Error, Result};
 use crate::groups::messages::calls::{Call, CallContext, messages};
 use crate::groups::messages::hub::{Hub, running};
@@ -211,6 +213,14 @@ impl OtherGroups for Weak<Hub> {
             }
         }
         outcome
+    }
+
+    fn document(&self, collection: &str, key: &str) -> Result<Option<Document>> {
+        let hub = running(self)?;
+        let get = Get { collection: collection.to_owned(), key: key.to_owned(), revision: None };
+        Ok(hub
+            .in_group_of(collection, |group| hub.call(group, &get))?
+            .map(|record| record.document))
     }
 
     fn purge_dropped(&self, name: &str, actor: &Actor) -> Result<Vec<Tombstone>> {

@@ -130,6 +130,9 @@ impl<'a> Act<'a> {
         leaf: Option<(LeafKind, &Document)>,
     ) -> Result<()> {
         self.shard.env.levels.check_features(self.shard, descriptor)?;
+        if let Some(before) = self.shard.snapshot().live(descriptor.id) {
+            before.descriptor.check_owned_change(descriptor)?;
+        }
         let mut batch = BatchBuilder::new(self.permit, None).by(self.actor.clone());
         batch.part(self.shard.env.database_id);
         self.add_system_record(&mut batch, &descriptor.key(), &descriptor.to_document()?)?;

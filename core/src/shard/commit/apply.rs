@@ -441,11 +441,12 @@ fn hide_erased(collection: &OpenCollection, part: &Part) {
     collection.ledger.hide(&Positions::from_runs(erased.map(|(_, seq)| (seq, seq))));
 }
 
-/// Gives the provable ones of `indexes` their maps.
+/// Gives the provable ones of `indexes` their maps, and lets those of a follower accept every value.
 fn apply_maps(indexes: &[Arc<Index>], descriptor: &Descriptor) -> Result<()> {
     for wanted in &descriptor.indexes {
         if let Some(index) = indexes.iter().find(|index| index.id == wanted.id) {
             index.map.store(wanted.definition()?.map(Arc::new));
+            index.accepts_all.store(descriptor.journal.is_some(), Ordering::Release);
         }
     }
     Ok(())

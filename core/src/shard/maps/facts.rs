@@ -5,6 +5,7 @@ use crate::document::{Document, Timestamp, Value};
 use crate::error::{Code, Result};
 use crate::proof::Erasure;
 use crate::proof::answer::LogFacts;
+use crate::proof::answer::followed::Coverage;
 use crate::shard::Shard;
 use crate::shard::replica::epoch::Permit;
 use crate::shard::replica::level::Level;
@@ -23,7 +24,12 @@ pub(super) struct Gathered {
 
 impl Gathered {
     /// Reads what is new, and returns the facts.
-    pub fn update(&mut self, shard: &Shard, view: &View) -> Result<LogFacts> {
+    pub fn update(
+        &mut self,
+        shard: &Shard,
+        view: &View,
+        coverage: Option<Coverage>,
+    ) -> Result<LogFacts> {
         let settings = &view.descriptor.settings;
         self.has_had_expiry |= settings.retain_max_days > 0;
         // Answers do not depend on these old leaves. Without them, expired records count as other erasures.
@@ -41,9 +47,7 @@ impl Gathered {
             ended_field: settings.ended_field.clone(),
             ended_before: before.cloned().collect(),
             expired: self.expired,
-            gaps: view.gaps()?.map(|(_, gaps)| gaps).unwrap_or_default(),
-            // It changes with each write, so it is only added to the leaf.
-            followed_until: None,
+            ..LogFacts::covering(coverage)
         })
     }
 
@@ -93,8 +97,15 @@ impl StatementWriter<'_> {
         let _gate = view.collection.gate.read();
         self.shard.snapshot().view_of(&view.collection, &view.descriptor.name)?;
         view.collection.check_end()?;
-        let facts = LogFacts { followed_until: view.followed_until()?, ..facts.clone() };
         self.commit_leaf(permit, &facts.to_document()?).map(|(seq, _)| seq)
+    }
+
+    /// Adds a leaf that states what the history of a followed table covers.
+    pub fn state_coverage(&self, coverage: Coverage) -> Result<()> {
+        self.shard.env.levels.check_all_read(Level::Archives, "the proof of a period")?;
+        let _turn = self.asked.collection.maps.stating.lock();
+        self.commit_facts(self.asked, self.shard.permit()?, &LogFacts::covering(Some(coverage)))
+            .map(drop)
     }
 
     /// Adds a leaf without facts, unless the log has one from `since_us` on. It proves that no record was written meanwhile. The

@@ -13,6 +13,7 @@ use crate::host::sync::atomic::AtomicU64;
 use crate::host::{Background, supervision};
 use crate::maps::{Run, stated};
 use crate::proof::LeafKind;
+use crate::proof::answer::followed::Coverage;
 use crate::proof::answer::{LogFacts, RUNS_MAX, Statement};
 use crate::shard::Shard;
 use crate::shard::commit::acts::add_own_leaf;
@@ -52,7 +53,7 @@ impl<'a> StatementWriter<'a> {
 
     /// Returns a statement that is complete for all leaves of `asked`, and not older than `since_us`. Callers at the same time
     /// share one. It is not signed yet.
-    pub fn state(mut self, since_us: i64) -> Result<Arc<Stated>> {
+    pub fn state(mut self, since_us: i64, coverage: Option<&Coverage>) -> Result<Arc<Stated>> {
         let StatementWriter { shard, env, asked, .. } = self;
         let (collection, name) = (&asked.collection, &asked.descriptor.name);
         let deadline_us = env.host.clock.monotonic_us() + PATIENCE_US;
@@ -89,7 +90,7 @@ impl<'a> StatementWriter<'a> {
             let counted_us = self.rate_allows(&view, *counted_until_us)?;
             if counted_us.is_some() {
                 // The statement covers their leaf. After the statement, it would end the leaves for which an answer is complete.
-                let facts = gathered.update(shard, &view)?;
+                let facts = gathered.update(shard, &view, coverage.cloned())?;
                 if facts != self.facts.as_ref().map(|it| it.1.clone()).unwrap_or_default() {
                     self.facts = Some((self.commit_facts(&view, permit, &facts)?, facts));
                     continue;

@@ -1,11 +1,12 @@
 //! The times and gaps of a collection that follows PostgreSQL. A revision can be stored long after its commit there, but in the same
 //! order. So a binary search over the documents finds the state that the table had at a time.
 
-use crate::collection::query::LeftOut;
-use crate::document::Timestamp;
-use crate::error::Result;
+use std::ops::Range;
+
+use crate::document::{Document, Timestamp};
+use crate::error::{Code, Error, Result};
 use crate::ledger::StoredLeaf;
-use crate::proof::answer::followed::{GAPS, GAPS_KEY, Gap, committed};
+use crate::proof::answer::followed::{GAPS_KEY, Gap, committed};
 use crate::shard::state::View;
 
 /// How far PostgreSQL's clock may be ahead. Older leaves are not searched, because they can be in the archive.
@@ -16,6 +17,11 @@ const SEARCHED_LEAVES_MAX: usize = 10_000;
 impl View {
     /// Returns the end of the revisions that PostgreSQL had committed at `time`.
     pub fn end_in_source(&self, time: Timestamp) -> Result<u64> {
+        self.undated_at(time).map(|undated| undated.start)
+    }
+
+    /// The leaves from [`View::end_in_source`] to the first revision that is known to be later than `time`.
+    pub fn undated_at(&self, time: Timestamp) -> Result<Range<u64>> {
         let mut low = self.seq_about(time.micros().saturating_sub(AHEAD_US_MAX))?;
         let (mut high, mut later) = (self.end_seq, self.end_seq);
         while low < high {
@@ -26,7 +32,7 @@ impl View {
             }
         }
         // The leaves in between have no such time, for example because they are erased.
-        Ok(self.seq_at(time.micros().saturating_add(1))?.clamp(low, later))
+        Ok(self.seq_at(time.micros().saturating_add(1))?.clamp(low, later)..later)
     }
 
     /// Returns when PostgreSQL committed the newest revision. `None` for any other collection, and if the newest leaves have none.
@@ -36,27 +42,21 @@ impl View {
         Ok(self.first_committed(newest)?.map(|(_, time)| time))
     }
 
-    /// Warnings about the changes that the state at `time` can lack. This view must be the newest one, because a gap is recorded
-    /// after it has begun.
-    pub(crate) fn missing_at(&self, time: Timestamp) -> Result<Vec<LeftOut>> {
-        if !self.descriptor.settings.is_followed() {
-            return Ok(Vec::new());
+    /// Refuses a revision of the record of gaps that drops or shortens one.
+    #[inline]
+    pub fn check_gaps_stay(&self, key: &str, next: &Document) -> Result<()> {
+        if self.descriptor.journal.is_none() || key != GAPS_KEY {
+            return Ok(());
         }
-        let name = &self.descriptor.name;
-        let created = Timestamp::from_micros(self.descriptor.created_us);
-        let gaps = self.gaps()?.into_iter().flat_map(|(_, gaps)| gaps);
-        let gaps = gaps.filter(|gap| gap.overlaps(time, time));
-        let mut messages: Vec<String> = gaps.map(|gap| format!("{name} has {gap}")).collect();
-        if time < created {
-            messages.push(format!("the history of {name} only begins at {created}"));
+        let next = Gap::of_record(next)?;
+        if self.gaps()?.is_none_or(|(_, gaps)| gaps.iter().all(|gap| gap.is_kept_in(&next))) {
+            return Ok(());
         }
-        let entry = |message: String| LeftOut {
-            field: GAPS.to_owned(),
-            count: 0,
-            is_exact: false,
-            message,
-        };
-        Ok(messages.into_iter().map(entry).collect())
+        let detail = format!(
+            "{GAPS_KEY} lists the gaps of {}, and none can be taken back",
+            self.descriptor.name
+        );
+        Err(Error::new(Code::PreconditionFailed, detail))
     }
 
     /// Returns the newest record that lists the gaps, and these gaps.

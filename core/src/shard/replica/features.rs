@@ -16,6 +16,11 @@ fn features_of(descriptor: &Descriptor) -> Result<Vec<(Level, &'static str)>> {
     note(settings.provable, Level::Archives, "a provable collection");
     note(settings.time_field.is_some(), Level::Queries, "the setting `time_field`");
     note(descriptor.import_profile.is_some(), Level::Imports, "remembering an import");
+    note(
+        descriptor.journal.is_some(),
+        Level::Followers,
+        "a collection that only its follower writes",
+    );
     for index in &descriptor.indexes {
         let fields = IndexFields::parse(&index.fields)?;
         let has_actor = fields.fields().iter().any(|field| field.target == Target::Actor);

@@ -39,6 +39,7 @@ levels! {
     OwnedArchives: "records of removals from the archive, new keys for its objects, and their copies in backups",
     Queries: "legal holds with $regex or $cidr, the wider protection of holds, and the setting time_field",
     Imports: "what collections remember about imports",
+    Followers: "collections that only their follower writes",
 }
 
 impl Level {

@@ -89,6 +89,8 @@ pub(super) struct Inner {
     failure: Option<Error>,
     pub owner: Owner,
     pub parts: Parts,
+    /// The journals whose positions the transaction revises in other groups.
+    pub journals: Vec<String>,
     readings: Vec<(CollectionId, Arc<Scanned>)>,
     /// The collections that it has read, if they can move to another group.
     movable: Vec<View>,
@@ -163,6 +165,7 @@ impl Session {
                 parts: Parts::default(),
                 readings: Vec::new(),
                 movable: Vec::new(),
+                journals: Vec::new(),
                 records: 0,
                 bytes: 0,
                 suspended: None,

@@ -85,7 +85,8 @@ impl<R: Read> PeriodReader<R> {
             Some(_) if has_expected => {
                 assessment.require("receipt", Standing::Proven, "the file has its record")
             }
-            Some(receipt) if period.times().contains(&receipt.leaf.time_us) => {
+            Some(_) if period.is_of_source() => assessment.require("receipt", Standing::Open, "the period lacks the record of the receipt; see in its `_change.time` whether PostgreSQL committed it then"),
+Some(receipt) if period.times().contains(&receipt.leaf.time_us) => {
                 assessment.require(
                     "receipt",
                     Standing::Open,
@@ -111,14 +112,18 @@ impl<R: Read> PeriodReader<R> {
             let has_more = file.next_run(&mut |leaf, body| {
                 let (key, document) = leaf.key_and_document(body)?;
                 let document = Document::from_canonical(document.to_vec().into())?;
-                records.push(Ok(Record::of_proven(
-                    name,
-                    key.to_owned(),
-                    &leaf.to_owned(),
-                    document,
-                )));
+                records.push((
+                    Record::of_proven(name, key.to_owned(), &leaf.to_owned(), document),
+                    leaf.prev_seq,
+                ));
                 Ok(())
             })?;
+            let earlier = |seq: Option<u64>| {
+                file.check.earlier(seq?).filter(|_| checked.period.is_of_source())
+            };
+            let records = Vec::from_iter(
+                records.into_iter().map(|(record, seq)| crate::with_before(record, earlier(seq))),
+            );
             if has_more {
                 unread = Some(file);
             } else if file.check.finish()? != *checked {

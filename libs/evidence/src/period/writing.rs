@@ -118,7 +118,6 @@ impl PeriodWriter {
             is_stale: false,
             lacks_witnesses,
             witnesses,
-            without_commit: Vec::new(),
             period: Some(period),
         })
     }

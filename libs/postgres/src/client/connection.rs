@@ -8,6 +8,7 @@ use bytes::Bytes;
 use postgres_protocol::message::frontend;
 
 use super::Address;
+use super::charset::Charset;
 use super::login::log_in;
 use super::refusal::Refusal;
 use super::wire::{Wire, lost, unexpected};
@@ -53,6 +54,8 @@ pub struct Connection {
     wire: Option<Wire>,
     version: u32,
     sqlstate: Option<String>,
+    /// `None` if the session is in UTF-8.
+    charset: Option<Charset>,
 }
 
 impl Connection {
@@ -70,7 +73,7 @@ impl Connection {
 
     fn connect_to(address: &Address, mode: Mode) -> Result<Connection> {
         let wire = Some(log_in(address, mode)?);
-        let mut connection = Connection { wire, version: 0, sqlstate: None };
+        let mut connection = Connection { wire, version: 0, sqlstate: None, charset: None };
         connection.results(address.connect_timeout, |_| Ok(()))?;
         let known = SETTINGS.iter().filter(|(_, since)| *since <= connection.version);
         let settings: String = known.map(|(setting, _)| format!("SET {setting};")).collect();
@@ -96,6 +99,21 @@ impl Connection {
             return Err(Error::new(Code::Unavailable, detail));
         }
         Ok(connection)
+    }
+
+    /// Changes the session to the database's own encoding, if that is a [`Charset`]. Queries and their rows stay in UTF-8.
+    pub(crate) fn convert_here(&mut self) -> Result<()> {
+        let name = self.query("SHOW server_encoding")?.concat().pop().flatten().unwrap_or_default();
+        if let Some(charset) = Charset::named(&name) {
+            self.query(&format!("SET client_encoding = {}", super::literal(&name)))?;
+            self.charset = Some(charset);
+        }
+        Ok(())
+    }
+
+    /// The encoding of the texts in the stream, unless it is UTF-8.
+    pub(crate) fn charset(&self) -> Option<Charset> {
+        self.charset
     }
 
     /// The server's version as in `server_version_num`: 150004 for 15.4.
@@ -124,10 +142,15 @@ impl Connection {
     pub fn query_each(
         &mut self,
         sql: &str,
-        each: impl FnMut(&[Option<&[u8]>]) -> Result<()>,
+        mut each: impl FnMut(&[Option<&[u8]>]) -> Result<()>,
     ) -> Result<()> {
         self.begin(sql)?;
-        self.results(None, each)
+        let Some(charset) = self.charset else { return self.results(None, each) };
+        self.results(None, |row| {
+            let cells =
+                Vec::from_iter(row.iter().map(|cell| cell.map(|text| charset.decode(text))));
+            each(&Vec::from_iter(cells.iter().map(Option::as_deref)))
+        })
     }
 
     /// Runs `START_REPLICATION`. Afterwards only [`Self::receive`] and [`Self::send`] can be used.
@@ -170,7 +193,15 @@ impl Connection {
 
     fn begin(&mut self, sql: &str) -> Result<()> {
         self.sqlstate = None;
-        let sent = self.wire()?.send(|out| frontend::query(sql, out));
+        let encoded = self.charset.map(|it| it.encode(sql)).transpose()?;
+        let sent = self.wire()?.send(|out| {
+            let Some(text) = &encoded else { return frontend::query(sql, out) };
+            // The library takes only UTF-8. The length includes itself and the zero byte.
+            out.extend_from_slice(
+                &[&b"Q"[..], &(text.len() as u32 + 5).to_be_bytes(), text, &[0]].concat(),
+            );
+            Ok(())
+        });
         sent.map_err(|error| self.close(error))
     }
 

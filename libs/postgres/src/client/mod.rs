@@ -11,6 +11,7 @@
 mod address;
 mod certificate;
 mod chain;
+pub(crate) mod charset;
 mod connection;
 mod login;
 mod password;

@@ -50,6 +50,7 @@ impl Backlog {
              'proto_version', '1', 'publication_names', quote_ident({name}))"
         );
         let (mut messages, mut is_pending, mut positions) = (0, false, HashMap::new());
+        let charset = sql.charset();
         let read = sql.query_each(&query, |row| {
             messages += 1;
             if messages >= MESSAGES_MAX {
@@ -61,6 +62,7 @@ impl Backlog {
                 .flatten()
                 .and_then(|digits| unhex(str::from_utf8(digits).ok()?))
                 .ok_or_else(|| malformed("invalid hex digits"))?;
+            let bytes = Message::in_utf8(&bytes, charset)?;
             let (table, old, new): (u32, Option<Vec<Cell<'_>>>, _) = match Message::decode(&bytes)?
             {
                 Message::Begin { commit, .. } => {

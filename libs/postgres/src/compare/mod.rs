@@ -25,7 +25,7 @@ use crate::source::slot::Slot;
 use crate::source::snapshot::Snapshot;
 use crate::source::supervisor::Supervisor;
 use crate::source::table::{Drift, Table};
-use crate::source::{catalog, connect, passing, refuse};
+use crate::source::{NOW_US, catalog, connect, evaluate, passing, refuse};
 use crate::threads::pause_ms;
 use backlog::Backlog;
 
@@ -76,7 +76,7 @@ pub struct Comparison {
     pub erased: u64,
     /// Rows that were not compared, because no follower runs and their changes are still in the slot.
     pub pending: u64,
-    /// Listed tables that have a history, and cannot be followed now. They were not compared.
+    /// Selected tables that are not followed now. They were not compared.
     pub unfollowed: u64,
 }
 
@@ -114,7 +114,7 @@ pub fn compare(
 }
 
 fn compare_at(
-    Moment { db, tables, snapshot, backlog, unfollowed, stopped }: Moment,
+    Moment { db, tables, snapshot, backlog, unfollowed }: Moment,
     reading: &mut Connection,
     progress: &Progress,
     mut report: impl FnMut(Difference) -> Result<()>,
@@ -126,7 +126,7 @@ fn compare_at(
     let mut totals = Comparison {
         lsn: snapshot.lsn.to_string(),
         tables: tables.len() as u64,
-        unfollowed: stopped,
+        unfollowed: unfollowed.len() as u64,
         ..Default::default()
     };
     for ((followed, size), described) in tables.iter().zip(&snapshot.tables) {
@@ -179,8 +179,6 @@ struct Moment {
     backlog: Backlog,
     /// Why listed tables have no history now.
     unfollowed: Vec<String>,
-    /// See [`Comparison::unfollowed`].
-    stopped: u64,
 }
 
 impl Moment {
@@ -260,7 +258,8 @@ impl Moment {
             }
         }
 
-        server::mark(sql)?;
+        let asked_us: i64 = evaluate(sql, NOW_US)?;
+        server::request_look(sql)?;
         let (mut position, mut moved_us, begun_us) = (None, 0, progress.now_us());
         loop {
             // The journal is read after the lock, so that a follower that has ended cannot move it any more.
@@ -272,7 +271,12 @@ impl Moment {
             if is_copying(&journal.source) {
                 return not_ready(sql);
             }
-            let backlog = if journal.source.identity == server.identity
+            // After the comparison, reads and proofs cover its moment, and the journal knows each new table.
+            let is_checked = !is_running
+                || !journal.position.has_coverage
+                || journal.position.checked_us >= Some(asked_us);
+            let backlog = if is_checked
+                && journal.source.identity == server.identity
                 && journal.position.lsn >= Some(snapshot.lsn)
             {
                 Some(Backlog::default())
@@ -282,15 +286,11 @@ impl Moment {
                 Backlog::read(sql, &name, server, &journal, snapshot.lsn, progress)?
             };
             if let Some(backlog) = backlog {
-                let Source { tables: known, unfollowed, .. } = journal.source;
-                let (oids, listing) =
-                    (known.iter().map(|it| it.table.oid).collect(), settings.listing()?);
-                let mut found = catalog::Search { oids, ..Default::default() }.run(sql, server)?;
-                found.retain(|it| unfollowed.contains_key(&it.table.name.to_string()));
-                found.retain(|it| settings.tables.is_empty() || listing.has(&it.table.name));
-                let stopped = found.len() as u64;
-                let unfollowed = unfollowed.into_values().collect();
-                return Ok(Some(Moment { db, tables, snapshot, backlog, unfollowed, stopped }));
+                if chosen(&journal.source, settings)?.len() != tables.len() {
+                    return Ok(None);
+                }
+                let unfollowed = unfollowed(sql, server, &journal.source, settings)?;
+                return Ok(Some(Moment { db, tables, snapshot, backlog, unfollowed }));
             }
             let now_us = progress.now_us();
             if position.replace(journal.position) != Some(journal.position) {
@@ -307,6 +307,38 @@ impl Moment {
             pause_ms(POLL_MS);
         }
     }
+}
+
+/// One sentence for each table that exists and is selected, but is not followed.
+fn unfollowed(
+    sql: &mut Connection,
+    server: &Server,
+    source: &Source,
+    settings: &Settings,
+) -> Result<Vec<String>> {
+    let asked = settings.listing()?;
+    let listed = Settings {
+        tables: Vec::from_iter(source.listed()),
+        exclude: Vec::new(),
+        ..settings.clone()
+    }
+    .listing()?;
+    let oids = source.tables.iter().map(|it| it.table.oid).collect();
+    let search =
+        catalog::Search { names: listed.names.clone(), schemas: listed.schemas.clone(), oids };
+    let mut sentences = Vec::new();
+    for Table { name, oid, .. } in search.run(sql, server)?.into_iter().map(|it| it.table) {
+        let is_followed = source.active().any(|it| it.table.oid == oid || it.table.name == name);
+        let is_skipped = source.skipped.iter().any(|it| it.0 == name || it.1 == oid)
+            || source.exclusions.iter().any(|it| it.skips(&name));
+        let is_new = listed.has(&name) && !is_followed && !is_skipped;
+        let new = is_new
+            .then(|| format!("the table {name} has no history yet; follow adds it when it runs"));
+        if settings.tables.is_empty() || asked.has(&name) {
+            sentences.extend(source.unfollowed.get(&name.to_string()).cloned().or(new));
+        }
+    }
+    Ok(sentences)
 }
 
 /// Whether `follow` would find a gap. `tables` are the current definitions of some followed tables.
@@ -379,7 +411,15 @@ impl Past<'_> {
         };
         let (kind, columns) = match (row, stored) {
             (None, None) => return Ok(None),
-            (Some(_), None) => (DifferenceKind::Inserted, Vec::new()),
+            (Some(_), None) => {
+                if let Some(record) = &record
+                    && target::ends_erased_row(self.collection, record)?
+                {
+                    *erased += 1;
+                    return Ok(None);
+                }
+                (DifferenceKind::Inserted, Vec::new())
+            }
             (None, Some(_)) => (DifferenceKind::Deleted, Vec::new()),
             (Some(row), Some(stored)) => {
                 let missing = missing(&stored);

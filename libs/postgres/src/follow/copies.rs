@@ -6,18 +6,18 @@
 
 use std::collections::{HashMap, HashSet};
 
-use blockdb::{Code, Db, Document, Object, Record, Result, Value};
+use blockdb::{Code, Db, Document, Object, Record, Result, Timestamp, Value};
 
-use super::Follower;
 use super::copier::Range;
+use super::{Follower, migration};
 use crate::history::ENDED;
 use crate::history::followed::{Followed, Rows, TableCopy};
 use crate::history::journal::{Cursor, Event, Journal};
 use crate::history::merge::Pages;
 use crate::history::revision::{
-    Revision, carry, columns, differing, document, key_fields, missing,
+    Revision, carry, columns, differing, document, key_fields, missing, with_change,
 };
-use crate::history::target::has_erased;
+use crate::history::target::{ends_erased_row, has_erased};
 
 /// The records that one step of a sweep examines.
 const SWEEP_RECORDS: usize = 8192;
@@ -40,8 +40,10 @@ pub(super) struct Run {
     pub forgotten: HashSet<String>,
     /// After a truncation, the stream has all rows.
     pub is_truncated: bool,
-    /// PostgreSQL's time of the last range.
-    time: Value,
+    /// PostgreSQL's time of the last range, or of a later change of the table. Its next revisions get it, so that times never decrease.
+    pub time: Option<Timestamp>,
+    /// The rows that were left out, because they were deleted and erased.
+    returned: u64,
 }
 
 impl Copies {
@@ -64,7 +66,8 @@ impl Copies {
                         sweep: None,
                         forgotten: HashSet::new(),
                         is_truncated: false,
-                        time: Value::Null,
+                        time: None,
+                        returned: 0,
                     }
                 }
             };
@@ -74,14 +77,19 @@ impl Copies {
     }
 
     pub fn of(&mut self, followed: &Followed) -> Option<&mut Run> {
-        self.0.get_mut(&followed.collection).filter(|_| followed.copy.is_some())
+        followed.copy.and_then(|_| self.0.get_mut(&followed.collection))
     }
 
     /// Whether the large value of `column` in the record `seq` is still that of the row.
     pub fn trusts(&self, followed: &Followed, seq: u64, column: &str) -> bool {
         let is_stale = followed.rows == Rows::AfterGap || followed.stale_columns.contains(column);
+        !is_stale || self.has_reached(followed, seq)
+    }
+
+    /// Whether the record `seq` is newer than the running copy, or was compared by it.
+    pub fn has_reached(&self, followed: &Followed, seq: u64) -> bool {
         let running = followed.copy.zip(self.0.get(&followed.collection));
-        !is_stale || running.is_some_and(|(copy, run)| seq >= copy.size || run.has_seen(seq))
+        running.is_some_and(|(copy, run)| seq >= copy.size || run.has_seen(seq))
     }
 
     /// A table whose sweep is not complete.
@@ -99,12 +107,17 @@ impl Copies {
     ) -> Result<bool> {
         let followed = journal.source.tables[range.table].clone();
         let Some((copy, run)) = followed.copy.zip(self.of(&followed)) else { return Ok(false) };
-        run.time = range.change.get("time").into();
+        let read_at = range.change.get("time").and_then(Value::as_timestamp);
+        run.time = run.time.max(read_at);
         if run.is_truncated {
             return run.finish(follower, journal, range.table).map(|()| false);
         }
         let cursor = loop {
-            let revisions = run.revisions(journal.db, &followed, copy, &range)?;
+            let mut revisions = run.revisions(journal.db, &followed, copy, &range)?;
+            for revision in revisions.iter_mut().filter(|_| run.time > read_at) {
+                revision.document =
+                    with_change(revision.document.try_to_object()?, "time", run.time)?;
+            }
             let cursor = Cursor {
                 copy: copy.lsn,
                 after: range.after.clone(),
@@ -155,7 +168,8 @@ impl Copies {
         let followed = journal.source.tables[table].clone();
         let Some((copy, run)) = followed.copy.zip(self.of(&followed)) else { return Ok(()) };
         // After a failure the sweep is gone, and the table is read again.
-        let Some((mut records, change)) = run.sweep.take() else { return Ok(()) };
+        let Some((mut records, mut change)) = run.sweep.take() else { return Ok(()) };
+        change.insert("time", run.time);
         let (mut revisions, mut examined) = (Vec::new(), 0);
         // The stream can change records between two steps, so a step does not use what an earlier one has read.
         records.forget();
@@ -216,16 +230,24 @@ impl Run {
                 }
                 Some(_) if followed.has_other_rows && was_erased()? => None,
                 Some(record) if record.document.get(ENDED)?.is_some() => {
-                    (!was_erased()?).then(|| row.clone())
+                    let has_returned =
+                        ends_erased_row(&db.collection(&followed.collection), &record)?;
+                    self.returned += u64::from(has_returned);
+                    (!has_returned && !was_erased()?).then(|| row.clone())
                 }
                 Some(record) => {
                     let (new, stored) = (row.try_to_object()?, record.document.try_to_object()?);
                     let differs = differing(&new, &stored).next().is_some()
-                        || columns(&stored).any(|name| followed.excluded_names.contains(name));
+                        || columns(&stored)
+                            .any(|name| !new.contains(name) && columns(&new).all(|it| it != name));
                     if !differs {
                         self.seen[(record.seq / 64) as usize] |= 1 << (record.seq % 64);
                     }
-                    differs.then(|| row.clone())
+                    let is_migrated =
+                        |column: &str| migration::awaits_copy(followed, &stored, column);
+                    differs
+                        .then(|| migration::marked(row.clone(), &stored, followed, is_migrated))
+                        .transpose()?
                 }
             };
             let revision =
@@ -258,16 +280,20 @@ impl Run {
         journal.amend(table, |followed| {
             let reason = format!("a requested copy has found rows that differ: {revisions}");
             // The changes that it has found can be of any earlier time.
-            let gap = Event::gap(followed, &reason).with("since", Value::Null);
+            let gap = Event::gap(followed, &reason, None);
             let gap = (followed.is_audited && revisions > 0).then_some(gap);
             (followed.rows, followed.copy, followed.is_audited) = (Rows::Current, None, false);
             followed.stale_columns.clear();
+            followed.filled_columns.clear();
             followed.has_other_rows = false;
             let event = Event::about("snapshot", followed).with("rows", rows as i64);
-            let event = event.with("time", &self.time);
+            let event = event.with("time", self.time);
             gap.into_iter().chain([event.with("revisions", revisions as i64)]).collect()
         })?;
         let Followed { table, collection, .. } = &journal.source.tables[table];
+        if self.returned > 0 {
+            follower.progress.note(&format!("{} has {} rows again that were deleted and erased; they are left out until they change, so delete them in PostgreSQL", table.name, self.returned));
+        }
         follower.progress.inform(&format!(
             "read {rows} rows of {}, and stored {revisions} in {collection}",
             table.name

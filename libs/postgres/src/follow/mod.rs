@@ -8,7 +8,9 @@
 mod copier;
 mod copies;
 mod erasures;
+mod migration;
 mod prepare;
+mod reach;
 mod reader;
 mod refresh;
 mod rollback;
@@ -17,6 +19,7 @@ mod standby;
 mod stream;
 mod transaction;
 mod twins;
+mod upgrade;
 mod writer;
 
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -24,7 +27,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use blockdb::{Code, Db, Error, Result};
 
 use crate::client::{Connection, Mode, identifier};
-use crate::history::journal::{Event, Journal, Position};
+use crate::history::journal::{Event, Journal};
 use crate::progress::{Phase, Progress};
 use crate::settings::Settings;
 use crate::source::publication::Publication;
@@ -203,7 +206,7 @@ pub fn remove(db: Option<&Db>, settings: &Settings) -> Result<Removed> {
     if let Some(mut journal) = journal.filter(is_open) {
         let mut source = journal.source.clone();
         source.publication = None;
-        journal.record(source, Position::default(), vec![Event::new("removed")])?;
+        journal.record(source, journal.position.without_slot(), vec![Event::new("removed")])?;
     }
     let publication = Publication::read(&mut sql, &name)?.is_some();
     if publication {

@@ -4,12 +4,13 @@
 use blockdb::{Code, Error, Result};
 
 use super::selection::{Selection, Wanted, search};
-use super::{Follower, rollback, twins};
+use super::{Follower, rollback, twins, upgrade};
 use crate::client::Connection;
 use crate::history::followed::{Followed, Rows};
 use crate::history::gaps::Replication;
 use crate::history::journal::{Event, Journal, Position, Source, texts};
 use crate::history::layout::name_problem;
+use crate::history::marks::Marks;
 use crate::history::{marks, target};
 use crate::lsn::Lsn;
 use crate::settings::{Settings, TableName, shown};
@@ -69,6 +70,9 @@ pub(super) fn prepare<'a>(
 ) -> Result<Prepared<'a>> {
     let Follower { db, settings, .. } = follower;
     let mut journal = Journal::load(db, settings.journal())?;
+    if has_reconnected {
+        upgrade::adopt(follower, sql, &mut journal, resync)?;
+    }
     let known = Some(&mut journal).filter(|it| !it.is_new());
     let Survey { mut catalog, replication, mut selection } = survey(settings, sql, known)?;
     let dropped = check_collections(&journal, settings, &mut selection)?;
@@ -103,14 +107,15 @@ pub(super) fn prepare<'a>(
 
     // Change both sides. If the process ends in between, the next run finds the same gaps and tables.
     journal.create()?;
-    let mut log = Log::default();
+    let mut log = Log { notes: std::mem::take(&mut selection.notes), ..Log::default() };
     let publication = publish(sql, &replication, &mut catalog, &mut selection, &mut log.notes)?;
     let end = evaluate(sql, "pg_current_wal_insert_lsn()")?;
     let mut tables = log.retire(&journal.source, &catalog.server, &selection, end);
     let fork = replication.fork(&catalog.server, &journal);
+    let since = journal.reached(fork)?;
     let gap_event = |followed: &Followed, reason: &str| match fork {
-        Some(fork) => Event::gap(followed, reason).with("fork", fork.to_string()),
-        None => Event::gap(followed, reason),
+        Some(fork) => Event::gap(followed, reason, since).with("fork", fork.to_string()),
+        None => Event::gap(followed, reason, since),
     };
     // No copy ends the gap of a table that is gone.
     let is_gone = |it: &&Followed| {
@@ -119,6 +124,7 @@ pub(super) fn prepare<'a>(
     for followed in journal.source.active().filter(is_gone) {
         log.events.extend(slot_gap.iter().map(|reason| gap_event(followed, reason)));
     }
+    let marks = Marks::read(db, &journal.source.heads())?;
     for Wanted { described, followed, .. } in &selection.wanted {
         let (mut followed, table) = (followed.clone(), &described.table);
         target::prepare(db, &mut followed)?;
@@ -143,6 +149,18 @@ pub(super) fn prepare<'a>(
             None if resync => followed.audit(),
             None => {}
         }
+        // An earlier version has kept dropped columns in the rows.
+        let is_dropped = |name: &String| table.columns.iter().all(|it| it.name != *name);
+        if !journal.position.has_coverage && followed.former_names.iter().any(is_dropped) {
+            followed.read_again(Rows::OtherColumns);
+        }
+        let is_new = |name: &&str| {
+            earlier.is_none_or(|it| it.table.columns.iter().all(|old| old.name != *name))
+        };
+        let new = Vec::from_iter(followed.stored(table).map(|it| it.name.as_str()).filter(is_new));
+        if !new.is_empty() {
+            log.notes.extend(marks.pass_on(db, &followed, table, &new)?);
+        }
         log.describe(earlier, &followed, described, &selection.wanted);
         let membership = publication.membership(table.oid);
         followed.membership =
@@ -156,13 +174,16 @@ pub(super) fn prepare<'a>(
         tables,
         timelines: replication.timelines,
         listed: settings.listing()?.tables(),
+        exclusions: selection.exclusions,
         skipped: selection.skipped,
         twins: selection.twins,
         unfollowed: selection.unfollowed,
     };
     log.conclude(&journal.source, &source);
-    let position = if slot_gap.is_some() { Position::default() } else { journal.position };
-    journal.record(source, position, log.events)?;
+    let position =
+        if slot_gap.is_some() { journal.position.without_slot() } else { journal.position };
+    journal.record(source, Position { has_coverage: true, ..position }, log.events)?;
+    log.notes.extend(target::claim(&journal)?);
     follower.progress.set_problems(&journal.source.unfollowed);
     catalog.publication = Some(publication);
     Ok(Prepared { journal, catalog, notes: log.notes })
@@ -203,7 +224,7 @@ fn survey(
     let search = search(&listing, source, &server);
     let found = search.run(sql, &server)?;
     let mut selection = Selection::of(settings, &listing, source, &server, &found);
-    known.iter().try_for_each(|it| twins::leave_out(it, &server, &found, &mut selection))?;
+    known.iter().try_for_each(|it| twins::protect(it, &server, &found, &mut selection))?;
 
     // Only tables without problems are in this advice, because it would make writes to the others fail.
     let (publication, role) = (publication.as_ref(), &server.role);
@@ -271,7 +292,9 @@ fn check_collections(
         let mut problems: Vec<String> = found.iter().flat_map(target::problems).collect();
         let is_ours =
             |it: &Followed| found.as_ref().is_some_and(|info| info.id == it.collection_id);
-        if found.as_ref().is_some_and(|info| info.records > 0)
+        let owner = if found.is_some() { journal.db.collection(name).journal()? } else { None };
+        if (found.as_ref().is_some_and(|info| info.records > 0)
+            || owner.is_some_and(|it| it != journal.name))
             && !journal.source.tables.iter().any(is_ours)
         {
             problems.push(format!(
@@ -362,7 +385,7 @@ impl Log {
             }
             for new in wanted() {
                 if new.collection == entry.collection || new.table.oid == entry.table.oid {
-                    entry.excluded_names.extend(new.excluded_names.iter().cloned());
+                    entry.inherit_exclusions(new);
                 }
             }
             entry.bind_exclusions(&entry.table.clone());

@@ -8,6 +8,7 @@ use std::time::Duration;
 use blockdb::{Error, Result};
 
 use super::Follower;
+use super::migration::Migration;
 use super::stream::Link;
 use super::transaction::{AUTHOR, Item, Target, Transaction};
 use crate::client::{Connection, Mode};
@@ -16,7 +17,7 @@ use crate::history::journal::{Position, Source};
 use crate::history::layout::Layout;
 use crate::lsn::Lsn;
 use crate::pgoutput::{Cell, Frame, Message, Relation, SentColumn, malformed, status_update};
-use crate::source::server::MARK;
+use crate::source::server::{LOOK, MARK};
 use crate::source::table::Table;
 use crate::source::{catalog, connect, passing};
 use crate::threads::pause_ms;
@@ -32,6 +33,9 @@ const QUEUE_BYTES_MAX: usize = 4 << 20;
 const REPORT_INTERVAL_US: u64 = 250_000;
 /// The server answers each report, unless it is busy with a large transaction.
 const SILENCE_US_MAX: u64 = 120_000_000;
+/// A transaction takes its time before its place in the WAL, so the next one can have a slightly earlier time. It then gets the same time,
+/// so that each period is a range of the log. A larger step is one of the clock, and stays visible.
+const OVERTAKEN_US_MAX: i64 = 1_000_000;
 const UNTRANSLATABLE: &str = "PostgreSQL cannot send this change, nor skip it; correct the value, run follow once with \
     --remove, and start it again, which records a gap";
 
@@ -61,6 +65,8 @@ pub(super) struct Reader<'a> {
     /// The last boundary that was passed on.
     received: Lsn,
     reported_us: u64,
+    /// The time that the last transaction has got.
+    time_us: i64,
 }
 
 impl<'a> Reader<'a> {
@@ -90,6 +96,7 @@ impl<'a> Reader<'a> {
             transaction: None,
             received: start.lsn.unwrap_or_default(),
             reported_us: 0,
+            time_us: start.time_us.unwrap_or_default(),
         }
     }
 
@@ -121,6 +128,7 @@ impl<'a> Reader<'a> {
             if let Some(bytes) = self.connection.receive(Duration::from_millis(CHUNK_MS))? {
                 heard_us = now_us;
                 self.chunk.1 += bytes.len() + ITEM_BYTES;
+                let bytes = Frame::in_utf8(&bytes, self.connection.charset())?;
                 self.take(Frame::decode(&bytes)?)?;
             } else if now_us - heard_us > SILENCE_US_MAX {
                 return Err(passing("PostgreSQL has sent nothing for two minutes"));
@@ -165,8 +173,11 @@ impl<'a> Reader<'a> {
                 self.boundary(commit, None, true);
             }
             Message::Begin { commit, time_us, transaction } => {
+                if !(time_us..=time_us.saturating_add(OVERTAKEN_US_MAX)).contains(&self.time_us) {
+                    self.time_us = time_us;
+                }
                 self.transaction =
-                    Some(Transaction::begin(transaction, commit, time_us, self.start.partial));
+                    Some(Transaction::begin(transaction, commit, self.time_us, self.start.partial));
             }
             Message::Commit { end, time_us } => {
                 let transaction = self.transaction.take().ok_or_else(outside)?;
@@ -213,6 +224,9 @@ impl<'a> Reader<'a> {
             Message::Emitted { prefix, content } => {
                 let transaction = self.transaction.as_mut().ok_or_else(outside)?;
                 transaction.is_urgent |= prefix == MARK.as_bytes();
+                if prefix == MARK.as_bytes() && content == LOOK.as_bytes() {
+                    self.link.wants_look.store(true, Ordering::Relaxed);
+                }
                 if prefix == AUTHOR {
                     transaction.set_author(content);
                 }
@@ -289,6 +303,8 @@ impl<'a> Reader<'a> {
         }
         let current = self.definitions[&relation.oid].1.clone();
         let replaced = followed.replaced(relation, current.as_ref());
+        let migration = Migration::of(followed, current.as_ref(), relation, commit);
+        self.chunk.0.push(Item::Described { table: index, migration });
         // The journal gets the exclusions of an attached table only with the next look at the catalog.
         let is_attached =
             |it: &&Followed| current.iter().any(|now| now.has_partition(it.table.oid));
@@ -296,7 +312,7 @@ impl<'a> Reader<'a> {
         let current = if is_known { Some(followed.table.clone()) } else { current };
         let mut verdicts = followed.verdicts(relation, current.as_ref());
         for (verdict, sent) in verdicts.iter_mut().zip(&relation.columns) {
-            if attached.iter().any(|it| it.excluded_names.contains(&sent.name)) {
+            if attached.iter().any(|it| it.excludes(&sent.name)) {
                 *verdict = Verdict::Excluded;
             }
         }

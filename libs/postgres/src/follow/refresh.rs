@@ -1,7 +1,7 @@
 //! The second step of a session: creates the slot, and lets the stream pass each changed definition and each gap. Only then
 //! does the journal adopt the definition, and a copy begins.
 
-use blockdb::{Result, Timestamp};
+use blockdb::Result;
 
 use super::Follower;
 use super::copies::Copies;
@@ -22,8 +22,7 @@ pub(super) fn refresh(
     copies: &mut Copies,
 ) -> Result<bool> {
     let Prepared { catalog, journal, .. } = &*prepared;
-    let Position { checked_us, time_us, .. } = journal.position;
-    let since = checked_us.or(time_us).map(Timestamp::from_micros);
+    let since = journal.reached(None)?;
     let is_due = |it: &Followed| it.awaits_copy() || it.drift(&catalog.of(it).table) != Drift::None;
     let (lsn, is_due) = match journal.position.lsn {
         Some(lsn) if !journal.source.active().any(is_due) => (lsn, false),
@@ -46,6 +45,9 @@ pub(super) fn refresh(
         let table = &catalog.of(followed).table;
         let since = since.filter(|_| followed.drift(table) == Drift::Rows);
         events.extend(alteration(followed, table).map(|event| event.with("since", since)));
+        if followed.table.may_have_lost_changes(table) {
+            events.push(Event::about("partition_rewritten", followed).with("since", since));
+        }
         followed.adopt(table);
         if followed.awaits_copy() {
             let (size, has_records) = target::settled_size(follower.db, &followed.collection)?;
@@ -56,7 +58,13 @@ pub(super) fn refresh(
             }
         }
     }
-    let position = Position { lsn: Some(lsn), ..journal.position };
+    // No history begins before its slot.
+    let checked_us = since.map(|it| it.micros()).or(journal
+        .position
+        .lsn
+        .is_none()
+        .then_some(catalog.server.now_us));
+    let position = Position { lsn: Some(lsn), checked_us, ..journal.position };
     journal.record(source, position, events).map(|()| is_due)
 }
 

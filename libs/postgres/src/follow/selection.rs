@@ -5,6 +5,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use blockdb::hosting::collections::is_near;
+
+use crate::exclusion::{Exclusion, matches};
 use crate::history::followed::{Followed, Rows};
 use crate::history::journal::Source;
 use crate::history::layout::name_problem;
@@ -33,6 +36,10 @@ pub(super) struct Selection {
     pub skipped: BTreeSet<(TableName, u32)>,
     /// The problems that prevent the start.
     pub refusals: Vec<String>,
+    /// See [`Source::exclusions`].
+    pub exclusions: BTreeSet<Exclusion>,
+    /// Sentences about exclusions that match nothing yet.
+    pub notes: Vec<String>,
 }
 
 /// Finds the listed tables, also under new names.
@@ -56,24 +63,43 @@ impl Selection {
     ) -> Selection {
         let mut selection = Selection::default();
         let has_same_oids = known.identity == server.identity;
+        selection.gather_exclusions(listing, known, found);
         selection.skip(listing, known, has_same_oids, found);
         let listed = selection.listed(listing, known, server, found);
-        for (described, head) in listed.iter().zip(heads(known, has_same_oids, &listed)) {
+        for (described, head) in listed.iter().zip(heads(known, has_same_oids, found, &listed)) {
             let (table, name) = (&described.table, &described.table.name);
-            let mut followed = entry(settings, known, has_same_oids, head, table);
-            let is_newly_named = head.is_none() && listing.names.contains(name);
-            selection.exclude(&mut followed, table, &listing.columns);
-            if head.is_some_and(|head| head.excluded_names != followed.excluded_names) {
+            // Another table has taken its name and its collection.
+            if head.is_none() && !listing.has(name) {
+                continue;
+            }
+            let collection = head.map_or_else(
+                || selection.free_collection(settings, known, name),
+                |it| it.collection.clone(),
+            );
+            let mut followed = entry(collection, known, has_same_oids, head, table);
+            let is_newly_named = head.is_none()
+                && listing.names.contains(name)
+                && !known.tables.iter().any(|it| it.has_name(name));
+            selection.exclude(&mut followed, table);
+            let is_late = |it: &Column| {
+                followed.is_excluded(it) && head.is_some_and(|head| !head.is_excluded(it))
+            };
+            if table.columns.iter().chain(&followed.table.columns).any(is_late) {
                 followed.read_again(Rows::OtherColumns);
             }
             let mut problems = described.problems.clone();
-            problems.extend(selection.storage_problems(settings, known, &followed, table));
+            problems.extend(storage_problems(&followed, table));
             // The stream of a table needs no right to read it, and can leave a column out.
             if head.is_none() {
                 problems.extend(described.denials.iter().cloned());
                 problems.extend(read_problem(&followed, described, server));
             }
-            if head.is_none() && !is_newly_named && followed.predecessors.is_empty() {
+            let is_related = has_same_oids
+                && known.tables.iter().any(|it| it.table.oid == table.oid || is_part(it, table));
+            if head.is_none_or(|it| it.membership.is_none())
+                && !listing.names.contains(name)
+                && !is_related
+            {
                 selection.strangers.push(followed.clone());
             }
             // The stream does not name the partition of each change, so it cannot leave one out.
@@ -90,19 +116,67 @@ impl Selection {
             let wanted = Wanted { described: (*described).clone(), followed, is_newly_named };
             selection.admit(wanted, problems);
         }
-        for (table, column) in &listing.columns {
-            let exists = found.iter().any(|it| it.table.name == *table);
-            if !exists
-                && !listing.names.contains(table)
-                && !known.tables.iter().any(|it| it.has_name(table))
-            {
-                let column = shown(column);
-                selection.refusals.push(format!(
-                    "the table of the excluded column {table}.{column} does not exist"
-                ));
-            }
-        }
         selection
+    }
+
+    /// Takes the exclusions of the journal and of the settings. A new one that matches nothing can be meant for the next migration. It is
+    /// refused only if it looks like a typing error, because the column would be stored for ever.
+    fn gather_exclusions(&mut self, listing: &Listing, known: &Source, found: &[Described]) {
+        let is_taken_back = |it: &&Exclusion| {
+            !it.table.table.contains('*') && listing.names.iter().any(|name| it.skips(name))
+        };
+        self.exclusions = known
+            .exclusions
+            .iter()
+            .filter(|it| !is_taken_back(it))
+            .chain(&listing.exclusions)
+            .cloned()
+            .collect();
+        for exclusion in
+            listing.exclusions.difference(&known.exclusions).filter(|it| !known.applies(it))
+        {
+            let had_name = |table: &Table| {
+                known.active().any(|it| {
+                    it.table.oid == table.oid && it.names().any(|name| exclusion.concerns(name))
+                })
+            };
+            let tables = Vec::from_iter(
+                found
+                    .iter()
+                    .map(|it| &it.table)
+                    .filter(|it| exclusion.concerns(&it.name) || had_name(it)),
+            );
+            let mut columns = tables.iter().flat_map(|it| &it.columns).map(|it| &it.name);
+            let is_slip =
+                |pattern: &str, name: &str| !pattern.contains('*') && is_near(pattern, name);
+            let meant = match &exclusion.column {
+                _ if tables.is_empty() => found
+                    .iter()
+                    .map(|it| &it.table.name.table)
+                    .find(|name| is_slip(&exclusion.table.table, name)),
+                Some(pattern) if !columns.clone().any(|name| matches(pattern, name)) => {
+                    columns.find(|name| is_slip(pattern, name))
+                }
+                _ => continue,
+            };
+            match meant {
+   Some(name) => self.refusals.push(format!("the excluded {exclusion} does not exist; did you mean {}? If a migration will add it, end its name with *", shown(name))),
+   None => self.notes.push(format!("the exclusion {exclusion} matches nothing yet; it holds for what a migration adds")),
+  }
+        }
+    }
+
+    /// The name of a new collection. It gets a number if another table has or had the usual one.
+    fn free_collection(&self, settings: &Settings, known: &Source, table: &TableName) -> String {
+        let usual = table.collection(&settings.prefix);
+        let taken = || known.tables.iter().chain(self.wanted.iter().map(|it| &it.followed));
+        let mut name = usual.clone();
+        let mut number = 1;
+        while name == settings.journal() || taken().any(|it| it.collection == name) {
+            number += 1;
+            name = format!("{usual}-{number}");
+        }
+        name
     }
 
     /// Follows a table if it has no problems.
@@ -136,14 +210,8 @@ impl Selection {
         for Described { table, .. } in
             found.iter().filter(|it| !listing.names.contains(&it.table.name))
         {
-            if listing.skipped.contains(&table.name) || self.is_skipped(table) {
+            if self.exclusions.iter().any(|it| it.skips(&table.name)) || self.is_skipped(table) {
                 self.skipped.insert((table.name.clone(), table.oid));
-            }
-        }
-        for name in &listing.skipped {
-            if self.skipped.iter().all(|(skipped, _)| skipped != name) {
-                self.refusals
-                    .push(format!("the excluded table {name} does not exist; correct its name"));
             }
         }
     }
@@ -152,7 +220,7 @@ impl Selection {
         self.skipped.iter().any(|(name, oid)| *name == table.name || *oid == table.oid)
     }
 
-    /// The tables that the settings mean. A name that no table has now means the followed table that had it.
+    /// The tables that the settings mean. A name also means the followed table that had it.
     fn listed<'f>(
         &mut self,
         listing: &Listing,
@@ -166,7 +234,7 @@ impl Selection {
                 known.active().any(|entry| entry.table.oid == it.table.oid && entry.has_name(name))
             };
             match found.iter().find(|it| it.table.name == *name).or(found.iter().find(had_name)) {
-                Some(described) => listed.push(described),
+                Some(described) => listed.extend([described].into_iter().chain(found.iter().filter(had_name))),
                 None if known.tables.iter().any(|entry| entry.has_name(name)) => {
                     self.leave_out(name, "it does not exist any more; remove it from the list of tables");
                 }
@@ -184,102 +252,82 @@ impl Selection {
         listed
     }
 
-    /// Adds the exclusions of the settings. A mistyped name is refused, because the column would be stored for ever.
-    fn exclude(
-        &mut self,
-        followed: &mut Followed,
-        table: &Table,
-        exclusions: &[(TableName, String)],
-    ) {
-        let known = followed.table.clone();
-        for (of, name) in exclusions {
-            let exists =
-                table.columns.iter().chain(&known.columns).any(|column| column.name == *name);
-            if followed.has_name(of) && followed.excluded_names.insert(name.clone()) && !exists {
-                let columns: Vec<String> =
-                    table.columns.iter().map(|column| shown(&column.name)).collect();
-                let (table, name, columns) = (&table.name, shown(name), columns.join(", "));
-                self.refusals.push(format!(
-                    "the excluded column {table}.{name} does not exist; the table has {columns}"
-                ));
+    /// Adds the exclusions that concern a table.
+    fn exclude(&self, followed: &mut Followed, table: &Table) {
+        for exclusion in &self.exclusions {
+            if let Some(pattern) = &exclusion.column
+                && followed.names().any(|name| exclusion.concerns(name))
+            {
+                followed.excluded_patterns.insert(pattern.clone());
+                // A follower of an earlier version knows only the names.
+                followed.excluded_names.extend((!pattern.contains('*')).then(|| pattern.clone()));
             }
         }
-        followed.bind_exclusions(&known);
+        followed.bind_exclusions(&followed.table.clone());
         followed.bind_exclusions(table);
-    }
-
-    /// Why the rows cannot be stored in the collection of `followed`.
-    fn storage_problems(
-        &self,
-        settings: &Settings,
-        known: &Source,
-        followed: &Followed,
-        table: &Table,
-    ) -> Vec<String> {
-        let (name, collection, mut problems) = (&table.name, &followed.collection, Vec::new());
-        let is_key = |it: &&Column| table.key.contains(&it.name);
-        let is_stored = |number| followed.stored(table).any(|it| it.number == number);
-        if let Some(column) = table.sent().filter(is_key).find(|it| !is_stored(it.number)) {
-            let column = shown(&column.name);
-            problems.push(format!(
-                "the column {name}.{column} belongs to the key, so it cannot be excluded or have a reserved name"
-            ));
-        }
-        let is_foreign = |other: &&Followed| !other.has_name(name) && other.table.oid != table.oid;
-        let earlier = known.tables.iter().rfind(|other| other.collection == *collection);
-        let mut others =
-            self.wanted.iter().map(|it| &it.followed).chain(earlier.filter(is_foreign));
-        if let Some(other) = others.find(|other| other.collection == *collection) {
-            problems.push(format!(
-                "the tables {} and {name} would both be stored in {collection}; follow one with another --name and --prefix",
-                other.table.name
-            ));
-        }
-        if *collection == settings.journal() {
-            problems.push(format!(
-                "the table {name} would be stored in the journal; choose another --name"
-            ));
-        }
-        if let Err(error) = blockdb::hosting::collections::validate_name(collection) {
-            let cause = error.detail();
-            problems.push(format!(
-                "the table {name} cannot be stored: {cause}; add a --prefix, such as pg."
-            ));
-        }
-        problems
     }
 }
 
-/// For each table, the entry whose collection it continues. A collection stays with its name if a table has that name, as
-/// after a swap. Otherwise it stays with its table.
+/// Why the rows cannot be stored in the collection of `followed`.
+fn storage_problems(followed: &Followed, table: &Table) -> Vec<String> {
+    let (name, collection, mut problems) = (&table.name, &followed.collection, Vec::new());
+    let is_key = |it: &&Column| table.key.contains(&it.name);
+    let is_stored = |number| followed.stored(table).any(|it| it.number == number);
+    if let Some(column) = table.sent().filter(is_key).find(|it| !is_stored(it.number)) {
+        let column = shown(&column.name);
+        problems.push(format!(
+                "the column {name}.{column} belongs to the key, so it cannot be excluded or have a reserved name"
+            ));
+    }
+    if let Err(error) = blockdb::hosting::collections::validate_name(collection) {
+        let cause = error.detail();
+        problems.push(format!("the table {name} cannot be stored: {cause}; rename or exclude it"));
+    }
+    problems
+}
+
+/// For each table, the entry whose collection it continues. A collection belongs to its table. It passes to another one with its name
+/// only in a swap, or if its table has no use for it.
 fn heads<'k>(
     known: &'k Source,
     has_same_oids: bool,
+    found: &[Described],
     listed: &[&Described],
 ) -> Vec<Option<&'k Followed>> {
-    let mut collections = BTreeSet::new();
-    let mut free: Vec<&Followed> =
-        known.tables.iter().rev().filter(|entry| collections.insert(&entry.collection)).collect();
+    let is_its_table =
+        |entry: &Followed, it: &Described| has_same_oids && it.table.oid == entry.table.oid;
+    let has_its_name = |entry: &Followed, it: &Described| it.table.name == entry.table.name;
+    // Savepoints give the statements of a swap other transaction ids, so a copy that has arrived since the last look counts too.
+    let replaces = |entry: &Followed, new: &Described| {
+        let is_swap =
+            |old: &Described| old.named_by == new.named_by || old.table.resembles(&new.table);
+        entry.membership.is_some()
+            && has_its_name(entry, new)
+            && found.iter().find(|it| is_its_table(entry, it)).is_none_or(is_swap)
+    };
+    let mut free = known.heads();
     let mut heads = vec![None; listed.len()];
-    for by_name in [true, false] {
+    for continues in
+        [&replaces as &dyn Fn(&Followed, &Described) -> bool, &is_its_table, &has_its_name]
+    {
         free.retain(|entry| {
-            let find = |is_it: &dyn Fn(&Table) -> bool| {
-                (0..listed.len()).find(|at| heads[*at].is_none() && is_it(&listed[*at].table))
-            };
-            let claimant = match by_name {
-                true => entry.names().find_map(|name| find(&|table| table.name == *name)),
-                false => find(&|table| has_same_oids && table.oid == entry.table.oid),
-            };
+            let claimant =
+                (0..listed.len()).find(|at| heads[*at].is_none() && continues(entry, listed[*at]));
             claimant.map(|at| heads[at] = Some(*entry)).is_none()
         });
     }
     heads
 }
 
+/// Whether one of the two is or was a partition of the other.
+fn is_part(entry: &Followed, table: &Table) -> bool {
+    entry.table.has_partition(table.oid) || table.has_partition(entry.table.oid)
+}
+
 /// The journal's entry for a table. It inherits the exclusions of its collection, and of all entries that have had rows of it:
 /// those with its OID, those from which it was detached, and those that are attached to it.
 fn entry(
-    settings: &Settings,
+    collection: String,
     known: &Source,
     has_same_oids: bool,
     head: Option<&Followed>,
@@ -291,23 +339,24 @@ fn entry(
         Some(head) => Followed {
             rows: head.rows,
             excluded_names: head.excluded_names.clone(),
+            excluded_patterns: head.excluded_patterns.clone(),
+            aliases: head.aliases.clone(),
             former_names: head.former_names.clone(),
             renames: head.renames.clone(),
             predecessors: head.predecessors.clone(),
             has_personal_keys: head.has_personal_keys,
             has_other_rows: true,
-            ..Followed::new(table.clone(), head.collection.clone())
+            ..Followed::new(table.clone(), collection)
         },
-        None => Followed::new(table.clone(), table.name.collection(&settings.prefix)),
+        None => Followed::new(table.clone(), collection),
     };
     let name = std::mem::replace(&mut followed.table.name, table.name.clone());
     if name != table.name && !followed.aliases.contains(&name) {
         followed.aliases.push(name);
     }
-    let is_part =
-        |it: &Followed| it.table.has_partition(table.oid) || table.has_partition(it.table.oid);
-    for entry in known.tables.iter().filter(|it| is_same(it) || has_same_oids && is_part(it)) {
-        followed.excluded_names.extend(entry.excluded_names.iter().cloned());
+    for entry in known.tables.iter().filter(|it| is_same(it) || has_same_oids && is_part(it, table))
+    {
+        followed.inherit_exclusions(entry);
         followed.excluded_numbers.extend(entry.excluded_numbers.iter().filter(|_| is_same(&entry)));
         followed.renames.extend(entry.renames.iter().cloned());
         followed.has_personal_keys |= entry.has_personal_keys;

@@ -5,6 +5,7 @@ use blockdb::{Code, Result};
 
 use super::{Follower, PAUSE_MS_MIN};
 use crate::client::Connection;
+use crate::exclusion::Exclusion;
 use crate::history::followed::Followed;
 use crate::history::gaps::check_owner;
 use crate::history::journal::{Journal, Source};
@@ -74,14 +75,8 @@ pub(super) fn wait(
 /// The running follower would take the snapshot with its own tables and exclusions.
 fn check_same_tables(settings: &Settings, source: &Source) -> Result<()> {
     let listing = settings.listing()?;
-    let is_excluded = |(table, column): &(_, String)| {
-        source.active().any(|it| it.has_name(table) && it.excluded_names.contains(column))
-    };
-    let is_skipped = |table| source.skipped.iter().any(|(name, _)| name == table);
-    if listing.tables() == source.listed()
-        && listing.columns.iter().all(is_excluded)
-        && listing.skipped.iter().all(is_skipped)
-    {
+    let is_known = |it: &Exclusion| source.exclusions.contains(it) || source.applies(it);
+    if listing.tables() == source.listed() && listing.exclusions.iter().all(is_known) {
         return Ok(());
     }
     let problem = "a follower with other tables or exclusions is running; start it with the new ones, \

@@ -1,15 +1,17 @@
 //! Runs the stream with four threads: the reader, the copier, the writer, and a watcher of the slot and the catalog.
 
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::mpsc::{channel, sync_channel};
 
 use blockdb::Result;
+use blockdb::hosting::system::Mutex;
 
 use super::Follower;
 use super::copier::{Copier, Task};
 use super::copies::Copies;
 use super::prepare::{Catalog, Prepared};
+use super::reach::Look;
 use super::reader::Reader;
 use super::writer::Writer;
 use crate::client::{Connection, Mode};
@@ -41,8 +43,10 @@ pub(super) struct Link {
     pub stored: AtomicU64,
     /// No later position is confirmed, because PostgreSQL may have begun to count the follower as a synchronous standby.
     pub confirmable: AtomicU64,
-    /// PostgreSQL's time of the last look that found the catalog unchanged.
-    pub checked_us: AtomicI64,
+    /// The last look that found the catalog unchanged.
+    pub look: Mutex<Look>,
+    /// Whether `compare` waits for the next one.
+    pub wants_look: AtomicBool,
     /// The size of the items between reader and writer.
     pub queued_bytes: AtomicUsize,
 }
@@ -102,8 +106,8 @@ pub(super) fn stream(
     follower.progress.enter(if source.needs_copy() { Phase::Copying } else { Phase::Following });
     follower.progress.reach(start, None);
 
-    let checked_us = catalog.server.now_us.into();
-    let link = &Link { stored: start.0.into(), checked_us, ..Link::default() };
+    let look = Mutex::new(Look { time_us: catalog.server.now_us, wal_end: None });
+    let link = &Link { stored: start.0.into(), look, ..Link::default() };
     let (items, received) = channel();
     let reader = Reader::new(follower, link, &source, position, until, connection, items);
     let (ranges, copied) = sync_channel(1);
@@ -185,21 +189,27 @@ fn watch(
     let (progress, name) = (follower.progress, follower.settings.slot());
     let (mut measure_us, mut catalog_us) = (0, progress.now_us() + CATALOG_INTERVAL_US);
     let republish_us = catalog.is_unfinished.then(|| progress.now_us() + REPUBLISH_US);
-    while !link.has_ended() && !follower.is_stopped() {
+    let mut is_last = false;
+    while !link.has_ended() && !is_last {
+        // A last look lets the history cover the time up to the stop.
+        is_last = follower.is_stopped();
         let now_us = progress.now_us();
         if now_us >= measure_us {
             link.confirmable.store(server::confirmable(sql)?.0, Ordering::Release);
             measure(progress, sql, &name)?;
             measure_us = now_us + MEASURE_INTERVAL_US;
         }
-        if let Some(known) = known.filter(|_| now_us >= catalog_us) {
-            let checked_us = evaluate(sql, NOW_US)?;
+        let is_due =
+            link.wants_look.swap(false, Ordering::Relaxed) || is_last || now_us >= catalog_us;
+        if let Some(known) = known.filter(|_| is_due) {
+            let time_us = evaluate(sql, NOW_US)?;
             if catalog.has_changed(sql, &name)?
                 || republish_us.is_some_and(|due_us| now_us >= due_us)
             {
                 break;
             }
-            link.checked_us.store(checked_us, Ordering::Relaxed);
+            let wal_end = evaluate(sql, "pg_current_wal_insert_lsn()")?;
+            *link.look.lock() = Look { time_us, wal_end };
             known.active().try_for_each(|followed| marks::carry(follower.db, followed))?;
             catalog_us =
                 now_us + CATALOG_INTERVAL_US.max((progress.now_us() - now_us) * CATALOG_SHARE);

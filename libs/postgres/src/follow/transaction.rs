@@ -2,6 +2,7 @@
 
 use blockdb::{Document, Object, Result, Timestamp, Value};
 
+use super::migration::Migration;
 use crate::history::journal::Partial;
 use crate::history::layout::Layout;
 use crate::history::revision::document;
@@ -41,6 +42,11 @@ pub(super) enum Item {
     Irregular {
         table: usize,
         columns: Vec<String>,
+    },
+    /// PostgreSQL has described the table again.
+    Described {
+        table: usize,
+        migration: Option<Migration>,
     },
     /// The next change is in a partition that the known definition lacks.
     Partition {
@@ -106,13 +112,13 @@ impl Transaction {
         self.change.insert("time", self.time);
     }
 
-    /// Takes the user and the request from a message. Any role can send one, so an invalid message must not stop the
+    /// Takes the user, the request and further fields from a message. Any role can send one, so an invalid message must not stop the
     /// follower. Its beginning is stored as text.
     pub fn set_author(&mut self, content: &[u8]) {
         let head = &content[..content.len().min(AUTHOR_BYTES_MAX)];
         let is_flat = |value: &Value| !matches!(value, Value::Array(_) | Value::Object(_));
-        let parsed = Document::from_json_slice(head).ok().map(|document| document.to_object());
-        let fields = parsed.map(|mut all| {
+        let mut parsed = Document::from_json_slice(head).ok().map(|document| document.to_object());
+        let fields = parsed.as_mut().map(|all| {
             ["user", "request"].map(|name| (name, all.remove(name).unwrap_or_default()))
         });
         let mut author = Object::new();
@@ -121,6 +127,21 @@ impl Transaction {
                 for (name, value) in fields.into_iter().filter(|(_, value)| !value.is_null()) {
                     author.insert(name, value);
                 }
+                // As text, no nested value can make the revision too deep.
+                let flat = |value: &Value| {
+                    if is_flat(value) {
+                        value.clone()
+                    } else {
+                        serde_json::json!(value).to_string().into()
+                    }
+                };
+                let others: Object = parsed
+                    .iter()
+                    .flat_map(Object::iter)
+                    .filter(|(name, _)| !name.starts_with('$'))
+                    .map(|(name, value)| (name, flat(value)))
+                    .collect();
+                author.extend((!others.is_empty()).then_some(("context", others)));
             }
             None => {
                 drop(author.insert("invalid_message", String::from_utf8_lossy(head).into_owned()))

@@ -1,19 +1,18 @@
-//! Leaves out a twin: a new table that looks like a copy of one with protected data, as the shadow table of an online migration
-//! does. The journal remembers it, because later migrations of either table can hide the likeness.
+//! Protects the rows that a new table may have copied, as the shadow table of an online migration does. It gets the exclusions of the
+//! tables whose columns it has. No pattern can keep erased rows or an excluded table out, so a twin of such a table is left out, and
+//! `compare` fails until the operator decides. The journal remembers a twin, because later migrations can hide the likeness.
 
 use blockdb::{LogBound, Result};
 
 use super::selection::Selection;
 use crate::history::followed::Followed;
 use crate::history::journal::Journal;
-use crate::history::marks::is_marked;
 use crate::history::target::describe;
-use crate::settings::shown;
 use crate::source::catalog::Described;
 use crate::source::server::Server;
-use crate::source::table::{Column, Table};
+use crate::source::table::Table;
 
-pub(super) fn leave_out(
+pub(super) fn protect(
     journal: &Journal<'_>,
     server: &Server,
     found: &[Described],
@@ -28,7 +27,11 @@ pub(super) fn leave_out(
             Some((_, original)) => Some(original.clone()),
             None => original(journal, &excluded, &new)?,
         };
-        let Some(original) = original else { continue };
+        let Some(original) = original else {
+            let wanted = selection.wanted.iter_mut().filter(|it| it.followed.table.oid == *oid);
+            wanted.for_each(|it| inherit(journal, &mut it.followed));
+            continue;
+        };
         let advice = format!("exclude {name}.*, or name {name} in the list of tables to store it");
         selection.leave_out(name, &format!("it looks like a copy of {original}; {advice}"));
         selection.wanted.retain(|it| it.followed.table.oid != *oid);
@@ -37,21 +40,34 @@ pub(super) fn leave_out(
     Ok(())
 }
 
-/// Names a table whose protected data `new` may have. A protected column needs less likeness than protected rows do.
+fn inherit(journal: &Journal<'_>, new: &mut Followed) {
+    let table = new.table.clone();
+    for known in
+        journal.source.tables.iter().filter(|it| !it.table.shared_columns(&table).is_empty())
+    {
+        new.inherit_exclusions(known);
+        new.has_personal_keys |= known.has_personal_keys && known.table.key == table.key;
+    }
+    new.bind_exclusions(&table);
+}
+
+/// Names a table whose erased or excluded rows `new` may have.
 fn original(journal: &Journal<'_>, excluded: &[&Table], new: &Followed) -> Result<Option<String>> {
-    let (db, tables, table) = (journal.db, &journal.source.tables, &new.table);
-    for known in tables.iter().filter(|it| !it.table.shared_columns(table).is_empty()) {
-        let (name, info) = (&known.table.name, describe(db, &known.collection)?);
-        let schema = info.as_ref().and_then(|info| info.schema.as_ref());
-        let is_protected = |it: &&Column| {
-            known.excluded_names.contains(&it.name) && !new.is_excluded(it)
-                || schema.is_some_and(|schema| is_marked(&schema.source["properties"][&it.name]))
-        };
-        if let Some(column) = table.columns.iter().find(is_protected).map(|it| shown(&it.name)) {
-            return Ok(Some(format!("{name}, whose column {column} is excluded or personal")));
+    let table = &new.table;
+    for known in
+        journal.source.tables.iter().filter(|it| {
+            it.collection != new.collection && !it.table.shared_columns(table).is_empty()
+        })
+    {
+        let name = &known.table.name;
+        if let Some(column) = table.key.iter().find(|it| known.excludes(it)) {
+            return Ok(Some(format!("{name}, whose column {column} is excluded")));
         }
-        let erasures = || db.collection(&known.collection).erasures(LogBound::Open, LogBound::Open);
-        if info.is_some() && known.table.resembles(table) && !erasures()?.is_empty() {
+        let is_alike = known.table.resembles(table) || table.name.table.contains(&name.table);
+        let erasures =
+            || journal.db.collection(&known.collection).erasures(LogBound::Open, LogBound::Open);
+        if is_alike && describe(journal.db, &known.collection)?.is_some() && !erasures()?.is_empty()
+        {
             return Ok(Some(format!("{name}, which has erased rows")));
         }
     }

@@ -12,6 +12,8 @@ use super::Follower;
 use super::copier::Range;
 use super::copies::Copies;
 use super::erasures::Erasures;
+use super::migration::{self, Migration};
+use super::reach::Reach;
 use super::reader::Chunk;
 use super::stream::Link;
 use super::transaction::{Item, Row};
@@ -28,9 +30,8 @@ const BATCH: Size = Size { rows: 10_000, bytes: 4 << 20 };
 const BATCH_US: u64 = 50_000;
 /// A transaction of this size is cut into parts of the size of a batch. A commit needs several times the memory of its rows.
 const WHOLE_MAX: Size = Size { rows: 50_000, bytes: 16 << 20 };
-/// While the tables are idle, the position is stored after this much WAL or time, so that the slot releases the WAL.
+/// While the tables are idle, the position is stored after this much WAL, so that the slot releases the WAL.
 const IDLE_BYTES: u64 = 8 << 20;
-const IDLE_US: u64 = 60_000_000;
 
 #[derive(Clone, Copy, Default)]
 struct Size {
@@ -69,6 +70,10 @@ pub(super) struct Writer<'a, 'j> {
     indexed: usize,
     /// By table.
     erasures: HashMap<usize, Erasures>,
+    migrations: HashMap<usize, Migration>,
+    reach: Reach,
+    /// When the last change or mark was stored.
+    active_us: u64,
     /// The end of the whole transactions, and the position and PostgreSQL's time of the last commit.
     reached: Lsn,
     last: (Option<Lsn>, Option<i64>),
@@ -92,6 +97,9 @@ impl<'a, 'j> Writer<'a, 'j> {
             reached: journal.position.lsn.unwrap_or_default(),
             last: (journal.position.commit, journal.position.time_us),
             erasures: HashMap::new(),
+            migrations: HashMap::new(),
+            reach: Reach::default(),
+            active_us: follower.progress.now_us(),
             journal,
             is_bounded,
             must_restart: false,
@@ -131,14 +139,19 @@ impl<'a, 'j> Writer<'a, 'j> {
             let waited_us = self.follower.progress.now_us() - self.committed_us;
             let unstored_bytes = self.reached.0 - self.link.stored.load(Ordering::Relaxed);
             let is_due = self.whole.rows > 0 || self.is_urgent || unstored_bytes >= IDLE_BYTES;
-            if waited_us >= if is_due { BATCH_US } else { IDLE_US } {
+            let idle_us = if is_due {
+                0
+            } else {
+                Reach::interval_us(self.committed_us.saturating_sub(self.active_us))
+            };
+            if waited_us >= BATCH_US.max(idle_us) {
                 self.commit_whole()?;
             }
             if self.whole.rows == 0 {
                 self.follower.progress.reach(self.reached, None);
             }
         }
-        if self.whole.rows > 0 || self.is_urgent { self.commit_whole() } else { Ok(()) }
+        self.commit_whole()
     }
 
     /// Stores one step of a copy if it is due, and no transaction is open. Returns whether it has.
@@ -197,9 +210,20 @@ impl<'a, 'j> Writer<'a, 'j> {
                     }
                 }
                 // The old key must not end before its values are read.
-                let row = row.map(|(key, row)| {
-                    self.complete(table, &key, row).map(|document| (key, document))
+                let row = row.map(|(key, row)| -> Result<_> {
+                    let mut document = self.complete(table, &key, row)?;
+                    if !is_insert {
+                        document = self.mark_migrated(
+                            table,
+                            ended.as_ref().map_or(&key, |(old, _)| old),
+                            document,
+                        )?;
+                    }
+                    Ok((key, document))
                 });
+                if let Some(run) = self.copies.of(&self.journal.source.tables[table]) {
+                    run.time = run.time.max(Some(time));
+                }
                 let ended = match ended {
                     Some((key, _)) if self.is_forgotten(table, &key)? => None,
                     ended => ended,
@@ -230,10 +254,19 @@ impl<'a, 'j> Writer<'a, 'j> {
                     self.copy(false)?;
                 }
             }
+            Item::Described { table, migration: Some(migration) } => {
+                drop(self.migrations.insert(table, migration))
+            }
+            Item::Described { table, migration: None } => drop(self.migrations.remove(&table)),
             Item::Irregular { table, columns } => {
+                let since = self.journal.reached(None)?;
                 self.amend(table, |followed| {
                     followed.pass(columns.clone());
-                    vec![Event::about("table_altered", followed).with("columns", texts(columns))]
+                    vec![
+                        Event::about("table_altered", followed)
+                            .with("columns", texts(columns))
+                            .with("since", since),
+                    ]
                 })?;
             }
             Item::Partition { table, oid } => {
@@ -247,11 +280,12 @@ impl<'a, 'j> Writer<'a, 'j> {
             Item::Lost { table, reason, .. } => {
                 let followed = &self.journal.source.tables[table];
                 if followed.rows != Rows::AfterGap || followed.copy.is_some() {
+                    let since = self.journal.reached(None)?;
                     let note =
                         format!("recorded a gap in {}, because {reason}", followed.collection);
                     self.amend(table, |followed| {
                         followed.read_again(Rows::AfterGap);
-                        vec![Event::gap(followed, &reason)]
+                        vec![Event::gap(followed, &reason, since)]
                     })?;
                     self.follower.progress.note(&note);
                 }
@@ -298,6 +332,26 @@ impl<'a, 'j> Writer<'a, 'j> {
             }
         }
         document(fields, change)
+    }
+
+    /// Lets an update say which columns a migration has changed since the newest revision of `key`. It reads that revision only between
+    /// a migration and the end of its copy.
+    fn mark_migrated(&mut self, table: usize, key: &str, row: Document) -> Result<Document> {
+        let followed = &self.journal.source.tables[table];
+        if followed.stale_columns.is_empty()
+            && followed.filled_columns.is_empty()
+            && !self.migrations.contains_key(&table)
+        {
+            return Ok(row);
+        }
+        let Some((seq, previous)) = self.newest(table, key.to_owned())? else { return Ok(row) };
+        let previous = previous.try_to_object()?;
+        let followed = &self.journal.source.tables[table];
+        let is_outdated = seq.is_some_and(|seq| !self.copies.has_reached(followed, seq));
+        migration::marked(row, &previous, followed, |column| {
+            is_outdated && migration::awaits_copy(followed, &previous, column)
+                || self.migrations.get(&table).is_some_and(|it| it.has_changed(&previous, column))
+        })
     }
 
     /// Whether the row was erased after PostgreSQL had committed this change of it. The journal records that it is left out.
@@ -433,16 +487,26 @@ impl<'a, 'j> Writer<'a, 'j> {
     }
 
     fn commit(&mut self, count: usize, partial: Option<Partial>) -> Result<()> {
-        let ((commit, time_us), checked_us) = (self.last, self.journal.position.checked_us);
-        let mut position =
-            Position { lsn: Some(self.reached), partial, time_us, commit, checked_us };
+        let (commit, time_us) = self.last;
+        // Both the catalog and the stream can show a migration.
+        if !self.is_bounded && !self.must_restart {
+            self.reach.advance(*self.link.look.lock(), self.reached, time_us);
+        }
+        let checked_us = self.journal.position.checked_us.max(self.reach.time_us);
+        let position = Position {
+            lsn: Some(self.reached),
+            partial,
+            time_us,
+            commit,
+            checked_us,
+            has_coverage: true,
+        };
         self.erasures.values_mut().for_each(|erasures| erasures.is_fresh = false);
         if count == 0 && position == self.journal.position {
             return Ok(());
         }
-        // Both the catalog and the stream can show a migration.
-        if !self.is_bounded && !self.must_restart {
-            position.checked_us = time_us.min(Some(self.link.checked_us.load(Ordering::Relaxed)));
+        if count > 0 || self.is_urgent {
+            self.active_us = self.follower.progress.now_us();
         }
         (self.newest, self.indexed) = (HashMap::new(), 0);
         self.journal.store(self.pending.drain(..count).collect(), position, None)?;

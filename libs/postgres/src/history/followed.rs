@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use super::layout::name_problem;
+use crate::exclusion::matches;
 use crate::lsn::Lsn;
 use crate::pgoutput::{Relation, SentColumn};
 use crate::settings::TableName;
@@ -25,6 +26,9 @@ pub(crate) struct Followed {
     /// An excluded column stays excluded under a new name, and so does a new column with its name.
     pub excluded_names: BTreeSet<String>,
     pub excluded_numbers: BTreeSet<i16>,
+    /// The patterns of the exclusions that concern the table.
+    #[serde(default)]
+    pub excluded_patterns: BTreeSet<String>,
     /// The numbers of columns that were new and excluded at once, each with a position after its creation.
     #[serde(default)]
     pub excluded_since: Vec<(i16, Lsn)>,
@@ -51,6 +55,9 @@ pub(crate) struct Followed {
     /// Columns whose stored values may be outdated until the copy has ended.
     #[serde(default)]
     pub stale_columns: BTreeSet<String>,
+    /// New and renamed columns whose values the stored rows lack until the copy has ended.
+    #[serde(default)]
+    pub filled_columns: BTreeSet<String>,
     /// Whether only `--resync` has caused the copy. Each difference that it finds then shows a gap.
     #[serde(default)]
     pub is_audited: bool,
@@ -117,6 +124,8 @@ impl Followed {
             new_partitions: BTreeSet::new(),
             retired_at: None,
             stale_columns: BTreeSet::new(),
+            filled_columns: BTreeSet::new(),
+            excluded_patterns: BTreeSet::new(),
             is_audited: false,
             copy: None,
         }
@@ -155,7 +164,19 @@ impl Followed {
     }
 
     pub fn is_excluded(&self, column: &Column) -> bool {
-        self.excluded_numbers.contains(&column.number) || self.excluded_names.contains(&column.name)
+        self.excluded_numbers.contains(&column.number) || self.excludes(&column.name)
+    }
+
+    /// Whether each column with this name is excluded.
+    pub fn excludes(&self, name: &str) -> bool {
+        self.excluded_names.contains(name)
+            || self.excluded_patterns.iter().any(|pattern| matches(pattern, name))
+    }
+
+    /// Adds the exclusions of a table whose rows this one can have.
+    pub fn inherit_exclusions(&mut self, other: &Followed) {
+        self.excluded_names.extend(other.excluded_names.iter().cloned());
+        self.excluded_patterns.extend(other.excluded_patterns.iter().cloned());
     }
 
     /// Remembers both the names and the numbers of the excluded columns of `table`.
@@ -185,7 +206,8 @@ impl Followed {
     }
 
     pub fn drift(&self, new: &Table) -> Drift {
-        if self.has_lost_partition(new) {
+        let has_lost_column = self.stored(&self.table).any(|it| new.column(it.number).is_none());
+        if has_lost_column || self.has_lost_partition(new) {
             Drift::Rows
         } else {
             self.table.drift(new, &self.former_names)
@@ -205,6 +227,7 @@ impl Followed {
                 Rows::Altered
             });
             self.stale_columns.extend(self.outdated(new));
+            self.filled_columns.extend(self.table.filled(new).map(|it| it.name.clone()));
         }
         // Another collation changes the order in which the copy continues.
         let mut key = self.table.columns.iter().filter(|it| self.table.key.contains(&it.name));
@@ -307,9 +330,7 @@ impl Followed {
                 *verdict = Verdict::Doubtful;
             }
             let is_same = |now: &Column| now.name == sent.name && self.is_excluded(now);
-            if self.excluded_names.contains(&sent.name)
-                || current.is_some_and(|t| t.columns.iter().any(is_same))
-            {
+            if self.excludes(&sent.name) || current.is_some_and(|t| t.columns.iter().any(is_same)) {
                 *verdict = Verdict::Excluded;
             } else if *verdict == Verdict::Stored
                 && name_problem(&self.table.name, &sent.name).is_some()

@@ -5,22 +5,22 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use blockdb::proof::answer::followed::Gap;
+use blockdb::proof::answer::followed::POSITION_KEY as POSITION;
 use blockdb::{
-    Code, CollectionOptions, Db, Document, Error, Object, OperationList, Record, Result,
+    Code, CollectionOptions, Db, Document, Error, Object, OperationList, Record, Result, Timestamp,
     TransactionOptions, Value,
 };
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::followed::{Followed, Rows};
-use super::revision::{Revision, hash_unsummable};
-use super::{periods, target};
+use super::revision::{Revision, hash_unprovable};
+use super::{coverage, periods, target};
+use crate::exclusion::Exclusion;
 use crate::lsn::Lsn;
 use crate::settings::{Settings, TableName};
 use crate::source::timeline::Timeline;
 
-const POSITION: &str = "position";
 const SOURCE: &str = "source";
 /// The largest batch must not expire on a slow disk.
 const COMMIT_MS_MAX: u64 = 300_000;
@@ -37,9 +37,23 @@ pub(crate) struct Position {
     /// The position of that commit.
     #[serde(default)]
     pub commit: Option<Lsn>,
-    /// PostgreSQL's time up to which no migration has escaped the follower.
+    /// PostgreSQL's time up to which all commits are stored, and no migration has escaped the follower.
     #[serde(default)]
     pub checked_us: Option<i64>,
+    /// Whether the journal has the coverage of each collection. A follower of an earlier version drops this field.
+    #[serde(default)]
+    pub has_coverage: bool,
+}
+
+impl Position {
+    /// The position after the slot is gone. The history still covers what it did.
+    pub fn without_slot(self) -> Position {
+        Position {
+            checked_us: self.checked_us,
+            has_coverage: self.has_coverage,
+            ..Position::default()
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
@@ -65,6 +79,9 @@ pub(crate) struct Source {
     /// The tables and schemas of the settings.
     #[serde(default)]
     pub listed: BTreeSet<String>,
+    /// The exclusions of all runs.
+    #[serde(default)]
+    pub exclusions: BTreeSet<Exclusion>,
     /// The names and OIDs of the tables that are excluded from their schemas.
     #[serde(default)]
     pub skipped: BTreeSet<(TableName, u32)>,
@@ -105,6 +122,23 @@ impl Source {
         }
     }
 
+    /// Whether a column or a table is left out that `exclusion` names. Earlier versions stored only these.
+    pub fn applies(&self, exclusion: &Exclusion) -> bool {
+        match &exclusion.column {
+            Some(column) => self
+                .tables
+                .iter()
+                .any(|it| it.has_name(&exclusion.table) && it.excluded_names.contains(column)),
+            None => self.skipped.iter().any(|(name, _)| *name == exclusion.table),
+        }
+    }
+
+    /// The present entry of each collection.
+    pub fn heads(&self) -> Vec<&Followed> {
+        let mut collections = BTreeSet::new();
+        self.tables.iter().rev().filter(|entry| collections.insert(&entry.collection)).collect()
+    }
+
     pub fn needs_copy(&self) -> bool {
         self.active().any(|followed| followed.rows != Rows::Current)
     }
@@ -130,9 +164,9 @@ impl Event {
         event.with("collection", followed.collection.as_str())
     }
 
-    /// Changes of the table may be missing.
-    pub fn gap(followed: &Followed, reason: &str) -> Event {
-        Event::about("gap", followed).with("reason", reason)
+    /// Changes of the table after `since` may be missing.
+    pub fn gap(followed: &Followed, reason: &str, since: Option<Timestamp>) -> Event {
+        Event::about("gap", followed).with("reason", reason).with("since", since)
     }
 
     pub fn with(mut self, name: &str, value: impl Into<Value>) -> Event {
@@ -151,7 +185,7 @@ fn cursor_key(followed: &Followed) -> String {
 
 pub(crate) struct Journal<'a> {
     pub db: &'a Db,
-    name: String,
+    pub name: String,
     /// The revision of the position; 0 if the journal is new.
     revision: u64,
     pub position: Position,
@@ -223,23 +257,31 @@ impl<'a> Journal<'a> {
         Ok(cursor.filter(|it| it.copy == copy).unwrap_or(Cursor { copy, ..Cursor::default() }))
     }
 
-    /// The periods from a migration to the end of its copy.
-    pub fn alterations(&self, collection: &str) -> Result<Vec<Gap>> {
-        let (mut periods, mut since) = (Vec::new(), None);
-        // The keys of the events grow with time, and precede the other keys.
-        for record in self.db.collection(&self.name).scan("0".."a").iter()? {
-            let event = record?.document.to_object();
-            let text = |name: &str| event.get(name).and_then(Value::as_str);
-            let time = |name: &str| event.get(name).and_then(Value::as_timestamp);
-            match text("event").filter(|_| text("collection") == Some(collection)) {
-                Some("table_altered") => since = since.or(time("since")),
-                Some("snapshot") => periods.push(Gap { since: since.take(), until: time("time") }),
-                _ => {}
+    /// The time up to which the history is complete. With a `fork`, later positions do not count, because the promoted server lacks them.
+    pub fn reached(&self, fork: Option<Lsn>) -> Result<Option<Timestamp>> {
+        // The search doubles its steps backwards, and then halves the interval. Each position that counts gives a safe result.
+        let mut found = None;
+        let mut low = 0;
+        let mut high = self.revision + 1;
+        let mut step = 1;
+        while high - low > 1 {
+            let probe = high - step.min((high - low) / 2);
+            let position: Position =
+                match self.db.collection(&self.name).get_revision(POSITION, probe) {
+                    Err(error) if error.code() == Code::Erased => Position::default(),
+                    record => {
+                        record?.map(|it| self.read(&it.document)).transpose()?.unwrap_or_default()
+                    }
+                };
+            if position.lsn.is_some_and(|lsn| fork.is_none_or(|fork| lsn <= fork)) {
+                found = position.checked_us.or(position.time_us);
+                low = probe;
+            } else {
+                high = probe;
+                step *= 2;
             }
         }
-        periods.push(Gap { since, until: None });
-        periods.retain(|period| period.since.is_some());
-        Ok(periods)
+        Ok(found.map(Timestamp::from_micros))
     }
 
     /// Commits revisions together with the position after them, and with the progress of the copy of a table.
@@ -268,7 +310,7 @@ impl<'a> Journal<'a> {
                 let own = revisions.iter_mut().filter(|it| it.table == table);
                 let collection = &self.source.tables[table].collection;
                 has_replaced |=
-                    hash_unsummable(self.db, collection, own.map(|it| &mut it.document))?;
+                    hash_unprovable(self.db, collection, own.map(|it| &mut it.document))?;
             }
             if !has_replaced {
                 return Err(error
@@ -303,17 +345,20 @@ impl<'a> Journal<'a> {
 
     /// Commits a new description of the source, and the events that explain it.
     pub fn record(&mut self, source: Source, position: Position, events: Vec<Event>) -> Result<()> {
-        let (mut writes, mut unlisted) = (OperationList::default(), Vec::new());
+        let mut writes = OperationList::default();
+        let lsn = self.position.lsn.or(position.lsn).map(|lsn| lsn.to_string());
+        let mut events: Vec<Object> =
+            events.into_iter().map(|it| it.with("lsn", lsn.clone()).0).collect();
+        if position.has_coverage {
+            coverage::revise(self, &source, &mut events, &mut writes)?;
+        }
+        for event in &events {
+            writes.insert(&self.name, Document::from_value(event)?);
+        }
         if !self.is_new() && self.source.listed.is_empty() && !source.listed.is_empty() {
-            unlisted = periods::earlier_events(&self.db.collection(&self.name))?;
+            events.splice(..0, periods::earlier_events(&self.db.collection(&self.name))?);
         }
-        for event in events {
-            let lsn = self.position.lsn.or(position.lsn);
-            let event = event.with("lsn", lsn.map_or(Value::Null, |lsn| lsn.to_string().into()));
-            writes.insert(&self.name, Document::from_value(&event.0)?);
-            unlisted.push(event.0);
-        }
-        periods::revise(self.db, &unlisted, &mut writes)?;
+        periods::revise(self.db, &events, &mut writes)?;
         if source != self.source {
             writes.put(&self.name, SOURCE, Document::from_serialize(&source)?, None);
         }

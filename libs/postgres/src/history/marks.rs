@@ -1,10 +1,12 @@
 //! Keeps the marks of personal data with a column or a table that has got another name, and with rows that move to another table.
+//! A mark also holds for each later column with its name.
 
-use blockdb::{Db, Document, Result};
+use blockdb::{Code, Db, Document, Result};
 use serde_json::{Map, Value};
 
 use super::followed::Followed;
 use super::target::describe;
+use crate::source::table::Table;
 
 /// Adds to the schema of the collection the marks of its predecessors, and those of the other names of each column. Marks
 /// apply to all revisions, so a mark of the new name must also reach the old one.
@@ -12,17 +14,10 @@ pub(crate) fn carry(db: &Db, followed: &Followed) -> Result<()> {
     if followed.renames.is_empty() && followed.predecessors.is_empty() {
         return Ok(());
     }
-    let schema = |name: &str| -> Result<Map<String, Value>> {
-        let source = describe(db, name)?.and_then(|info| info.schema).map(|it| it.source);
-        Ok(source.and_then(|it| it.as_object().cloned()).unwrap_or_default())
-    };
-    let properties = |schema: &Map<String, Value>| {
-        schema.get("properties").and_then(Value::as_object).cloned().unwrap_or_default()
-    };
-    let mut own = schema(&followed.collection)?;
+    let own = schema(db, &followed.collection)?;
     let mut fields = properties(&own);
     for name in &followed.predecessors {
-        for (column, rule) in properties(&schema(name)?) {
+        for (column, rule) in properties(&schema(db, name)?) {
             add(&mut fields, &column, rule);
         }
     }
@@ -32,6 +27,84 @@ pub(crate) fn carry(db: &Db, followed: &Followed) -> Result<()> {
         .any(|(from, to)| fields.get(from).cloned().is_some_and(|it| add(&mut fields, to, it)))
     {
     }
+    store(db, followed, own, fields)
+}
+
+/// The marked columns of the followed tables.
+pub(crate) struct Marks<'k>(Vec<Mark<'k>>);
+
+struct Mark<'k> {
+    table: &'k Table,
+    column: String,
+    rule: Value,
+}
+
+impl<'k> Marks<'k> {
+    pub fn read(db: &Db, known: &[&'k Followed]) -> Result<Self> {
+        let mut marks = Vec::new();
+        for followed in known {
+            let marked = properties(&schema(db, &followed.collection)?)
+                .into_iter()
+                .filter(|(_, rule)| is_marked(rule));
+            marks.extend(marked.map(|(column, rule)| Mark {
+                table: &followed.table,
+                column,
+                rule,
+            }));
+        }
+        Ok(Marks(marks))
+    }
+
+    /// Marks the `new` columns of `table` like those with their names, and returns notes. A key such as `id` means something else in
+    /// each table, so its mark only passes to a copy of its table.
+    pub fn pass_on(
+        &self,
+        db: &Db,
+        followed: &Followed,
+        table: &Table,
+        new: &[&str],
+    ) -> Result<Vec<String>> {
+        let own = schema(db, &followed.collection)?;
+        let mut fields = properties(&own);
+        let mut notes = Vec::new();
+        for mark in self.0.iter().filter(|it| new.contains(&it.column.as_str())) {
+            let is_own_key =
+                mark.table.key == [mark.column.as_str()] && table.key.contains(&mark.column);
+            if (!is_own_key || mark.table.resembles(table))
+                && add(&mut fields, &mark.column, mark.rule.clone())
+            {
+                notes.push(format!(
+                    "the column {} of {} is marked as personal, like that of {}",
+                    mark.column, table.name, mark.table.name
+                ));
+            }
+        }
+        match store(db, followed, own, fields) {
+            Err(error) if error.code() == Code::PermissionDenied => Ok(vec![format!(
+                "{} has new columns whose names are marked as personal in other tables. The follower may not change a schema, so mark them with `blockdb schema set {} FILE`",
+                table.name, followed.collection
+            )]),
+            stored => stored.map(|()| notes),
+        }
+    }
+}
+
+fn schema(db: &Db, collection: &str) -> Result<Map<String, Value>> {
+    let source = describe(db, collection)?.and_then(|info| info.schema).map(|it| it.source);
+    Ok(source.and_then(|it| it.as_object().cloned()).unwrap_or_default())
+}
+
+fn properties(schema: &Map<String, Value>) -> Map<String, Value> {
+    schema.get("properties").and_then(Value::as_object).cloned().unwrap_or_default()
+}
+
+/// Sets the collection's `own` schema with other `fields`.
+fn store(
+    db: &Db,
+    followed: &Followed,
+    mut own: Map<String, Value>,
+    fields: Map<String, Value>,
+) -> Result<()> {
     if fields != properties(&own) {
         own.insert("properties".to_owned(), fields.into());
         let schema = Document::from_json(&Value::from(own).to_string())?;
@@ -49,7 +122,7 @@ fn add(fields: &mut Map<String, Value>, name: &str, rule: Value) -> bool {
     is_added
 }
 
-pub(crate) fn is_marked(rule: &Value) -> bool {
+fn is_marked(rule: &Value) -> bool {
     let inner = rule["properties"].as_object();
     rule["x-subject"] == true || inner.is_some_and(|fields| fields.values().any(is_marked))
 }

@@ -1,5 +1,6 @@
 //! The side of BlockDB: how rows become records, and the journal of a follower.
 
+mod coverage;
 pub(crate) mod followed;
 pub(crate) mod gaps;
 pub(crate) mod journal;
@@ -11,10 +12,8 @@ pub(crate) mod periods;
 pub(crate) mod revision;
 pub(crate) mod target;
 
-pub(crate) use blockdb::proof::answer::followed::{ENDED, TIME};
+pub(crate) use blockdb::proof::answer::followed::{CHANGE, ENDED, MIGRATED, TIME};
 
-/// The field that describes the change which a revision records.
-pub(crate) const CHANGE: &str = "_change";
 /// The field of [`CHANGE`] that lists columns whose values are not known.
 pub(crate) const MISSING: &str = "missing";
 /// The field of [`CHANGE`] with the hashes of values that the collection cannot hold.

@@ -2,42 +2,50 @@
 
 use std::collections::BTreeSet;
 
-use blockdb::proof::answer::followed::{GAPS_KEY, Gap, committed};
+use blockdb::proof::answer::followed::{GAPS_KEY, Gap};
 use blockdb::{Code, Collection, Db, Object, OperationList, Result, Timestamp, Value, doc};
 
 use super::revision::document;
 use super::target;
-use crate::lsn::Lsn;
 
-/// Each revision has the whole list. Beyond this length, the oldest gaps are joined.
+/// Each revision has the whole list. Beyond this length, the nearest gaps are joined.
 const GAPS_MAX: usize = 32;
 
 /// The gaps of a collection.
-pub(crate) fn read(collection: &Collection) -> Result<Vec<Gap>> {
+fn read(collection: &Collection) -> Result<Vec<Gap>> {
     match collection.get(GAPS_KEY) {
         Err(error) if error.code() == Code::Erased => Ok(vec![Gap { since: None, until: None }]),
         found => found?.map_or(Ok(Vec::new()), |record| Gap::of_record(&record.document)),
     }
 }
 
-/// When PostgreSQL committed the newest revision. Those from `fork` on do not count, because the promoted server lacks them.
-pub(crate) fn newest(collection: &Collection, fork: Option<Lsn>) -> Result<Option<Timestamp>> {
-    let revisions = collection.find(doc! { "_change.time": { "$exists": true } })?;
-    for record in revisions.all_revisions(true).sort("-$seq")?.iter()? {
-        let revision = record?.document;
-        if fork.is_none() || position(revision.get("_change.lsn")?.as_ref()) < fork {
-            return committed(&revision);
-        }
+/// Begins a period, or extends the open one.
+pub(super) fn open(periods: &mut Vec<Gap>, since: Option<Timestamp>) {
+    match periods.last_mut().filter(|it| it.until.is_none()) {
+        Some(open) => open.since = open.since.min(since),
+        None => periods.push(Gap { since, until: None }),
     }
-    Ok(None)
 }
 
-fn position(value: Option<&Value>) -> Option<Lsn> {
-    value?.as_str()?.parse().ok()
+/// Ends the open period. Beyond `count_max` periods, those with the shortest time between them are joined.
+pub(super) fn close(periods: &mut Vec<Gap>, until: Option<Timestamp>, count_max: usize) {
+    if let Some(open) = periods.last_mut().filter(|it| it.until.is_none()) {
+        open.until = until;
+    }
+    while periods.len() > count_max {
+        let distance =
+            |at: &usize| Some(periods[*at].since?.micros() - periods[at - 1].until?.micros());
+        let at = (1..periods.len()).min_by_key(distance).expect("there are several periods");
+        let later = periods.remove(at);
+        let earlier = periods[at - 1];
+        periods[at - 1] = Gap {
+            since: earlier.since.min(later.since),
+            until: later.until.and(earlier.until.max(later.until)),
+        };
+    }
 }
 
-/// Adds the revisions for `events`. A `gap` begins at the newest revision before its `fork`, unless its field `since` is null. It ends at
-/// the `time` of the next `snapshot`.
+/// Adds the revisions for `events`. A gap begins at the `since` of its event, and ends at the `time` of the next `snapshot`.
 pub(super) fn revise(db: &Db, events: &[Object], writes: &mut OperationList) -> Result<()> {
     let name_of = |event| Object::get(event, "collection").and_then(Value::as_str);
     for name in events.iter().filter_map(name_of).collect::<BTreeSet<_>>() {
@@ -48,25 +56,12 @@ pub(super) fn revise(db: &Db, events: &[Object], writes: &mut OperationList) -> 
         let known = read(&collection)?;
         let mut gaps = known.clone();
         for event in events.iter().filter(|event| name_of(*event) == Some(name)) {
-            let open = gaps.last_mut().filter(|gap| gap.until.is_none());
-            let since = || match event.contains("since") {
-                true => Ok(None),
-                false => newest(&collection, position(event.get("fork"))),
-            };
-            match (event.get("event").and_then(Value::as_str), open) {
-                (Some("gap"), None) => gaps.push(Gap { since: since()?, until: None }),
-                (Some("gap"), Some(gap)) if event.contains("fork") => {
-                    gap.since = gap.since.min(since()?)
-                }
-                (Some("snapshot"), Some(gap)) => {
-                    gap.until = event.get("time").and_then(Value::as_timestamp)
-                }
+            let time = |name| event.get(name).and_then(Value::as_timestamp);
+            match event.get("event").and_then(Value::as_str) {
+                Some("gap" | "partition_rewritten") => open(&mut gaps, time("since")),
+                Some("snapshot") => close(&mut gaps, time("time"), GAPS_MAX),
                 _ => {}
             }
-        }
-        while gaps.len() > GAPS_MAX {
-            let oldest = gaps.remove(0);
-            gaps[0].since = gaps[0].since.min(oldest.since);
         }
         if gaps != known {
             let change =

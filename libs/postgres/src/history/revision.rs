@@ -2,7 +2,7 @@
 //! follower.
 
 use blockdb::hosting::text::hex;
-use blockdb::proof::answer::Amount;
+use blockdb::proof::answer::Definition;
 use blockdb::{Db, Document, Object, Result, Value};
 use ring::digest::{SHA256, digest};
 
@@ -111,23 +111,46 @@ pub(crate) fn key_fields(stored: &Object, key: &[String]) -> Object {
     fields.map(|(name, value)| (name.to_owned(), value.clone())).collect()
 }
 
-/// Replaces the values that a provable sum of `collection` cannot add, such as `NaN`. Returns whether there were any.
-pub(crate) fn hash_unsummable<'d>(
+/// The revision with another value in a field of its `_change`.
+pub(crate) fn with_change(
+    mut row: Object,
+    name: &str,
+    value: impl Into<Value>,
+) -> Result<Document> {
+    let Some(Value::Object(mut change)) = row.remove(CHANGE) else {
+        unreachable!("each revision describes its change")
+    };
+    change.insert(name, value);
+    document(row, change)
+}
+
+/// Replaces the values that a provable index of `collection` cannot hold or add, such as arrays and `NaN`. Returns whether there were any.
+pub(crate) fn hash_unprovable<'d>(
     db: &Db,
     collection: &str,
     documents: impl Iterator<Item = &'d mut Document>,
 ) -> Result<bool> {
-    let info = db.collection(collection).describe()?;
-    let sums: Vec<String> = info.maps.into_iter().filter_map(|map| map.sum).collect();
+    let indexes = db.collection(collection).describe()?.indexes;
     let mut has_replaced = false;
+    let mut definitions = Vec::new();
+    for index in indexes.iter().filter(|it| it.provable) {
+        let fields: Vec<&str> = index.fields.iter().map(|it| it.trim_start_matches('-')).collect();
+        definitions.push(Definition::new(&fields, index.sum.as_deref())?);
+    }
     for document in documents {
-        for path in &sums {
-            if document.get(path)?.is_some_and(|value| Amount::of(&value).is_none()) {
-                let mut fields = document.try_to_object()?;
-                let outer = path.split('.').next().filter(|_| !fields.contains(path));
-                replace_by_hash(&mut fields, outer.unwrap_or(path));
-                (*document, has_replaced) = (Document::from_value(&fields)?, true);
+        for definition in &definitions {
+            if definition.check(document.borrowed(), None).is_ok() {
+                continue;
             }
+            let mut fields = document.try_to_object()?;
+            for (name, value) in fields.clone().iter().filter(|(name, _)| *name != CHANGE) {
+                let alone = Document::from_value(&Object::from_iter([(name, value.clone())]))?;
+                if definition.check(alone.borrowed(), None).is_err() {
+                    replace_by_hash(&mut fields, name);
+                    has_replaced = true;
+                }
+            }
+            *document = Document::from_value(&fields)?;
         }
     }
     Ok(has_replaced)

@@ -1,8 +1,13 @@
 //! The collection of a table. It must accept every row that PostgreSQL accepts, and keep it unchanged.
 
-use blockdb::{Aggregate, Code, CollectionInfo, CollectionOptions, Db, Result, doc};
+use blockdb::hosting::collections::accepts_all;
+use blockdb::{
+    Aggregate, Code, Collection, CollectionInfo, CollectionOptions, Db, Document, Record, Result,
+    doc,
+};
 
 use super::followed::Followed;
+use super::journal::Journal;
 use super::{ENDED, TIME};
 
 /// Describes a collection; `None` if it does not exist.
@@ -44,7 +49,8 @@ pub(crate) fn problems(info: &CollectionInfo) -> Vec<String> {
     let mut add = |fault: String, advice: String| {
         problems.push(format!("the collection {name} {fault}; {advice}"))
     };
-    if info.schema.as_ref().is_some_and(|schema| !accepts_all(&schema.source)) {
+    let schema = info.schema.as_ref().map(|it| Document::from_json(&it.source.to_string()));
+    if schema.is_some_and(|it| !it.is_ok_and(|it| accepts_all(&it.to_object()))) {
         add(
             "has a schema, which can refuse or change rows".to_owned(),
             format!(
@@ -73,14 +79,41 @@ pub(crate) fn problems(info: &CollectionInfo) -> Vec<String> {
     problems
 }
 
-/// Whether a schema only describes fields, for example to mark those that identify a person.
-fn accepts_all(schema: &serde_json::Value) -> bool {
-    schema.as_object().is_some_and(|rules| {
-        rules.iter().all(|(keyword, rule)| match keyword.as_str() {
-            "properties" => rule.as_object().is_some_and(|fields| fields.values().all(accepts_all)),
-            other => ["x-subject", "$schema", "title", "description"].contains(&other),
-        })
-    })
+/// Whether `record` is the deletion of a row whose last values are erased. A copy must not bring them back.
+pub(crate) fn ends_erased_row(collection: &Collection, record: &Record) -> Result<bool> {
+    if record.revision == 1 || record.document.get(ENDED)?.is_none() {
+        return Ok(false);
+    }
+    match collection.get_revision(&record.key, record.revision - 1) {
+        Err(error) if error.code() == Code::Erased => Ok(true),
+        found => Ok(found?.is_none()),
+    }
+}
+
+/// Lets the engine refuse other writers of the journal and its collections. Returns a note if it cannot do this yet.
+pub(crate) fn claim(journal: &Journal<'_>) -> Result<Option<String>> {
+    let heads = journal.source.heads();
+    for name in [&journal.name].into_iter().chain(heads.iter().map(|it| &it.collection)) {
+        let collection = journal.db.collection(name);
+        let claimed = collection.journal().and_then(|owner| {
+            if owner.is_none() { collection.claim(&journal.name) } else { Ok(()) }
+        });
+        let Err(error) = claimed else { continue };
+        let is_left = heads.iter().any(|it| it.collection == *name && it.membership.is_none());
+        match error.code() {
+            // The collection of a former table can have been dropped, or be used for something else.
+            Code::CollectionNotFound | Code::InvalidArgument | Code::PermissionDenied
+                if is_left => {}
+            Code::Unsupported | Code::PreconditionFailed => {
+                return Ok(Some(format!(
+                    "other programs can still write to the history: {}. Then start follow again",
+                    error.detail()
+                )));
+            }
+            _ => return Err(error),
+        }
+    }
+    Ok(None)
 }
 
 /// Creates the collection, or adds the settings that it lacks.

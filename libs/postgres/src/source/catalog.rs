@@ -14,14 +14,20 @@ use crate::settings::TableName;
 /// generated column that is not sent.
 pub(crate) const GENERATED_VERSION: u32 = 180_000;
 
-/// The query for [`Column::labels`] of the attribute `a`. The types of PostgreSQL itself have lower OIDs.
-const LABELS: &str = "WITH RECURSIVE nested (oid) AS (SELECT a.atttypid WHERE a.atttypid >= 16384
+/// The types within that of the attribute `a`. The types of PostgreSQL itself have lower OIDs.
+const NESTED: &str = "WITH RECURSIVE nested (oid) AS (SELECT a.atttypid WHERE a.atttypid >= 16384
         UNION SELECT part FROM nested JOIN pg_type t USING (oid), LATERAL (VALUES (t.typelem), (t.typbasetype)
             UNION ALL SELECT rngsubtype FROM pg_range WHERE t.oid IN (rngtypid, rngmultitypid)
-            UNION ALL SELECT f.atttypid FROM pg_attribute f WHERE f.attrelid = t.typrelid) parts (part) WHERE part >= 16384)
-    SELECT hashtextextended(string_agg(label, ' ' ORDER BY label), 0) FROM nested JOIN pg_type t USING (oid), LATERAL (
+            UNION ALL SELECT f.atttypid FROM pg_attribute f WHERE f.attrelid = t.typrelid) parts (part) WHERE part >= 16384)";
+/// The query for [`Column::labels`] of these types.
+const LABELS: &str = "SELECT hashtextextended(string_agg(label, ' ' ORDER BY label), 0) FROM nested JOIN pg_type t USING (oid), LATERAL (
         SELECT e.oid || ' ' || enumlabel FROM pg_enum e WHERE enumtypid = t.oid
         UNION ALL SELECT f.attnum || ' ' || f.atttypid FROM pg_attribute f WHERE f.attrelid = t.typrelid) labels (label)";
+/// The query for [`Column::label_parts`].
+const LABEL_PARTS: &str = "SELECT hashtextextended(label, 0) FROM nested JOIN pg_type t USING (oid), LATERAL (
+        SELECT e.oid || ' ' || enumlabel FROM pg_enum e WHERE enumtypid = t.oid
+        UNION ALL SELECT t.oid || string_agg(' ' || f.attnum || ' ' || f.atttypid, '' ORDER BY f.attnum)
+        FROM pg_attribute f WHERE f.attrelid = t.typrelid) labels (label) WHERE label IS NOT NULL ORDER BY 1";
 
 /// A table, and what the catalog knows about its use.
 #[derive(Clone, Debug)]
@@ -37,6 +43,8 @@ pub(crate) struct Described {
     /// The tables that name it in `INHERITS`. The stream has their rows under their own names.
     pub heirs: Vec<TableName>,
     pub is_owned: bool,
+    /// The transaction that gave it its name.
+    pub named_by: Option<String>,
     pub rows_estimated: u64,
 }
 
@@ -91,6 +99,7 @@ impl Search {
             unreadable: root.unreadable.clone(),
             heirs: root.heirs.clone(),
             is_owned: root.is_owned,
+            named_by: root.named_by.clone(),
             rows_estimated: tree(root, &members).filter(|m| m.kind == 'r').map(|m| m.rows).sum(),
         };
         Ok(members.iter().filter(|member| member.root == member.oid).map(describe).collect())
@@ -126,6 +135,9 @@ struct Member {
     heirs: Vec<TableName>,
     is_owned: bool,
     is_reachable: bool,
+    named_by: Option<String>,
+    /// A unique index that could be its replica identity, as in statements.
+    usable_index: Option<String>,
     hides_rows: bool,
 }
 
@@ -174,14 +186,19 @@ fn members(sql: &mut Connection, condition: &str) -> Result<Vec<Member>> {
             ARRAY(SELECT attname {live} AND atthasmissing) AS filled,
             ARRAY(SELECT json_build_object('number', attnum, 'name', attname, 'type_oid', atttypid::int8,
                 'type_name', format_type(atttypid, atttypmod), 'is_sent', attgenerated <> {unsent}, 'fills_old_rows', false,
-                'changed_by', a.xmin::text, 'labels', ({LABELS}))
+                'changed_by', a.xmin::text, 'labels', CASE WHEN atttypid >= 16384 THEN ({NESTED} {LABELS}) END,
+                'label_parts', CASE WHEN atttypid >= 16384 THEN ARRAY({NESTED} {LABEL_PARTS}) ELSE '{{}}' END)
                 {live} AND c.oid = root ORDER BY attnum) AS columns,
             ARRAY(SELECT attname {live} AND c.oid = root AND NOT has_column_privilege(c.oid, attnum, 'SELECT')) AS unreadable,
             ARRAY(SELECT json_build_object('schema', hn.nspname, 'table', h.relname) FROM pg_inherits
                 JOIN pg_class h ON h.oid = inhrelid JOIN pg_namespace hn ON hn.oid = h.relnamespace
                 WHERE inhparent = c.oid AND c.relkind = 'r' ORDER BY h.oid) AS heirs,
             pg_has_role(relowner, 'USAGE') AS is_owned, coalesce(has_schema_privilege(n.oid, 'USAGE'), true) AS is_reachable,
-            row_security_active(c.oid) AS hides_rows
+            row_security_active(c.oid) AS hides_rows, (SELECT t.xmin::text FROM pg_type t WHERE t.oid = reltype) AS named_by,
+            (SELECT min(quote_ident(x.relname)) FROM pg_index u JOIN pg_class x ON x.oid = u.indexrelid
+                WHERE k.indrelid IS NULL AND u.indrelid = c.oid AND u.indisunique AND u.indimmediate AND u.indisvalid
+                AND u.indpred IS NULL AND u.indexprs IS NULL
+                AND NOT EXISTS (SELECT {live} AND attnum = ANY (u.indkey::int2[]) AND NOT attnotnull)) AS usable_index
         FROM tree JOIN pg_class c USING (oid) JOIN pg_namespace n ON n.oid = relnamespace
         LEFT JOIN LATERAL (SELECT * FROM pg_index WHERE indrelid = c.oid
             AND (indisprimary OR indisreplident AND relreplident = 'i') ORDER BY indisreplident DESC LIMIT 1) k ON true
@@ -272,6 +289,11 @@ fn own_problem(member: &Member, root: &Member, has_generated: bool) -> Option<St
                 "{name} is unlogged, so it has no stream of changes; run `ALTER TABLE {name} SET LOGGED;`"
             )
         }
+        _ if member.usable_index.is_some() => format!(
+            "{name} has no primary key, which identifies the history of a row; to use its unique index, run \
+             `ALTER TABLE {name} REPLICA IDENTITY USING INDEX {};`",
+            member.usable_index.as_ref()?
+        ),
         _ if member.key.is_empty() => format!(
             "{name} has no primary key, which identifies the history of a row; add one, for example with \
              `ALTER TABLE {name} ADD COLUMN row_id bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY;`"

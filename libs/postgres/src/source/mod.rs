@@ -35,6 +35,7 @@ pub(crate) fn connect(address: &Address, mode: Mode) -> Result<Connection> {
         return Err(Error::new(Code::Unsupported, detail));
     }
     connection.query(SESSION)?;
+    connection.convert_here()?;
     Ok(connection)
 }
 

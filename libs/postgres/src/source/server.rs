@@ -9,6 +9,8 @@ use crate::lsn::Lsn;
 
 /// The prefix of the message that asks a follower to store its position at once.
 pub(crate) const MARK: &str = "blockdb-mark";
+/// The content of such a message that also asks for a look at the catalog.
+pub(crate) const LOOK: &str = "look";
 /// The first key of the followers' advisory locks: "bldb" in ASCII.
 const LOCK_CLASS: u32 = 0x626c_6462;
 
@@ -128,6 +130,11 @@ pub(crate) fn wal_end(sql: &mut Connection) -> Result<Lsn> {
 /// after all earlier commits.
 pub(crate) fn mark(sql: &mut Connection) -> Result<Lsn> {
     evaluate(sql, &format!("pg_logical_emit_message(true, '{MARK}', '')"))
+}
+
+/// Like [`mark`], and the follower's coverage then reaches this moment.
+pub(crate) fn request_look(sql: &mut Connection) -> Result<Lsn> {
+    evaluate(sql, &format!("pg_logical_emit_message(true, '{MARK}', '{LOOK}')"))
 }
 
 /// Tries to become the only follower of `slot`, until the session ends. The slot itself cannot serve as the lock, because

@@ -42,6 +42,9 @@ pub(crate) struct Column {
     /// A hash of the values of the enums in its type, and of the fields of the composite types in it.
     #[serde(default)]
     pub labels: Option<i64>,
+    /// A hash of each of these values and composite types. A further value of an enum changes no row.
+    #[serde(default)]
+    pub label_parts: Vec<i64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -123,19 +126,36 @@ impl Table {
         kept.len() == known.len() && added.iter().all(|added| added.was_new)
     }
 
+    fn has_rewritten_partition(&self, new: &Table) -> bool {
+        self.partitions
+            .iter()
+            .any(|old| new.partitions.iter().any(|new| new.oid == old.oid && new.file != old.file))
+    }
+
+    /// Whether a partition has another file in `new`, and no change of a column explains it. It can have been unlogged for a while.
+    pub fn may_have_lost_changes(&self, new: &Table) -> bool {
+        self.has_rewritten_partition(new) && self.converted(new).next().is_none()
+    }
+
+    /// The columns of the later definition `new` that have a new name, and can have values in rows that were not written since.
+    pub fn filled<'t>(&'t self, new: &'t Table) -> impl Iterator<Item = &'t Column> {
+        let is_rewritten = self.file != new.file || self.has_rewritten_partition(new);
+        new.sent().filter(move |column| match self.column(column.number) {
+            Some(old) => old.name != column.name || !old.is_sent,
+            None => is_rewritten || column.fills_old_rows,
+        })
+    }
+
     /// The columns whose values may have changed with the later definition `new`.
     pub fn converted<'t>(&'t self, new: &'t Table) -> impl Iterator<Item = &'t Column> {
-        let has_other_file = |old: &Partition| {
-            new.partitions.iter().any(|new| new.oid == old.oid && new.file != old.file)
-        };
-        let is_rewritten = self.file != new.file || self.partitions.iter().any(has_other_file);
+        let is_rewritten = self.file != new.file || self.has_rewritten_partition(new);
         self.columns.iter().filter(move |old| {
             new.column(old.number).is_some_and(|new| {
                 let is_known = old.changed_by.is_some();
                 let is_altered = old.type_name != new.type_name
                     || (is_known && old.changed_by != new.changed_by);
                 (is_altered && is_rewritten)
-                    || (is_known && old.labels != new.labels)
+                    || old.is_relabelled(new)
                     || (old.type_oid != new.type_oid && !(old.is_text() && new.is_text()))
             })
         })
@@ -147,6 +167,9 @@ impl Table {
         let columns = new.columns.iter().map(|column| match self.column(column.number) {
             Some(old) if old.name != column.name || old.is_sent != column.is_sent => Drift::Rows,
             Some(old) if old.changed_by.is_some() && old.changed_by != column.changed_by => {
+                Drift::Definition
+            }
+            Some(old) if old.changed_by.is_some() && old.labels != column.labels => {
                 Drift::Definition
             }
             Some(old) if old.type_name == column.type_name => Drift::None,
@@ -172,6 +195,15 @@ impl Table {
 }
 
 impl Column {
+    /// Whether a stored value can have another text in the later definition `new` of its enum or composite type.
+    pub fn is_relabelled(&self, new: &Column) -> bool {
+        let keeps_all = || {
+            !self.label_parts.is_empty()
+                && self.label_parts.iter().all(|it| new.label_parts.contains(it))
+        };
+        self.changed_by.is_some() && self.labels != new.labels && !keeps_all()
+    }
+
     /// Whether its type is `text` or `varchar`, which hold the same values.
     fn is_text(&self) -> bool {
         matches!(self.type_oid, 25 | 1043)

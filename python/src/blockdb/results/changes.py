@@ -25,6 +25,8 @@ class FieldChange:
     """The last revision that changed this field. `timestamp` and `actor` belong to it."""
     timestamp: datetime
     actor: str | None
+    migrated: bool = False
+    """Whether a migration of a followed table has changed it. It then has no actor."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

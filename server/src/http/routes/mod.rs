@@ -19,6 +19,7 @@ mod steps;
 pub mod tags;
 mod tlog;
 pub mod transactions;
+pub mod warnings;
 
 use super::formats::with_variants;
 use super::route::Route;

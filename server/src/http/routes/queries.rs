@@ -6,6 +6,7 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
+use super::warnings::Uncovered;
 use crate::app::App;
 use crate::http::answer::{NDJSON, json as json_text, page_of};
 use crate::http::call::{Call, line_limit, page_limit, parse};
@@ -159,11 +160,12 @@ async fn run_query(mut call: Call, wants_plan: bool) -> Answer {
     }
     if call.accepts(NDJSON) {
         let limit = line_limit(limit, cursor.as_deref())?;
-        return stream::lines(&call, move |app| {
+        let uncovered = Uncovered::at(&call, as_of).await?;
+        let lines = stream::lines(&call, move |app| {
             let records = ask(app)?.limit(limit as u64).iter()?;
             Ok(records.map(|record| record.map(|record| record.to_json())))
-        })
-        .await;
+        });
+        return uncovered.add_to(lines.await);
     }
     let limit = page_limit(limit)?;
     let found = move |app: &App| {
@@ -199,7 +201,7 @@ async fn count_records(mut call: Call) -> Answer {
 }
 
 /// Adds the field `left_out` to a JSON object, if the query has left something out.
-fn with_left_out(mut object: String, tally: &Tally) -> String {
+pub(super) fn with_left_out(mut object: String, tally: &Tally) -> String {
     let left_out = tally.take();
     if !left_out.is_empty() {
         object.insert_str(object.len() - 1, &format!(",\"left_out\":{}", json!(left_out)));

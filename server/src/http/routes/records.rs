@@ -12,6 +12,8 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use super::proofs::receipt;
+use super::queries::with_left_out;
+use super::warnings::Uncovered;
 use super::{import, keys, tags};
 use crate::app::App;
 use crate::http::answer::{CBOR, NDJSON, created, json as json_text, page_of, place_of, with};
@@ -181,7 +183,9 @@ async fn get(call: Call) -> Answer {
         supervision::begin_conversion(record.document.len_bytes())?;
         Ok(shown(&record, Some(version)))
     };
-    Ok(call.look(&collection, get).await?)
+    let uncovered = Uncovered::at(&call, as_of).await?;
+    uncovered
+        .add_to(Ok(call.look(&collection, get).await.map_err(|error| uncovered.explain(error))?))
 }
 
 async fn put(mut call: Call) -> Answer {
@@ -264,12 +268,13 @@ async fn scan(call: Call) -> Answer {
     let (start, end) = (call.query("start"), call.query("end"));
     if call.accepts(NDJSON) {
         let (limit, range) = (call.line_limit()?, KeyRange::between(&prefix, start, end, reverse));
-        return stream::lines(&call, move |app| {
+        let uncovered = Uncovered::at(&call, as_of).await?;
+        let lines = stream::lines(&call, move |app| {
             let scan = app.db.collection(&name).scan_range(range).as_of(as_of);
             let records = scan.iter()?.take(limit);
             Ok(records.map(|record| record.map(|record| record.to_json())))
-        })
-        .await;
+        });
+        return uncovered.add_to(lines.await);
     }
     let (limit, cursor) = (call.page_limit()?, call.query("cursor"));
     let mut bounds = Object::new();
@@ -287,7 +292,11 @@ async fn scan(call: Call) -> Answer {
     let found = call
         .run(move |app| {
             let find = app.db.collection(&name).find(filter)?.sort(order)?.as_of(as_of);
-            Ok(page_of(&find.page(limit, cursor.as_deref())?))
+            let tally = blockdb::Tally::default();
+            Ok(with_left_out(
+                page_of(&find.tallying(&tally).page(limit, cursor.as_deref())?),
+                &tally,
+            ))
         })
         .await?;
     Ok(json_text(found))

@@ -33,6 +33,8 @@ public struct FieldChange: Decodable, Hashable, Sendable {
     public let revision: Int64
     public let timestamp: Timestamp
     public let actor: String?
+    /// True if a migration of a followed table has changed it, and otherwise nil. It then has no actor.
+    public let migrated: Bool?
 }
 
 extension Collection {

@@ -2,6 +2,7 @@
 
 use blockdb::proof::Receipt;
 use blockdb::proof::answer::AnswerVerdict;
+use blockdb::proof::answer::followed::{ColumnChange, author, changed_columns, committed};
 use blockdb::proof::period::PeriodVerdict;
 use blockdb::{CheckedAnswer, Code, Error, Reason, Timestamp};
 use blockdb_audit::timestamp::Authority;
@@ -32,14 +33,19 @@ impl Check {
         evidence.assessment.dated(committed.zip(stamps.iter().map(|(time, _)| *time)));
         evidence.notes.iter().for_each(|note| case.keep(note, &evidence.assessment, output));
         verdict::show(output, &evidence.assessment, facts(&evidence))?;
+        let replaced = evidence.replaced()?;
+        let previous = |seq: u64| replaced.as_ref()?.get(&seq);
         let CheckedEvidence { findings, assessment, .. } = evidence;
         let mut records = findings.records;
         if !records.first().map_or(&assessment, |first| &first.assessment).is_proven() {
             return verdict::finish(output, &assessment);
         }
         let shown = records.iter().filter(|checked| checked.body_matches);
-        let is_exported =
-            self.export(&assessment, output, || Ok(shown.clone().map(|it| Ok(it.record.clone()))))?;
+        let is_exported = self.export(&assessment, output, || {
+            Ok(shown.clone().map(|it| {
+                blockdb_evidence::with_before(it.record.clone(), previous(it.record.seq))
+            }))
+        })?;
         if output.is_json() {
             let complete = match &findings.completeness {
                 Completeness::Stated(verdict) => Some(json_field(verdict)),
@@ -49,6 +55,9 @@ impl Check {
             for (place, checked) in records.iter_mut().enumerate() {
                 checked.assessment = assessment.clone();
                 let mut line = json_line(checked, stamps.get(place).map(|(time, _)| *time));
+                if let Some(before) = previous(checked.record.seq) {
+                    line.insert_str(line.len() - 1, &format!(",\"before\":{}", before.to_json()));
+                }
                 if let Some(field) = &complete {
                     line.insert_str(line.len() - 1, &format!(",{field}"));
                 }
@@ -58,6 +67,12 @@ impl Check {
                 let assessment = serde_json::json!(assessment);
                 output.line(&format!("{{{field},\"assessment\":{assessment}}}"))?;
             }
+        } else if replaced.is_some() && !records.is_empty() && !is_exported {
+            let mut rows = Vec::new();
+            for checked in &records {
+                rows.extend(change_rows(&checked.record, previous(checked.record.seq))?);
+            }
+            output.rows(&["committed", "key", "change", "by", "before", "after"], rows)?;
         } else if !records.is_empty() && !is_exported {
             let shown = records.into_iter().filter(|checked| checked.body_matches);
             output.records_with(Columns::WithActor, shown.map(|checked| Ok(checked.record)))?;
@@ -89,6 +104,45 @@ impl Check {
         };
         receipts.iter().map(confirm).collect()
     }
+}
+
+/// The rows for a revision of a followed table: one for what a migration has changed, and one for the rest.
+fn change_rows(
+    record: &blockdb::Record,
+    previous: Option<&blockdb::Document>,
+) -> blockdb::Result<Vec<Vec<String>>> {
+    let row = record.document.try_to_object()?;
+    let earlier = previous.map(|it| it.try_to_object()).transpose()?.unwrap_or_default();
+    let time = committed(&record.document)?.unwrap_or(record.timestamp);
+    let cells = |change: &str, user: Option<String>, columns: &[ColumnChange<'_>]| {
+        let before: blockdb::Object =
+            columns.iter().filter_map(|it| Some((it.name, it.before?.clone()))).collect();
+        let after: blockdb::Object =
+            columns.iter().filter_map(|it| Some((it.name, it.after?.clone()))).collect();
+        let is_known = previous.is_some() || change == "insert";
+        let before = if is_known {
+            serde_json::json!(before).to_string()
+        } else {
+            "not in the file".to_owned()
+        };
+        vec![
+            time.to_string(),
+            record.key.clone(),
+            change.to_owned(),
+            user.unwrap_or_default(),
+            before,
+            serde_json::json!(after).to_string(),
+        ]
+    };
+    let (migrated, own): (Vec<_>, Vec<_>) =
+        changed_columns(&earlier, &row).into_iter().partition(|it| it.is_migrated);
+    let operation = record.document.text("_change.op")?.unwrap_or_default();
+    let mut rows =
+        Vec::from_iter((!migrated.is_empty()).then(|| cells("migration", None, &migrated)));
+    if rows.is_empty() || !own.is_empty() || operation != "snapshot" {
+        rows.push(cells(operation, author(&row), &own));
+    }
+    Ok(rows)
 }
 
 /// The failure for an error in the check of an evidence file or a period file.

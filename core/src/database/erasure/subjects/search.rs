@@ -15,6 +15,7 @@ use crate::document::{Document, Object, Value};
 use crate::error::{Code, Error, Result};
 use crate::host::supervision;
 use crate::ledger::Slot;
+use crate::proof::answer::followed::ENDED;
 use crate::proof::{LeafKind, Positions};
 use crate::shard::state::{ShardState, View};
 
@@ -248,11 +249,29 @@ fn add_other_revisions(
         // Not for a key of an earlier call: its reason may have been used for another person too.
         if all_revisions && found.keys.contains(&key) {
             taken.extend(seqs);
-        } else if !seqs.is_empty() {
-            found.other_revisions.insert(key, seqs);
+            continue;
+        }
+        let mut others = Vec::new();
+        for seq in seqs {
+            if !has_only_key(view, seq)? {
+                others.push(seq);
+            }
+        }
+        if !others.is_empty() {
+            found.other_revisions.insert(key, others);
         }
     }
     taken.sort_unstable();
     found.positions.add(&taken.into_iter().collect());
     Ok(())
+}
+
+/// Whether the revision at `seq` records the deletion of a followed row, and its key is not personal.
+fn has_only_key(view: &View, seq: u64) -> Result<bool> {
+    if view.descriptor.journal.is_none() || view.collection.has_personal_keys {
+        return Ok(false);
+    }
+    let document =
+        unless_corrupt(view.collection.read(seq))?.and_then(|leaf| leaf.record_document());
+    Ok(document.map(|it| it.get(ENDED)).transpose()?.flatten().is_some())
 }

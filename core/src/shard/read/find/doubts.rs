@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::matches::{Matches, encoded};
 use crate::collection::query::left_out::{Notations, Subject, names};
-use crate::collection::query::{self, Access, FieldPath, Filter, LeftOut, Plan, Sort, Source};
+use crate::collection::query::{self, Access, FieldPath, Filter, Plan, Sort, Source, Warning};
 use crate::document::{Document, Object, Value};
 use crate::error::Result;
 use crate::ledger::Slot;
@@ -104,7 +104,7 @@ impl View {
         filter: &Filter,
         sort: &Sort,
         mut subjects: Vec<Subject>,
-    ) -> Result<Vec<LeftOut>> {
+    ) -> Result<Vec<Warning>> {
         let Some(doubts) = &self.doubts else { return Ok(Vec::new()) };
         let Seen { index, estimate, notations } = std::mem::take(&mut *doubts.seen());
         let view = self.clone().with_doubts(false);
@@ -142,7 +142,7 @@ impl View {
 
     /// The entry for a field that no record has, if a record that the query has examined has nearly its name, or if it is the
     /// name of a record's own property.
-    fn misspelt(&self, of: &Subject, filter: &Filter, reads_max: u64) -> Result<Option<LeftOut>> {
+    fn misspelt(&self, of: &Subject, filter: &Filter, reads_max: u64) -> Result<Option<Warning>> {
         let (view, name) = (self.clone().with_all_revisions(true), of.path.as_str());
         let (mut plan, index) = view.plan_unfit(filter)?;
         plan.residual = Filter::all();
@@ -168,7 +168,10 @@ impl View {
             let (None, is_exact) = view.count_unfit(of, reads_max)? else { break };
             let among = if is_exact { "" } else { &format!(" among the newest {reads_max}") };
             let message = format!("no record{among} has a field {name:?}; did you mean {meant:?}?");
-            return Ok(Some(LeftOut { field: name.into(), count: 0, is_exact: true, message }));
+            return Ok(Some(Warning {
+                is_exact: true,
+                ..Warning::new(Warning::UNKNOWN_FIELD, name, message)
+            }));
         }
         Ok(None)
     }
@@ -186,7 +189,7 @@ impl View {
 
     /// Counts the records of a subject. If this would read more than `reads_max`, it reads only so many of the newest ones.
     /// Also returns whether the count is exact.
-    fn count_unfit(&self, subject: &Subject, reads_max: u64) -> Result<(Option<LeftOut>, bool)> {
+    fn count_unfit(&self, subject: &Subject, reads_max: u64) -> Result<(Option<Warning>, bool)> {
         let (mut plan, mut index) = self.plan_unfit(&subject.filter)?;
         let is_exact = plan.estimate <= reads_max || self.end_seq <= reads_max;
         if !is_exact {

@@ -5,7 +5,7 @@ use super::matches::{Matches, encoded};
 use super::sweep::Part;
 use super::{Found, Query, note_use};
 use crate::collection::query::{
-    self, Adder, Aggregation, Filter, Groups, IndexFields, LeftOut, Sort, Target,
+    self, Adder, Aggregation, Filter, Groups, IndexFields, Sort, Target, Warning,
 };
 use crate::document::Document;
 use crate::error::Result;
@@ -48,7 +48,7 @@ impl View {
         &self,
         aggregation: &Aggregation,
         filter: &Filter,
-    ) -> Result<(Vec<Document>, Vec<LeftOut>)> {
+    ) -> Result<(Vec<Document>, Vec<Warning>)> {
         let bytes_max = self.collection.columns.groups_bytes_max();
         let workers =
             self.collection.columns.workers().at_most((bytes_max / WORKER_BYTES) as usize);

@@ -8,6 +8,8 @@ mod copying;
 mod definitions;
 mod failovers;
 mod gaps;
+mod oracle;
+mod owning;
 mod protections;
 mod reading;
 mod resuming;
@@ -18,7 +20,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
 
-use blockdb::{Db, Error, Result};
+use blockdb::{Db, Error, Result, Timestamp};
 use blockdb_postgres::client::{Address, Connection, Mode};
 use blockdb_postgres::{Comparison, Phase, Progress, Settings, Status};
 use blockdb_test_support::postgres::Server;
@@ -27,6 +29,7 @@ use serde_json::Value;
 
 const SLOT: &str = "blockdb_postgres";
 const JOURNAL: &str = "postgres.blockdb_postgres";
+const NOW: &str = "SELECT (extract(epoch FROM clock_timestamp()) * 1000000)::int8";
 /// A text that PostgreSQL stores outside of its row, because it is large and hard to compress.
 const LARGE: &str = "(SELECT string_agg(md5(n::text), '') FROM generate_series(1, 400) n)";
 
@@ -115,6 +118,24 @@ impl Pair {
         });
     }
 
+    /// PostgreSQL's time.
+    fn now(&self) -> Timestamp {
+        Timestamp::from_micros(self.sql(NOW).parse().unwrap())
+    }
+
+    /// Waits until the history in a collection has all changes and migrations so far, and returns a time without a warning.
+    fn cover(&self, running: &mut Running, collection: &str) -> Timestamp {
+        loop {
+            let now = self.now();
+            self.sql("SELECT pg_logical_emit_message(true, 'blockdb-mark', 'look')");
+            let warnings = || self.db.collection(collection).warnings_at(now).unwrap();
+            running.until(|_| warnings().iter().all(|it| it.until.is_some()));
+            if warnings().is_empty() {
+                return now;
+            }
+        }
+    }
+
     /// The newest document of a key, or null.
     fn document(&self, collection: &str, key: &str) -> Value {
         match self.db.collection(collection).get(key) {
@@ -133,7 +154,14 @@ impl Pair {
     /// Stores a revision that PostgreSQL does not have.
     fn falsify(&self, collection: &str, key: &str, document: Value) {
         let document = blockdb::Document::from_json(&document.to_string()).unwrap();
-        self.db.collection(collection).put(key, document, None).unwrap();
+        let mut writes = blockdb::OperationList::default();
+        writes.put(collection, key, document, None);
+        // The engine takes a write with the position for one of the follower.
+        if (collection, key) != (JOURNAL, "position") {
+            let position = self.db.collection(JOURNAL).get("position").unwrap().unwrap();
+            writes.put(JOURNAL, "position", position.document, None);
+        }
+        self.db.run(&writes, Default::default()).unwrap();
     }
 
     /// The operations of all revisions of a key.

@@ -7,7 +7,7 @@ use blockdb::{
     Aggregate, AnswerOptions, Code, CollectionOptions, EraseOptions, ErasedRevisions,
     ProveFindOptions, Tally, Timestamp, doc,
 };
-use blockdb_postgres::{Origin, Progress, Settings, compare};
+use blockdb_postgres::{Progress, Settings, compare};
 use serde_json::json;
 
 use super::{Pair, SLOT, assert_has};
@@ -18,11 +18,14 @@ const SCHEMA: &str =
 /// Commits a statement, and returns PostgreSQL's time after it.
 fn commit(pair: &Pair, statement: &str) -> Timestamp {
     pair.sql(statement);
-    let now = pair.sql("SELECT (extract(epoch FROM now()) * 1000000)::int8");
-    Timestamp::from_micros(now.parse().unwrap())
+    pair.now()
 }
 
-fn all_revisions() -> EraseOptions {
+fn messages(warnings: Vec<blockdb::Warning>) -> String {
+    Vec::from_iter(warnings.into_iter().map(|it| it.message)).join("\n")
+}
+
+pub(super) fn all_revisions() -> EraseOptions {
     EraseOptions { revisions: ErasedRevisions::All, reason: "request".into(), ..Default::default() }
 }
 
@@ -31,8 +34,8 @@ fn all_revisions() -> EraseOptions {
 fn earlier_states_and_proofs_have_the_times_and_gaps_of_postgres() {
     let pair = Pair::with(SCHEMA);
     drop(pair.follow("t"));
-    let (t, origin) = (pair.db.collection("t"), Origin::of(&pair.db, "t").unwrap().unwrap());
-    let warnings = |time| origin.warnings(Some(time), Some(time)).unwrap().join("\n");
+    let t = pair.db.collection("t");
+    let warnings = |time: Timestamp| messages(t.warnings_at(time).unwrap());
     assert_eq!(t.describe().unwrap().settings.time_field.as_deref(), Some("_change.time"));
     let expiry = t.configure(&[("retain_max_days".into(), 30.into())]);
     assert_eq!(expiry.unwrap_err().code(), Code::PreconditionFailed);
@@ -61,11 +64,11 @@ fn earlier_states_and_proofs_have_the_times_and_gaps_of_postgres() {
     let within =
         commit(&pair, &format!("SELECT pg_drop_replication_slot('{SLOT}'); UPDATE t SET n = 999"));
     pair.sql("UPDATE t SET n = 3");
-    drop(pair.resync("t"));
+    let covered = pair.cover(&mut pair.resync("t"), "t");
     assert_has(&warnings(within), &["t has a gap"]);
-    assert_eq!(warnings(times[1]), "");
+    assert_has(&warnings(times[1]), &["is erased"]);
     let early = Timestamp::from_micros(0);
-    for (time, expected) in [(within, "t has a gap"), (early, "only begins at"), (times[1], "")] {
+    for (time, expected) in [(within, "t has a gap"), (early, "only begins at"), (covered, "")] {
         let tallies: [Tally; 4] = Default::default();
         let find = |at: usize| t.find(doc! {}).unwrap().as_of(time).tallying(&tallies[at]);
         find(0).all().unwrap();
@@ -117,8 +120,7 @@ fn a_migration_has_its_warning_however_far_the_stream_has_passed_it() {
         BEGIN; SELECT pg_replication_origin_xact_setup('0/1', now() + interval '1 hour'); UPDATE other SET n = 1; COMMIT",
     );
     running.until(|_| pair.events("snapshot").len() == 3);
-    let origin = Origin::of(&pair.db, "t").unwrap().unwrap();
-    let warnings = origin.warnings(Some(before), Some(after)).unwrap().join("\n");
+    let warnings = messages(pair.db.collection("t").warnings_between(before, after).unwrap());
     assert_has(&warnings, &["a migration may have changed rows of t"]);
 }
 
@@ -149,7 +151,7 @@ fn a_change_from_before_an_erasure_does_not_bring_the_row_back() {
 
 #[test]
 #[ignore = "needs PostgreSQL"]
-fn a_twin_of_a_table_waits_for_its_exclusions_and_compare_names_a_missing_right() {
+fn a_twin_of_a_table_gets_its_exclusions_and_compare_names_a_missing_right() {
     let pair = Pair::with(&format!(
         "CREATE ROLE app LOGIN REPLICATION; GRANT CREATE ON DATABASE postgres TO app; GRANT CREATE ON SCHEMA public TO app;
         SET ROLE app; {SCHEMA}"
@@ -161,14 +163,10 @@ fn a_twin_of_a_table_waits_for_its_exclusions_and_compare_names_a_missing_right(
     pair.sql(
         "SET ROLE app; CREATE TABLE twin (LIKE t INCLUDING ALL); INSERT INTO twin VALUES (3, 7)",
     );
-    running.until(|status| status.error.as_ref().is_some_and(|it| it.contains("whose column n")));
-    // It stays a twin when the tables no longer look alike.
-    pair.sql("ALTER TABLE t ADD a int, ADD b int");
-    running.until(|_| !pair.events("table_altered").is_empty());
-    pair.catch_up(&mut running);
+    running.until(|_| !pair.document("twin", "3").is_null());
     pair.sql("BEGIN; DROP TABLE t; ALTER TABLE twin RENAME TO t; COMMIT");
     running.until(|_| !pair.document("t", "3").is_null());
-    assert_eq!((pair.row("t", "3"), pair.document("twin", "3")), (json!({"id": 3}), json!(null)));
+    assert_eq!((pair.row("t", "3"), pair.revisions("twin")[0].get("n")), (json!({"id": 3}), None));
 
     pair.sql(
         "ALTER TABLE t ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY, ADD m int DEFAULT 1",

@@ -9,10 +9,10 @@ use minicbor::Decoder;
 use sha2::{Digest, Sha256};
 
 use super::file::{read_hashes, read_leaf, read_list, write_leaves, written};
-use super::followed::Gap;
+use super::followed::{Coverage, Gap};
 use super::page::Log;
 use super::{Question, ShownLeaf};
-use crate::document::{Document, Object, Timestamp, Value};
+use crate::document::{Document, Timestamp, Value};
 use crate::error::Result;
 use crate::proof::assessment::removals::expiry_days;
 use crate::proof::{Erasure, Hash, LeafKind, Note, NoteSignature, violation};
@@ -33,12 +33,22 @@ pub struct LogFacts {
     pub followed_until: Option<Timestamp>,
     /// The periods whose changes can be missing.
     pub gaps: Vec<Gap>,
+    /// What the history of a followed table covers. Leaves of earlier versions have only the two fields above.
+    pub coverage: Option<Coverage>,
+    /// From this leaf on, only the follower with this journal writes records.
+    pub journal: Option<String>,
 }
 
 impl LogFacts {
+    /// The facts about a collection with this coverage, or about one that follows no table.
+    pub fn covering(coverage: Option<Coverage>) -> LogFacts {
+        let Coverage { until, gaps, .. } = coverage.clone().unwrap_or_default();
+        LogFacts { followed_until: until, gaps, coverage, ..LogFacts::default() }
+    }
+
     /// The body of the leaf.
     pub fn to_document(&self) -> Result<Document> {
-        let mut object = Object::new();
+        let mut object = self.coverage.as_ref().map(Coverage::to_object).unwrap_or_default();
         object.insert(MARK, 1_i64);
         if let Some(field) = &self.ended_field {
             object.insert("ended", field.as_str());
@@ -53,6 +63,7 @@ impl LogFacts {
         }
         object.extend(self.followed_until.map(|time| ("followed_until", Value::from(time))));
         object.extend((!self.gaps.is_empty()).then(|| ("gaps", Gap::to_list(&self.gaps))));
+        object.extend(self.journal.as_deref().map(|name| ("journal", name)));
         Document::from_value(&object)
     }
 
@@ -81,6 +92,8 @@ impl LogFacts {
             expired,
             followed_until: object.get("followed_until").and_then(Value::as_timestamp),
             gaps: Gap::of_list(object.get("gaps")),
+            coverage: Coverage::of_object(&object),
+            journal: object.get("journal").and_then(text),
         })
     }
 

@@ -1,10 +1,21 @@
 //! Collections that follow a table of PostgreSQL. Each revision has the time of its commit there, and one ended record lists the
 //! periods whose changes can be missing. It is an ordinary record, so every verifier accepts its leaf.
 
+mod columns;
+mod coverage;
+
+pub use self::columns::{ColumnChange, author, changed_columns, is_migrated};
+pub use self::coverage::{Coverage, Doubt, LAG_US_MAX};
 use crate::document::{Document, Object, Timestamp, Value};
 use crate::error::Result;
 use crate::proof::{Assessment, Standing};
 
+/// The field that describes the change which a revision records.
+pub const CHANGE: &str = "_change";
+/// The field of [`CHANGE`] that lists the columns to which a migration has given other values since the previous revision.
+pub const MIGRATED: &str = "migrated";
+/// The key of the journal's record that each commit of a follower revises.
+pub const POSITION_KEY: &str = "position";
 /// The `ended_field` by which such a collection is known.
 pub const ENDED: &str = "_change.ended";
 /// The field with the time of PostgreSQL's commit.
@@ -14,6 +25,16 @@ pub const GAPS: &str = "_change.gaps";
 /// The key of the record with this field. A row has this prefix only before a hash.
 pub const GAPS_KEY: &str = "sha256:gaps";
 
+/// Whether the journal of a follower can have this name.
+pub fn is_journal_name(name: &str) -> bool {
+    name.contains("postgres.")
+}
+
+/// The key of the journal's record with the [`Coverage`] of a collection.
+pub fn coverage_key(collection_id: &str) -> String {
+    format!("coverage.{collection_id}")
+}
+
 /// When PostgreSQL committed a revision. `None` if no follower has written it.
 pub fn committed(revision: &Document) -> Result<Option<Timestamp>> {
     Ok(revision.get(TIME)?.and_then(|time| time.as_timestamp()))
@@ -22,7 +43,7 @@ pub fn committed(revision: &Document) -> Result<Option<Timestamp>> {
 /// A period whose changes can be missing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Gap {
-    /// The last change before it. `None` if its beginning is unknown.
+    /// The history is complete up to this time. `None` if its beginning is unknown.
     pub since: Option<Timestamp>,
     /// The end of the copy after it. `None` while this copy runs.
     pub until: Option<Timestamp>,
@@ -52,6 +73,13 @@ impl Gap {
     /// Whether it overlaps the period from `first` to `last`.
     pub fn overlaps(&self, first: Timestamp, last: Timestamp) -> bool {
         self.since.is_none_or(|since| since < last) && self.until.is_none_or(|until| first < until)
+    }
+
+    /// Whether a `later` list still has this period. An open one may have got its end.
+    pub fn is_kept_in(&self, later: &[Gap]) -> bool {
+        later
+            .iter()
+            .any(|it| it.since <= self.since && (it.until.is_none() || it.until >= self.until))
     }
 
     /// Adds it to a verdict, as a warning if it `matters` to the result.

@@ -1,6 +1,8 @@
 //! What a reader must know besides the result of an answer: ended records, values of other types, and erased records.
 
+use super::followed::Doubt;
 use super::{Claim, Form};
+use crate::document::Timestamp;
 use crate::error::{Code, Error, Result};
 use crate::proof::{Assessment, Standing, violation};
 
@@ -21,6 +23,40 @@ impl Claim {
         }
     }
 
+    /// The time up to which the result is complete. For a followed table, this is the time that the follower has reached.
+    pub fn complete_until_us(&self) -> Option<i64> {
+        let followed = match &self.facts.coverage {
+            Some(coverage) => Some(coverage.since.and(coverage.until)?),
+            None => self.facts.followed_until,
+        };
+        Some(followed.map_or(self.time_us, |it| it.micros().min(self.time_us)))
+    }
+
+    fn assess_coverage(&self, assessment: &mut Assessment) {
+        // The copy after a gap makes the newest state right again.
+        let is_past = self.question.form == Form::History || self.question.as_of_seq.is_some();
+        let stated = Timestamp::from_micros(self.time_us);
+        match &self.facts.coverage {
+            Some(coverage) => {
+                coverage.assess(assessment, (!is_past).then_some(Timestamp::MAX), Timestamp::MAX)
+            }
+            None => self
+                .facts
+                .gaps
+                .iter()
+                .for_each(|gap| gap.assess(assessment, is_past || gap.until.is_none())),
+        }
+        if self.facts.coverage.as_ref().is_some_and(|it| it.lags(stated)) {
+            let text = Doubt::Behind(self.facts.followed_until).about("the collection");
+            assessment.mention("completeness", Standing::Open, text);
+        } else if let Some(time) = self.facts.followed_until {
+            let text = format!(
+                "the collection follows PostgreSQL, and has its commits up to {time}; later ones may not be stored yet"
+            );
+            assessment.limit("coverage", Standing::Open, text);
+        }
+    }
+
     /// Adds these facts to a verdict.
     pub fn assess(&self, assessment: &mut Assessment) {
         for field in self.facts.ended_before.iter().filter(|it| self.question.counts_ended(it)) {
@@ -30,17 +66,7 @@ impl Claim {
             );
             assessment.mention("completeness", Standing::Open, text);
         }
-        // The copy after a gap makes the newest state right again.
-        let is_past = self.question.form == Form::History || self.question.as_of_seq.is_some();
-        for gap in &self.facts.gaps {
-            gap.assess(assessment, is_past || gap.until.is_none());
-        }
-        if let Some(time) = self.facts.followed_until {
-            let text = format!(
-                "the collection follows PostgreSQL, and has its commits up to {time}; later ones may not be stored yet"
-            );
-            assessment.limit("coverage", Standing::Open, text);
-        }
+        self.assess_coverage(assessment);
         for (field, other) in &self.other_types {
             let text = format!(
                 "the field {field:?} also has values of the type {other}, which this filter cannot match; ask for them too"

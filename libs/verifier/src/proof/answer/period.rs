@@ -1,6 +1,9 @@
 //! The proof of all records of a period. Commit times never decrease, so a period is a range of the log. The proof has each leaf of
 //! this range and its two neighbours, and so needs no map, no statement and no audit.
 //!
+//! For a followed table, a period can be one of PostgreSQL's commits. Its range begins in the same way, and extends to the first revision
+//! with a later commit, or to a leaf that states how far the follower has come. It shows the document of each record that it leaves out.
+//!
 //! The form in this file is for pages. It has no documents, because receipts carry them. For a record without a receipt, it has the
 //! leaf that erases or replaces it. [`stream`] has the form of any size.
 
@@ -11,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Range, RangeInclusive};
 
 use self::tally::Tally;
-use super::followed::Gap;
+use super::followed::{self, Coverage, Doubt, Gap};
 use super::page::Log;
 use super::{ANSWER_MARK, AnswerOptions, Form, Head, OTHER_QUESTION, Pieces, Question};
 use crate::document::{Document, Timestamp, Value};
@@ -24,6 +27,7 @@ use crate::proof::{
 };
 
 const DAY_US: i64 = 86_400_000_000;
+const STORED_LATER: &str = "the collection follows PostgreSQL, whose changes of this period can have been stored later; ask for a file that was made without --time";
 
 /// The first bytes of the proof: the text `blockdb/period@1`.
 const PERIOD_MARK: &[u8] = b"\x70blockdb/period@1";
@@ -50,14 +54,27 @@ pub fn decode(bytes: &[u8]) -> Result<Head> {
 
 /// The commit times that a filter selects, in microseconds since 1970. `None` unless it is a range of `$time` and nothing else.
 pub fn times_of(filter: &Document) -> Option<RangeInclusive<i64>> {
-    range_of(filter, |_| None)
+    range_of(filter, "$time", |_| None)
 }
 
-/// [`times_of`], which also takes the operands in text that `read` accepts.
-fn range_of(filter: &Document, read: fn(&str) -> Option<Timestamp>) -> Option<RangeInclusive<i64>> {
+/// [`times_of`] for a range of PostgreSQL's commit times, which a followed collection can prove.
+pub fn source_times_of(filter: &Document) -> Option<RangeInclusive<i64>> {
+    range_of(filter, followed::TIME, |_| None)
+}
+
+/// The times of a period of either kind.
+pub fn any_times_of(filter: &Document) -> Option<RangeInclusive<i64>> {
+    times_of(filter).or_else(|| source_times_of(filter))
+}
+
+/// [`times_of`] for any field, which also takes the operands in text that `read` accepts.
+fn range_of(
+    filter: &Document,
+    field: &str,
+    read: fn(&str) -> Option<Timestamp>,
+) -> Option<RangeInclusive<i64>> {
     let (filter, mut first, mut last) = (filter.to_object(), i64::MIN, i64::MAX);
-    for (operator, operand) in
-        filter.get("$time").filter(|_| filter.len() == 1)?.as_object()?.iter()
+    for (operator, operand) in filter.get(field).filter(|_| filter.len() == 1)?.as_object()?.iter()
     {
         let time = match operand {
             Value::Timestamp(time) => *time,
@@ -72,6 +89,11 @@ fn range_of(filter: &Document, read: fn(&str) -> Option<Timestamp>) -> Option<Ra
         }
     }
     Some(first..=last)
+}
+
+/// The document in the verified body of a record.
+fn document_of(record: &LeafRef<'_>, body: &[u8]) -> Result<Document> {
+    Document::from_canonical(record.key_and_document(body)?.1.to_vec().into())
 }
 
 /// Reads a time, or a day as its beginning in UTC.
@@ -111,6 +133,10 @@ pub struct Period {
     pub cut_us: Option<i64>,
     /// The gaps of a followed collection that overlap the period.
     pub gaps: Vec<Gap>,
+    /// What the history covers, if the collection follows a table.
+    pub coverage: Option<Coverage>,
+    /// The documents that the first changes of a followed table in the period replace, by position. Empty for a period file.
+    pub earlier: BTreeMap<u64, Document>,
 }
 
 /// The facts that the proof of a period proves.
@@ -163,14 +189,17 @@ impl Period {
         let log = Log { size: checkpoint.size, root: checkpoint.root };
         let (leaves, _) = log.check(&head.leaves, &head.path)?;
         let mut inside: BTreeMap<u64, &LeafRef<'_>> = BTreeMap::new();
+        let mut earlier = BTreeMap::new();
         for (leaf, shown) in leaves.iter().zip(&head.leaves) {
             if tally.add(leaf, shown.opening.as_ref().map(|it| &it.body[..]))? {
                 tally.note_lacking(leaf);
                 inside.insert(leaf.seq, leaf);
+            } else if let (LeafKind::Record, Some(opening)) = (leaf.kind, &shown.opening) {
+                earlier.insert(leaf.seq, document_of(leaf, &opening.body)?);
             }
         }
         let records = tally.lacking().collect();
-        let mut period = Period { records, ..tally.finish()? };
+        let mut period = Period { records, earlier, ..tally.finish()? };
 
         // Earlier versions have left out the records that a later revision replaces.
         let last_seq = question.as_of_seq.unwrap_or(u64::MAX);
@@ -193,8 +222,11 @@ impl Period {
     pub fn compare(&self, options: AnswerOptions<'_>) -> Result<()> {
         let Question { filter, as_of_seq, .. } = &self.question;
         let is_named = options.filter.is_some() || options.as_of_seq.is_some();
-        let wanted = options.filter.map(|it| range_of(it, time_or_day));
-        let is_other_period = wanted.as_ref().is_some_and(|it| *it != times_of(filter));
+        let in_source =
+            |it| range_of(it, followed::TIME, time_or_day).filter(|_| self.is_of_source());
+        let wanted =
+            options.filter.map(|it| range_of(it, "$time", time_or_day).or_else(|| in_source(it)));
+        let is_other_period = wanted.as_ref().is_some_and(|it| *it != any_times_of(filter));
         if is_other_period
             || options.log.key.is_some()
             || options.sum.is_some()
@@ -203,7 +235,8 @@ impl Period {
         {
             let mut detail = format!("{OTHER_QUESTION}: it has {}", self.asked());
             if let Some(times) = wanted.flatten().filter(|_| is_other_period) {
-                detail += &format!(", and you have asked for those stored{}", in_words(&times));
+                detail +=
+                    &format!(", and you have asked for those {}{}", self.verb(), in_words(&times));
             }
             return Err(Error::because(Reason::OtherQuestion, detail));
         }
@@ -216,9 +249,11 @@ impl Period {
         if leaf.collection != first.collection {
             return Err(Error::invalid("the receipt is of another collection than this period"));
         }
-        let shown =
-            self.seqs.contains(&leaf.seq).then(|| &head.leaves[(leaf.seq - first.seq) as usize]);
-        let is_asked = times_of(&self.question.filter).is_some_and(|it| it.contains(&leaf.time_us))
+        let has_its_seq =
+            |it: &&super::ShownLeaf| Leaf::decode(&it.leaf).is_ok_and(|it| it.seq == leaf.seq);
+        let shown = head.leaves.iter().find(has_its_seq).filter(|_| self.seqs.contains(&leaf.seq));
+        let is_asked = self.times().contains(&leaf.time_us)
+            && !(self.is_of_source() && self.earlier.contains_key(&leaf.seq))
             && self.question.as_of_seq.is_none_or(|seq| leaf.seq <= seq);
         let lacks = format!("the period lacks the record of the receipt, leaf {}", leaf.seq);
         match shown {
@@ -242,7 +277,21 @@ impl Period {
 
     /// The commit times of the question.
     pub fn times(&self) -> RangeInclusive<i64> {
-        times_of(&self.question.filter).unwrap_or(i64::MIN..=i64::MAX)
+        any_times_of(&self.question.filter).unwrap_or(i64::MIN..=i64::MAX)
+    }
+
+    /// Whether these are the times of PostgreSQL's commits.
+    pub fn is_of_source(&self) -> bool {
+        source_times_of(&self.question.filter).is_some()
+    }
+
+    fn verb(&self) -> &'static str {
+        if self.is_of_source() { "committed in PostgreSQL" } else { "stored" }
+    }
+
+    /// The beginning of the period, if it has one.
+    fn first(&self) -> Option<Timestamp> {
+        Some(*self.times().start()).filter(|it| *it > i64::MIN).map(Timestamp::from_micros)
     }
 
     /// Whether the question has an end that the proof does not reach.
@@ -253,20 +302,39 @@ impl Period {
     /// The question in words.
     pub fn asked(&self) -> String {
         let as_of = self.question.as_of_seq.map(|seq| format!(", as of seq {seq}"));
-        format!("the records stored{}{}", in_words(&self.times()), as_of.unwrap_or_default())
+        format!(
+            "the records {}{}{}",
+            self.verb(),
+            in_words(&self.times()),
+            as_of.unwrap_or_default()
+        )
     }
 
     /// Adds these facts to a verdict.
     pub fn assess(&self, assessment: &mut Assessment) {
         let time = Timestamp::from_micros(self.time_us);
-        let reached = *self.times().start()..=self.time_us;
+        let source = self.coverage.as_ref().filter(|_| self.is_of_source());
+        let begun_us = source.map_or(i64::MIN, |it| it.since.map_or(i64::MAX, |it| it.micros()));
+        let reached = begun_us.max(*self.times().start())..=self.time_us;
         if !reached.is_empty() {
-            let but = if self.erased.0.is_empty() { "" } else { ", except the erased ones" };
-            let text =
-                format!("the file has every record and revision stored{}{but}", in_words(&reached));
+            let mut text = match source {
+                Some(_) => format!(
+                    "the file has every change that PostgreSQL committed{}",
+                    in_words(&reached)
+                ),
+                None => {
+                    format!("the file has every record and revision stored{}", in_words(&reached))
+                }
+            };
+            if source.is_some() && !self.gaps.is_empty() {
+                text += ", outside of the gaps";
+            }
+            if !self.erased.0.is_empty() {
+                text += ", except the erased ones";
+            }
             assessment.require("completeness", Standing::Proven, text);
         }
-        if self.is_unfinished() || reached.is_empty() {
+        if self.is_unfinished() || self.time_us < *self.times().start() {
             assessment.mention("completeness", Standing::Open, self.early_end());
         } else if !self.is_closed && self.question.as_of_seq.is_some() {
             let text =
@@ -279,7 +347,17 @@ impl Period {
                 format!("the file ends at {time}, and says nothing about later records"),
             );
         }
-        self.gaps.iter().for_each(|gap| gap.assess(assessment, true));
+        match source {
+            Some(coverage) => coverage.assess(
+                assessment,
+                self.first(),
+                Timestamp::from_micros(*self.times().end()),
+            ),
+            None => self.gaps.iter().for_each(|gap| gap.assess(assessment, true)),
+        }
+        if source.is_none() && self.coverage.is_some() {
+            assessment.mention("completeness", Standing::Open, STORED_LATER);
+        }
         if self.replaced > 0 {
             assessment.mention("completeness", Standing::Open, self.left_out());
         }
@@ -318,14 +396,26 @@ impl Period {
         if asked.filter.is_some() && asked.as_of_seq.is_none() && is_short {
             assessment.demand("completeness", self.early_end());
         }
+        if let Some(coverage) = self.coverage.as_ref().filter(|_| asked.filter.is_some()) {
+            if !self.is_of_source() {
+                assessment.demand("completeness", STORED_LATER.to_owned());
+            } else if let Some(early @ Doubt::Early(_)) = coverage
+                .doubts(self.first(), Some(Timestamp::from_micros(*self.times().end())))
+                .first()
+            {
+                assessment.demand("completeness", early.about("the collection"));
+            }
+        }
         if asked.form == Some(Form::History) && self.replaced > 0 {
             assessment.demand("completeness", self.left_out());
         }
     }
 
     fn early_end(&self) -> String {
+        let when =
+            if self.is_of_source() { "the follower has passed it" } else { "the period is over" };
         format!(
-            "the file ends at {}, before the end of the period, so later records of the period can be missing; ask for a new file when the period is over",
+            "the file ends at {}, before the end of the period, so later records of the period can be missing; ask for a new file when {when}",
             Timestamp::from_micros(self.time_us)
         )
     }

@@ -92,14 +92,15 @@ impl Reader<'_> {
         let claim = &verdict.claim;
         let options = asked.unwrap_or_default();
         let time = Timestamp::from_micros(claim.time_us);
-        let end = claim.earlier_position().map_or(time.to_string(), |seq| format!("seq {seq}"));
+        let reached = claim.complete_until_us().map_or(time, Timestamp::from_micros);
+        let end = claim.earlier_position().map_or(reached.to_string(), |seq| format!("seq {seq}"));
         if let Some(seq) = claim.earlier_position().filter(|seq| options.as_of_seq != Some(*seq)) {
             let text = format!(
                 "the file shows an earlier state than that of {time}: it ignores all that was stored after seq {seq}, so matching records can be missing"
             );
             assessment.mention("completeness", Standing::Open, text);
         }
-        let until_us = claim.earlier_position().is_none().then_some(claim.time_us);
+        let until_us = claim.complete_until_us().filter(|_| claim.earlier_position().is_none());
         if self.assess_time(assessment, until_us) {
             let text = format!("the operator has signed that the result is complete up to {end}");
             assessment.require("completeness", Standing::Proven, text);
@@ -171,7 +172,10 @@ impl Reader<'_> {
         is_asked: bool,
     ) {
         let period = &verdict.period;
-        if self.assess_time(assessment, Some(period.time_us)) {
+        // A follower can store a commit at any later time.
+        let until_us =
+            (period.is_of_source() || period.coverage.is_none()).then_some(period.time_us);
+        if self.assess_time(assessment, until_us) {
             period.assess(assessment);
         }
         // A restore can have lost nothing. A log that began empty says nothing about the time before it.

@@ -3,18 +3,22 @@
 //!
 //! `docs/internals/format/period.md` describes every byte.
 
+use std::collections::BTreeMap;
+
 use minicbor::Decoder;
 
 use super::tally::Tally;
-use super::{PeriodVerdict, decode, encode};
+use super::{PeriodVerdict, decode, document_of, encode};
+use crate::document::Document;
 use crate::error::{Code, Error, Result};
 use crate::limits::BODY_BYTES_MAX;
-use crate::proof::answer::file::{read_hashes, written};
-use crate::proof::answer::{Form, Head};
+use crate::proof::answer::file::{read_hashes, read_leaf, read_list, write_leaves, written};
+use crate::proof::answer::page::Log;
+use crate::proof::answer::{Form, Head, ShownLeaf};
 use crate::proof::check::{collection_of, in_part};
 use crate::proof::leaf::{Decoded, fixed};
 use crate::proof::{
-    Checkpoint, LeafRef, RangeProof, Replacement, VerifiedCheckpoint, VerifierKeys, batch,
+    Checkpoint, Hash, LeafRef, RangeProof, Replacement, VerifiedCheckpoint, VerifierKeys, batch,
     decode_leaf, verify_range, violation,
 };
 
@@ -65,6 +69,13 @@ pub fn write_run(leaves: &[RunLeaf<'_>], proof: &RangeProof, file: &mut Vec<u8>)
     file[start - END_FRAME.len()..start].copy_from_slice(&length.to_be_bytes());
 }
 
+/// Appends the frame with the revisions that the records of the next run replace. `path` is their common proof.
+pub fn write_earlier(leaves: &[ShownLeaf], path: &[Hash], file: &mut Vec<u8>) {
+    let frame = written(Vec::new(), |out| write_leaves(leaves, path, out));
+    file.extend((frame.len() as u32).to_be_bytes());
+    file.extend(frame);
+}
+
 fn read_run(frame: &[u8]) -> Decoded<(Vec<RunLeaf<'_>>, RangeProof)> {
     let mut from = Decoder::new(frame);
     let proof = RangeProof { left: read_hashes(&mut from)?, right: read_hashes(&mut from)? };
@@ -91,6 +102,7 @@ pub struct StreamCheck {
     head: Head,
     signed: VerifiedCheckpoint,
     tally: Tally,
+    earlier: BTreeMap<u64, Document>,
 }
 
 impl StreamCheck {
@@ -104,7 +116,12 @@ impl StreamCheck {
         }
         let signed = VerifiedCheckpoint::verify(&head.checkpoint, keys)
             .map_err(|error| in_part("checkpoint", error))?;
-        Ok(StreamCheck { tally: Tally::new(&head.question)?, head, signed })
+        Ok(StreamCheck {
+            tally: Tally::new(&head.question)?,
+            head,
+            signed,
+            earlier: BTreeMap::new(),
+        })
     }
 
     /// The head.
@@ -117,12 +134,38 @@ impl StreamCheck {
         &self.signed
     }
 
+    /// The document at `seq`, if the file shows it as the previous revision of a record of the last run.
+    pub fn earlier(&self, seq: u64) -> Option<&Document> {
+        self.earlier.get(&seq)
+    }
+
+    /// Checks a frame of [`write_earlier`].
+    fn read_earlier(&mut self, frame: &[u8]) -> Result<()> {
+        let malformed = || violation("a part with earlier revisions is malformed");
+        let mut from = Decoder::new(frame);
+        let shown = read_list(&mut from, read_leaf).map_err(|_| malformed())?;
+        let path = read_hashes(&mut from).map_err(|_| malformed())?;
+        if from.position() < frame.len() {
+            return Err(malformed());
+        }
+        let Checkpoint { size, root, .. } = *self.signed.checkpoint();
+        self.earlier.clear();
+        for (leaf, shown) in (Log { size, root }).check(&shown, &path)?.0.iter().zip(&shown) {
+            let opening = shown.opening.as_ref().ok_or_else(malformed)?;
+            self.earlier.insert(leaf.seq, document_of(leaf, &opening.body)?);
+        }
+        Ok(())
+    }
+
     /// Checks the content of a further frame. `each` gets the leaf and the body of each record of the period that has a document.
     pub fn run(
         &mut self,
         frame: &[u8],
         each: &mut dyn FnMut(&LeafRef<'_>, &[u8]) -> Result<()>,
     ) -> Result<()> {
+        if Decoder::new(frame).array().is_ok() {
+            return self.read_earlier(frame);
+        }
         let (shown, proof) = read_run(frame)
             .map_err(|error| violation(format!("a part of it is malformed: {error}")))?;
         let first = shown.first().ok_or_else(|| violation("a part of it is empty"))?;

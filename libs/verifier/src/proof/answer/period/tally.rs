@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Range, RangeInclusive};
 
-use super::{Period, times_of};
+use super::{Period, any_times_of, document_of, source_times_of};
 use crate::document::{Document, Timestamp};
 use crate::error::Result;
-use crate::proof::answer::Question;
-use crate::proof::answer::followed::{GAPS_KEY, Gap};
+use crate::proof::answer::followed::{Coverage, GAPS_KEY, Gap, committed};
+use crate::proof::answer::{LogFacts, Question};
 use crate::proof::{Erasure, LeafKind, LeafRef, Removals, violation};
 
 /// Neighbouring records share one time within this span. It only decides whether their erasure is called an expiry.
@@ -42,11 +42,18 @@ pub(super) struct Tally {
     unopened_erasures: u64,
     cut_us: Option<i64>,
     gaps: Vec<Gap>,
+    /// Whether `times` are those of PostgreSQL's commits.
+    is_of_source: bool,
+    /// Whether the range has a revision that PostgreSQL committed after the period.
+    has_later_commit: bool,
+    /// What the last leaf with such facts states, and its position.
+    coverage: Option<Coverage>,
+    coverage_seq: u64,
 }
 
 impl Tally {
     pub fn new(question: &Question) -> Result<Tally> {
-        let times = times_of(&question.filter);
+        let times = any_times_of(&question.filter);
         Ok(Tally {
             question: question.clone(),
             times: times.ok_or_else(|| violation("its filter is not a range of $time"))?,
@@ -62,20 +69,41 @@ impl Tally {
             unopened_erasures: 0,
             cut_us: None,
             gaps: Vec::new(),
+            is_of_source: source_times_of(&question.filter).is_some(),
+            has_later_commit: false,
+            coverage: None,
+            coverage_seq: 0,
         })
     }
 
     /// Adds the next leaf with its verified body. Returns whether it is a record of the period.
     pub fn add(&mut self, leaf: &LeafRef<'_>, body: Option<&[u8]>) -> Result<bool> {
-        let is_inside = self.extend(leaf)? && self.times.contains(&leaf.time_us);
+        let is_in_range = self.extend(leaf)?;
+        let mut is_inside = is_in_range && self.times.contains(&leaf.time_us);
         match (leaf.kind, body) {
             (LeafKind::Erasure, Some(body)) => self.add_erasure(leaf, body, is_inside)?,
             (LeafKind::Erasure, None) => self.unopened_erasures += u64::from(is_inside),
-            (LeafKind::Record, Some(body)) => {
-                let (key, document) = leaf.key_and_document(body)?;
-                if key == GAPS_KEY {
-                    self.gaps =
-                        Gap::of_record(&Document::from_canonical(document.to_vec().into())?)?;
+            (LeafKind::Record, Some(body)) if leaf.key_and_document(body)?.0 == GAPS_KEY => {
+                self.gaps = Gap::of_record(&document_of(leaf, body)?)?;
+                is_inside &= !self.is_of_source;
+            }
+            (LeafKind::Record, _) if self.is_of_source && is_in_range => {
+                let time = body
+                    .map(|it| committed(&document_of(leaf, it)?))
+                    .transpose()?
+                    .flatten()
+                    .map(|it| it.micros());
+                self.has_later_commit |= time > Some(*self.times.end());
+                // Only its document can show that a record which was stored since the beginning is not of the period.
+                is_inside =
+                    time.map_or(leaf.time_us >= *self.times.start(), |it| self.times.contains(&it));
+            }
+            (LeafKind::Settings, Some(body)) => {
+                if let Some(coverage) =
+                    LogFacts::of_leaf(leaf.kind, &body.to_vec().into()).and_then(|it| it.coverage)
+                {
+                    self.coverage = Some(coverage);
+                    self.coverage_seq = leaf.seq;
                 }
             }
             _ => {}
@@ -95,7 +123,12 @@ impl Tally {
         }
         self.next_seq = leaf.seq + 1;
         self.latest_us = leaf.time_us;
-        if self.seqs.is_empty() {
+        // The revisions that the changes of a followed table replace precede the range.
+        let is_before = self.is_of_source
+            && self.count == 0
+            && !self.has_later_commit
+            && leaf.time_us < *self.times.start();
+        if self.seqs.is_empty() || is_before {
             if leaf.seq > 0 && leaf.time_us >= *self.times.start() {
                 return Err(violation(
                     "its first leaf is not before the period, so records can be missing",
@@ -119,7 +152,7 @@ impl Tally {
     }
 
     fn is_closed(&self) -> bool {
-        self.last_us > *self.times.end()
+        self.last_us > *self.times.end() && (self.has_later_commit || !self.is_of_source)
     }
 
     /// Notes that the proof has no document for `record`, which was just added.
@@ -182,14 +215,26 @@ impl Tally {
         }
         let first = Timestamp::from_micros(*self.times.start());
         let last = Timestamp::from_micros(*self.times.end());
+        let mut is_closed = self.is_closed();
+        // The leaf after the range can have the same time as the last one.
+        let mut time_us = if is_closed { last.micros() } else { self.last_us.saturating_sub(1) };
+        if self.is_of_source {
+            let coverage =
+                self.coverage.as_ref().filter(|_| is_closed || self.coverage_seq < self.seqs.end);
+            let coverage = coverage
+                .ok_or_else(|| violation("it does not state how far the follower has come"))?;
+            time_us = time_us.min(last.micros()).min(coverage.until.map_or(0, |it| it.micros()));
+            is_closed = time_us == last.micros();
+            self.gaps.clone_from(&coverage.gaps);
+        }
         self.gaps.retain(|gap| gap.overlaps(first, last));
-        let is_closed = self.is_closed();
         Ok(Period {
             question: self.question,
             seqs: self.seqs,
-            // The leaf after the range can have the same time as the last one.
-            time_us: if is_closed { last.micros() } else { self.last_us.saturating_sub(1) },
+            time_us,
             is_closed,
+            coverage: self.coverage,
+            earlier: BTreeMap::new(),
             records: BTreeSet::new(),
             count: self.count,
             erased: self.erased,

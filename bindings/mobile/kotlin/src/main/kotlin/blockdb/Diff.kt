@@ -41,6 +41,8 @@ data class FieldChange(
     val revision: Long,
     val timestamp: Instant,
     val actor: String?,
+    /** Whether a migration of a followed table has changed it. It then has no actor. */
+    val migrated: Boolean = false,
 )
 
 /**
@@ -94,4 +96,5 @@ private fun fieldChangeOf(given: Map<*, *>): FieldChange = FieldChange(
     given["revision"] as Long,
     Instant.parse(given["timestamp"] as String),
     given["actor"] as String?,
+    given["migrated"] == true,
 )

@@ -1,0 +1,109 @@
+//! The owner and the coverage of a followed collection. These operations are parts of following and of reading.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{Answer, Context, Facts, Offer, Operation, on_collection};
+use crate::access::Permission;
+use crate::collection::query::Warning;
+use crate::document::Timestamp;
+use crate::error::Result;
+
+/// The operations of this file.
+pub const OPERATIONS: &[Offer] =
+    &[Offer::generic::<Claim>(), Offer::generic::<GetJournal>(), Offer::generic::<CheckCoverage>()];
+
+/// Lets only one follower write to a collection.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Claim {
+    /// The name of the collection.
+    pub collection: String,
+    /// The follower's journal, which must list the collection.
+    pub journal: String,
+}
+
+impl Operation for Claim {
+    type Answer = ();
+
+    const FACTS: Facts = on_collection("claim", "Lets only its follower write to it.")
+        .needs(Permission::Write)
+        .writes_once()
+        .unlisted();
+
+    fn collection(&self) -> Option<&str> {
+        Some(&self.collection)
+    }
+
+    fn run(&self, on: &Context<'_>) -> Result<()> {
+        on.database.claim(&self.collection, &self.journal, on.actor)
+    }
+}
+
+/// Returns the journal of the follower that owns a collection.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct GetJournal {
+    /// The name of the collection.
+    pub collection: String,
+}
+
+/// The owner of a collection.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(inline)]
+pub struct Ownership {
+    /// The journal of its follower, if it has one.
+    pub journal: Option<String>,
+}
+
+impl Answer for Ownership {}
+
+impl Operation for GetJournal {
+    type Answer = Ownership;
+
+    const FACTS: Facts =
+        on_collection("journal", "Returns the journal of its follower.").unlisted();
+
+    fn collection(&self) -> Option<&str> {
+        Some(&self.collection)
+    }
+
+    fn run(&self, on: &Context<'_>) -> Result<Ownership> {
+        Ok(Ownership { journal: on.on(&self.collection).view()?.descriptor.journal.clone() })
+    }
+}
+
+/// Returns what the history does not cover of a period.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct CheckCoverage {
+    /// The name of the collection.
+    pub collection: String,
+    /// The beginning of the period in microseconds since 1970. By default, that of the history.
+    pub first_us: Option<i64>,
+    /// Its end. By default, the present.
+    pub last_us: Option<i64>,
+}
+
+impl Answer for Vec<Warning> {}
+
+impl Operation for CheckCoverage {
+    type Answer = Vec<Warning>;
+
+    const FACTS: Facts =
+        on_collection("check_coverage", "Returns what its history does not cover.")
+            .needs_either(Permission::Read, Permission::Follow)
+            .unlisted();
+
+    fn collection(&self) -> Option<&str> {
+        Some(&self.collection)
+    }
+
+    fn run(&self, on: &Context<'_>) -> Result<Vec<Warning>> {
+        on.database.coverage_warnings(
+            &self.collection,
+            self.first_us.map(Timestamp::from_micros),
+            self.last_us.map(Timestamp::from_micros),
+        )
+    }
+}

@@ -1,0 +1,102 @@
+//! The one type of warning that reads have. The engine makes it, and each interface only shows it.
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::proof::answer::followed::{Doubt, GAPS};
+
+/// Why a result can differ from what the caller expects.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "LeftOut")]
+pub struct Warning {
+    /// `unfit_values` or `unknown_field`. For a followed table also `before_history`, `gap`, `migration`, `erased_revision`,
+    /// `follower_behind` or `unknown_coverage`. Later versions can add more, and servers of earlier ones send none.
+    #[serde(default)]
+    pub code: String,
+    /// The field. It is `_change.gaps` for all that a history does not cover.
+    pub field: String,
+    /// The number of records.
+    pub count: u64,
+    /// False if `count` is a lower bound, for example because only the newest records were examined.
+    pub is_exact: bool,
+    /// A sentence for people.
+    pub message: String,
+    /// The beginning of the period that a history does not cover, RFC 3339.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub since: Option<String>,
+    /// The end of that period.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub until: Option<String>,
+}
+
+/// Another name of [`Warning`].
+pub type LeftOut = Warning;
+
+impl Warning {
+    /// The code for values that a query could not compare, sort or add.
+    pub const UNFIT_VALUES: &str = "unfit_values";
+    /// The code for a field that no record has, and that is probably misspelt.
+    pub const UNKNOWN_FIELD: &str = "unknown_field";
+
+    /// A warning about an unknown number of records.
+    pub(crate) fn new(code: &str, field: &str, message: String) -> Warning {
+        Warning {
+            code: code.to_owned(),
+            field: field.to_owned(),
+            count: 0,
+            is_exact: false,
+            message,
+            since: None,
+            until: None,
+        }
+    }
+
+    /// The warning about the history in the collection `name`.
+    pub(crate) fn of_doubt(doubt: Doubt, name: &str) -> Warning {
+        Warning {
+            since: doubt.period().since.map(|it| it.to_string()),
+            until: doubt.period().until.map(|it| it.to_string()),
+            ..Warning::new(doubt.code(), GAPS, doubt.about(name))
+        }
+    }
+}
+
+/// Receives the warnings of reads. Clones share their content.
+///
+/// ```
+/// # let db = blockdb::Db::open(":memory:")?;
+/// # let payments = db.create_collection("payments", Default::default())?;
+/// use blockdb::{Tally, doc};
+/// payments.insert_many([doc! { "amount": "30.00" }, doc! { "amount": "1,200.00" }])?;
+/// let tally = Tally::default();
+/// assert_eq!(payments.find(doc! { "amount": { "$gt": 20 } })?.tallying(&tally).count()?, 1);
+/// assert_eq!(tally.take()[0].count, 1);
+/// # Ok::<(), blockdb::Error>(())
+/// ```
+#[derive(Clone, Debug, Default)]
+pub struct Tally(Arc<Mutex<Vec<Warning>>>);
+
+impl Tally {
+    /// Removes and returns the entries. Those of a query arrive at the end of its result.
+    pub fn take(&self) -> Vec<Warning> {
+        std::mem::take(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Adds those entries that it does not have yet.
+    pub fn add(&self, entries: impl IntoIterator<Item = Warning>) {
+        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        for entry in entries {
+            if !known.contains(&entry) {
+                known.push(entry);
+            }
+        }
+    }
+}
+
+impl From<Vec<Warning>> for Tally {
+    fn from(warnings: Vec<Warning>) -> Self {
+        Tally(Arc::new(Mutex::new(warnings)))
+    }
+}

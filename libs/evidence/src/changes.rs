@@ -1,0 +1,50 @@
+//! Shows a proven revision of a followed row together with the values that it has replaced.
+
+use std::collections::BTreeMap;
+
+use blockdb::proof::answer::followed::{CHANGE, MIGRATED, changed_columns};
+use blockdb::{Document, Object, Record, Result, Value};
+
+use crate::CheckedEvidence;
+use crate::reader::completeness::Completeness;
+
+/// The record with the earlier values of its changed columns in `_change.before`, and with all those that a migration has changed in
+/// `_change.migrated`.
+pub fn with_before(record: Record, previous: Option<&Document>) -> Result<Record> {
+    let Some(previous) = previous.map(Document::try_to_object).transpose()? else {
+        return Ok(record);
+    };
+    let mut row = record.document.try_to_object()?;
+    let changed = changed_columns(&previous, &row);
+    let before: Object =
+        changed.iter().filter_map(|it| Some((it.name, it.before?.clone()))).collect();
+    let migrated: Vec<String> =
+        changed.iter().filter(|it| it.is_migrated).map(|it| it.name.to_owned()).collect();
+    if let Some(Value::Object(change)) = row.get_mut(CHANGE) {
+        change.extend((!before.is_empty()).then_some(("before", before)));
+        change.extend((!migrated.is_empty()).then_some((MIGRATED, migrated)));
+    }
+    Ok(Record { document: Document::from_value(&row)?, ..record })
+}
+
+impl CheckedEvidence {
+    /// For a period of a followed table, the documents that its records replace, by the positions of these records. Erased ones are missing.
+    pub fn replaced(&self) -> Result<Option<BTreeMap<u64, Document>>> {
+        let Completeness::Period(verdict) = &self.findings.completeness else { return Ok(None) };
+        if !verdict.period.is_of_source() {
+            return Ok(None);
+        }
+        let mut documents = verdict.period.earlier.clone();
+        documents.extend(
+            self.findings.records.iter().map(|it| (it.record.seq, it.record.document.clone())),
+        );
+        let mut replaced = BTreeMap::new();
+        for receipt in &self.receipts {
+            let leaf =
+                blockdb::proof::Leaf::decode(&blockdb::proof::Receipt::decode(receipt)?.leaf)?;
+            replaced
+                .extend(leaf.prev_seq.and_then(|seq| Some((leaf.seq, documents.remove(&seq)?))));
+        }
+        Ok(Some(replaced))
+    }
+}

@@ -1,0 +1,77 @@
+//! Who has changed which column between two revisions of a row: the application's user, or a migration.
+
+use std::collections::BTreeSet;
+
+use super::{CHANGE, MIGRATED};
+use crate::document::{Object, Value};
+
+/// A column that differs between a revision and the one before it.
+#[derive(Clone, Debug, PartialEq)]
+pub struct ColumnChange<'a> {
+    /// The name of the column.
+    pub name: &'a str,
+    /// Its earlier value, if the row had it.
+    pub before: Option<&'a Value>,
+    /// Its later value, if the row has it.
+    pub after: Option<&'a Value>,
+    /// See [`is_migrated`].
+    pub is_migrated: bool,
+}
+
+fn of_change<'r>(row: &'r Object, name: &str) -> Option<&'r Value> {
+    row.get(CHANGE)?.as_object()?.get(name)
+}
+
+/// Whether the field `list` of a revision's change names `column`.
+fn lists(row: &Object, list: &str, column: &str) -> bool {
+    match of_change(row, list) {
+        Some(Value::Array(names)) => names.iter().any(|it| it.as_str() == Some(column)),
+        Some(Value::Object(names)) => names.contains(column),
+        _ => false,
+    }
+}
+
+fn is_ended(row: &Object) -> bool {
+    of_change(row, "ended").is_some()
+}
+
+/// The user whom the application has named for a revision.
+pub fn author(row: &Object) -> Option<String> {
+    of_change(row, "user").map(|user| match user {
+        Value::String(name) => name.clone(),
+        other => serde_json::to_string(other).expect("each value has a JSON text"),
+    })
+}
+
+/// Whether a migration has made `column` differ between two neighbouring revisions. An update cannot add or remove a column, so
+/// the follower only has to list those that a migration has filled or converted.
+pub fn is_migrated(before: &Object, after: &Object, column: &str) -> bool {
+    let knows_it = |row: &Object| {
+        !row.is_empty()
+            && !is_ended(row)
+            && !lists(row, "missing", column)
+            && !lists(row, "hashed", column)
+    };
+    let has_other_columns = matches!(
+        (before.get(column), after.get(column)),
+        (Some(_), None) | (None, Some(Value::Null))
+    );
+    lists(after, MIGRATED, column) || has_other_columns && knows_it(before) && knows_it(after)
+}
+
+/// The columns that differ between two neighbouring revisions, sorted by name. A deleted row has none, not even its key.
+pub fn changed_columns<'a>(before: &'a Object, after: &'a Object) -> Vec<ColumnChange<'a>> {
+    let names: BTreeSet<&str> = before.iter().chain(after.iter()).map(|(name, _)| name).collect();
+    let change = |name: &'a str| ColumnChange {
+        name,
+        before: before.get(name).filter(|_| !is_ended(before)),
+        after: after.get(name).filter(|_| !is_ended(after)),
+        is_migrated: is_migrated(before, after, name),
+    };
+    names
+        .into_iter()
+        .filter(|name| *name != CHANGE)
+        .map(change)
+        .filter(|it| it.before != it.after)
+        .collect()
+}

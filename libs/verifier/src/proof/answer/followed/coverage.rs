@@ -1,0 +1,154 @@
+//! What the history of a followed table covers. Reads and proofs derive their warnings from this one value.
+
+use super::Gap;
+use crate::document::{Object, Timestamp, Value};
+use crate::proof::{Assessment, Standing};
+
+/// A follower that runs stores its position each minute. After this time, it counts as stopped or behind.
+pub const LAG_US_MAX: i64 = 120_000_000;
+
+/// The times for which a collection equals its table. They are those of PostgreSQL's clock.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Coverage {
+    /// The end of the first copy. `None` while this copy runs.
+    pub since: Option<Timestamp>,
+    /// The time that the follower has reached. `None` if it is unknown.
+    pub until: Option<Timestamp>,
+    /// The periods whose changes can be missing.
+    pub gaps: Vec<Gap>,
+    /// The periods from a migration to the end of the copy that stores its values.
+    pub migrations: Vec<Gap>,
+}
+
+/// A reason why a history can differ from its table.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Doubt {
+    /// The time is before [`Coverage::since`].
+    Early(Option<Timestamp>),
+    /// One of [`Coverage::gaps`].
+    Gap(Gap),
+    /// One of [`Coverage::migrations`].
+    Migration(Gap),
+    /// The revision with this sequence number is erased, and so is the time of its commit.
+    Erased(u64),
+    /// The time is after [`Coverage::until`].
+    Behind(Option<Timestamp>),
+}
+
+impl Coverage {
+    /// Its fields in a leaf with facts, and in the journal.
+    pub fn to_object(&self) -> Object {
+        Object::from_iter([
+            ("followed_since", Value::from(self.since)),
+            ("followed_until", Value::from(self.until)),
+            ("gaps", Gap::to_list(&self.gaps)),
+            ("migrations", Gap::to_list(&self.migrations)),
+        ])
+    }
+
+    /// Reads the form of [`Coverage::to_object`]. `None` if `object` has another one.
+    pub fn of_object(object: &Object) -> Option<Coverage> {
+        Some(Coverage {
+            since: object.get("followed_since")?.as_timestamp(),
+            until: object.get("followed_until").and_then(Value::as_timestamp),
+            gaps: Gap::of_list(object.get("gaps")),
+            migrations: Gap::of_list(object.get("migrations")),
+        })
+    }
+
+    /// The doubts about the states from `first` to `last`. `None` stands for the beginning and the end of the history.
+    pub fn doubts(&self, first: Option<Timestamp>, last: Option<Timestamp>) -> Vec<Doubt> {
+        let mut doubts = Vec::new();
+        if self.since.is_none_or(|since| first.or(last).is_some_and(|time| time < since)) {
+            doubts.push(Doubt::Early(self.since));
+        }
+        let overlaps =
+            |it: &Gap| it.overlaps(first.unwrap_or(Timestamp::MIN), last.unwrap_or(Timestamp::MAX));
+        doubts.extend(self.gaps.iter().copied().filter(overlaps).map(Doubt::Gap));
+        doubts.extend(self.migrations.iter().copied().filter(overlaps).map(Doubt::Migration));
+        if self.since.is_some() && last.or(first) > self.until {
+            doubts.push(Doubt::Behind(self.until));
+        }
+        doubts
+    }
+
+    /// Whether the follower was stopped or behind at `now`.
+    pub fn lags(&self, now: Timestamp) -> bool {
+        self.until.is_none_or(|until| now.micros().saturating_sub(until.micros()) > LAG_US_MAX)
+    }
+
+    /// Adds to a verdict what a proof of the changes from `first` to `last` lacks. The caller states where the proof ends.
+    pub fn assess(&self, assessment: &mut Assessment, first: Option<Timestamp>, last: Timestamp) {
+        for doubt in self.doubts(first, Some(last)) {
+            let text = doubt.about("the collection");
+            match doubt {
+                Doubt::Behind(_) => {}
+                // The proof has all revisions of its copy.
+                Doubt::Migration(period)
+                    if first <= period.since && !period.overlaps(last, last) =>
+                {
+                    assessment.limit("coverage", Standing::Open, text);
+                }
+                _ => assessment.mention("completeness", Standing::Open, text),
+            }
+        }
+        if let Some(since) = self.since.filter(|since| first.is_none() && *since <= last) {
+            assessment.limit(
+                "coverage",
+                Standing::Open,
+                format!("the history of the table begins at {since}"),
+            );
+        }
+    }
+}
+
+impl Doubt {
+    /// The code of its warning.
+    pub fn code(&self) -> &'static str {
+        match self {
+            Doubt::Early(_) => "before_history",
+            Doubt::Gap(_) => "gap",
+            Doubt::Migration(_) => "migration",
+            Doubt::Erased(_) => "erased_revision",
+            Doubt::Behind(_) => "follower_behind",
+        }
+    }
+
+    /// The period that it concerns, as far as it is known.
+    pub fn period(&self) -> Gap {
+        match *self {
+            Doubt::Early(until) => Gap { since: None, until },
+            Doubt::Gap(period) | Doubt::Migration(period) => period,
+            Doubt::Erased(_) => Gap { since: None, until: None },
+            Doubt::Behind(since) => Gap { since, until: None },
+        }
+    }
+
+    /// The sentence about the collection `name`.
+    pub fn about(&self, name: &str) -> String {
+        match self {
+            Doubt::Early(Some(since)) => format!("the history of {name} only begins at {since}"),
+            Doubt::Early(None) => {
+                format!("the first copy of {name} has not ended, so rows can be missing")
+            }
+            Doubt::Gap(gap) => format!("{name} has {gap}"),
+            Doubt::Migration(Gap { since, until }) => {
+                let since = since.map(|it| format!(" after {it}")).unwrap_or_default();
+                let until = until.map_or("the end of its copy".to_owned(), |it| it.to_string());
+                format!(
+                    "a migration may have changed rows of {name}{since}; they can have their earlier values until {until}"
+                )
+            }
+            Doubt::Erased(seq) => format!(
+                "the revision at seq {seq} of {name} is erased, so it is unknown whether PostgreSQL had already committed it then"
+            ),
+            Doubt::Behind(Some(until)) => format!(
+                "the follower of {name} has the commits up to {until}; if it is stopped or behind, later changes are missing"
+            ),
+            Doubt::Behind(None) => format!(
+                "it is unknown which commits the follower of {name} has; if it is stopped or behind, changes are missing"
+            ),
+        }
+    }
+}
