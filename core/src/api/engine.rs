@@ -26,7 +26,7 @@ use crate::api::find::{Explain, FindQuery, Page};
 use crate::api::guarded::Guardable;
 use crate::api::incoming::{BulkRules, Incoming};
 use crate::api::info::CollectionInfo;
-use crate::api::leaves::VerifiedLeaves;
+use crate::api::leaves::{Opened, VerifiedLeaves};
 use crate::api::operation::Execution;
 use crate::api::operation_list::{OperationList, OperationResults};
 use crate::api::place::{Event, LogBound, Span};
@@ -209,13 +209,14 @@ pub trait Engine: Debug + Send + Sync {
     ) -> Option<Result<VerifyReport>> {
         None
     }
-    /// [`Collection::visit_leaves`](crate::Collection::visit_leaves)
+    /// Passes verified leaves of a log, given by its name and its origin, to `visit` in batches. The caller must look for the erasures of
+    /// missing documents.
     fn visit_leaves(
         &self,
         _log: (&str, &str),
         _seqs: std::ops::Range<u64>,
         _trust: &Arc<Trust>,
-        _visit: &mut dyn FnMut(Vec<crate::proof::Leaf>) -> Result<()>,
+        _visit: &mut dyn FnMut(&[Opened<'_>]) -> Result<()>,
     ) -> Result<()> {
         Err(Error::new(Code::Unsupported, "verified leaves are for clients of a server"))
     }

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use crate::error::Result;
-use crate::proof::Leaf;
+use crate::proof::{Leaf, LeafRef};
 
 /// A leaf that is in a signed log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -14,6 +14,9 @@ pub struct VerifiedLeaf {
     /// verified erasure leaf names.
     pub opening: Option<([u8; 16], Bytes)>,
 }
+
+/// A borrowed [`VerifiedLeaf`].
+pub(crate) type Opened<'m> = (LeafRef<'m>, Option<(&'m [u8; 16], &'m Bytes)>);
 
 /// Limit of the later leaves that are searched for an erasure before an empty batch is returned.
 pub const SEARCHED_AT_ONCE: u64 = 16_384;

@@ -11,6 +11,7 @@ pub mod aio;
 pub mod answers;
 pub mod calls;
 pub mod catalogue;
+pub(crate) mod checker;
 pub mod collection;
 pub mod db;
 pub mod diff;

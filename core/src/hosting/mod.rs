@@ -73,11 +73,12 @@ pub mod collections {
     pub use crate::collection::{Descriptor, SYSTEM_NAME, Status};
 }
 
-/// The rules by which `verify` and the monitor judge erasures, drops and restores.
-pub mod judge {
+/// The checker of signed logs that serves `verify` and the monitor, and its rules for erasures, drops and restores.
+pub mod checker {
+    pub use crate::api::checker::{Checker, LogMemory, Resumed, SignedLog};
     pub use crate::database::verify::judge::{
-        Event, Judge, Judged, ReadLeaves, Reading, Rules, Sources, Waiting, Watch, Watches,
-        describe_replacement, judge_time, kept,
+        Event, Judge, Judged, ReadLeaves, Rules, Sources, Tally, Waiting, Watch, Watches,
+        judge_time, kept,
     };
 }
 

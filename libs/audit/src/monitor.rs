@@ -54,6 +54,7 @@ use self::round::{Found, Task};
 pub use self::settings::Address;
 use self::settings::{Events, Settings};
 use self::state::{Alarm, Kind, Round};
+use self::verifying::Whole;
 use self::webhook::Webhook;
 
 /// The state file of its client, in the folder of the monitor.
@@ -130,7 +131,7 @@ impl Monitor {
         mut options: MonitorOptions,
         log: impl Fn(Level, &str) + Send + 'static,
     ) -> Result<Monitor> {
-        if options.url.contains("://")
+        if options.is_of_server()
             || !options.folder.is_dir()
             || Settings::read(&options.folder)?.is_none()
         {
@@ -190,15 +191,19 @@ impl Monitor {
     ///
     /// An error means that the monitor cannot store its state. [`Monitor::assessment`] returns what the round has found.
     pub fn run_once(&mut self, stop: &AtomicBool) -> Result<()> {
+        self.only_round(None, stop)
+    }
+
+    fn only_round(&mut self, whole: Option<&mut Whole<'_>>, stop: &AtomicBool) -> Result<()> {
         self.concluded = Assessment::default();
         self.concluded.require("history", Standing::Open, "the round was stopped before its end");
-        self.round(true, stop)
+        self.round(true, whole, stop)
     }
 
     /// Runs rounds with a pause of `interval`, until another thread sets `stop`. Errors are those of [`Monitor::run_once`].
     pub fn run(&mut self, interval: Duration, stop: &AtomicBool) -> Result<()> {
         loop {
-            self.round(false, stop)?;
+            self.round(false, None, stop)?;
             if !wait(interval, stop) {
                 return Ok(());
             }
@@ -206,14 +211,21 @@ impl Monitor {
     }
 
     /// Runs one round, and stores, logs and sends its result. Of several rounds, only those with new leaves are logged.
-    fn round(&mut self, is_only: bool, stop: &AtomicBool) -> Result<()> {
+    fn round(
+        &mut self,
+        is_only: bool,
+        whole: Option<&mut Whole<'_>>,
+        stop: &AtomicBool,
+    ) -> Result<()> {
         let (mut round, mut leaves) = (Round::default(), 0);
         (self.has_webhook_failed, self.found) = Default::default();
         self.witnessed_us = None;
         self.settings.iter_mut().for_each(|it| it.reported = Events::default());
         let is_first =
             self.memory.state.logs.is_empty() || !self.options.folder.join(CHECKPOINTS).exists();
-        let Some(answered) = self.verify(&mut round, &mut leaves, stop)? else { return Ok(()) };
+        let Some(answered) = self.verify(&mut round, &mut leaves, whole, stop)? else {
+            return Ok(());
+        };
         if let Err(error) = &answered {
             self.log(Level::Warning, &format!("{}: {}", self.options.url, error.detail()));
         }
@@ -254,6 +266,7 @@ impl Monitor {
         &mut self,
         round: &mut Round,
         leaves: &mut u64,
+        mut whole: Option<&mut Whole<'_>>,
         stop: &AtomicBool,
     ) -> Result<Option<Result<()>>> {
         self.abandoned.retain(|thread| !thread.is_finished());
@@ -277,7 +290,7 @@ impl Monitor {
         let task = Task {
             options: self.options.clone(),
             is_of_auditor: self.settings.is_some(),
-
+            whole: whole.as_ref().map(|it| it.options.clone()),
             sizes: sizes.collect(),
             has_checkpoints: stored.is_some(),
 
@@ -373,9 +386,23 @@ impl Monitor {
                     );
                 }
                 Ok(Found::Copied(_)) => {}
-                Ok(Found::Ended(answered)) => return Ok(Some(answered)),
+                Ok(Found::Read { done, total }) => whole.iter().for_each(|it| (it.progress)(done, total)),
+                Ok(Found::Reported(report)) => {
+                    if let Some(whole) = &mut whole {
+                        whole.report = Ok(*report);
+                    }
+                }
+                Ok(Found::Ended(mut answered)) => {
+                    if let Some(whole) = whole
+                        && let Err(error) = answered
+                    {
+                        answered = Err(whole.note_failure(error)?);
+                    }
+                    return Ok(Some(answered));
+                }
             }
-            if pace.is_over(now_us) {
+            // The user of `verify` sees its progress, and can interrupt it.
+            if whole.is_none() && pace.is_over(now_us) {
                 self.abandoned.push(thread);
                 let detail = "the server does not respond, or sends its responses too slowly";
                 return Ok(Some(Err(Error::new(Code::Unavailable, detail))));

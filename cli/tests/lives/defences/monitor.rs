@@ -81,7 +81,7 @@ impl Monitor {
         );
         require!(code.is_none() == monitor.assessment().is_proven(), "two verdicts: {log}");
         require!(
-            !log.contains("breaks a rule") && !log.contains("is older than the one"),
+            !log.contains("breaks a rule") && !log.contains("is dated before an earlier"),
             "a false alarm of the monitor: {log}"
         );
         // The copy waits for records that a wrong clock has let expire early.

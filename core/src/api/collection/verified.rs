@@ -60,7 +60,7 @@ impl Collection {
     }
 
     /// Verifies a checkpoint of this collection's log, and compares it with the remembered one.
-    pub(super) fn observe(&self, note: &str) -> Result<Observed> {
+    pub(in crate::api) fn observe(&self, note: &str) -> Result<Observed> {
         let origin = proof::Checkpoint::parse_text(Note::parse(note)?.text())?.origin;
         self.trust.require_log(&origin, &self.name)?;
         self.compare(&origin, note)
@@ -129,18 +129,5 @@ impl Collection {
     pub fn leaves_verified(&self, first_seq: u64, end_seq: u64) -> Result<VerifiedLeaves> {
         self.trust.require_key()?;
         self.engine.leaves_verified(&self.name, first_seq, end_seq, &self.trust)
-    }
-
-    /// Like [`Collection::leaves_verified`] for the log `origin`, without bodies. So a missing document causes no search for
-    /// its erasure. `visit` gets the leaves in batches.
-    #[doc(hidden)]
-    pub fn visit_leaves(
-        &self,
-        origin: &str,
-        seqs: std::ops::Range<u64>,
-        visit: &mut dyn FnMut(Vec<proof::Leaf>) -> Result<()>,
-    ) -> Result<()> {
-        self.trust.require_key()?;
-        self.engine.visit_leaves((&self.name, origin), seqs, &self.trust, visit)
     }
 }

@@ -32,7 +32,7 @@ use crate::api::engine::{
 use crate::api::find::{Explain, FindQuery, Page};
 use crate::api::guarded::Guardable;
 use crate::api::incoming::{BulkRules, Incoming};
-use crate::api::leaves::VerifiedLeaves;
+use crate::api::leaves::{Opened, VerifiedLeaves};
 use crate::api::operation::Execution;
 use crate::api::operation_list::{OperationList, OperationResults};
 use crate::api::place::{LogBound, Span};
@@ -271,11 +271,17 @@ impl Engine for Embedded {
         (name, origin): (&str, &str),
         seqs: std::ops::Range<u64>,
         trust: &Arc<Trust>,
-        visit: &mut dyn FnMut(Vec<crate::proof::Leaf>) -> Result<()>,
+        visit: &mut dyn FnMut(&[Opened<'_>]) -> Result<()>,
     ) -> Result<()> {
         let mut batches = verified::leaves(self.on(name), seqs, trust)?;
         trust.require_log(origin, name)?;
-        batches.try_for_each(|batch| visit(batch?.into_iter().map(|it| it.leaf).collect()))
+        batches.try_for_each(|batch| {
+            let batch = batch?;
+            let opened = batch
+                .iter()
+                .map(|it| (it.leaf.as_ref(), it.opening.as_ref().map(|(salt, body)| (salt, body))));
+            visit(&opened.collect::<Vec<_>>())
+        })
     }
 
     fn embedded(&self) -> Option<&Arc<Database>> {

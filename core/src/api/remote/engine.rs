@@ -13,7 +13,7 @@ use crate::api::engine::{
 };
 use crate::api::find::{Explain, FindQuery, Page};
 use crate::api::incoming::{BulkRules, Incoming};
-use crate::api::leaves::VerifiedLeaves;
+use crate::api::leaves::{Opened, VerifiedLeaves};
 use crate::api::operation::Execution;
 use crate::api::operation_list::{OperationList, OperationResult, OperationResults};
 use crate::api::place::{LogBound, Span};
@@ -299,11 +299,9 @@ impl Engine for Remote {
         log: (&str, &str),
         seqs: std::ops::Range<u64>,
         trust: &Arc<Trust>,
-        visit: &mut dyn FnMut(Vec<crate::proof::Leaf>) -> Result<()>,
+        visit: &mut dyn FnMut(&[Opened<'_>]) -> Result<()>,
     ) -> Result<()> {
-        verified::visit(self, log, seqs, trust, &mut |leaves| {
-            visit(leaves.iter().map(|(leaf, _)| leaf.to_owned()).collect())
-        })
+        verified::visit(self, log, seqs, trust, visit)
     }
 
     fn leaves_verified(
@@ -322,6 +320,6 @@ impl Engine for Remote {
         options: &VerifyOptions,
         progress: &(dyn Fn(u64, u64) + Sync),
     ) -> Option<Result<VerifyReport>> {
-        Some(super::verify::run(self, db, options, progress))
+        Some(db.verify_server(options, progress))
     }
 }

@@ -41,7 +41,6 @@ pub mod status;
 mod stream;
 mod transport;
 mod verified;
-mod verify;
 mod waiting;
 pub mod wire;
 

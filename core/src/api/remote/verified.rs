@@ -6,13 +6,12 @@ mod erased;
 use std::sync::Arc;
 
 use blockdb_proto::v1;
-use bytes::Bytes;
 use tonic::Streaming;
 
 use self::erased::Search;
 pub(super) use self::erased::Searched;
 use crate::api::engine::Records;
-use crate::api::leaves::{VerifiedLeaf, VerifiedLeaves};
+use crate::api::leaves::{Opened, VerifiedLeaf, VerifiedLeaves};
 use crate::api::operation::proofs::{self, path_between};
 use crate::api::operation::{Control, perform};
 use crate::api::record::Record;
@@ -224,9 +223,6 @@ fn request(
     let (first, stream) = remote.transport.wait(async move { (stream.message().await, stream) });
     Ok((first.map_err(|status| error_of(&status))?, stream))
 }
-
-/// A verified leaf of a message, with its salt and its body.
-pub(super) type Opened<'m> = (LeafRef<'m>, Option<(&'m [u8; 16], &'m Bytes)>);
 
 /// The records among verified leaves.
 fn records(name: &str, leaves: Vec<Opened<'_>>) -> Result<Vec<Record>> {

@@ -1,5 +1,5 @@
 //! What the caller brings to a verification: kept checkpoints, and a receipt or an answer. Their signatures are checked here, by keys
-//! alone. The signed roots are then compared with a ledger (`kept.rs`), or with the log that a server shows (`api/remote/verify`).
+//! alone. The signed roots are then compared with a ledger (`kept.rs`), or with the log that a server shows (`api/checker`).
 
 use std::path::Path;
 
@@ -221,10 +221,10 @@ impl Held {
 
     /// Reports that this checkpoint was not compared, for the reason that [`Held::waiver`] has given.
     pub fn note_waiver(&self, why: &str, report: &mut VerifyReport) {
-        let (name, size) = (self.collection(), self.checkpoint.size);
+        let name = self.collection();
         report.not_checked.push(format!("{name}: {why}"));
         let text = format!(
-            "your checkpoint of {size} leaves of {name:?} was not compared, because you accept another log; keep a new one"
+            "your checkpoint of {name:?} was not compared, because you accept another log; keep a new one"
         );
         report.assessment.mention(ACCEPTANCE, Standing::Open, text);
     }

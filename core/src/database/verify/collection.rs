@@ -1,20 +1,23 @@
 //! Verification of one collection. It reads the ledger once, and passes each leaf to the checks of signatures, erasures,
 //! tables, indexes, columns and maps.
 
+use std::ops::Range;
+
 use super::{Fault, Interrupted, Run, VerifiedCollection, VerifyReport, add_error, of_error};
 use crate::collection::{Descriptor, Status};
+use crate::database::proofs::as_hashed;
 use crate::database::verify::Verification;
 use crate::database::verify::erasures::{ErasureCheck, unremoved};
 use crate::database::verify::indexes;
+use crate::database::verify::judge::Tally;
 use crate::database::verify::maps::{AuditedLog, MapCheck};
 use crate::database::verify::pending::{HashedPending, PendingCheck};
 use crate::database::verify::tables::KeyCheck;
-use crate::database::verify::times::TimeCheck;
 use crate::document::{Document, Timestamp};
 use crate::error::Result;
 use crate::ledger::{self, FaultKind, Slot, StoredLeaf, VerifyScope, VerifySummary};
 use crate::limits::LEDGER_FAULTS_MAX;
-use crate::proof::{Removals, Standing};
+use crate::proof::{Leaf, Removals, Standing};
 use crate::shard::derived::{Flaw, KINDS};
 use crate::shard::state::View;
 use crate::text::hex;
@@ -50,7 +53,8 @@ impl Verification<'_> {
             // The stubs may still name the objects from before the purge.
             collection.ledger.note_purge();
         }
-        let (mut maps, mut times) = (MapCheck::default(), TimeCheck::default());
+        let mut maps = MapCheck::default();
+        let mut tally = Tally::new(name);
         let pending = PendingCheck::begin(view);
         let position = collection.ledger.position();
         let beside_writer = self.shard.env.beside_writer;
@@ -61,7 +65,7 @@ impl Verification<'_> {
                 key_check.add_leaf(leaf);
                 erasures.add_leaf(leaf);
                 maps.add_leaf(leaf);
-                times.add(leaf.kind, leaf.seq, leaf.time_us);
+                tally.add_stored(leaf);
                 signatures.add_leaf(leaf);
             }
             // These checks decode the documents, which takes longer than all others.
@@ -149,7 +153,7 @@ impl Verification<'_> {
         }
         // The operator's own run has `note_future` instead.
         let now_us = self.options.has_evidence().then(|| self.shard.env.host.clock.wall_us());
-        times.finish(name, now_us, report);
+        tally.assess_times(name, now_us, &mut report.assessment);
         note_limits(view, &scope, &summary, report);
         let hashed = match summary.next_block {
             None => pending.finish(self, view, summary.leaves, &mut faults)?,
@@ -165,13 +169,19 @@ impl Verification<'_> {
         if let Err(error) = self.note_future(view, report) {
             add_error(name, &collection.dir, error, &mut faults)?;
         }
+        let leaves = |seqs: Range<u64>, visit: &mut dyn FnMut(Vec<Leaf>) -> Result<()>| {
+            let mut stored =
+                collection.ledger.iter(seqs.start, true).take((seqs.end - seqs.start) as usize);
+            stored.try_for_each(|leaf| visit(vec![as_hashed(&leaf?, collection.id.0)?]))
+        };
         if let Some(keys) = &self.options.verifier_keys
             && let Some(origin) = run.keys.origin(view)
             && faults.is_empty()
             && now.descriptor.status == Status::Live
-            && let Err(error) = erasures.judge(
+            && let Err(error) = tally.assess_rules(
                 &origin,
                 keys,
+                &leaves,
                 self.shard.env.host.clock.wall_us(),
                 &mut report.assessment,
             )

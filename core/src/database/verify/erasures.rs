@@ -1,20 +1,15 @@
 //! Checks that a document is missing only if an erasure in the log names its record. Otherwise an attacker could hide
 //! records by removing their documents. Also checks that no erased document is left.
 
-use std::ops::Range;
 use std::sync::Arc;
 
-use crate::database::proofs::as_hashed;
 use crate::database::verify::Fault;
-use crate::database::verify::judge::Acts;
 use crate::database::verify::tables::ENTRY_FAULTS_MAX;
 use crate::document::Document;
 use crate::error::Result;
 use crate::ledger::{Slot, StoredLeaf, VerifySummary};
 use crate::proof::assessment::removals::max_days_of;
-use crate::proof::{
-    Assessment, Erasure, Erasures, Leaf, LeafKind, Positions, Removals, VerifierKeys,
-};
+use crate::proof::{Erasure, Erasures, LeafKind, Positions, Removals};
 use crate::shard::open_collection::OpenCollection;
 use crate::shard::state::View;
 use crate::table::manifest::MANIFEST_NAME;
@@ -43,8 +38,6 @@ pub(in crate::database) struct ErasureCheck {
     pub removals: Removals,
     /// The number of records without a document, and the bytes that their documents had.
     pub gone: (u64, u64),
-    /// The leaves that the judge needs.
-    acts: Vec<StoredLeaf>,
 }
 
 impl ErasureCheck {
@@ -63,20 +56,12 @@ impl ErasureCheck {
             max_days: view.descriptor.settings.retain_max_days,
             removals: Removals::default(),
             gone: (0, 0),
-            acts: Vec::new(),
         }
     }
 
     /// Adds the next leaf.
     pub fn add_leaf(&mut self, leaf: &StoredLeaf) {
         let is_covered = leaf.seq < self.watermark_seq;
-        if let Slot::Live { body, salt } = &leaf.slot
-            && Acts::needs(leaf.kind, body)
-        {
-            // A copy of the body does not keep its whole block in memory.
-            let slot = Slot::Live { salt: *salt, body: body.to_vec().into() };
-            self.acts.push(StoredLeaf { slot, ..leaf.clone() });
-        }
         match (leaf.kind, &leaf.slot) {
             (LeafKind::Erasure, Slot::Live { body, .. }) => {
                 match Erasure::from_document(&Document::from_trusted(body.clone()), leaf.seq) {
@@ -106,30 +91,6 @@ impl ErasureCheck {
         if let (LeafKind::Record, Some(prev_seq), true) = (leaf.kind, leaf.prev_seq, is_covered) {
             self.computed.note_revision(prev_seq);
         }
-    }
-
-    /// Compares the erasures with the rules of the log `origin`, whose ledger has no fault.
-    pub fn judge(
-        &self,
-        origin: &str,
-        keys: &VerifierKeys,
-        now_us: i64,
-        verdict: &mut Assessment,
-    ) -> Result<()> {
-        let id = self.collection.id.0;
-        let mut acts = Acts::default();
-        for leaf in &self.acts {
-            acts.0.push((as_hashed(leaf, id)?, leaf.body().unwrap_or_default()));
-        }
-        let leaves = |seqs: Range<u64>, visit: &mut dyn FnMut(Vec<Leaf>) -> Result<()>| {
-            let mut stored = self
-                .collection
-                .ledger
-                .iter(seqs.start, true)
-                .take((seqs.end - seqs.start) as usize);
-            stored.try_for_each(|leaf| visit(vec![as_hashed(&leaf?, id)?]))
-        };
-        acts.judge(origin, keys, &leaves, now_us, verdict)
     }
 
     fn summarize(&mut self, erasure: &Erasure, leaf: &StoredLeaf) {

@@ -28,7 +28,6 @@ mod report;
 pub(crate) mod scratch;
 pub(crate) mod signatures;
 pub(super) mod tables;
-pub(crate) mod times;
 pub(crate) mod verdict;
 
 use std::collections::{BTreeMap, BTreeSet};

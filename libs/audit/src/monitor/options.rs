@@ -69,10 +69,14 @@ impl MonitorOptions {
 
     /// Connects to the server, or opens the folder of the database for reading.
     pub fn open_database(&self) -> Result<Db> {
-        match self.url.contains("://") {
+        match self.is_of_server() {
             true => self.connect.connect(&self.url),
             false => self.open.clone().create(false).read_only(true).open(&self.url),
         }
+    }
+
+    pub(super) fn is_of_server(&self) -> bool {
+        self.url.contains("://")
     }
 
     pub(super) fn check_url(&self) -> Result<()> {

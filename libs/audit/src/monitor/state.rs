@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use blockdb::hosting::judge::Watches;
+use blockdb::hosting::checker::Watches;
 use blockdb::proof::{Assessment, LogName, Standing};
 use blockdb::{Code, Error, Timestamp};
 use serde::{Deserialize, Serialize};

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use blockdb::hosting::judge::{Event, Judged, describe_replacement};
-use blockdb::proof::{Assessment, LogName, Standing};
+use blockdb::hosting::checker::{Event, Judged};
+use blockdb::proof::{Assessment, Standing};
 use blockdb::{Error, Result, Timestamp};
 
 use super::{Level, Monitor, Purpose};
@@ -81,17 +81,7 @@ impl Monitor {
         }
         let state = &self.memory.state;
         for watch in state.watches.values().filter(|it| state.is_verified(&it.origin)) {
-            let log = LogName::of(&watch.origin);
-            if log.number > 1 && !log.collection().starts_with('_') {
-                let is_accepted = keys.separates(LogName { number: log.number - 1, ..log }, log);
-                let add = if is_accepted { Assessment::limit } else { Assessment::mention };
-                add(
-                    &mut verdict,
-                    "restores",
-                    Standing::Open,
-                    describe_replacement(log.collection(), watch),
-                );
-            }
+            watch.assess_replacement(&watch.origin, keys, &mut verdict);
         }
         if let Some(settings) = &mut self.settings {
             settings.sift(&mut verdict);

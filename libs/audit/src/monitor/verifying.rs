@@ -1,57 +1,66 @@
-//! `verify` for an auditor with a folder. One round of the monitor judges and remembers what is new. Then [`Db::verify`] hashes all
-//! records again, because a round does not read what earlier ones have verified.
+//! `verify` for an auditor with a folder: a round of the monitor that also reads the remembered records again, and reports on all.
 
-use blockdb::proof::{Assessment, LogName, Requirement, Standing};
-use blockdb::{Code, Db, Result, VerifyOptions, VerifyReport};
+use blockdb::proof::{Assessment, Requirement, Standing};
+use blockdb::{Code, Db, Error, Result, VerifyOptions, VerifyReport};
 
 use super::settings::Events;
 use super::state::Kind;
 use super::{AuditorFolder, Monitor, MonitorOptions, Purpose, memory};
 
+/// Gets the number of leaves that were read, and the total.
+type Progress<'a> = &'a (dyn Fn(u64, u64) + Sync);
+
+/// What `verify` adds to a round.
+pub(super) struct Whole<'a> {
+    pub options: VerifyOptions,
+    pub progress: Progress<'a>,
+    pub report: Result<VerifyReport>,
+}
+
+impl Whole<'_> {
+    /// Notes the error that has ended the round, and returns what the folder remembers of it. Fails if only an argument was wrong.
+    pub fn note_failure(&mut self, error: Error) -> Result<Error> {
+        if matches!(error.code(), Code::InvalidArgument | Code::CollectionNotFound) {
+            return Err(error);
+        }
+        let remembered = Error::new(error.code(), error.detail());
+        self.report = Err(error);
+        Ok(remembered)
+    }
+}
+
 impl AuditorFolder {
     /// Verifies the database of `monitor`, and remembers its state. The keys in `options` are not used. While another monitor has the
-    /// folder, its last round counts instead of a new one. Also returns the database.
+    /// folder, the database is compared with it, and nothing is remembered. Also returns the database.
     pub fn verify(
         &self,
         monitor: MonitorOptions,
         options: &VerifyOptions,
-        progress: &(dyn Fn(u64, u64) + Sync),
+        progress: Progress<'_>,
     ) -> Result<(VerifyReport, Db)> {
         let mut own = match Monitor::open(monitor.clone(), |_, _| {}) {
             Err(error) if error.code() == Code::Locked => None,
             opened => Some(opened?),
         };
         let mut verdict = Assessment::default();
-        if let Some(own) = &mut own {
-            own.purpose = Purpose::Verify;
-            own.run_once(&options.stop.clone().unwrap_or_default())?;
-            verdict = own.assessment();
-            // The report lists all removals and ended holds, and not only the new ones.
-            verdict.requirements.retain(|it| {
-                it.is_required
-                    || it.is_warning && !["completeness", "erasures"].contains(&&*it.topic)
-            });
-        }
-        let state = memory::read_state(&self.path)?;
-        let mut keys = self.file()?;
-        keys.retain_checkpoints(|it| state.is_verified(&it.checkpoint.origin));
-        keys.require_witnesses(monitor.witnesses_min)?;
-        match own {
-            // The round has waited for the witnesses already.
-            Some(_) => keys.remove_witnesses(),
-            None => state.assess(&mut verdict),
-        }
-
-        let has_checkpoints = keys.checkpoints().iter().any(|it| {
-            options
-                .collection
-                .as_deref()
-                .is_none_or(|name| LogName::of(&it.checkpoint.origin).collection() == name)
-        });
-        let options = VerifyOptions { verifier_keys: Some(keys), ..options.clone() };
-        let verified =
-            monitor.open_database().and_then(|db| Ok((db.verify(&options, progress)?, db)));
+        let report = match &mut own {
+            Some(own) => {
+                let report = self.verify_in_round(own, &monitor, options, progress);
+                verdict = own.assessment();
+                // The report lists all removals and ended holds, and not only the new ones.
+                verdict.requirements.retain(|it| {
+                    it.is_required
+                        || it.is_warning && !["completeness", "erasures"].contains(&&*it.topic)
+                });
+                report
+            }
+            None => {
+                memory::read_state(&self.path)?.assess(&mut verdict);
+                self.compare(&monitor, options, true, progress)
+            }
+        };
         // A server that stops responding must not hide an alarm.
+        let verified = report.and_then(|report| Ok((report, monitor.open_database()?)));
         let (mut report, db) = verified.map_err(|error| match verdict.to_result() {
             Err(alarm) if alarm.code() == Code::IntegrityViolation => alarm.note(error.detail()),
             _ => error,
@@ -67,21 +76,16 @@ impl AuditorFolder {
             settings.store(&self.path)?;
         }
         for found in std::mem::take(&mut report.assessment.requirements) {
-            let says_the_same = |it: &Requirement| {
-                let sentence = found.text.split_once(": ").map_or(&*found.text, |(_, it)| it);
-                it.text == found.text
-                    || found.topic == "rules"
-                        && it.standing == found.standing
-                        && it.text.contains(sentence)
-            };
+            // The round says what is remembered.
             let is_of_round = found.topic == "history"
                 && own.is_some()
                 && options.against.is_none()
-                && (found.standing == Standing::Proven || !has_checkpoints && !found.is_required);
-            if !is_of_round && !verdict.requirements.iter().any(says_the_same) {
+                && (found.standing == Standing::Proven || !found.is_required);
+            if !is_of_round && !verdict.requirements.iter().any(|it| repeats(it, &found)) {
                 verdict.requirements.push(found);
             }
         }
+        let state = memory::read_state(&self.path)?;
         let has_alarm = state.alarms.iter().any(|it| it.is_open && it.kind != Kind::Absence);
         if has_alarm && !state.has_failures() || settings.reported != Events::default() {
             verdict.limit("next step", Standing::Open, "ask the operator, and if the explanation satisfies you, run `blockdb auditor accept`");
@@ -89,4 +93,62 @@ impl AuditorFolder {
         report.assessment = verdict;
         Ok((report, db))
     }
+
+    fn verify_in_round(
+        &self,
+        own: &mut Monitor,
+        monitor: &MonitorOptions,
+        options: &VerifyOptions,
+        progress: Progress<'_>,
+    ) -> Result<VerifyReport> {
+        own.purpose = Purpose::Verify;
+        let stop = options.stop.clone().unwrap_or_default();
+        if !monitor.is_of_server() {
+            // The check of a folder's files reads the remembered records, and its tables and indexes too.
+            own.only_round(None, &stop)?;
+            return self.compare(monitor, options, false, progress);
+        }
+        // The memory requires the witnesses and the checkpoints.
+        let mut keys = own.options.keys.without_requirements().into_owned();
+        keys.remove_witnesses();
+        let mut whole = Whole {
+            options: VerifyOptions { verifier_keys: Some(keys), ..options.clone() },
+            progress,
+            report: Err(Error::new(
+                Code::Unavailable,
+                "interrupted; your folder keeps what was verified so far",
+            )),
+        };
+        own.only_round(Some(&mut whole), &stop)?;
+        whole.report
+    }
+
+    /// Verifies the database with the checkpoints of this folder, which is not changed.
+    fn compare(
+        &self,
+        monitor: &MonitorOptions,
+        options: &VerifyOptions,
+        needs_witnesses: bool,
+        progress: Progress<'_>,
+    ) -> Result<VerifyReport> {
+        let state = memory::read_state(&self.path)?;
+        let mut keys = self.file()?;
+        keys.retain_checkpoints(|it| state.is_verified(&it.checkpoint.origin));
+        match needs_witnesses {
+            true => keys.require_witnesses(monitor.witnesses_min)?,
+            false => keys.remove_witnesses(),
+        }
+        monitor
+            .open_database()?
+            .verify(&VerifyOptions { verifier_keys: Some(keys), ..options.clone() }, progress)
+    }
+}
+
+/// Whether `known` says what the report has `found`. An alarm puts its time between the name and the sentence.
+fn repeats(known: &Requirement, found: &Requirement) -> bool {
+    let sentence = found.text.split_once(": ").map_or(&*found.text, |(_, it)| it);
+    known.text == found.text
+        || found.topic == "rules"
+            && known.standing == found.standing
+            && known.text.contains(sentence)
 }

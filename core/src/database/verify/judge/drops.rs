@@ -1,11 +1,10 @@
 //! Judges the drop of a collection. A server does not send a dropped log, so only the memory and the copy know its records.
 
 use super::rules::{Waiting, Watch};
-use super::{Event, MINIMUM_ERROR_US, Sources, after, too_young, when};
+use super::{Act, Event, MINIMUM_ERROR_US, Sources, after, too_young, when};
 use crate::collection::{CollectionId, Descriptor, Status};
 use crate::database::backup::mirror::CopiedLog;
 use crate::error::Result;
-use crate::proof::Leaf;
 
 /// Takes over the erased records that the copy keeps of a dropped log which the monitor has never judged, because its memory was
 /// lost. They stay for the minimum age, and until the owner has acknowledged the alarm.
@@ -40,7 +39,7 @@ pub fn adopt_kept(
 /// Judges the record `leaf` of a system collection, which describes a dropped collection. A restore can repeat such a record.
 pub fn judge_drop(
     watch: &mut Watch,
-    leaf: &Leaf,
+    leaf: &Act,
     descriptor: &Descriptor,
     from: &Sources<'_>,
 ) -> Result<Vec<Event>> {
@@ -51,7 +50,7 @@ pub fn judge_drop(
     );
     let what = |verb: &str| match from.copy {
         Some(_) => format!(
-            "the collection was {verb} {}, with {leaves} leaves; the monitor has copied {copied} records",
+            "the collection was {verb} {}, with {leaves} entries; the monitor has copied {copied} records",
             when(leaf)
         ),
         None => format!("the collection was {verb} {}", when(leaf)),

@@ -1,26 +1,22 @@
-//! Judges a whole log for `verify`, as a monitor does in its first round.
+//! Turns the judgement of a whole log into lines of a verdict.
 
-use bytes::Bytes;
-
-use super::{Event, Judge, ReadLeaves, Sources, Watches, describe_replacement};
+use super::{Event, Judge, ReadLeaves, Sources, Tally, Watch};
 use crate::collection::CollectionId;
 use crate::error::Result;
-use crate::proof::assessment::removals::max_days_of;
-use crate::proof::{Assessment, Leaf, LeafKind, LogName, Standing, VerifierKeys};
+use crate::proof::{Assessment, LogName, Standing, VerifierKeys};
 
-/// The leaves of a log that set rules, erase records or mark a restore, each with its body.
-#[derive(Default)]
-pub(crate) struct Acts(pub Vec<(Leaf, Bytes)>);
-
-impl Acts {
-    /// Whether the judge needs such a leaf.
-    pub fn needs(kind: LeafKind, body: &Bytes) -> bool {
-        matches!(kind, LeafKind::Erasure | LeafKind::Incarnation)
-            || max_days_of(kind, body).is_some()
+impl Tally {
+    /// Warns of a backdated record in the collection `name`, and of leaves that are dated after `now_us`.
+    pub(crate) fn assess_times(&self, name: &str, now_us: Option<i64>, verdict: &mut Assessment) {
+        for event in self.times.judge(&mut Watch::default(), now_us) {
+            if let Event::Doubtful(topic, text) | Event::Unchecked(topic, text) = event {
+                verdict.mention(topic, Standing::Open, format!("{name}: {text}"));
+            }
+        }
     }
 
-    /// Adds the broken rules, the ended holds and the last restore of the log `origin` to `verdict`.
-    pub fn judge(
+    /// Adds the broken rules, the ended holds and the last restore of the log `origin`, as a monitor finds them in its first round.
+    pub(crate) fn assess_rules(
         &self,
         origin: &str,
         keys: &VerifierKeys,
@@ -28,23 +24,19 @@ impl Acts {
         now_us: i64,
         verdict: &mut Assessment,
     ) -> Result<()> {
-        let log = LogName::of(origin);
-        let name = log.collection();
         // The rules are only known from the first leaf on.
-        let Some((first, _)) = self.0.first().filter(|(leaf, _)| leaf.seq == 0) else {
+        if !self.seqs.contains(&0) {
             return Ok(());
-        };
-        let id = CollectionId(first.collection);
-        let mut judge = Judge { watches: Watches::new(), delay_us: 0, listed_us: 0 };
-        let mut reading = judge.begin(id, name);
-        self.0.iter().try_for_each(|(leaf, body)| reading.note(leaf, Some(body)))?;
-        let judged = judge
-            .conclude(reading, &Sources { leaves, copy: None, now_us, progress: &|_| Ok(()) })?;
-
-        for (_, event) in judged.events {
+        }
+        // A judge without a memory and without a copy looks nothing up by the id.
+        let id = CollectionId([0; 16]);
+        let from = Sources { leaves, copy: None, now_us, progress: &|_| Ok(()) };
+        let judged =
+            Judge::default().conclude(id, LogName::of(origin).collection(), self, None, &from)?;
+        for (name, event) in judged.events {
             match event {
-                // The report lists the removals, and checks the times of all records.
-                Event::Happened(_) | Event::Doubtful("time", _) => {}
+                // The report lists the removals, and `assess_times` has the times.
+                Event::Happened(_) | Event::Doubtful("time", _) | Event::Unchecked("time", _) => {}
                 Event::Broken(text) => {
                     verdict.mention("rules", Standing::Failed, format!("{name}: {text}"))
                 }
@@ -59,12 +51,25 @@ impl Acts {
                 }
             }
         }
-        let watch = &judged.watches[&id.to_string()];
-        if log.number > 1 && !name.starts_with('_') {
-            let is_accepted = keys.separates(LogName { number: log.number - 1, ..log }, log);
-            let add = if is_accepted { Assessment::limit } else { Assessment::mention };
-            add(verdict, "restores", Standing::Open, describe_replacement(name, watch));
-        }
+
+        judged.watches[&id.to_string()].assess_replacement(origin, keys, verdict);
         Ok(())
+    }
+}
+
+impl Watch {
+    /// Names the restore or the drop, if the log `origin` is not the first one of its collection.
+    pub fn assess_replacement(&self, origin: &str, keys: &VerifierKeys, verdict: &mut Assessment) {
+        let log = LogName::of(origin);
+        let name = log.collection();
+        if log.number <= 1 || name.starts_with('_') {
+            return;
+        }
+        let created = "began empty after a drop or a restore, so an earlier collection of this name can have had other records";
+        let text = format!("{name:?} {}", self.restored.as_deref().unwrap_or(created));
+        match keys.separates(LogName { number: log.number - 1, ..log }, log) {
+            true => verdict.limit("restores", Standing::Open, text),
+            false => verdict.mention("restores", Standing::Open, text),
+        }
     }
 }

@@ -1,20 +1,20 @@
 //! Finds out what an auditor can do about a failure of a round: accept a restore or a drop, or confirm a new key.
 
 use blockdb::proof::{Checkpoint, KeyKind, LogName, VerifiedCheckpoint, VerifierKey, VerifierKeys};
-use blockdb::{Code, Collection, CollectionInfo, Error, Reason, Result};
+use blockdb::{Code, Collection, Error, Reason, Result};
 
 use super::{Found, Running};
 
 impl Running<'_> {
     /// The logs that the auditor has verified, or has a checkpoint of.
     fn known_logs(&self) -> impl Iterator<Item = &String> {
-        self.task.sizes.keys().chain(self.kept().map(|it| &it.checkpoint.origin))
+        self.task.sizes.keys().chain(&self.kept)
     }
 
-    /// Reports the known logs whose collections the server has not `listed`.
-    pub(super) fn report_missing(&self, listed: &[CollectionInfo]) -> Result<()> {
+    /// Reports the known logs whose collections the server has not listed.
+    pub(super) fn report_missing(&self) -> Result<()> {
         for origin in self.known_logs().filter(|it| !self.task.options.ignore.contains(it)) {
-            if listed.iter().all(|it| it.name != LogName::of(origin).collection()) {
+            if !self.listed.contains_key(LogName::of(origin).collection()) {
                 self.report(Found::Missing { origin: origin.clone() })?;
             }
         }
@@ -52,6 +52,12 @@ impl Running<'_> {
 
     /// Words the failure of the collection `name` for an auditor with a folder. If the server does not help with this, `error` stays.
     pub(super) fn explain(&self, name: &str, error: Error) -> Result<Error> {
+        let is_hidden = matches!(error.code(), Code::PermissionDenied | Code::CollectionNotFound);
+        if is_hidden && !self.task.is_of_auditor && !self.is_followed(name) {
+            return Ok(error.note(
+                "your file has a checkpoint of it; if your token is not for it, add --ignore",
+            ));
+        }
         if !self.task.is_of_auditor || error.code() != Code::IntegrityViolation {
             return Ok(error);
         }

@@ -4,22 +4,21 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
-use super::leaves::{Log, Tally};
-use super::{LogCheck, SERVER, interrupted};
-use crate::api::operation::proofs::path_between;
-use crate::api::remote::verified::newest;
+use super::{Checker, SERVER, SignedLog, interrupted};
 use crate::api::trust::omissions::refuse_withheld;
-use crate::collection::SYSTEM_NAME;
 use crate::database::backup::mirror::stored;
 use crate::database::verify::claims::Held;
+use crate::database::verify::judge::Tally;
 use crate::database::verify::maps::{AuditedLog, MapCheck};
 use crate::database::verify::scratch::in_scratch;
 use crate::database::verify::{ErasedBy, Fault, VerifiedCollection, VerifyReport};
 use crate::document::Timestamp;
 use crate::error::{Code, Reason, Result, Storage};
+use crate::host::parallel::Workers;
 use crate::ledger::{Ledger, LedgerOptions, LedgerPosition};
 use crate::maps::Expected;
-use crate::proof::{Checkpoint, Leaf, LeafKind, LogName, Removals, Standing, verify_consistency};
+use crate::proof::assessment::removals::max_days_of;
+use crate::proof::{LeafKind, LogName, Removals, Standing, verify_consistency};
 use crate::table::BlockCache;
 use crate::text::hex;
 
@@ -29,75 +28,72 @@ const CHECKPOINTS_MAX: usize = 3;
 /// The cache of the temporary ledger of an audit.
 const CACHE_BYTES: u64 = 4 << 20;
 
-impl LogCheck<'_> {
-    /// Verifies the log of the collection `name` up to `signed`, its verified checkpoint. Calls `progress` with the number of leaves
-    /// that were read.
+impl Checker<'_> {
+    /// Verifies a log, of whose last leaves `new` is the tally. Calls `progress` with the number of leaves that were read.
     pub(super) fn collection(
         &self,
-        (name, signed): (&str, &Checkpoint),
+        log: &SignedLog,
+        new: Tally,
         report: &mut VerifyReport,
         progress: &dyn Fn(u64),
     ) -> Result<Tally> {
+        let name = &*log.name;
+        let signed = log.checkpoint();
         let mut continued = Vec::new();
         for held in self.held.iter().filter(|it| it.collection() == name) {
-            if self.compare(held, signed, report)? {
+            if self.compare(held, log, report)? {
                 continued.push(held);
             }
         }
-        let log = Arc::new(Log {
-            remote: self.remote.share(),
-            trust: self.trust.clone(),
-            name: name.to_owned(),
-            origin: signed.origin.clone(),
-            is_system: name.split('.').next() == Some(SYSTEM_NAME),
-        });
-        let first_seq = self.first_seq(name, report)?.min(signed.size);
+        let new_count = new.seqs.end - new.seqs.start;
+        let new_seq = signed.size - new_count;
+        let first_seq = self.first_seq(name, report)?.min(new_seq);
         let proceed = |read: u64| {
-            progress(first_seq + read);
+            progress((first_seq + new_count + read).min(signed.size));
             if self.options.stopped() { Err(interrupted()) } else { Ok(()) }
         };
         let tally = match continued.iter().find_map(|it| it.answer.as_ref()) {
             Some(answer) if first_seq == 0 => {
-                self.audit(&log, signed.size, answer, report, &proceed)?
+                self.audit(log, signed.size, answer, report, &proceed)?
             }
             answer => {
                 if answer.is_some() {
-                    report.note_not_compared(
-                        name,
-                        "the answer given, because an audit needs all leaves".to_owned(),
-                        false,
-                    );
+                    let what = "the answer given, because an audit needs the whole log";
+                    report.note_not_compared(name, what.to_owned(), false);
                 }
-                let mut tally = log.read_in_parts(
-                    first_seq..signed.size,
-                    (&self.host, self.threads),
-                    &proceed,
-                )?;
-                self.explain(&log, signed.size, &mut tally).map(|()| tally)?
+                let threads = match self.options.threads {
+                    0 => Workers::of(&self.host).count(),
+                    threads => threads,
+                };
+                let mut tally =
+                    log.read_in_parts(first_seq..new_seq, (&self.host, threads), &proceed)?;
+                tally.append(new);
+                self.explain(log, signed.size, &mut tally).map(|()| tally)?
             }
         };
 
-        tally.times.finish(name, Some(self.host.clock.wall_us()), report);
+        let now_us = self.host.clock.wall_us();
+        tally.assess_times(name, Some(now_us), &mut report.assessment);
         if let Some(keys) = &self.options.verifier_keys {
-            let leaves = |seqs, visit: &mut dyn FnMut(Vec<Leaf>) -> Result<()>| {
-                log.read(seqs, &mut |leaves| {
-                    visit(leaves.iter().map(|(leaf, _)| leaf.to_owned()).collect())
-                })
-                .map(drop)
-            };
-            tally.acts.judge(
+            tally.assess_rules(
                 &signed.origin,
                 keys,
-                &leaves,
-                self.host.clock.wall_us(),
+                &|seqs, visit| log.leaves(seqs, visit),
+                now_us,
                 &mut report.assessment,
             )?;
         }
         let mut removals = Removals::default();
         let receipt_seq = continued.iter().find_map(|it| Some(it.leaf.as_ref()?.0));
-        for (act, erasure) in &tally.erasures {
+        let mut max_days = None;
+        for act in &tally.acts {
+            if act.kind != LeafKind::Erasure {
+                max_days =
+                    act.body.as_ref().and_then(|body| max_days_of(act.kind, body)).or(max_days);
+                continue;
+            }
+            let erasure = &act.erasure()?;
             let mut read = Ok(());
-            let max_days = tally.max_days.range(..act.seq).next_back().map(|(_, days)| *days);
             removals.add_erasure(erasure, (act.time_us, act.actor.as_deref()), max_days, |seq| {
                 let mut time_us = None;
                 let tally = log.read(seq..seq.saturating_add(1), &mut |leaves| {
@@ -138,8 +134,14 @@ impl LogCheck<'_> {
         Ok(tally)
     }
 
-    /// Whether the log of `signed` continues the checkpoint of `held`. Then it also contains the leaf of a receipt.
-    fn compare(&self, held: &Held, signed: &Checkpoint, report: &mut VerifyReport) -> Result<bool> {
+    /// Whether `log` continues the checkpoint of `held`. Then it also contains the leaf of a receipt.
+    pub(super) fn compare(
+        &self,
+        held: &Held,
+        log: &SignedLog,
+        report: &mut VerifyReport,
+    ) -> Result<bool> {
+        let signed = log.checkpoint();
         let (name, what, kept) = (held.collection(), held.what, &held.checkpoint);
         if LogName::of(&kept.origin).name != LogName::of(&signed.origin).name {
             report.faults.push(held.missing());
@@ -159,7 +161,7 @@ impl LogCheck<'_> {
             )
         } else {
             let path = if size > 0 && size < end {
-                path_between(self.remote, name, size, end)?
+                log.collection().consistency(size, end)?.path
             } else {
                 Vec::new()
             };
@@ -187,23 +189,21 @@ impl LogCheck<'_> {
     }
 
     /// Fails unless an erasure in the signed log names each missing document of `tally`, which ends at `end_seq`.
-    fn explain(&self, log: &Log, mut end_seq: u64, tally: &mut Tally) -> Result<()> {
+    fn explain(&self, log: &SignedLog, mut end_seq: u64, tally: &mut Tally) -> Result<()> {
         let mut missing = tally.missing.clone();
-        missing.remove(&tally.erased());
+        missing.remove(&tally.erased()?);
         for _ in 0..CHECKPOINTS_MAX {
             if missing.is_empty() {
                 break;
             }
             let seqs: Range<u64> =
-                end_seq..newest(self.remote, &log.name, &self.trust)?.checkpoint().size;
+                end_seq..SignedLog::request(&log.db, &log.name)?.checkpoint().size;
             end_seq = end_seq.max(seqs.end);
             let later = log.read(seqs, &mut |_| {
                 if self.options.stopped() { Err(interrupted()) } else { Ok(()) }
             })?;
-            missing.remove(&later.erased());
-            tally.erasures.extend(later.erasures);
-            tally.acts.0.extend(later.acts.0);
-            tally.max_days.extend(later.max_days);
+            missing.remove(&later.erased()?);
+            tally.acts.extend(later.acts);
         }
         refuse_withheld(&log.name, &missing)
     }
@@ -211,7 +211,7 @@ impl LogCheck<'_> {
     /// Reads the first `size` leaves into a temporary ledger, and audits `answer` on it.
     fn audit(
         &self,
-        log: &Log,
+        log: &SignedLog,
         size: u64,
         answer: &Expected,
         report: &mut VerifyReport,
@@ -256,7 +256,10 @@ impl LogCheck<'_> {
                     "the signed log does not end with a block",
                 ));
             };
-            let erased = tally.erased();
+            let erased = tally.erased()?;
+            let erasures =
+                tally.acts_of(LeafKind::Erasure).map(|act| Ok((act.seq, act.erasure()?)));
+            let erasures = erasures.collect::<Result<Vec<_>>>()?;
             let audited = AuditedLog {
                 name: &log.name,
                 file: Path::new(SERVER),
@@ -264,10 +267,7 @@ impl LogCheck<'_> {
                 runs: None,
                 is_erased: &|seq| erased.contains(seq),
                 is_erased_after: &|end| {
-                    tally
-                        .erasures
-                        .iter()
-                        .any(|(act, it)| act.seq >= end && it.positions.meets(0, end))
+                    erasures.iter().any(|(seq, it)| *seq >= end && it.positions.meets(0, end))
                 },
                 size: (size, tally.bytes),
             };

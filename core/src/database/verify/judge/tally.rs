@@ -1,0 +1,167 @@
+//! What the judge needs to know about a range of a log. Each leaf that `verify` or a monitor reads passes through `Tally::add`.
+//! Several threads can read neighbouring ranges, whose tallies are then joined.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+
+use super::times::TimeCheck;
+use crate::collection::{Descriptor, SYSTEM_NAME};
+use crate::document::Document;
+use crate::error::{Code, Error, Result};
+use crate::ledger::{Slot, StoredLeaf};
+use crate::proof::assessment::removals::max_days_of;
+use crate::proof::{Erasure, Hash, LeafKind, LeafRef, Positions, hash_leaf};
+
+/// The fields that a stored leaf and a received one have in common.
+struct Entry<'a> {
+    kind: LeafKind,
+    seq: u64,
+    time_us: i64,
+    key: Option<&'a [u8]>,
+    actor: Option<&'a str>,
+    body: Option<&'a Bytes>,
+}
+
+/// A leaf that sets rules, erases records or marks a restore. In a system collection, a record that describes a collection is one too.
+pub(crate) struct Act {
+    pub kind: LeafKind,
+    pub seq: u64,
+    pub time_us: i64,
+    pub actor: Option<String>,
+    pub body: Option<Bytes>,
+}
+
+impl Act {
+    /// Its body, which no erasure may remove.
+    pub fn document(&self) -> Result<Document> {
+        let Some(body) = &self.body else {
+            let detail =
+                format!("the entry with seq {} is not a record, but its body is erased", self.seq);
+            return Err(Error::new(Code::IntegrityViolation, detail));
+        };
+        Document::from_canonical(body.clone())
+    }
+
+    /// The content of an erasure leaf.
+    pub fn erasure(&self) -> Result<Erasure> {
+        Erasure::from_document(&self.document()?, self.seq)
+    }
+}
+
+/// The content of a range of leaves.
+#[derive(Default)]
+pub struct Tally {
+    is_system: bool,
+    pub(crate) seqs: Range<u64>,
+    pub(crate) blocks: u64,
+    /// The records with a document, and the bytes of these.
+    pub(crate) records: u64,
+    pub(crate) bytes: u64,
+    /// The hash of the last block header that was received.
+    pub(crate) head: Option<Hash>,
+    /// The leaves without a body.
+    pub(crate) missing: Positions,
+    pub(super) times: TimeCheck,
+    pub(crate) acts: Vec<Act>,
+}
+
+/// Whether the collection `name` describes the collections of a group.
+pub(crate) fn is_system(name: &str) -> bool {
+    name.split('.').next() == Some(SYSTEM_NAME)
+}
+
+impl Tally {
+    /// An empty range of the collection `name`.
+    pub(crate) fn new(name: &str) -> Tally {
+        Tally { is_system: is_system(name), ..Tally::default() }
+    }
+
+    /// Adds the next leaf of a verified read.
+    pub(crate) fn add_received(&mut self, leaf: &LeafRef<'_>, body: Option<&Bytes>) {
+        let LeafRef { kind, seq, time_us, key, actor, .. } = *leaf;
+        if kind == LeafKind::BlockHeader {
+            self.head = Some(hash_leaf(&leaf.to_owned().encode()));
+        }
+        self.add(Entry { kind, seq, time_us, key, actor, body });
+    }
+
+    /// Adds the next leaf of a ledger.
+    pub(crate) fn add_stored(&mut self, leaf: &StoredLeaf) {
+        let StoredLeaf { kind, seq, time_us, .. } = *leaf;
+        let body = match &leaf.slot {
+            Slot::Live { body, .. } => Some(body),
+            _ => None,
+        };
+        self.add(Entry {
+            kind,
+            seq,
+            time_us,
+            key: leaf.key.as_deref(),
+            actor: leaf.actor.as_deref(),
+            body,
+        });
+    }
+
+    fn add(&mut self, entry: Entry<'_>) {
+        let Entry { kind, seq, time_us, key, actor, body } = entry;
+        self.extend(seq..seq + 1);
+        self.times.add(kind, seq, time_us);
+        let is_act = match (kind, body) {
+            (LeafKind::BlockHeader, _) => {
+                self.blocks += 1;
+                false
+            }
+            (_, None) => {
+                self.missing.push_last(seq);
+                kind != LeafKind::Record
+            }
+            (LeafKind::Record, Some(body)) => {
+                self.records += 1;
+                self.bytes += body.len() as u64;
+                self.is_system && key.is_some_and(Descriptor::is_key)
+            }
+            (LeafKind::Erasure | LeafKind::Incarnation, Some(_)) => true,
+            (_, Some(body)) => max_days_of(kind, body).is_some(),
+        };
+        if is_act {
+            // A copy of the body does not keep its whole block in memory.
+            let body = body.map(|body| Bytes::copy_from_slice(body));
+            self.acts.push(Act { kind, seq, time_us, actor: actor.map(str::to_owned), body });
+        }
+    }
+
+    /// Adds the next range.
+    pub(crate) fn append(&mut self, next: Tally) {
+        self.extend(next.seqs);
+        self.blocks += next.blocks;
+        self.records += next.records;
+        self.bytes += next.bytes;
+        self.head = next.head.or(self.head);
+        self.times.append(next.times);
+        self.acts.extend(next.acts);
+        self.missing.add(&next.missing);
+    }
+
+    fn extend(&mut self, next: Range<u64>) {
+        if self.seqs.is_empty() {
+            self.seqs = next;
+        } else {
+            self.seqs.end = self.seqs.end.max(next.end);
+        }
+    }
+
+    /// Its acts of one kind.
+    pub(crate) fn acts_of(&self, kind: LeafKind) -> impl Iterator<Item = &Act> {
+        self.acts.iter().filter(move |act| act.kind == kind)
+    }
+
+    /// The records that its erasures name.
+    pub(crate) fn erased(&self) -> Result<Positions> {
+        let mut runs = Vec::new();
+        for act in self.acts_of(LeafKind::Erasure) {
+            runs.extend_from_slice(act.erasure()?.positions.runs());
+        }
+        Ok(Positions::from_runs(runs))
+    }
+}

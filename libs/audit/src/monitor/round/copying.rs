@@ -1,0 +1,140 @@
+//! Opens the copy of a monitor, and completes it with the collections that the round has not followed.
+
+use blockdb::hosting::backups::{Finding, Mirror};
+use blockdb::hosting::checker::{SignedLog, judge_time, kept};
+use blockdb::hosting::collections::SYSTEM_NAME;
+use blockdb::{BackupReport, Code, CollectionInfo, Error, Options, Result};
+
+use super::{Found, Running, id_of};
+
+/// How often a copy is continued because the server has new collections meanwhile.
+const COPY_PASSES_MAX: usize = 10;
+/// The subject of failures of the copy. Names of collections have no spaces.
+const COPY: &str = "the copy";
+
+impl Running<'_> {
+    pub(super) fn open_copy(&mut self) -> Result<()> {
+        if let Some(dir) = &self.task.options.copy {
+            let system = self.db.collection(SYSTEM_NAME).describe().map_err(|error| {
+                error.note("a copy needs a token with the permission `audit`, to read _system")
+            })?;
+            self.copy = Some(Mirror::open(&Options::new(), dir, id_of(&system)?)?);
+        }
+        Ok(())
+    }
+
+    /// Completes the copy, and reports the result.
+    pub(super) fn end_copy(&mut self) -> Result<()> {
+        let ignored = self.copy_ignored();
+        let copied = self.finish_copy().and_then(|report| ignored.map(|()| report));
+        match self.copy_failure.take().map_or(copied, Err) {
+            Ok(Some(report)) => self.report(Found::Copied(report)),
+            Ok(None) => Ok(()),
+            Err(error) => self.report(Found::Failed { collection: COPY.to_owned(), error }),
+        }
+    }
+
+    /// Closes the copy without a change, because it has leaves that the log `origin` does not have. The logs are still
+    /// verified.
+    pub(super) fn close_outdated_copy(&mut self, origin: &str) {
+        let detail = format!(
+            "it has leaves that are not in the log {origin}, which has replaced the copied one; keep the folder, which \
+             has the lost records, and begin a new copy: name another folder with --copy"
+        );
+        self.copy = None;
+        self.copy_failure = Some(Error::new(Code::PreconditionFailed, detail));
+    }
+
+    /// Copies a listed collection up to a new checkpoint.
+    fn copy_log(&mut self, name: &str) -> Result<()> {
+        SignedLog::request(&self.db, name)?.follow(self, &|_| {}).map(drop)
+    }
+
+    /// Continues the copies of ignored collections, because their erasures have to reach the copy too. Returns the first
+    /// failure.
+    fn copy_ignored(&mut self) -> Result<()> {
+        let mut copied = Ok(());
+        for name in &self.task.options.ignore {
+            if self.copy.is_some()
+                && self.listed.contains_key(name)
+                && let Err(error) = self.copy_log(name)
+            {
+                let detail = format!(
+                    "the ignored collection {name:?} cannot be copied, so its erased documents stay in the copy: {error}"
+                );
+                copied = copied.and(Err(Error::new(Code::Unavailable, detail)));
+            }
+        }
+        copied
+    }
+
+    /// Copies collections. The error names all reserved ones that fail, because only the copy follows them. So after a
+    /// restore, one round shows all logs that the auditor has to accept.
+    fn copy_each(&mut self, infos: &[CollectionInfo]) -> Result<()> {
+        let (mut of_reserved, mut of_others) = (None::<Error>, None);
+        for info in infos {
+            self.listed.insert(info.name.clone(), id_of(info)?);
+            let Err(error) = self.copy_log(&info.name) else { continue };
+            match (info.name.starts_with('_'), of_reserved.take()) {
+                (true, None) => of_reserved = Some(error),
+                (true, Some(first)) => of_reserved = Some(first.note(error.detail())),
+                (false, first) => (of_reserved, of_others) = (first, of_others.or(Some(error))),
+            }
+        }
+        of_reserved.or(of_others).map_or(Ok(()), Err)
+    }
+
+    /// Audits the statements that the copy has received in this round.
+    fn audit(&self, info: &CollectionInfo) -> Result<()> {
+        let Some(copy) = &self.copy else { return Ok(()) };
+        let id = id_of(info)?;
+        let mut report = |findings: Vec<Finding>| {
+            let (log, now_us) = (copy.log(id), self.task.options.clock.wall_us());
+            let findings = findings.into_iter().map(|it| judge_time(it, &log, now_us));
+            let findings = findings.collect::<Result<_>>()?;
+            self.report(Found::Audited { collection: info.name.clone(), findings })
+        };
+        let audited = copy.audit(id, &|| self.report(Found::Auditing), &mut report);
+        audited.map_err(|error| {
+            error.note(format!("in the audit of the statements of {:?}", info.name))
+        })
+    }
+
+    /// Copies the reserved collections. `_system` describes all others, so it must be the last one.
+    fn finish_copy(&mut self) -> Result<Option<BackupReport>> {
+        for _ in 0..COPY_PASSES_MAX {
+            let Some(copy) = &self.copy else { return Ok(None) };
+            let (mut missing, mut reserved) = (Vec::new(), self.db.collections("_")?);
+            for info in self.db.collections("")? {
+                if !copy.is_whole(id_of(&info)?) {
+                    missing.push(info);
+                }
+            }
+            reserved.retain(|info| info.name != SYSTEM_NAME);
+            missing.append(&mut reserved);
+            missing.push(self.db.collection(SYSTEM_NAME).describe()?);
+            self.copy_each(&missing)?;
+            let Some(copy) = &mut self.copy else { return Ok(None) };
+            let of_group = format!("{SYSTEM_NAME}.");
+            for info in missing.iter().filter(|info| info.name.starts_with(&of_group)) {
+                copy.note_group(id_of(info)?);
+            }
+            let mut is_complete = true;
+            let listed = self.db.collections("")?;
+            for info in &listed {
+                is_complete &= copy.is_whole(id_of(info)?);
+            }
+            if is_complete {
+                listed.iter().try_for_each(|info| self.audit(info))?;
+                let Some(copy) = self.copy.take() else { return Ok(None) };
+                let (report, state) = copy.finish_keeping(kept(&self.judge.watches))?;
+                if let Some((copy, state)) = self.task.options.copy.clone().zip(state) {
+                    self.report(Found::Kept { copy, state })?;
+                }
+                return Ok(Some(report));
+            }
+        }
+        let detail = "the server creates collections faster than they can be copied";
+        Err(Error::new(Code::Unavailable, detail))
+    }
+}
