@@ -184,9 +184,15 @@ impl<'a> Checker<'a> {
         report: &mut VerifyReport,
     ) -> Result<BTreeMap<String, Result<SignedLog>>> {
         let verifier_keys = Some(self.remembering.trust.keys().clone());
+        let keys = KnownKeys {
+            pairs: Vec::new(),
+            deciding: verifier_keys.clone(),
+            recorded: self.keys.recorded.clone(),
+            ..self.keys
+        };
         let claims = VerifyOptions { verifier_keys, ..VerifyOptions::default() }.claims()?;
         let faults_before = report.faults.len();
-        self.kept = keys::verified(claims, &self.keys, report)?;
+        self.kept = keys::verified(claims, &keys, report)?;
         if let Some(fault) = report.faults.get(faults_before) {
             return Err(Error::new(Code::IntegrityViolation, &*fault.what)
                 .within("a checkpoint in your file"));
