@@ -38,7 +38,10 @@ export function useAnswer(source: Source, question: Question, isReady: boolean) 
     const translation = query ? await source.translate(query, signal) : undefined
     const asked = selectionOf(question, translation?.filter)
     const collection = await source.describe(signal)
-    const isPast = Date.parse(asked.as_of ?? '') < Date.parse(collection.last_changed_at ?? '')
+    // The server needs the time to warn if a follower has not reached it.
+    const isFollowed = collection.settings.ended_field === '_change.ended'
+    const end = isFollowed ? Infinity : Date.parse(collection.last_changed_at ?? '')
+    const isPast = Date.parse(asked.as_of ?? '') < end
     const selection = isPast
       ? asked
       : { ...asked, as_of: undefined, as_of_seq: collection.size - 1 }

@@ -33,6 +33,26 @@ function differences(before: StoredRecord | undefined, after: StoredRecord) {
     .filter(it => !isSame(it.old, it.now))
 }
 
+/** Whether a migration has changed the column at `path`. An update cannot add or remove a column. */
+function isMigrated(before: StoredRecord | undefined, after: StoredRecord, path: string): boolean {
+  const column = path.split('.')[0] ?? path
+  const change = (record: StoredRecord, field: string) =>
+    own(own(record.document, '_change'), field)
+  const lists = (record: StoredRecord, field: string) => {
+    const names = change(record, field)
+    return Array.isArray(names) ? names.includes(column) : own(names, column) !== undefined
+  }
+  const knowsIt = (record: StoredRecord) =>
+    change(record, 'lsn') !== undefined &&
+    change(record, 'ended') === undefined &&
+    !lists(record, 'missing') &&
+    !lists(record, 'hashed')
+  if (lists(after, 'migrated')) return true
+  if (!before || !knowsIt(before) || !knowsIt(after)) return false
+  const now = own(after.document, column)
+  return own(before.document, column) === undefined ? now === null : now === undefined
+}
+
 export function History({ source, record, question }: Props): JSX.Element {
   const [until, setUntil] = useState<number>()
   const load = useLoad(
@@ -154,6 +174,7 @@ function Revision({
               <dd>
                 {old !== undefined && <del>{shown(old)}</del>}
                 {now !== undefined && (before ? <ins>{shown(now)}</ins> : shown(now))}
+                {isMigrated(before, record, path) && <Badge>by a migration</Badge>}
               </dd>
             </div>
           ))}
