@@ -3,6 +3,7 @@
 mod answers;
 mod archive;
 mod columns;
+mod followers;
 mod protections;
 
 use std::process::Command;

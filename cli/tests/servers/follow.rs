@@ -331,7 +331,7 @@ fn an_earlier_state_warns_if_an_erased_revision_may_have_replaced_it() {
     let warns = |day: u8| {
         let ran = shell.run(&format!("blockdb get t 1 --as-of 2020-01-0{day}T12:00:00Z"));
         assert_eq!(ran.status, 0, "{ran:?}");
-        ran.stderr.contains("revision 2 is erased")
+        ran.stderr.contains("of t is erased")
     };
     assert!(!warns(2));
     shell.ok("blockdb erase t 1 --revision 2 --reason asked --yes");

@@ -125,4 +125,15 @@ fn another_node_continues_when_the_leader_is_killed_also_with_several_groups() {
         assert_eq!(revisions, [revision; 6], "{table}: {}", cluster.logs());
     }
     shell.ok(&format!("{blockdb} compare {}", postgres.url()));
+
+    // The journal and the collection are in different groups.
+    let payments = db.collection("payments");
+    let refusal = payments.put("0", blockdb::doc! {}, None).unwrap_err();
+    assert_eq!(refusal.code(), blockdb::Code::PermissionDenied);
+    assert!(payments.warnings_between(None, None).unwrap().iter().any(|it| it.code == "migration"));
+    let early = format!("{url}/v1/collections/payments/records/0?as_of=2100-01-01T00:00:00Z -i");
+    wait_for(&shell, &early, r#""code":"follower_behind""#);
+    shell.ok(&format!(
+        "{blockdb} evidence payments --since 2020-01-01 -o payments.html && {blockdb} verify"
+    ));
 }

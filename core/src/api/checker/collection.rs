@@ -73,6 +73,9 @@ impl Checker<'_> {
         };
 
         let now_us = self.host.clock.wall_us();
+        if self.options.verifier_keys.is_none() {
+            tally.assess_writer(name, &mut report.assessment);
+        }
         tally.assess_times(name, Some(now_us), &mut report.assessment);
         if let Some(keys) = &self.options.verifier_keys {
             tally.assess_rules(

@@ -153,6 +153,9 @@ impl Verification<'_> {
         }
         // The operator's own run has `note_future` instead.
         let now_us = self.options.has_evidence().then(|| self.shard.env.host.clock.wall_us());
+        if self.options.verifier_keys.is_none() {
+            tally.assess_writer(name, &mut report.assessment);
+        }
         tally.assess_times(name, now_us, &mut report.assessment);
         note_limits(view, &scope, &summary, report);
         let hashed = match summary.next_block {

@@ -10,6 +10,7 @@ mod rules;
 mod tally;
 mod times;
 mod whole;
+mod writer;
 
 use std::ops::Range;
 
@@ -46,7 +47,7 @@ pub enum Event {
     Released(String),
     /// A change that lets records expire earlier.
     Shortened(String),
-    /// A removal that a rule forbids.
+    /// A removal or a write that a rule forbids.
     Broken(String),
     /// Something that the monitor should check and cannot, with its topic.
     Unchecked(&'static str, String),
@@ -139,7 +140,8 @@ impl Judge {
     ) -> Result<Judged> {
         let mut watch = self.watches.get(&id.to_string()).cloned().unwrap_or_default();
         let of_times = tally.times.judge(&mut watch, Some(from.now_us));
-        let of_acts = judge_acts(&mut watch, id, tally, from)?;
+        let mut of_acts = judge_acts(&mut watch, id, tally, from)?;
+        of_acts.extend(tally.judge_writer(name, &mut watch.writer).into_iter().map(Event::Broken));
         if !tally.seqs.is_empty() {
             watch.next_seq = tally.seqs.end;
             watch.head = tally.head.unwrap_or(watch.head);

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::writer::Writer;
 use crate::collection::CollectionId;
 use crate::collection::descriptor::{HOLDS, Hold};
 use crate::database::backup::mirror::Kept;
@@ -47,6 +48,9 @@ pub struct Watch {
     /// The legal holds that have ended, each with the number of records that were erased since.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub ended_holds: BTreeMap<String, u64>,
+    /// The follower that owns it.
+    #[serde(skip_serializing_if = "Writer::is_unknown")]
+    pub writer: Writer,
 }
 
 /// The rules that protect records at one position of a log.

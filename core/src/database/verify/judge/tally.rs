@@ -6,6 +6,7 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use super::times::TimeCheck;
+use super::writer::WriterCheck;
 use crate::collection::{Descriptor, SYSTEM_NAME};
 use crate::document::Document;
 use crate::error::{Code, Error, Result};
@@ -14,13 +15,14 @@ use crate::proof::assessment::removals::max_days_of;
 use crate::proof::{Erasure, Hash, LeafKind, LeafRef, Positions, hash_leaf};
 
 /// The fields that a stored leaf and a received one have in common.
-struct Entry<'a> {
-    kind: LeafKind,
-    seq: u64,
+pub(super) struct Entry<'a> {
+    pub kind: LeafKind,
+    pub seq: u64,
     time_us: i64,
-    key: Option<&'a [u8]>,
+    pub key: Option<&'a [u8]>,
     actor: Option<&'a str>,
-    body: Option<&'a Bytes>,
+    pub body: Option<&'a Bytes>,
+    pub is_in_transaction: bool,
 }
 
 /// A leaf that sets rules, erases records or marks a restore. In a system collection, a record that describes a collection is one too.
@@ -63,6 +65,7 @@ pub struct Tally {
     /// The leaves without a body.
     pub(crate) missing: Positions,
     pub(super) times: TimeCheck,
+    pub(super) writer: WriterCheck,
     pub(crate) acts: Vec<Act>,
 }
 
@@ -83,7 +86,15 @@ impl Tally {
         if kind == LeafKind::BlockHeader {
             self.head = Some(hash_leaf(&leaf.to_owned().encode()));
         }
-        self.add(Entry { kind, seq, time_us, key, actor, body });
+        self.add(Entry {
+            kind,
+            seq,
+            time_us,
+            key,
+            actor,
+            body,
+            is_in_transaction: leaf.txn.is_some(),
+        });
     }
 
     /// Adds the next leaf of a ledger.
@@ -100,11 +111,13 @@ impl Tally {
             key: leaf.key.as_deref(),
             actor: leaf.actor.as_deref(),
             body,
+            is_in_transaction: leaf.txn.is_some(),
         });
     }
 
     fn add(&mut self, entry: Entry<'_>) {
-        let Entry { kind, seq, time_us, key, actor, body } = entry;
+        self.writer.add(&entry);
+        let Entry { kind, seq, time_us, key, actor, body, .. } = entry;
         self.extend(seq..seq + 1);
         self.times.add(kind, seq, time_us);
         let is_act = match (kind, body) {
@@ -139,6 +152,7 @@ impl Tally {
         self.bytes += next.bytes;
         self.head = next.head.or(self.head);
         self.times.append(next.times);
+        self.writer.append(next.writer);
         self.acts.extend(next.acts);
         self.missing.add(&next.missing);
     }

@@ -1,5 +1,6 @@
 //! Turns the judgement of a whole log into lines of a verdict.
 
+use super::writer::Writer;
 use super::{Event, Judge, ReadLeaves, Sources, Tally, Watch};
 use crate::collection::CollectionId;
 use crate::error::Result;
@@ -12,6 +13,13 @@ impl Tally {
             if let Event::Doubtful(topic, text) | Event::Unchecked(topic, text) = event {
                 verdict.mention(topic, Standing::Open, format!("{name}: {text}"));
             }
+        }
+    }
+
+    /// Adds the writes to a followed collection that its follower has not made. [`Tally::assess_rules`] includes them.
+    pub(crate) fn assess_writer(&self, name: &str, verdict: &mut Assessment) {
+        for text in self.judge_writer(name, &mut Writer::default()) {
+            verdict.mention("rules", Standing::Failed, format!("{name}: {text}"));
         }
     }
 

@@ -23,7 +23,8 @@ fn only_the_follower_writes_and_no_index_stops_it() {
     let refusals = [
         t.configure(&[("ended_field".into(), "v".into())]).map(drop),
         t.set_schema(&doc! { "required": ["v"] }).map(drop),
-        t.create_index("by_v", &["v"], IndexOptions::default().unique(true)).map(drop),
+        t.create_index("by_v", &["v"], IndexOptions { unique: true, ..Default::default() })
+            .map(drop),
         journal.erase(&["source"], &all_revisions()).map(drop),
     ];
     assert_eq!(refusals.map(|it| it.unwrap_err().code()), [Code::PreconditionFailed; 4]);
@@ -33,6 +34,13 @@ fn only_the_follower_writes_and_no_index_stops_it() {
     pair.change(&mut running, "INSERT INTO t VALUES (3, repeat('x', 50000))");
     assert_eq!(t.find(doc! { "v": ("x".repeat(50_000)) }).unwrap().count().unwrap(), 1);
     pair.assert_equal();
+
+    drop(running);
+    let verdict =
+        || format!("{:?}", pair.db.verify(&Default::default(), &|_, _| {}).unwrap().assessment);
+    assert!(!verdict().contains("Failed"), "{}", verdict());
+    pair.falsify("t", "1", json!({"id": 1}));
+    super::assert_has(&verdict(), &["a record that the follower has not written"]);
 }
 
 #[test]

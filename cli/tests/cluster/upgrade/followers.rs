@@ -1,0 +1,37 @@
+//! Followers of both builds continue one history, before and after this build has claimed its collections.
+#![cfg(unix)]
+
+use std::process::Command;
+
+use blockdb_test_support::postgres::Server as Postgres;
+use blockdb_test_support::server::Server;
+use blockdb_test_support::wait;
+
+use crate::shell::Shell;
+
+#[test]
+#[ignore = "`cargo xtask upgrade REVISION` builds the earlier program"]
+fn followers_of_both_builds_continue_one_history() {
+    let (shell, older) = (Shell::new(), std::env::var("BLOCKDB_OLDER").unwrap());
+    if shell.run(&format!("'{older}' compare --help")).status != 0 {
+        return;
+    }
+    let postgres = Postgres::start();
+    postgres.psql("CREATE TABLE t (id int PRIMARY KEY)");
+    let server = Server::start_with(&shell.path(""), &[]);
+    let blockdb = format!("blockdb --db {}", server.url);
+    let newer = env!("CARGO_BIN_EXE_blockdb");
+    for (id, program) in [&*older, newer, &*older, newer].into_iter().enumerate() {
+        postgres.psql(&format!("INSERT INTO t VALUES ({id})"));
+        let mut command = Command::new(program);
+        command.args(["--db", &server.url, "follow", &postgres.url(), "--tables", "t"]);
+        let follower = Server::spawn(command);
+        wait::until("the row is stored", || {
+            shell.run(&format!("{blockdb} get t {id}")).status == 0
+        });
+        shell.ok(&format!("{blockdb} compare {}", postgres.url()));
+        assert!(follower.terminate().success());
+    }
+    assert!(shell.run(&format!("{blockdb} put t 9 '{{}}'")).stderr.contains("permission_denied"));
+    shell.ok(&format!("{blockdb} verify"));
+}
