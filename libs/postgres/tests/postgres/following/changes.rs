@@ -45,10 +45,10 @@ fn each_change_is_a_revision_with_its_transaction_and_author() {
     }
     let expected = json!([
         {"id": 1, "total": "11", "note": "old", "_change": {"op": "update"}},
-        {"id": 1, "total": "12", "note": "old", "_change": {"op": "update", "user": "ada", "request": "r-1"}},
-        {"id": 2, "_change": {"op": "delete", "ended": true, "user": "ada", "request": "r-1"}},
-        {"id": 3, "_change": {"op": "delete", "ended": true, "new_key": "4", "user": "ada", "request": "r-1"}},
-        {"id": 4, "total": "30", "note": "x", "_change": {"op": "update", "old_key": "3", "user": "ada", "request": "r-1"}},
+        {"id": 1, "total": "12", "note": "old", "_change": {"op": "update", "user": "ada", "request": "r-1", "context": {"op": "forged"}}},
+        {"id": 2, "_change": {"op": "delete", "ended": true, "user": "ada", "request": "r-1", "context": {"op": "forged"}}},
+        {"id": 3, "_change": {"op": "delete", "ended": true, "new_key": "4", "user": "ada", "request": "r-1", "context": {"op": "forged"}}},
+        {"id": 4, "total": "30", "note": "x", "_change": {"op": "update", "old_key": "3", "user": "ada", "request": "r-1", "context": {"op": "forged"}}},
         {"id": 2, "total": "5", "note": "again", "_change": {"op": "insert", "invalid_message": "no JSON"}},
     ]);
     assert_eq!(json!(changes), expected);

@@ -59,7 +59,7 @@ fn an_excluded_column_is_never_stored_whatever_its_name_becomes() {
         |column: &str| Settings { exclude: vec![column.to_owned()], ..pair.settings("users") };
     assert_has(
         &pair.refusal(excluding("users.pasword")),
-        &["does not exist", "id, a, b, password, c"],
+        &["does not exist", "did you mean password?"],
     );
     assert_has(&pair.refusal(excluding("users.id")), &["belongs to the key"]);
     assert_has(&pair.refusal(excluding("user.password")), &["not followed"]);

@@ -154,8 +154,9 @@ fn a_table_that_was_not_published_for_a_while_is_a_gap() {
 #[ignore = "needs PostgreSQL"]
 fn a_running_follower_takes_the_snapshot_that_another_one_asks_for() {
     let pair = Pair::with(SCHEMA);
-    let mut running = pair.follow("t");
+    drop(pair.follow("t"));
     pair.falsify("t", "2", serde_json::json!({"id": 2, "v": 9, "_change": {"op": "false"}}));
+    let mut running = pair.follow("t");
     let excluding = Settings { exclude: vec!["t.v".into()], ..pair.settings("t") };
     for other in [excluding, pair.settings("t,other")] {
         assert_has(
@@ -187,7 +188,8 @@ fn another_table_does_not_continue_a_collection_that_has_its_name() {
         r#"CREATE TABLE "a+b" (id int PRIMARY KEY); CREATE TABLE "a b" (id int PRIMARY KEY)"#;
     let pair = Pair::with(schema);
     drop(pair.follow(r#""a+b""#));
-    assert_has(&pair.refusal(pair.settings(r#""a b""#)), &["would both be stored in a_b"]);
+    pair.change(&mut pair.follow(r#""a b""#), r#"INSERT INTO "a b" VALUES (1)"#);
+    assert_eq!([pair.revisions("a_b").len(), pair.revisions("a_b-2").len()], [0, 1]);
 }
 
 #[test]

@@ -154,14 +154,16 @@ impl Pair {
     /// Stores a revision that PostgreSQL does not have.
     fn falsify(&self, collection: &str, key: &str, document: Value) {
         let document = blockdb::Document::from_json(&document.to_string()).unwrap();
-        let mut writes = blockdb::OperationList::default();
-        writes.put(collection, key, document, None);
         // The engine takes a write with the position for one of the follower.
-        if (collection, key) != (JOURNAL, "position") {
-            let position = self.db.collection(JOURNAL).get("position").unwrap().unwrap();
-            writes.put(JOURNAL, "position", position.document, None);
-        }
-        self.db.run(&writes, Default::default()).unwrap();
+        wait::until("no follower has written in between", || {
+            let mut writes = blockdb::OperationList::default();
+            writes.put(collection, key, document.clone(), None);
+            if (collection, key) != (JOURNAL, "position") {
+                let position = self.db.collection(JOURNAL).get("position").unwrap().unwrap();
+                writes.put(JOURNAL, "position", position.document, Some(position.revision));
+            }
+            self.db.run(&writes, Default::default()).is_ok()
+        });
     }
 
     /// The operations of all revisions of a key.

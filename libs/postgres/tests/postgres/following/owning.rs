@@ -36,8 +36,11 @@ fn only_the_follower_writes_and_no_index_stops_it() {
     pair.assert_equal();
 
     drop(running);
-    let verdict =
-        || format!("{:?}", pair.db.verify(&Default::default(), &|_, _| {}).unwrap().assessment);
+    let verdict = || {
+        t.checkpoint().unwrap();
+        journal.checkpoint().unwrap();
+        format!("{:?}", pair.db.verify(&Default::default(), &|_, _| {}).unwrap().assessment)
+    };
     assert!(!verdict().contains("Failed"), "{}", verdict());
     pair.falsify("t", "1", json!({"id": 1}));
     super::assert_has(&verdict(), &["a record that the follower has not written"]);

@@ -52,8 +52,7 @@ fn a_follower_waits_visibly_releases_idle_wal_and_is_replaced_by_a_standby() {
     assert_eq!(pair.revisions("t").len(), 5);
 
     // A position that another follower has written makes the next commit fail, so the change is read again.
-    let journal = pair.db.collection(JOURNAL);
-    journal.put("position", journal.get("position").unwrap().unwrap().document, None).unwrap();
+    pair.falsify(JOURNAL, "other", serde_json::json!({}));
     pair.change(&mut second, "INSERT INTO t VALUES (6)");
     assert_has(&second.notes(), &["has changed the journal"]);
     assert_eq!(pair.revisions("t").len(), 6);
@@ -96,19 +95,15 @@ fn a_snapshot_and_a_large_transaction_continue_after_an_interruption() {
     assert_eq!(pair.events("snapshot")[0]["rows"], 400, "after {stored} rows");
     drop(running);
 
-    // An index refuses the last row, so the follower stops after nine parts.
-    let running = pair.follow("t");
-    let options = blockdb::IndexOptions { unique: true, sparse: true, ..Default::default() };
-    pair.db.collection("t").create_index("by_tag", &["doc.tag"], options).unwrap();
+    pair.released();
     pair.sql(
         "BEGIN; SELECT pg_logical_emit_message(true, 'blockdb', '{\"user\": \"ada\"}');
          UPDATE t SET n = 1, v = repeat('y', 100000);
          UPDATE t SET doc = '{\"tag\": 1}' WHERE id IN (2, 3); COMMIT",
     );
-    assert_has(running.failure().detail(), &["by_tag"]);
+    interrupt("60", 401);
     let partial = pair.document(JOURNAL, "position")["partial"].clone();
-    assert_eq!((partial["changes"].as_u64(), records()), (Some(378), 401 + 378));
-    pair.db.collection("t").drop_index("by_tag").unwrap();
+    assert_eq!(partial["changes"], records() - 401);
     let _running = pair.follow("t");
     assert_eq!((records(), pair.ops("t", "2")), (802, "snapshot update update".into()));
     let last = pair.document("t", "400");

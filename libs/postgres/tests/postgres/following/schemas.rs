@@ -18,7 +18,7 @@ fn a_schema_gains_its_new_tables_and_reports_those_that_cannot_be_followed() {
     let address = Address::parse(&pair.postgres.url_of("app", "postgres")).unwrap();
     let all = Settings { address, ..pair.settings("public.*") };
     let excluding = |table: &str| Settings { exclude: vec![format!("{table}.*")], ..all.clone() };
-    assert_has(&pair.refusal(excluding("sesions")), &["sesions does not exist"]);
+    assert_has(&pair.refusal(excluding("sesions")), &["did you mean sessions?"]);
     assert_has(&pair.refusal(pair.settings("pubic.*")), &["no table to follow"]);
     let running = pair.follow_with(excluding("sessions"));
     assert_has(&running.status().error.unwrap(), &["keyless is not followed", "no primary key"]);

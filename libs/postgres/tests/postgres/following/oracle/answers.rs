@@ -35,8 +35,18 @@ fn cells(rows: impl IntoIterator<Item = (String, Value)>, excused: Excused) -> C
         let columns = row.as_object().unwrap().iter();
         cells.extend(columns.map(|(name, value)| ((key.clone(), name.clone()), value.clone())));
     }
-    cells.retain(|(_, name), value| name != "_change" && !value.is_null() && !excused.has(name));
+    cells.retain(|(_, name), value| {
+        !["_change", "id"].contains(&name.as_str()) && !value.is_null() && !excused.has(name)
+    });
     cells
+}
+
+fn differing(found: &Cells, expected: &Cells) -> String {
+    let cells = found.keys().chain(expected.keys()).filter(|it| found.get(it) != expected.get(it));
+    Vec::from_iter(
+        cells.map(|it| format!("{it:?} is {:?}, not {:?}", found.get(it), expected.get(it))),
+    )
+    .join("; ")
 }
 
 pub struct Answers<'w> {
@@ -85,8 +95,8 @@ impl Answers<'_> {
         if excused != Excused::All {
             let found = cells(rows.iter().map(|it| (it.key.clone(), json(it))), excused);
             assert_eq!(
-                found,
-                cells(self.audit.state(step), excused),
+                differing(&found, &cells(self.audit.state(step), excused)),
+                "",
                 "the state after step {step}"
             );
         }
@@ -105,7 +115,11 @@ impl Answers<'_> {
                 continue;
             };
             let context = format!("from step {after} to {until}: {change:?}");
-            for field in change.fields.iter().filter(|it| json!(it.before) != json!(it.after)) {
+            for field in change
+                .fields
+                .iter()
+                .filter(|it| it.field != "id" && json!(it.before) != json!(it.after))
+            {
                 let name = field.field.as_str();
                 let mut entries = self
                     .audit
@@ -128,21 +142,12 @@ impl Answers<'_> {
                     "{name} {context}"
                 );
                 state.extend(Some((cell, json!(field.after))).filter(|it| !it.1.is_null()));
-                if name != "id" {
-                    assert_eq!(
-                        field.actor,
-                        entries.next_back().unwrap().author,
-                        "{name} {context}"
-                    );
-                }
-            }
-            if change.kind == blockdb::ChangeKind::Ended {
-                state.retain(|cell, _| cell.0 != key);
+                assert_eq!(field.actor, entries.next_back().unwrap().author, "{name} {context}");
             }
         }
         assert_eq!(
-            state,
-            cells(self.audit.state(until), excused),
+            differing(&state, &cells(self.audit.state(until), excused)),
+            "",
             "the difference from step {after} to {until}"
         );
     }

@@ -114,6 +114,7 @@ impl World {
 
     fn work(&mut self, migrates: bool) {
         let mut session = self.pair.session();
+        session.query("SET search_path = public").unwrap();
         for _ in 0..4 + self.dice.below(8) {
             let statements =
                 if migrates && self.dice.below(6) == 0 { self.migration() } else { self.write() };
@@ -145,6 +146,8 @@ impl World {
         let migrates = self.dice.below(2) == 0;
         self.work(migrates);
         if self.dice.below(8) == 0 {
+            // As the guide says, an erasure first waits for the follower.
+            self.pair.cover(&mut running, "t");
             self.erase();
         }
         match trouble {
