@@ -351,7 +351,7 @@ fn summary(report: &VerifyReport, is_claim: bool) -> String {
         match report.faults.len() {
             0 if report.assessment.standing() == Standing::Failed =>
                 match report.assessment.deciding().is_some_and(|it| it.topic == "rules") {
-                    true => "but a removal has broken a rule".to_owned(),
+                    true => "but a rule was broken".to_owned(),
                     false => "but signed checkpoints contradict them".to_owned(),
                 },
             0 if report.assessment.standing() == Standing::Open
