@@ -145,9 +145,12 @@ def peak_mb(process: subprocess.Popen[str]) -> str:
 class Source:
     """The followed server, and the folder of its history."""
 
-    def __init__(self, url: str, history: Path) -> None:
+    def __init__(
+        self, url: str, history: Path, command: str = COMMAND, slot: str = "blockdb"
+    ) -> None:
         self.url = url
-        self.blockdb = (COMMAND, "--db", str(history))
+        self.slot = slot
+        self.blockdb = (command, "--db", str(history))
         self.follow = (
             *self.blockdb,
             "follow",
@@ -155,12 +158,12 @@ class Source:
             "--tables",
             TABLES,
             "--name",
-            "blockdb",
+            slot,
         )
 
     def journal(self, query: dict[str, str]) -> list[dict[str, Any]]:
         """The matching documents. There are none until `follow` has created the journal."""
-        words = ("--output", "json", "find", "postgres.blockdb", json.dumps(query))
+        words = ("--output", "json", "find", f"postgres.{self.slot}", json.dumps(query))
         found = subprocess.run(
             (*self.blockdb, *words), capture_output=True, text=True, check=False
         )
