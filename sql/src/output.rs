@@ -57,6 +57,9 @@ pub async fn print(args: &Args, mut session: Session, text: &str) -> Outcome<()>
         let Answer::Rows(mut rows) = session.run(&command, Vec::new(), &watch).await? else {
             continue;
         };
+        for warning in session.take_warnings() {
+            writeln!(std::io::stderr(), "warning: {}", warning.message)?;
+        }
         if let Command::Copy(_, options) = &command {
             let mut copy = CopyOut::new(rows, options)?;
             while let Some(lines) = copy.next(&watch).await? {

@@ -8,6 +8,7 @@ use blockdb::hosting::system::Host;
 use futures::{SinkExt, StreamExt};
 use pgwire::api::Type;
 use pgwire::api::results::FieldInfo;
+use pgwire::error::ErrorInfo;
 use pgwire::messages::data::{NoData, ParameterDescription};
 use pgwire::messages::extendedquery::{
     Bind, BindComplete, CloseComplete, Describe, Execute, Parse, ParseComplete, PortalSuspended,
@@ -170,10 +171,24 @@ impl<'a> Connection<'a> {
         Ok(())
     }
 
+    /// Sends the warnings of a statement as notices. Their detail is BlockDB's code.
+    async fn warn(&mut self) -> Outcome<()> {
+        for warning in self.session.take_warnings() {
+            let mut info =
+                ErrorInfo::new("WARNING".to_owned(), "01000".to_owned(), warning.message);
+            info.severity_nonlocalized = Some("WARNING".to_owned());
+            info.detail = Some(warning.code);
+            self.socket.feed(Backend::NoticeResponse(info.into())).await?;
+        }
+        Ok(())
+    }
+
     /// Runs a statement, and sends its whole result.
     async fn run(&mut self, command: &Command, values: Vec<Parameter>) -> Outcome<()> {
         let watch = self.watch();
-        let tag = match (self.session.run(command, values, &watch).await?, command) {
+        let answer = self.session.run(command, values, &watch).await?;
+        self.warn().await?;
+        let tag = match (answer, command) {
             (Answer::Done(tag), Command::Fetch { name, rows, is_skipped }) => {
                 if !is_skipped {
                     let columns = self.cursor(name)?.columns_as(&[])?;
@@ -341,6 +356,9 @@ impl<'a> Connection<'a> {
             cursor = Some(opened);
         }
         let (command, formats) = (prepared.command.clone(), bind.result_column_format_codes);
+        if cursor.is_some() {
+            self.warn().await?;
+        }
         self.portals.insert(name, Portal { command, cursor, values, formats });
         self.socket.feed(Backend::BindComplete(BindComplete::new())).await
     }

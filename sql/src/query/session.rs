@@ -111,6 +111,11 @@ impl Session {
         self.values.current.reported()
     }
 
+    /// The warnings of the statement that has just run.
+    pub fn take_warnings(&self) -> Vec<blockdb::Warning> {
+        self.collections.take_warnings()
+    }
+
     /// Notes that a request has failed.
     pub fn fail(&mut self) {
         if self.status == Status::Open {
@@ -195,6 +200,8 @@ impl Session {
         parameters: Vec<Parameter>,
         watch: &Watch,
     ) -> Outcome<Answer> {
+        // A statement that was only described has left its warnings.
+        self.take_warnings();
         self.admit(command)?;
         Ok(Answer::Done(match command {
             Command::Declare { is_held: false, .. } if self.status == Status::Idle => {

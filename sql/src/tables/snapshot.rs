@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use blockdb::hosting::collections::{is_reserved, validate_name};
-use blockdb::{Code, CollectionInfo, Db};
+use blockdb::{Code, CollectionInfo, Db, Warning};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
@@ -24,13 +24,25 @@ pub struct Collections {
     samples: Mutex<HashMap<String, (String, Sample)>>,
     /// The handle for the first statement, which need not open a folder again.
     fresh: Mutex<Option<Db>>,
+    /// The warnings about the tables of the last statement.
+    warnings: Mutex<Vec<Warning>>,
 }
 
 impl Collections {
     /// `is_fresh` means that the first statement follows at once.
     pub fn new(database: Database, sample_records: u64, is_fresh: bool) -> Collections {
         let fresh = Mutex::new(is_fresh.then(|| database.db.clone()));
-        Collections { database, sample_records, samples: Mutex::default(), fresh }
+        Collections {
+            database,
+            sample_records,
+            samples: Mutex::default(),
+            fresh,
+            warnings: Mutex::default(),
+        }
+    }
+
+    pub fn take_warnings(&self) -> Vec<Warning> {
+        std::mem::take(&mut *self.warnings.lock())
     }
 }
 
@@ -59,6 +71,7 @@ impl Snapshot {
         time_zone: Arc<str>,
         stop: CancellationToken,
     ) -> Arc<Snapshot> {
+        collections.warnings.lock().clear();
         Arc::new(Snapshot { collections, time_zone, stop, seen: Mutex::default() })
     }
 
@@ -127,6 +140,10 @@ impl Snapshot {
         let info = seen.infos.get(parts.collection).cloned();
         let info = info.map_or_else(|| collection.describe(), Ok)?;
         seen.infos.insert(parts.collection.to_owned(), info.clone());
+        if let Some(place) = parts.place(&self.time_zone)?.filter(|_| info.settings.is_followed()) {
+            let warnings = collection.warnings_at(place)?;
+            self.collections.warnings.lock().extend(warnings);
+        }
         let state = State::new(collection, &info, parts, &self.time_zone)?;
         // A name can be used again after a drop.
         let known = samples.lock().get(name).filter(|(id, _)| *id == info.id).cloned();

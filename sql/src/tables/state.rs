@@ -31,6 +31,11 @@ impl TableName<'_> {
         let collection = name.strip_suffix(HISTORY).unwrap_or(name);
         TableName { collection, all_revisions: collection != name, moment }
     }
+
+    /// The moment after the `@`. A time without an offset is one in `time_zone`.
+    pub fn place(&self, time_zone: &str) -> Outcome<Option<Place>> {
+        self.moment.map(|text| moment(text, time_zone)).transpose()
+    }
 }
 
 /// One state of a collection. All reads name its end, so they agree while others write.
@@ -53,7 +58,9 @@ impl State {
     ) -> Outcome<State> {
         let changed = info.last_changed_at.as_deref().map(Timestamp::parse).transpose()?;
         let newest = Place::Seq(info.size.saturating_sub(1));
-        let end = match name.moment.map(|text| moment(text, time_zone)).transpose()? {
+        let end = match name.place(time_zone)? {
+            // The warnings of a followed table hold for a read of its time.
+            Some(given) if info.settings.is_followed() => given,
             // Records can still be committed before such a time.
             Some(Place::Time(time)) if changed.is_some_and(|changed| changed <= time) => newest,
             given => given.unwrap_or(newest),

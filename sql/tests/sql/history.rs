@@ -131,3 +131,14 @@ fn history_and_earlier_states_need_the_rights_of_the_collection_and_omit_erased_
         assert_eq!(rows(&mut client, &format!("select distinct city from {table}")), ["Bern"]);
     }
 }
+
+#[test]
+fn a_time_that_the_history_of_a_followed_table_lacks_has_a_warning() {
+    let site = Site::new();
+    let options = CollectionOptions::new().revisions(true).set("ended_field", "_change.ended");
+    site.db.create_collection("people", options).unwrap();
+    std::fs::write(site.path("reader.token"), &site.reader).unwrap();
+    let query = r#"select count(*) from "people@2001-01-01""#;
+    let ran = site.sql().args(["--token-file", "reader.token", query]).output().unwrap();
+    assert!(String::from_utf8_lossy(&ran.stderr).contains("only begins at"), "{ran:?}");
+}
