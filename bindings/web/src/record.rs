@@ -1,5 +1,7 @@
 //! The records in the report of a page, with their documents as rows.
 
+use std::collections::BTreeMap;
+
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::Serialize;
@@ -7,6 +9,7 @@ use serde::Serialize;
 use crate::call::{take_document, transaction_id};
 use crate::document::{Document, Object, Timestamp, Value};
 use crate::error::Result;
+use crate::proof::answer::followed::{author, changed_columns, committed};
 use crate::proof::timestamp::{EarlierStamp, is_timestamp};
 use crate::proof::{self, Cosigner, Leaf, Note, Receipt, TlogProof};
 
@@ -28,8 +31,62 @@ pub struct Record {
     /// Whether the receipt has a line that claims to be a time stamp. It is not verified.
     has_stamp: bool,
     content: Option<Content>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    change: Option<Change>,
+    #[serde(skip)]
+    revised: Option<Revised>,
     #[serde(skip)]
     pub replaces: Option<String>,
+}
+
+/// A revision of a followed row.
+struct Revised {
+    seq: u64,
+    prev_seq: Option<u64>,
+    committed: Timestamp,
+    row: Document,
+}
+
+/// What such a revision has changed.
+#[derive(Serialize)]
+struct Change {
+    committed: String,
+    author: Option<String>,
+    /// `None` if the previous revision is erased.
+    columns: Option<Vec<Column>>,
+}
+
+/// Its name, its values before and after as JSON, and whether a migration has changed it.
+#[derive(Serialize)]
+struct Column(String, Option<String>, Option<String>, bool);
+
+/// Adds the changes to the `records` of a period. `earlier` has the revisions before it that they replace.
+pub fn add_changes(records: &mut [Record], earlier: &BTreeMap<u64, Document>) {
+    let mut rows = earlier.clone();
+    rows.extend(
+        records.iter().filter_map(|it| it.revised.as_ref()).map(|it| (it.seq, it.row.clone())),
+    );
+    let json = |value: Option<&Value>| serde_json::to_string(value?).ok();
+    for record in records {
+        let Some(revised) = &record.revised else { continue };
+        let Ok(after) = revised.row.try_to_object() else { continue };
+        let before = revised
+            .prev_seq
+            .map_or(Some(Object::new()), |seq| rows.get(&seq)?.try_to_object().ok());
+        let columns = before.map(|before| {
+            let changed = changed_columns(&before, &after).into_iter();
+            changed
+                .map(|it| {
+                    Column(it.name.to_owned(), json(it.before), json(it.after), it.is_migrated)
+                })
+                .collect()
+        });
+        record.change = Some(Change {
+            committed: revised.committed.to_string(),
+            author: author(&after),
+            columns,
+        });
+    }
 }
 
 #[derive(Serialize)]
@@ -83,6 +140,15 @@ impl Record {
             witnesses: witnesses.iter().map(|it| (it.name.clone(), time_of(it.time_s))).collect(),
             has_stamp: false,
             content: document.map(content).transpose()?,
+            change: None,
+            revised: document.and_then(|row| {
+                Some(Revised {
+                    seq: leaf.seq,
+                    prev_seq: leaf.prev_seq,
+                    committed: committed(row).ok()??,
+                    row: row.clone(),
+                })
+            }),
             replaces: None,
         })
     }

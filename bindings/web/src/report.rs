@@ -21,7 +21,7 @@ use crate::reader::assessing::{assess, assess_page};
 use crate::reader::completeness::Completeness;
 use crate::reader::file::{EvidenceFile, RECORDS_MAX, Remarks, is_html};
 use crate::reader::proofs::{Findings, fingerprint, fingerprints_of_signers};
-use crate::record::{Record, record};
+use crate::record::{Record, add_changes, record};
 use crate::text::{decode, hex};
 
 #[derive(Clone, Copy, Default, Serialize)]
@@ -207,7 +207,7 @@ impl Report {
             let mut known = pages.split(u8::is_ascii_whitespace);
             assess_page(&mut assessment, known.any(|hash| hash == file.page_hash.as_bytes()));
         }
-        let Findings { records, anchor, fingerprints, completeness } = findings;
+        let Findings { mut records, anchor, fingerprints, completeness } = findings;
         let records = records.into_iter().zip(&file.receipts).map(|(it, bytes)| record(it, bytes));
         let records = records.collect::<Result<_>>()?;
         self.show(Findings { records, anchor, fingerprints, completeness });
@@ -300,6 +300,9 @@ impl Report {
             Completeness::Period(verdict) => {
                 replaces = verdict.replaces.as_ref().map(ToString::to_string);
                 self.complete = Some(Complete::of_period(&verdict));
+                if verdict.period.is_of_source() {
+                    add_changes(&mut records, &verdict.period.earlier);
+                }
             }
             Completeness::NotClaimed | Completeness::Unverified(_) => {}
         }

@@ -1,7 +1,7 @@
 // Shows checked records.
 
 import { type Child, element, escapedJson, readableTime, terms, visible } from './elements.js'
-import type { CheckedRecord, Report, Row, Verdict } from './report.js'
+import type { Change, CheckedRecord, Report, Row, Verdict } from './report.js'
 
 const MARKS: { [verdict in Verdict]?: [tag: string, mark: string] } = {
   proven: ['good', 'Proven'],
@@ -19,7 +19,8 @@ export function recordList({ verdict, records }: Report): HTMLElement {
     const number = records.length > 1 && element('span.number', `${index + 1}`)
     const key = record.key === '' ? element('i', 'Name not disclosed') : visible(record.key)
     const header = element('header', element('h3', number, key), element(`span.tag.${tag}`, mark))
-    section.append(element('article', header, facts(record), content(record)))
+    const changed = record.change !== undefined && changes(record.change)
+    section.append(element('article', header, facts(record), changed, content(record)))
   }
   return section
 }
@@ -30,12 +31,37 @@ function facts(record: CheckedRecord): HTMLElement {
   )
   return terms(
     'about',
+    ['Committed at', record.change !== undefined && readableTime(record.change.committed)],
     ['Stored at', readableTime(record.time)],
     ['Written by', record.actor !== null && visible(record.actor)],
     ['Revision', record.revision],
     ['Position', record.seq],
     ['Transaction', record.transaction],
     ['Witnessed by', witnesses.length > 0 && element('div', ...witnesses)],
+  )
+}
+
+function changes({ author, columns }: Change): HTMLElement {
+  if (columns === null) {
+    return element(
+      'p.note',
+      'The file lacks the previous revision, so the earlier values are unknown.',
+    )
+  }
+  if (columns.length === 0) return element('p.note', 'No column has changed.')
+  const value = (json: string | null) =>
+    json === null ? element('span.kind', 'none') : element('code.literal', visible(json))
+  const user = () => (author === null ? element('span.kind', 'not named') : visible(author))
+  const rows = columns.map(([name, before, after, isMigrated]) => {
+    const by = isMigrated ? element('span.kind', 'a migration') : user()
+    const cells = [named(name), value(before), value(after), by]
+    return element('tr', ...cells.map(cell => element('td', cell)))
+  })
+  const heads = ['Changed column', 'Before', 'After', 'By'].map(text => element('th', text))
+  return element(
+    'table.changes',
+    element('thead', element('tr', ...heads)),
+    element('tbody', ...rows),
   )
 }
 

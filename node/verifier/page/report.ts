@@ -96,6 +96,15 @@ export interface CheckedRecord {
   hasStamp: boolean
   /** Rows, JSON for a large document, or null if the receipt has no document. */
   content: Row[] | string | null
+  /** Only in the period of a followed table. */
+  change?: Change
+}
+
+export interface Change {
+  committed: string
+  author: string | null
+  /** The values are JSON. The list is null if the previous revision is erased. */
+  columns: [name: string, before: string | null, after: string | null, isMigrated: boolean][] | null
 }
 
 /** A value with the names of fields and the numbers of items that lead to it. */
