@@ -261,7 +261,7 @@ fn advice(error: &Error, cli: &Cli) -> Option<String> {
         }
         Code::Corrupt | Code::IntegrityViolation if matches!(cli.command, Command::Verify(_)) => {
             format!(
-                "{program} repair rebuilds damaged tables, indexes and columns; restore anything else from a copy that you trust"
+                "{program} repair rebuilds damaged tables, indexes and columns, and corrects single wrong bytes in records; if it reports lost records, restore them from a copy that you trust"
             )
         }
         Code::Corrupt | Code::IntegrityViolation if matches!(cli.command, Command::Restore(_)) => {

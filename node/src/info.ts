@@ -104,7 +104,8 @@ export interface VerifiedBackup {
 
 /** The result of a repair. */
 export interface RepairReport {
-  collections: { name: string; records: number; indexes: number; lost: Lost[] }[]
+  /** `corrected` counts the wrong bytes in the ledger that were corrected. */
+  collections: { name: string; records: number; indexes: number; corrected: number; lost: Lost[] }[]
 }
 
 /** Damaged leaves that a repair could not recover. `keys` lists their records, as far as they are known. */

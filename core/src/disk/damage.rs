@@ -1,6 +1,7 @@
 //! Damaged files that were found while a database is in use. Readers note them here, and a worker rebuilds those that
 //! can be rebuilt. Health reports list all of them.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -46,6 +47,8 @@ pub struct Damages {
     /// The files returned by [`Damages::take_new`].
     taken: Mutex<Vec<PathBuf>>,
     listener: Mutex<Option<Listener>>,
+    /// The number of corrected places in each file of a ledger.
+    corrected: Mutex<BTreeMap<PathBuf, u64>>,
 }
 
 impl fmt::Debug for Damages {
@@ -121,6 +124,21 @@ impl Damages {
     /// All damaged files, in the order in which they were found. Repaired ones are included.
     pub fn list(&self) -> Vec<Damage> {
         self.found.lock().clone()
+    }
+
+    /// Counts places of `file` whose wrong bytes were corrected.
+    pub fn note_corrected(&self, file: &Path, places: u64) {
+        *self.corrected.lock().entry(file.to_owned()).or_default() += places;
+    }
+
+    /// The number of corrected places in the files below `dir`.
+    pub fn corrected_in(&self, dir: &Path) -> u64 {
+        self.corrected
+            .lock()
+            .iter()
+            .filter(|(file, _)| file.starts_with(dir))
+            .map(|(_, places)| places)
+            .sum()
     }
 }
 

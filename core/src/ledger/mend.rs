@@ -66,6 +66,7 @@ impl Store {
             let what = "a wrong byte was corrected; check the memory and the disk of this machine";
             self.pool().damages().note(&Error::corrupt(path, *offset, what));
             self.pool().damages().repaired(|file| file == path);
+            self.pool().damages().note_corrected(path, mending.corrected.len() as u64);
             // The index of the unfinished segment may lack a block.
             self.forget_indexes(&mut self.lock());
         }

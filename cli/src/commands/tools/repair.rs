@@ -2,6 +2,7 @@
 
 use blockdb::hosting::Lost;
 use blockdb::hosting::guests::Participant;
+use blockdb::proof::assessment::counted;
 use blockdb::{Code, Error};
 use clap::Args;
 
@@ -37,6 +38,16 @@ impl Repair {
         })?;
         let mut count = 0;
         for each in &report.collections {
+            if each.corrected > 0 {
+                let bytes = counted(each.corrected, "wrong byte");
+                note(
+                    output.format(),
+                    &format!(
+                        "{}: corrected {bytes} in the ledger; check the memory and the disk of this machine",
+                        each.name
+                    ),
+                );
+            }
             for lost in &each.lost {
                 count += lost.leaves;
                 note(output.format(), &describe(&each.name, lost));

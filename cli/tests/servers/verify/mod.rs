@@ -108,6 +108,22 @@ fn a_file_about_one_collection_does_not_hide_the_damage_of_another() {
 }
 
 #[test]
+fn a_wrong_byte_gets_the_advice_of_a_repair_which_reports_its_correction() {
+    let shell = audited();
+    for (path, mut bytes) in shell.files("data/collections") {
+        if let Some(at) = memchr::memmem::find(&bytes, b"marked") {
+            bytes[at] = b'p';
+            shell.write(path.to_str().unwrap(), bytes);
+        }
+    }
+    let ran = expect(verify(&shell, "data", ""), 3, "collection \"pay\"");
+    assert!(ran.stderr.contains("corrects single wrong bytes"), "{ran:?}");
+    let ran = shell.run("blockdb repair");
+    assert!(ran.status == 0 && ran.stderr.contains("pay: corrected 1 wrong byte"), "{ran:?}");
+    expect(verify(&shell, "data", ""), 0, "no fault");
+}
+
+#[test]
 fn the_keys_of_one_log_do_not_make_the_other_logs_corrupt() {
     let shell = audited();
     shell.ok("blockdb verifier-key --collection orders > orders.key");

@@ -71,6 +71,8 @@ pub struct RepairedCollection {
     pub records: u64,
     /// Number of rebuilt indexes.
     pub indexes: u64,
+    /// Number of wrong bytes in the ledger that were corrected.
+    pub corrected: u64,
     /// Damage of the ledger that could not be corrected: at most a thousand entries.
     pub lost: Vec<Lost>,
 }
@@ -305,6 +307,7 @@ impl Opening {
             name: descriptor.name.clone(),
             records,
             indexes: indexes.len() as u64,
+            corrected: env.pool.damages().corrected_in(&collection.dir),
             lost: unreadable.into_lost(),
         };
         Ok(Written { manifest, repaired })

@@ -97,6 +97,8 @@ public struct RepairedCollection: Codable, Hashable, Sendable {
     public let records: Int64
     public let indexes: Int64
     public let lost: [Lost]
+    /// The number of wrong bytes in the ledger that were corrected.
+    public let corrected: Int64
 }
 
 /// Damaged leaves that a repair could not recover. `keys` lists their records, as far as they are known.
