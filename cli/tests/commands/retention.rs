@@ -86,3 +86,19 @@ fn a_misspelt_field_is_reported_although_other_records_match() {
         assert!(ran.stderr.contains("no record has a field \"usr\""), "{ran:?}");
     }
 }
+
+#[test]
+fn a_hold_says_that_it_also_compares_an_event_time_as_text() {
+    let shell = Shell::new();
+    shell.ok("blockdb create pay && blockdb configure pay time_field=at 'time_format=%d.%m.%Y'");
+    shell.ok(
+        r#"blockdb insert pay '{"at":"25.01.2026"}' && blockdb insert pay '{"at":"05.03.2026"}'"#,
+    );
+    for (since, records) in
+        [(r#""2026-03-01""#, 2), (r#"{"$timestamp":"2026-03-01T00:00:00Z"}"#, 1)]
+    {
+        let ran = shell.run(&format!(r#"blockdb --output json hold set pay case-{records} --filter '{{"at":{{"$gte":{since}}}}}'"#));
+        assert!(ran.stdout.contains(&format!(r#""records":{records}"#)), "{ran:?}");
+        assert_eq!(ran.stderr.contains("also as text"), records == 2, "{ran:?}");
+    }
+}

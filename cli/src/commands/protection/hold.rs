@@ -1,6 +1,6 @@
 //! `hold`: legal holds, and the records that expire soon.
 
-use blockdb::{Document, HoldInfo, Tally};
+use blockdb::{Document, HoldInfo, Object, Tally, Value};
 use blockdb_transfer::similar;
 use clap::{Args, Subcommand};
 use serde_json::json;
@@ -12,6 +12,8 @@ use crate::output::{Output, note, note_left_out};
 
 const HEADINGS: [&str; 5] = ["name", "set at", "keys", "filter", "records"];
 const PROTECTS_MORE: &str = "The hold also protects the records that it cannot compare";
+const COMPARES_TEXT: &str = "as a time and also as text, so it can protect more records than a query finds. To compare only times, \
+                             write {\"$timestamp\": \"2026-03-01T00:00:00Z\"}";
 const PROTECTS_NOTHING: &str =
     "the hold protects 0 records now; check its keys, and the names and types in its filter";
 const FILTER_STAYS: &str = "the filter stays in _system and in the log of the collection for ever, also after the \
@@ -101,6 +103,16 @@ impl Hold {
                         let unknown = similar::unknown_fields_in(&collection, &named, true)?;
                         note_left_out(&left_out, &unknown, output.format());
                     }
+                    let settings = db.collection(name).describe()?.settings;
+                    if let Some(field) =
+                        settings.time_field.filter(|_| settings.time_format.is_some())
+                        && filter.as_ref().is_some_and(|it| has_text_range(&it.to_object(), &field))
+                    {
+                        note(
+                            output.format(),
+                            &format!("the hold compares {field:?} {COMPARES_TEXT}"),
+                        );
+                    }
                     Ok(records)
                 })?;
                 match records {
@@ -130,6 +142,20 @@ impl Hold {
             }
         }
     }
+}
+
+/// Whether a filter limits `field` by a text.
+fn has_text_range(filter: &Object, field: &str) -> bool {
+    filter.iter().any(|(name, condition)| match condition {
+        Value::Object(limits) if name == field => ["$gt", "$gte", "$lt", "$lte"]
+            .iter()
+            .any(|it| limits.get(it).and_then(Value::as_str).is_some()),
+        Value::Object(inner) => has_text_range(inner, field),
+        Value::Array(parts) => {
+            parts.iter().filter_map(Value::as_object).any(|it| has_text_range(it, field))
+        }
+        _ => false,
+    })
 }
 
 /// The advice if the number of records under a new hold is not shown.
