@@ -7,64 +7,20 @@
 )]
 
 use std::fs::OpenOptions;
-use std::io::{ErrorKind, Read, Seek, SeekFrom, Write};
+use std::io::{Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
 use blockdb::hosting::system::{Readers, RealVfs, Replacement};
 use blockdb::{Error, Result};
-use blockdb_transfer::files::{check_output, create, open};
+use blockdb_transfer::files::{check_output, open, write_with};
 
 /// Maximum length read from a text file. Tokens, certificates and keys have only a few kilobytes.
 const TEXT_BYTES_MAX: u64 = 1 << 20;
 
-/// Writes a file. An existing file keeps its content if this fails. Links, pipes and devices are written in place, and so is a
-/// file in a read-only folder.
+/// Writes a file with [`write_with`], so an existing one keeps its content if this fails.
 pub fn write(path: &Path, bytes: &[u8]) -> Result<()> {
-    check_output(path)?;
-    let written = match path.symlink_metadata() {
-        Ok(earlier) if earlier.is_file() => match overwrite(path, bytes) {
-            // A file that is mounted into a container is busy.
-            Err(error)
-                if matches!(
-                    error.kind(),
-                    ErrorKind::PermissionDenied
-                        | ErrorKind::ReadOnlyFilesystem
-                        | ErrorKind::ResourceBusy
-                ) =>
-            {
-                create(path)?.write_all(bytes)
-            }
-            written => written,
-        },
-        _ => create(path)?.write_all(bytes),
-    };
-    written.map_err(|error| Error::storage("write", path, error))
-}
-
-/// Replaces a writable file by a new one with the same owner and permissions.
-fn overwrite(path: &Path, bytes: &[u8]) -> std::io::Result<()> {
-    let earlier = OpenOptions::new().write(true).open(path)?.metadata()?;
-    let mut new = tempfile::NamedTempFile::new_in(path.parent().unwrap_or(path))?;
-    #[cfg(unix)]
-    {
-        use std::os::unix::fs::{MetadataExt, fchown};
-        fchown(&new, Some(earlier.uid()), Some(earlier.gid()))?;
-    }
-    let file = new.as_file_mut();
-    file.set_permissions(earlier.permissions())?;
-    file.write_all(bytes)?;
-    file.sync_data()?;
-    new.persist(path)?;
-    Ok(())
-}
-
-/// Lets `write` fill a file, which is overwritten if it exists. After an error, the file is removed.
-pub fn write_with<T>(path: &Path, write: impl FnOnce(&mut dyn Write) -> Result<T>) -> Result<T> {
-    let written = write(&mut create(path)?);
-    let is_plain = || path.symlink_metadata().is_ok_and(|it| it.is_file());
-    written.map_err(|error| match is_plain().then(|| std::fs::remove_file(path)) {
-        Some(Err(stays)) => error.note(format!("the incomplete file stays: {stays}")),
-        _ => error,
+    write_with(path, |file| {
+        file.write_all(bytes).map_err(|error| Error::storage("write", path, error))
     })
 }
 

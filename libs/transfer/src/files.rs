@@ -6,6 +6,7 @@
 )]
 
 mod destination;
+mod replacing;
 
 use std::fs::{File, OpenOptions};
 use std::io::ErrorKind;
@@ -17,6 +18,7 @@ use serde::{Deserialize, Serialize};
 
 pub use destination::check_output;
 pub(crate) use destination::is_database;
+pub use replacing::write_with;
 
 /// Interval at which a locked file is tried again.
 const LOCK_POLL: Duration = Duration::from_millis(20);

@@ -10,11 +10,11 @@ use blockdb::proof::answer::followed;
 use blockdb::proof::period::times_of;
 use blockdb::{Code, Db, Document, Error, LogBound, Timestamp};
 use blockdb_evidence::{PeriodWriter, Selection, collect_for};
-use blockdb_transfer::files::check_output;
+use blockdb_transfer::files::{check_output, write_with};
 use blockdb_transfer::similar;
 use clap::Args;
 
-use crate::args::{Cli, Moment};
+use crate::args::{Cli, Moment, quoted};
 use crate::commands::proofs::prove::{delivered, recipient};
 use crate::commands::records::find::parse_filter;
 use crate::commands::records::source::Source;
@@ -161,7 +161,7 @@ impl Evidence {
         let write = |db: &Db| {
             let writer = PeriodWriter::begin(db, &self.name, &filter, recipient(db, keys))?;
             match path {
-                Some(path) => files::write_with(path, |file| writer.write(file, path, &progress)),
+                Some(path) => write_with(path, |file| writer.write(file, path, &progress)),
                 None => writer.write(output.writer(), Path::new("standard output"), &progress),
             }
         };
@@ -281,6 +281,17 @@ impl Evidence {
         if let Some(why) = made.as_ref().ok().and_then(|made| made.unanswered.as_ref()) {
             let lack = "the file does not prove that no other record matches";
             note(cli.output, &format!("{lack}: {}", why.detail));
+            if let Some(read) = self.period.field().map(|field| format!("$time({field})"))
+                && collection.indexes()?.iter().any(|it| it.provable && it.fields.contains(&read))
+            {
+                note(
+                    cli.output,
+                    &format!(
+                        "a provable index has {read}, so give --time {} here and to check",
+                        quoted(&read)
+                    ),
+                );
+            }
         }
         made
     }
