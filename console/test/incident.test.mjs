@@ -60,6 +60,21 @@ test('the first screen saves evidence, which the printed key proves', async () =
   assert.match(blockdb('check', file, '--verifier-key', key), /^verdict\tproven/m)
 })
 
+test('a period that does not fit into a page is saved as a period file', async () => {
+  const data = join(temporaryFolder(), 'data')
+  const lines = join(temporaryFolder(), 'events.jsonl')
+  writeFileSync(lines, '{"n":1}\n'.repeat(5001))
+  blockdb('--db', data, 'import', 'events', lines)
+  const key = blockdb('--db', data, 'verifier-key').split('\n')[0]
+  const { url } = await serve(data)
+  const own = await open(`${url}/console#investigate?collection=events&from=2020-01-01`)
+  await counts(own, '5,001 records')
+  const file = await download(own, button(own, 'Save evidence'))
+  await own.getByText('blockdb check events.period').waitFor()
+  const verdict = blockdb('check', file, '--since', '2020-01-01', '--verifier-key', key)
+  assert.match(verdict, /all 5001 records are genuine/)
+})
+
 test('the incident is found by clicking, and its evidence checks itself offline', async () => {
   const file = await findIncident(page)
   assert.ok(!page.url().includes('ticket'))

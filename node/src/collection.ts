@@ -62,6 +62,7 @@ import {
   verifyArguments,
   type VerifyOptions,
 } from './options.js'
+import { periodArguments, type PeriodOptions, type PeriodReport, readPeriod } from './periods.js'
 import { type Named, performing, readAnswer } from './perform.js'
 import {
   type AggregateOptions,
@@ -787,6 +788,11 @@ export class Collection<D extends object = Document, M extends Mode = 'async', I
       options,
     }
     return this.#line.ask(request, readVerification)
+  }
+
+  /** Writes every revision and erasure of a period to a file, with the proof that none is missing. `checkPeriod` checks it. */
+  provePeriod(path: string, options: PeriodOptions & Waiting = {}): Answer<M, PeriodReport> {
+    return this.#ask('prove_period', readPeriod, () => periodArguments(path, options), options)
   }
 
   /** Exports the log to a folder on this machine, in the layout of C2SP tlog-tiles. */

@@ -14,6 +14,7 @@ import {
   restoreOn,
   verifyBackupOn,
 } from './module.js'
+import { checkPeriodOn, type CheckPeriodOptions, type PeriodReport } from './periods.js'
 
 export * from './public.js'
 export { Feed, Results } from './calls.js'
@@ -66,6 +67,17 @@ export function restore(
  */
 export function verifyBackup(backup: string, options: Waiting = {}): Promise<VerifiedBackup> {
   return verifyBackupOn(line, backup, options)
+}
+
+/**
+ * Checks a file of `provePeriod` offline. It can have any size. A file of another period or collection, or one that ends too
+ * early, gives `unverified`, and a changed one `integrity_violation`.
+ */
+export function checkPeriod(
+  path: string,
+  options: CheckPeriodOptions & Waiting = {},
+): Promise<PeriodReport> {
+  return checkPeriodOn(line, path, options)
 }
 
 /** Rebuilds tables, indexes and tiles from the ledger, which is not changed. The database must be closed. */

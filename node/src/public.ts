@@ -16,6 +16,7 @@ export type * from './options.js'
 export type * from './database.js'
 export { Database } from './database.js'
 export type * from './info.js'
+export type { CheckPeriodOptions, PeriodOptions, PeriodReport } from './periods.js'
 export type { Waiting } from './line.js'
 export {
   check,

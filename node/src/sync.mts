@@ -5,6 +5,7 @@ export {
   BlockDBError,
   check,
   checkAnswer,
+  checkPeriod,
   Collection,
   Database,
   Feed,

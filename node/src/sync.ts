@@ -13,6 +13,7 @@ import {
   restoreOn,
   verifyBackupOn,
 } from './module.js'
+import { checkPeriodOn, type CheckPeriodOptions, type PeriodReport } from './periods.js'
 import type { Document } from './records.js'
 import { Transaction as AnyTransaction } from './transaction.js'
 
@@ -56,6 +57,14 @@ export function restore(
  */
 export function verifyBackup(backup: string): VerifiedBackup {
   return verifyBackupOn(line, backup, {})
+}
+
+/**
+ * Checks a file of `provePeriod` offline. It can have any size. A file of another period or collection, or one that ends too
+ * early, gives `unverified`, and a changed one `integrity_violation`.
+ */
+export function checkPeriod(path: string, options: CheckPeriodOptions = {}): PeriodReport {
+  return checkPeriodOn(line, path, options)
 }
 
 /** Rebuilds tables, indexes and tiles from the ledger, which is not changed. The database must be closed. */

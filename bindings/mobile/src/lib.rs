@@ -23,6 +23,7 @@ mod database;
 mod diff;
 mod error;
 mod page;
+mod period;
 mod receipt;
 mod record;
 mod transaction;

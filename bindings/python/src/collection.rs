@@ -18,6 +18,7 @@ use crate::database::Home;
 use crate::error::{OrRaise, raise, told};
 use crate::feed::Feed;
 use crate::fork::Owned;
+use crate::periods::{self, Text};
 use crate::record::Model;
 use crate::scan::{Answer, least};
 use crate::value;
@@ -484,6 +485,21 @@ impl Collection {
         self.call(py, None, move |collection| {
             let keys: Vec<&str> = keys.0.iter().map(String::as_str).collect();
             told(&collection.erase(&keys, &options)?)
+        })
+    }
+
+    fn prove_period(
+        &self,
+        py: Python<'_>,
+        path: Arg<PathBuf>,
+        since: Text,
+        until: Text,
+        time_zone: Text,
+        verifier_key: Text,
+    ) -> Given {
+        let options = periods::options(since, until, time_zone, verifier_key);
+        self.call(py, None, move |events| {
+            told(&blockdb_evidence::prove_period(events, &path.0, &options)?)
         })
     }
 

@@ -29,6 +29,7 @@ mod feed;
 mod fork;
 mod logs;
 mod origin;
+mod periods;
 mod port;
 mod proof;
 mod record;
@@ -75,6 +76,8 @@ mod native {
     use crate::fork::forked;
     #[pymodule_export]
     use crate::logs::Outbox;
+    #[pymodule_export]
+    use crate::periods::check_period;
     #[pymodule_export]
     use crate::port::Call;
     #[pymodule_export]

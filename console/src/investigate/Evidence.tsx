@@ -1,6 +1,7 @@
 // Saves an evidence file, and says what it proves.
 
 import type { JSX } from 'preact'
+import { Problem } from '../api/client'
 import { useSession } from '../api/session'
 import { Checker } from '../ui/Checker'
 import { counted, formatCount } from '../ui/format'
@@ -20,19 +21,59 @@ interface Proof {
   isStale: boolean
 }
 
+export interface Saved {
+  name: string
+  /** What a page proves. */
+  proof?: Proof
+  /** The command that checks a period file. */
+  command?: string
+}
+
+/** Whether a search asks for all that was stored in a period, and for nothing else. */
+function isPeriod({ filter, as_of }: Answer['selection']): boolean {
+  const range = filter.$time
+  if (as_of || Object.keys(filter).length !== 1 || typeof range !== 'object' || !range) return false
+  const isLimit = ([operator, time]: [string, unknown]) =>
+    /^\$[gl]te?$/.test(operator) &&
+    typeof time === 'object' &&
+    time !== null &&
+    '$timestamp' in time
+  return Object.entries(range).every(isLimit)
+}
+
+/** Saves a page, or a period file for a period that does not fit into a page. */
 export async function saveEvidence(
+  source: Source,
+  answer: Answer,
+  readersFile: File | undefined,
+  signal: AbortSignal,
+): Promise<Saved> {
+  try {
+    return await savePage(source, answer, readersFile, signal)
+  } catch (error) {
+    const isTooLarge = error instanceof Problem && error.code === 'too_large'
+    if (!isTooLarge || !isPeriod(answer.selection)) throw error
+  }
+  const body = { filter: answer.selection.filter, verifier_key: await readersFile?.text() }
+  const name = `${source.name}.period`
+  save(name, (await source.client.file(source.path('period'), { body, signal })).data)
+  return { name, command: `blockdb check ${name} --since FIRST_DAY --until LAST_DAY` }
+}
+
+async function savePage(
   source: Source,
   answer: Answer,
   readersFile: File | undefined,
   signal: AbortSignal,
 ) {
   const { count: matches } = await source.count(answer.selection, signal)
-  const isCut = matches > RECORDS_MAX
+  const isWhole = isPeriod(answer.selection)
+  const isCut = matches > RECORDS_MAX && !isWhole
   // A position would limit the proof to an earlier state. It is only needed if the screen shows one.
   const { as_of_seq, ...present } = answer.selection
   const [now, shown] = [await source.describe(signal), answer.collection]
   const isCurrent = now.records === shown.records && now.last_changed_at === shown.last_changed_at
-  const selection = isCurrent ? present : answer.selection
+  const selection = isCurrent || isWhole ? present : answer.selection
   const body = {
     ...selection,
     sort: answer.sort,
@@ -43,7 +84,7 @@ export async function saveEvidence(
   const name = `${source.name}-evidence.html`
   save(name, data)
   const lack = isCut
-    ? `It has only the first ${formatCount(RECORDS_MAX)} of ${formatCount(matches)}. Narrow the search to get all matches. The command “blockdb evidence” proves a period of any size.`
+    ? `It has only the first ${formatCount(RECORDS_MAX)} of ${formatCount(matches)}. Narrow the search to get all matches. A range of the time of storing, without other conditions, is proven at any size.`
     : decodeURIComponent(headers.get('blockdb-incomplete') ?? '')
   const records = headers.get('blockdb-records')
   if (records === null)
@@ -75,6 +116,19 @@ export function ReadersFile({
         )}{' '}
         <input type="file" onChange={event => choose(event.currentTarget.files?.[0])} />
       </label>
+    </p>
+  )
+}
+
+export function PeriodMeaning({ command }: { command: string }): JSX.Element {
+  return (
+    <p>
+      It has every revision and erasure of the period up to now, and the proof that none is missing.
+      It is too large for a browser, so its reader runs{' '}
+      <code>
+        <Text text={command} />
+      </code>
+      .
     </p>
   )
 }

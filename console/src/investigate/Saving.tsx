@@ -9,7 +9,7 @@ import { Failure, Notice } from '../ui/parts'
 import { save } from '../ui/save'
 import { Text } from '../ui/Text'
 import { useLoad } from '../ui/useLoad'
-import { Meaning, ReadersFile, saveEvidence } from './Evidence'
+import { Meaning, PeriodMeaning, ReadersFile, type Saved, saveEvidence } from './Evidence'
 import type { Inquiry } from './useAnswer'
 
 type Format = 'csv' | 'jsonl' | 'evidence'
@@ -35,7 +35,7 @@ export function useSaving(
   const saved = useLoad(
     answer &&
       format &&
-      (async signal => {
+      (async (signal): Promise<Saved> => {
         if (format === 'evidence') return saveEvidence(source, answer, wish?.readersFile, signal)
         const name = `${source.name}.${format}`
         // An export is always in the order of storing.
@@ -52,7 +52,7 @@ export function useSaving(
           signal,
         }
         save(name, await source.client.blob(source.path('export'), call))
-        return { name, proof: undefined }
+        return { name }
       }),
     [wish],
     { work },
@@ -117,7 +117,8 @@ export function useSaving(
             .
           </p>
           {saved.value.proof && <Meaning proof={saved.value.proof} />}
-          {saved.value.proof && (
+          {saved.value.command && <PeriodMeaning command={saved.value.command} />}
+          {format === 'evidence' && (
             <ReadersFile
               file={wish?.readersFile}
               choose={readersFile => setWish({ format, subject, readersFile })}

@@ -54,7 +54,10 @@ use blockdb::{error, proof};
 pub use answering::Unanswered;
 pub use checking::{CheckedEvidence, Expectation, assess, check, expectation};
 pub use collecting::{Evidence, RECEIPTS_BYTES_MAX, Selection, collect, collect_for};
-pub use period::{CheckedPeriod, PeriodReader, PeriodWriter};
+pub use period::{
+    CheckPeriodOptions, CheckedPeriod, PeriodOptions, PeriodReader, PeriodReport, PeriodWriter,
+    check_period, prove_period,
+};
 
 pub use pages::checker_page;
 pub use reader::completeness::{Completeness, earlier_position};

@@ -11,7 +11,7 @@ use blockdb::{Code, Collection, Error, LogBound, Object, Place, Result, Timestam
 use jiff::civil::{Date, DateTime};
 use jiff::tz::{TimeZone, TimeZoneDatabase};
 
-use crate::advice::{AFTER, Opt, SINCE, UNTIL};
+use crate::advice::{AFTER, Caller, Opt, SINCE, UNTIL};
 
 const FORMS: &str = "use today, yesterday, a time ago such as 30s, 15m, 2h, 7d or 4w, a day such as \
                      2026-03-03, or a time such as 2026-03-03T12:00:00Z";
@@ -104,6 +104,23 @@ impl Period {
     /// Days begin in `time_zone`, by default in UTC.
     pub fn new(since: Option<When>, until: Option<When>, time_zone: Option<String>) -> Self {
         Period { since, until, time_zone, field: None, now_us: OnceLock::new() }
+    }
+
+    /// The period of a program's or a request's texts, which [`When::parse`] reads. Errors name no flags of the command.
+    pub fn parse(
+        since: Option<&str>,
+        until: Option<&str>,
+        time_zone: Option<&str>,
+    ) -> Result<Period> {
+        let read = |text: Option<&str>| text.map(When::parse).transpose();
+        let period = Period::new(read(since)?, read(until)?, time_zone.map(str::to_owned));
+        Caller::Rust.within(|| period.times())?;
+        Ok(period)
+    }
+
+    /// The period of the times in `field`, for a caller without the collection.
+    pub fn of_field(self, field: Option<&str>) -> Period {
+        Period { field: field.filter(|field| *field != COMMIT_TIME).map(str::to_owned), ..self }
     }
 
     /// The period of the times in `field`, or without one, of the event time of the collection if it has one. Days then

@@ -61,6 +61,7 @@ from blockdb.indexes import Index
 from blockdb.left_out import QueryWarning
 from blockdb.opening import RecoveryWarning, connect, open, repair, restore, verify_backup
 from blockdb.parquet import read_parquet
+from blockdb.periods import check_period
 from blockdb.receipts import ProofWarning, check, check_answer, unpack
 from blockdb.records import Find, Records, Watch
 from blockdb.settings import Settings
@@ -121,6 +122,7 @@ __all__ = [
     "Watch",
     "check",
     "check_answer",
+    "check_period",
     "connect",
     "open",
     "read_excel",

@@ -42,6 +42,7 @@ __all__ = [
     "await_threads",
     "check",
     "check_answer",
+    "check_period",
     "check_output",
     "codes",
     "connect",
@@ -103,6 +104,16 @@ def restore(
     blocks: list[tuple[str, int]],
     at: datetime | str | None,
     erasures: str | None,
+    awaited: bool,
+) -> str: ...
+def check_period(
+    path: _Path,
+    since: str | None,
+    until: str | None,
+    time_zone: str | None,
+    verifier_key: str | None,
+    collection: str | None,
+    export: str | None,
     awaited: bool,
 ) -> str: ...
 def verify_backup(backup: _Path, awaited: bool) -> str: ...
@@ -409,6 +420,14 @@ class Collection:
         revision: int | None,
         all_revisions: bool,
         background: bool,
+    ) -> str: ...
+    def prove_period(
+        self,
+        path: _Path,
+        since: str | None,
+        until: str | None,
+        time_zone: str | None,
+        verifier_key: str | None,
     ) -> str: ...
     def export_tlog(self, path: _Path) -> str: ...
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import warnings
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from datetime import datetime
+from datetime import date, datetime
 from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar, overload
 
 from blockdb import _native, results
@@ -22,6 +22,7 @@ from blockdb.models import reader
 from blockdb.models.conversion import as_text
 from blockdb.models.naming import stored_path, warn_of_aliases
 from blockdb.models.writing import refuse_part
+from blockdb.periods import _period, _reported
 from blockdb.receipts import ProofWarning, _verified
 from blockdb.records import Find, Records, Watch, moment, names, order
 from blockdb.results.changes import change_of
@@ -750,6 +751,24 @@ class Collection(Generic[D]):
         They will be older than the setting `retain_max_days`.
         """
         return results.read(results.DueRecords, self._perform("due", days=whole("days", days)))
+
+    def prove_period(
+        self,
+        path: str | os.PathLike[str],
+        *,
+        since: date | str | None = None,
+        until: date | str | None = None,
+        time_zone: str | None = None,
+        verifier_key: str | os.PathLike[str] | None = None,
+    ) -> results.PeriodReport:
+        """Writes every revision and erasure of a period to a file, for `blockdb.check_period`.
+
+        `since` and `until` are days or times, and both are included. Days begin in `time_zone`, by
+        default in UTC. With the reader's file as `verifier_key`, the proof satisfies the witnesses
+        and checkpoints in it.
+        """
+        told = self._native.prove_period(path, *_period(since, until, time_zone, verifier_key))
+        return then(told, lambda report: _reported(report, stacklevel=5))
 
     def export_tlog(self, path: str | os.PathLike[str]) -> results.TlogExport:
         """Exports the log to a folder as C2SP tlog-tiles, for third-party tools."""

@@ -63,7 +63,7 @@ collection.scan_verified      + + + - - -
 collection.prove_find         + + + - - -
 collection.find_verified      + + + - - -
 collection.count_verified     + + + - - -
-collection.make_provable      - - - + - -
+collection.make_provable      - + - + - -
 collection.verify_against     + + + - - -
 collection.describe           + + + + + +
 collection.stats              + + + + + +

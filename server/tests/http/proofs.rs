@@ -65,6 +65,36 @@ fn evidence_is_an_attachment_with_the_whole_records_that_find_returns() {
 }
 
 #[test]
+#[cfg(feature = "console")]
+fn a_period_file_is_streamed_for_the_file_of_its_reader() {
+    let (server, events) = Served::with_events();
+    let reader = server.get("/v1/auditor-file");
+    events.insert_many(vec![doc! {}; 5001]).unwrap();
+    let path = "/v1/collections/events/period";
+    let body =
+        json!({ "since": "2020-01-01", "until": "now", "verifier_key": reader.text() }).to_string();
+    let file = server.post(path, &body);
+    assert!(file.header("content-disposition").unwrap().contains("events.period"));
+    let keys = VerifierKeys::parse(reader.text()).unwrap();
+    let opened = blockdb_evidence::PeriodReader::open(&file.body[..], &keys).unwrap();
+    let checked = opened.assess(&blockdb::proof::Reader::new(&keys), Default::default()).unwrap();
+    assert!(checked.assessment.is_green(), "{:?}", checked.assessment);
+    assert_eq!(checked.verdict.period.count, 5001);
+
+    for wrong in [
+        "{}",
+        r#"{"since": "March"}"#,
+        r#"{"since": "1d", "filter": {"n": 1}}"#,
+        r#"{"since": "1d", "limit": 1}"#,
+    ] {
+        assert_eq!(server.post(path, wrong).problem(400).0, "invalid_argument");
+    }
+    assert_eq!(server.post("/v1/collections/missing/period", &body).status, 404);
+    let page = server.post("/v1/collections/events/evidence", r#"{"until": "2020-01-01"}"#);
+    assert_eq!(page.header("blockdb-records"), Some("0"));
+}
+
+#[test]
 fn blocks_and_consistency_proofs_are_returned() {
     let (server, events) = Served::with_events();
     events.insert(doc! {}).unwrap();

@@ -10,7 +10,7 @@ use blockdb::{
 use crate::answer::{Answer, Items};
 use crate::operations::cursor::{Cursor, Feed, page_or_cursor};
 use crate::operations::import::Import;
-use crate::operations::{Resource, unknown};
+use crate::operations::{Resource, periods, unknown};
 use crate::request::Request;
 
 pub fn carry_out(events: &Collection, operation: &str, mut ask: Request<'_>) -> Result<Answer> {
@@ -161,6 +161,7 @@ pub fn carry_out(events: &Collection, operation: &str, mut ask: Request<'_>) -> 
             let options = EraseOptions { revisions, reason, in_background: ask.flag()? };
             Items::new().info(&events.erase(&keys, &options)?).into()
         }
+        "prove_period" => periods::prove(events, ask)?,
         "export_tlog" => {
             Items::new().info(&events.export_tlog(ask.output_path()?, &|_, _| {})?).into()
         }

@@ -9,6 +9,7 @@ mod database;
 mod import;
 mod logs;
 mod module;
+mod periods;
 mod transaction;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};

@@ -11,7 +11,7 @@ use blockdb::{
 use blockdb_audit::timestamp::{self, Authority};
 
 use crate::answer::{Answer, Items};
-use crate::operations::{Resource, answers, logs, unknown};
+use crate::operations::{Resource, answers, logs, periods, unknown};
 use crate::request::Request;
 
 pub fn carry_out(operation: &str, ask: Request<'_>) -> Result<Answer> {
@@ -21,6 +21,7 @@ pub fn carry_out(operation: &str, ask: Request<'_>) -> Result<Answer> {
         "outbox" => logs::start(ask),
         "check" => check(ask),
         "check_answer" => answers::check(ask),
+        "check_period" => periods::check(ask),
         "unpack" => {
             let mut ask = ask;
             let files = unpack(ask.bytes()?)?;

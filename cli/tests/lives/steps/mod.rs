@@ -33,6 +33,7 @@ features!(
     moments,
     settings,
     imports,
+    periods,
 );
 
 /// The number of features in [`Plan::Pinned`](crate::life::Plan::Pinned). New ones come after these.

@@ -65,6 +65,12 @@ impl Collection {
         Collection { engine, trust, name: name.to_owned() }
     }
 
+    /// A handle of its database.
+    #[doc(hidden)]
+    pub fn db(&self) -> crate::api::Db {
+        crate::api::Db { engine: self.engine.clone(), trust: self.trust.clone() }
+    }
+
     pub(crate) fn perform<O: Operation>(&self, operation: &O) -> Result<O::Answer> {
         operation::perform(&*self.engine, operation, &Control::default())
     }

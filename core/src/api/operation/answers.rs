@@ -158,6 +158,9 @@ pub struct ProvePeriod {
     /// The cursor of the piece before.
     #[serde(default)]
     pub cursor: Option<PeriodCursor>,
+    /// A piece of the period's range ends before this leaf at the latest, so that several can be requested at once.
+    #[serde(default)]
+    pub stop_seq: Option<u64>,
 }
 
 /// A piece of a period file.
@@ -201,7 +204,8 @@ impl Operation for ProvePeriod {
             let (head, cursor) = prover.begin_period(&self.collection, &self.filter, self.last)?;
             return Ok(PeriodPiece { bytes: Base64(period::encode(&head)), cursor });
         };
-        let frames = prover.continue_period(&self.collection, &self.filter, &mut cursor)?;
+        let frames =
+            prover.continue_period(&self.collection, &self.filter, &mut cursor, self.stop_seq)?;
         Ok(PeriodPiece { bytes: Base64(frames), cursor })
     }
 }
@@ -224,7 +228,7 @@ impl Operation for MakeProvable {
 
     const FACTS: Facts =
         on_collection("make_provable", "Gives an index a map, so that its results can be proven.")
-            .needs(Permission::Configure)
+            .needs_either(Permission::Create, Permission::Configure)
             .writes_once()
             .http("PUT /collections/{collection}/indexes/{index}/provable")
             .fails(&[Code::NotFound, Code::PreconditionFailed])

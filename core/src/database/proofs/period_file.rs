@@ -76,6 +76,7 @@ impl Prover<'_> {
         name: &str,
         filter: &Document,
         cursor: &mut PeriodCursor,
+        stop_seq: Option<u64>,
     ) -> Result<Vec<u8>> {
         self.scope.check_open()?;
         let times = times_of(filter)?;
@@ -96,7 +97,8 @@ impl Prover<'_> {
         };
         let mut frames = Vec::new();
         if cursor.next_seq < cursor.end_seq {
-            let run = read_run(&view, cursor.next_seq, cursor.end_seq)?;
+            let stop_seq = stop_seq.unwrap_or(u64::MAX).clamp(cursor.next_seq + 1, cursor.end_seq);
+            let run = read_run(&view, cursor.next_seq, stop_seq)?;
             refuse_later_erasure(&view, &run, &times, cursor.size)?;
             append(&view, &run, cursor.size, &is_opened, &mut frames)?;
             cursor.next_seq += run.len() as u64;

@@ -1,15 +1,26 @@
 //! Checks a period file offline, and reads its records.
 
 use std::io::{ErrorKind, Read};
+use std::ops::Range;
 use std::path::Path;
 
+use blockdb::hosting::system::{Host, Workers};
 use blockdb::proof::assessment::Shown;
 use blockdb::proof::period::PeriodVerdict;
-use blockdb::proof::period::stream::{FRAME_BYTES_MAX, STREAM_MARK, StreamCheck, is_stream};
-use blockdb::proof::{Assessment, LeafRef, LogName, Reader, Standing, VerifierKeys};
+use blockdb::proof::period::stream::{
+    EachRecord, FRAME_BYTES_MAX, STREAM_MARK, StreamCheck, is_stream,
+};
+use blockdb::proof::{Assessment, LogName, Reader, Standing, VerifierKeys};
 use blockdb::{AnswerOptions, Code, Document, Error, Record, Result};
 
 use crate::reader::proofs::fingerprints_of_signers;
+
+/// The bytes that are read for each thread before they are checked.
+const WORKER_BYTES: usize = 6 << 20;
+/// The same limit for the number of frames, which can be tiny.
+const WORKER_FRAMES: usize = 8;
+/// One thread reads the file, and cannot keep more of them busy.
+pub(super) const WORKERS_MAX: usize = 8;
 
 /// A period file whose data is valid.
 #[derive(Clone, Debug)]
@@ -24,12 +35,14 @@ pub struct CheckedPeriod {
     pub assessment: Assessment,
 }
 
-/// A period file whose head is valid. It keeps one frame in memory.
+/// A period file whose head is valid. It keeps a few frames in memory for each thread.
 #[derive(Debug)]
 pub struct PeriodReader<R> {
     source: R,
     check: StreamCheck,
-    frame: Vec<u8>,
+    workers: Workers,
+    /// The contents of the frames that are checked together.
+    buffer: Vec<u8>,
 }
 
 impl<R: Read> PeriodReader<R> {
@@ -47,8 +60,9 @@ impl<R: Read> PeriodReader<R> {
             ));
         }
         let mut frame = Vec::new();
-        read_frame(&mut source, &mut frame)?;
-        Ok(PeriodReader { check: StreamCheck::new(&frame, keys)?, source, frame })
+        read_frame(&mut source, &mut frame, 0)?;
+        let workers = Workers::of(&Host::real()).at_most(WORKERS_MAX);
+        Ok(PeriodReader { check: StreamCheck::new(&frame, keys)?, source, workers, buffer: frame })
     }
 
     /// Checks the whole file. It only fails for invalid data, and for another query than the `asked` one. The assessment says whether
@@ -59,7 +73,7 @@ impl<R: Read> PeriodReader<R> {
         asked: AnswerOptions<'_>,
     ) -> Result<CheckedPeriod> {
         let mut has_expected = false;
-        while self.next_run(&mut |leaf, _| {
+        while self.next_runs(&mut |leaf, _| {
             has_expected |= asked.expect.is_some_and(|receipt| receipt.leaf.as_ref() == *leaf);
             Ok(())
         })? {}
@@ -108,7 +122,7 @@ impl<R: Read> PeriodReader<R> {
             let Some(mut file) = unread.take() else { return Ok(None) };
             let name = LogName::of(&checked.checkpoint.origin).collection();
             let mut records = Vec::new();
-            let has_more = file.next_run(&mut |leaf, body| {
+            let has_more = file.next_runs(&mut |leaf, body| {
                 let (key, document) = leaf.key_and_document(body)?;
                 let document = Document::from_canonical(document.to_vec().into())?;
                 records.push(Ok(Record::of_proven(
@@ -130,15 +144,29 @@ impl<R: Read> PeriodReader<R> {
             .flatten()
     }
 
-    /// Checks the next frame. Returns false at the end of the file.
-    fn next_run(
-        &mut self,
-        each: &mut dyn FnMut(&LeafRef<'_>, &[u8]) -> Result<()>,
-    ) -> Result<bool> {
-        read_frame(&mut self.source, &mut self.frame)?;
-        if !self.frame.is_empty() {
-            let checked = self.check.run(&self.frame, each);
-            return checked.map(|()| true).map_err(|error| error.within(CHANGED));
+    /// Checks the next frames. Returns false if they were the last ones.
+    fn next_runs(&mut self, each: EachRecord<'_>) -> Result<bool> {
+        let mut frames = Vec::new();
+        let has_more = self.read_frames(&mut frames);
+        let PeriodReader { check, workers, buffer, .. } = self;
+        let runs = workers.map(frames.len(), |at| check.verify(&buffer[frames[at].clone()]));
+        let added = runs.and_then(|runs| runs.iter().try_for_each(|run| check.add(run, each)));
+        // A change comes before a missing end, which it can have caused.
+        added.map_err(|error| error.within(CHANGED)).and(has_more)
+    }
+
+    /// Fills the buffer, and adds the place of each frame to `frames`. Returns false at the end of the file.
+    fn read_frames(&mut self, frames: &mut Vec<Range<usize>>) -> Result<bool> {
+        let workers = self.workers.count();
+        loop {
+            let start = frames.last().map_or(0, |last| last.end);
+            if frames.len() == workers * WORKER_FRAMES || start >= workers * WORKER_BYTES {
+                return Ok(true);
+            }
+            match read_frame(&mut self.source, &mut self.buffer, start)? {
+                frame if frame.is_empty() => break,
+                frame => frames.push(frame),
+            }
         }
         match self.source.read(&mut [0]).map_err(unreadable)? {
             0 => Ok(false),
@@ -149,16 +177,18 @@ impl<R: Read> PeriodReader<R> {
 
 const CHANGED: &str = "the period file was changed or damaged";
 
-/// Replaces `frame` by the content of the next one.
-pub(super) fn read_frame(source: &mut impl Read, frame: &mut Vec<u8>) -> Result<()> {
+/// Reads the content of the next frame into `buffer` from `start` on, and returns its place. The buffer only grows, so it is rarely zeroed.
+fn read_frame(source: &mut impl Read, buffer: &mut Vec<u8>, start: usize) -> Result<Range<usize>> {
     let mut length = [0; 4];
     source.read_exact(&mut length).map_err(unreadable)?;
     let length = u32::from_be_bytes(length) as usize;
     if length > FRAME_BYTES_MAX {
         return Err(changed("a part of it is too long"));
     }
-    frame.resize(length, 0);
-    source.read_exact(frame).map_err(unreadable)
+    let end = start + length;
+    buffer.resize(buffer.len().max(end), 0);
+    source.read_exact(&mut buffer[start..end]).map_err(unreadable)?;
+    Ok(start..end)
 }
 
 fn unreadable(error: std::io::Error) -> Error {

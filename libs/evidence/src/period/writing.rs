@@ -1,30 +1,33 @@
-//! Requests the pieces of a period file, checks them as its reader will, and writes them.
+//! Requests the pieces of a period file, and writes them. It checks that nothing is missing, and leaves the hashes to the reader.
 
+use std::collections::VecDeque;
 use std::io::Write;
+use std::ops::Range;
 use std::path::Path;
-use std::sync::mpsc::{Receiver, sync_channel};
 
-use blockdb::api::operation::answers::{PeriodCursor, ProvePeriod};
+use blockdb::api::operation::answers::{PeriodCursor, PeriodPiece, ProvePeriod};
 use blockdb::api::witnessed::Recipient;
-use blockdb::proof::period::stream::{END_FRAME, StreamCheck, beginning};
-use blockdb::proof::period::{self, Period};
+use blockdb::hosting::system::{Host, Workers};
+use blockdb::proof::answer::Head;
+use blockdb::proof::period;
+use blockdb::proof::period::stream::{END_FRAME, RUN_LEAVES_MAX, StreamSummary, beginning};
 use blockdb::proof::{VerifiedCheckpoint, VerifierKeys};
 use blockdb::{Code, Collection, Db, Document, Error, Result};
 
-use super::reading::read_frame;
+use super::reading::WORKERS_MAX;
 use crate::collecting::{Evidence, witnesses_of};
 use crate::reader::proofs::fingerprints_of_signers;
 
-/// The pieces that wait for their check.
-const PIECES_AHEAD: usize = 2;
+/// The size of a piece that the writer aims at. A database cuts one of twice this size.
+const PIECE_BYTES: u64 = 1 << 20;
 
 /// A period file whose range and checkpoint are chosen.
 #[derive(Debug)]
 pub struct PeriodWriter {
     collection: Collection,
-    filter: Document,
     cursor: PeriodCursor,
-    check: StreamCheck,
+    head: Head,
+    workers: Workers,
     fingerprints: Vec<String>,
     lacks_witnesses: bool,
 }
@@ -45,6 +48,7 @@ impl PeriodWriter {
                 filter: filter.clone(),
                 last,
                 cursor: None,
+                stop_seq: None,
             };
             let piece = request.request(&collection)?;
             let note = period::decode(&piece.bytes.0)?.checkpoint;
@@ -57,12 +61,17 @@ impl PeriodWriter {
         head.since = recipient.connection(&collection, signed.checkpoint())?;
         Ok(PeriodWriter {
             collection,
-            filter: filter.clone(),
             cursor: made.proof.cursor,
-            check: StreamCheck::new(&period::encode(&head), &keys)?,
+            head,
+            workers: Workers::of(&Host::real()).at_most(WORKERS_MAX),
             fingerprints: fingerprints_of_signers(&signed, &keys),
             lacks_witnesses: made.lacks_witnesses,
         })
+    }
+
+    /// Uses only the calling thread, as a server does for each request.
+    pub fn on_one_thread(self) -> PeriodWriter {
+        PeriodWriter { workers: Workers::one(), ..self }
     }
 
     /// Writes the file to `out`, which errors call `path`. `progress` gets the number of leaves that are written, and the total. After
@@ -73,65 +82,88 @@ impl PeriodWriter {
         path: &Path,
         progress: &dyn Fn(u64, u64),
     ) -> Result<Evidence> {
-        let PeriodWriter { collection, filter, cursor, check, fingerprints, lacks_witnesses } =
-            self;
         let failed = |error| Error::storage("write", path, error);
-        let witnesses = witnesses_of(&check.head().checkpoint)?;
-        out.write_all(&beginning(check.head())).map_err(failed)?;
-
-        let mut request = ProvePeriod {
-            collection: collection.name().to_owned(),
-            filter,
-            last: false,
-            cursor: Some(cursor),
+        out.write_all(&beginning(&self.head)).map_err(failed)?;
+        let PeriodCursor { first_seq, end_seq, size, .. } = self.cursor;
+        let mut summary = StreamSummary::new(&self.head)?;
+        let mut append = |piece: &PeriodPiece| {
+            progress(
+                piece.cursor.next_seq.min(end_seq).saturating_sub(first_seq),
+                end_seq.saturating_sub(first_seq),
+            );
+            summary.add_frames(&piece.bytes.0)?;
+            out.write_all(&piece.bytes.0).map_err(failed)
         };
-        let period = std::thread::scope(|scope| {
-            let (send, pieces) = sync_channel(PIECES_AHEAD);
-            let checking = std::thread::Builder::new()
-                .spawn_scoped(scope, move || check_pieces(check, &pieces));
-            let checking = checking.map_err(|error| {
-                Error::new(Code::Unavailable, format!("cannot start a thread: {error}"))
-            })?;
-            loop {
-                let piece = request.request(&collection)?;
-                let PeriodCursor { first_seq, end_seq, next_seq, .. } = piece.cursor;
-                progress(
-                    next_seq.min(end_seq).saturating_sub(first_seq),
-                    end_seq.saturating_sub(first_seq),
-                );
-                out.write_all(&piece.bytes.0).map_err(failed)?;
-                // A check that has ended early returns its error below.
-                if piece.bytes.0.is_empty() || send.send(piece.bytes.0).is_err() {
-                    break;
-                }
-                request.cursor = Some(piece.cursor);
-            }
-            drop(send);
-            checking.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
-        })?;
+        self.request_range(&mut append)?;
+
+        // Later erasures of its records follow the period.
+        let mut piece = self.request(end_seq..size)?;
+        while !piece.bytes.0.is_empty() {
+            append(&piece)?;
+            piece = self.request(piece.cursor.next_seq..size)?;
+        }
+        let period = summary.finish()?;
         out.write_all(&END_FRAME).and_then(|()| out.flush()).map_err(failed)?;
         Ok(Evidence {
             html: String::new(),
             records: period.count as usize,
-            fingerprints,
+            fingerprints: self.fingerprints,
             unanswered: None,
             is_stale: false,
-            lacks_witnesses,
-            witnesses,
+            lacks_witnesses: self.lacks_witnesses,
+            witnesses: witnesses_of(&self.head.checkpoint)?,
             without_commit: Vec::new(),
             period: Some(period),
         })
     }
-}
 
-fn check_pieces(mut check: StreamCheck, pieces: &Receiver<Vec<u8>>) -> Result<Period> {
-    let mut frame = Vec::new();
-    for piece in pieces {
-        let mut rest = &piece[..];
-        while !rest.is_empty() {
-            read_frame(&mut rest, &mut frame)?;
-            check.run(&frame, &mut |_, _| Ok(()))?;
-        }
+    /// Passes the pieces of the period's range to `append` in order. Other threads request the next ones meanwhile.
+    fn request_range(&self, append: &mut dyn FnMut(&PeriodPiece) -> Result<()>) -> Result<()> {
+        let PeriodCursor { mut next_seq, end_seq, .. } = self.cursor;
+        let mut leaves = RUN_LEAVES_MAX as u64;
+        let mut asked = VecDeque::new();
+        self.workers.pipeline(
+            |seqs| self.request(seqs),
+            |mut pipeline| loop {
+                while next_seq < end_seq && pipeline.has_room() {
+                    let seqs = next_seq..end_seq.min(next_seq.saturating_add(leaves));
+                    next_seq = seqs.end;
+                    pipeline.push(seqs.clone());
+                    asked.push_back(seqs);
+                }
+                let Some((piece, seqs)) = pipeline.pop().zip(asked.pop_front()) else {
+                    return Ok(());
+                };
+                let piece = piece?;
+                let reached = piece.cursor.next_seq;
+                if reached <= seqs.start || reached > seqs.end || piece.bytes.0.is_empty() {
+                    return Err(Error::new(
+                        Code::IntegrityViolation,
+                        "the server has sent another part of the period than the requested one",
+                    ));
+                }
+                append(&piece)?;
+                leaves = ((reached - seqs.start) * PIECE_BYTES / piece.bytes.0.len() as u64)
+                    .clamp(1, RUN_LEAVES_MAX as u64);
+                if reached < seqs.end {
+                    // Large documents have cut this piece, so the requested ones do not continue it.
+                    pipeline.clear();
+                    asked.clear();
+                    next_seq = reached;
+                }
+            },
+        )
     }
-    Ok(check.finish()?.period)
+
+    /// The piece with the first leaves of `seqs`.
+    fn request(&self, seqs: Range<u64>) -> Result<PeriodPiece> {
+        let request = ProvePeriod {
+            collection: self.collection.name().to_owned(),
+            filter: self.head.question.filter.clone(),
+            last: false,
+            cursor: Some(PeriodCursor { next_seq: seqs.start, ..self.cursor.clone() }),
+            stop_seq: Some(seqs.end),
+        };
+        request.request(&self.collection)
+    }
 }

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Mapping
-from datetime import datetime
+from datetime import date, datetime
 
 import blockdb
 from blockdb import _folders, _native, results
@@ -26,6 +26,7 @@ from blockdb.aio.transaction import Transaction, TransactionCollection
 from blockdb.excel import read_excel
 from blockdb.opening import opened
 from blockdb.parquet import read_parquet
+from blockdb.periods import _period, _reported, _text
 from blockdb.receipts import check, check_answer, unpack
 
 __all__ = [
@@ -38,6 +39,7 @@ __all__ = [
     "Watch",
     "check",
     "check_answer",
+    "check_period",
     "connect",
     "open",
     "read_excel",
@@ -105,6 +107,22 @@ async def restore(
     chosen = list((blocks or {}).items())
     told = await whole(start(_native.restore, backup, path, chosen, at, erasures, awaited=True))
     return results.read(results.RestoreReport, told)
+
+
+async def check_period(
+    path: str | os.PathLike[str],
+    *,
+    since: date | str | None = None,
+    until: date | str | None = None,
+    time_zone: str | None = None,
+    verifier_key: str | os.PathLike[str] | None = None,
+    collection: str | None = None,
+    export: str | os.PathLike[str] | None = None,
+) -> results.PeriodReport:
+    """`blockdb.check_period`"""
+    period = _period(since, until, time_zone, verifier_key)
+    told = await start(_native.check_period, path, *period, collection, _text(export), awaited=True)
+    return _reported(told)
 
 
 async def verify_backup(backup: str | os.PathLike[str]) -> results.VerifiedBackup:

@@ -37,6 +37,7 @@ class Collection(Generic[D]):
     prove = awaited(blockdb.Collection.prove)
     make_provable = awaited(blockdb.Collection.make_provable)
     prove_find = awaited(blockdb.Collection.prove_find)
+    prove_period = awaited(blockdb.Collection.prove_period)
     count_verified = awaited(blockdb.Collection.count_verified)
     consistency = awaited(blockdb.Collection.consistency)
     ask_witnesses = awaited(blockdb.Collection.ask_witnesses)

@@ -37,6 +37,7 @@ __all__ = [
     "Interrupted",
     "Lost",
     "NotCompared",
+    "PeriodReport",
     "PublishedReport",
     "Removal",
     "RepairReport",
@@ -226,6 +227,8 @@ class RepairedCollection:
     records: int
     indexes: int
     lost: list[Lost]
+    corrected: int = 0
+    """The number of wrong bytes in the ledger that were corrected."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -233,3 +236,21 @@ class RepairReport:
     """The result of a repair."""
 
     collections: list[RepairedCollection]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class PeriodReport:
+    """What a period file contains."""
+
+    collection: str
+    """The collection."""
+    records: int
+    """The number of revisions with a document."""
+    erased: int
+    """The number of erased ones."""
+    time: datetime
+    """The file is complete up to this time."""
+    warnings: list[str]
+    """What limits the file, such as an erasure or an early end."""
+    assessment: Assessment | None
+    """The verdict of a check. A file that was only made has none."""

@@ -1,4 +1,4 @@
-//! The route that returns records with their receipts as one HTML file.
+//! The routes that return proven records as one file: a page with their receipts, or a period file of any size.
 
 use std::collections::BTreeMap;
 
@@ -7,12 +7,16 @@ use axum::http::{HeaderName, Method};
 use blockdb::api::witnessed::Recipient;
 use blockdb::hosting::system::Host;
 use blockdb::proof::VerifierKeys;
-use blockdb::{Code, Error, Result, Timestamp};
-use blockdb_evidence::{Selection, collect_for};
+use blockdb::proof::period::times_of;
+use blockdb::{Code, Document, Error, Result, Timestamp};
+use blockdb_evidence::{PeriodWriter, Selection, collect_for};
+use blockdb_transfer::period::Period;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use serde::Deserialize;
 use serde_json::json;
 use serde_json::value::RawValue;
 
+use super::attachment;
 use super::queries::{Fields, Query, filter};
 use crate::app::App;
 use crate::http::answer::{typed, with};
@@ -28,6 +32,15 @@ const INCOMPLETE: HeaderName = HeaderName::from_static("blockdb-incomplete");
 const STALE: HeaderName = HeaderName::from_static("blockdb-stale");
 /// The reason can quote the filter, and proxies limit the size of headers.
 const REASON_CHARS_MAX: usize = 400;
+const PERIOD_MEDIA: &str = "application/octet-stream";
+const FAILURES: &[Code] = &[
+    Code::NotFound,
+    Code::PreconditionFailed,
+    Code::Conflict,
+    Code::ReadOnly,
+    Code::Unsupported,
+    Code::IntegrityViolation,
+];
 
 /// The routes of this module.
 pub fn routes() -> Vec<Route> {
@@ -46,17 +59,23 @@ pub fn routes() -> Vec<Route> {
             "as_of?": or_null(schema::time()),
             "as_of_seq?": schema::optional_count(),
             "all_revisions?": flag(),
+            "since?": or_null(schema::text()),
+            "until?": or_null(schema::text()),
+            "time_zone?": or_null(schema::text()),
             "verifier_key?": or_null(schema::text()),
         })))
         .gives_as(200, "The evidence file, as an attachment.", "text/html", schema::binary())
-        .fails(&[
-            Code::NotFound,
-            Code::PreconditionFailed,
-            Code::Conflict,
-            Code::ReadOnly,
-            Code::Unsupported,
-            Code::IntegrityViolation,
-        ]),
+        .fails(FAILURES),
+on!(Method::POST, "/period", "provePeriod", "Returns every revision and erasure of a period as a file, with the proof that none is missing.", prove_period)
+        .takes(closed(json!({
+            "filter?": named_or_null("Filter"),
+            "since?": or_null(schema::text()),
+            "until?": or_null(schema::text()),
+            "time_zone?": or_null(schema::text()),
+            "verifier_key?": or_null(schema::text()),
+        })))
+.gives_as(200, "The period file, as an attachment.", PERIOD_MEDIA, schema::binary())
+.fails(FAILURES),
     ]
 }
 
@@ -86,33 +105,50 @@ fn selection(body: &str) -> Result<Selection> {
     })
 }
 
-/// Reads the selection, and the field `verifier_key` with the text of the reader's file.
-fn request(body: &str) -> Result<(Selection, Option<VerifierKeys>)> {
-    let mut fields: BTreeMap<String, &RawValue> = parse(body)?;
-    let Some(file) = fields.remove("verifier_key") else { return Ok((selection(body)?, None)) };
-    let text: Option<String> = parse(file.get())?;
-    let keys = text
-        .map(|text| VerifierKeys::of_file("verifier_key".as_ref(), Some(text.as_bytes())))
-        .transpose()?;
-    let query = serde_json::to_string(&fields).expect("the fields were read from JSON");
-    Ok((selection(&query)?, keys))
+/// The body of both routes.
+struct Request {
+    /// The fields `since`, `until` and `time_zone`.
+    period: Period,
+    /// The field `verifier_key`, with the text of the reader's file.
+    keys: Option<VerifierKeys>,
+    /// All other fields, as JSON.
+    query: String,
+}
+
+impl Request {
+    fn read(body: &str) -> Result<Request> {
+        let mut fields: BTreeMap<String, &RawValue> = parse(body)?;
+        let mut take = |name: &str| -> Result<Option<String>> {
+            let text = fields.remove(name).map_or(Ok(None), |it| serde_json::from_str(it.get()));
+            text.map_err(|_| Error::invalid(format!("`{name}` must be a text")))
+        };
+        let period = Period::parse(
+            take("since")?.as_deref(),
+            take("until")?.as_deref(),
+            take("time_zone")?.as_deref(),
+        )?;
+        let keys = take("verifier_key")?
+            .map(|text| VerifierKeys::of_file("verifier_key".as_ref(), Some(text.as_bytes())));
+        let query = serde_json::to_string(&fields).expect("the fields were read from JSON");
+        Ok(Request { period, keys: keys.transpose()?, query })
+    }
 }
 
 async fn make_evidence(mut call: Call) -> Answer {
     let (body, name) = (call.text().await?, call.path("collection"));
-    let (selection, keys) = call.convert(body.len(), move || request(&body)).await?;
+    let (selection, keys) = call
+        .convert(body.len(), move || {
+            let Request { period, keys, query } = Request::read(&body)?;
+            let mut selection = selection(&query)?;
+            selection.filter = period.narrow_object(selection.filter)?;
+            Ok::<_, Error>((selection, keys))
+        })
+        .await?;
     let now = Timestamp::from_micros(Host::real().clock.wall_us());
     let evidence = call
         .run(move |app: &App| {
-            let is_served = app.attesting().is_some_and(|it| !it.witnesses.load().is_empty());
-            collect_for(
-                &app.db,
-                &name,
-                &selection,
-                now,
-                Recipient { keys: keys.as_ref(), is_served },
-            )
-            .map_err(with_http_status)
+            collect_for(&app.db, &name, &selection, now, recipient(app, keys.as_ref()))
+                .map_err(with_http_status)
         })
         .await?;
     let response = typed("text/html; charset=utf-8", evidence.html);
@@ -127,6 +163,46 @@ async fn make_evidence(mut call: Call) -> Answer {
     }
     let response = with(response, CONTENT_DISPOSITION, "attachment; filename=\"evidence.html\"");
     Ok(with(response, CACHE_CONTROL, "no-store"))
+}
+
+/// The other fields of a request for a period file.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct OfPeriod<'a> {
+    #[serde(borrow)]
+    filter: Option<&'a RawValue>,
+}
+
+async fn prove_period(mut call: Call) -> Answer {
+    let body = call.text().await?;
+    let name = call.path("collection");
+    let read = call.convert(body.len(), move || {
+        let Request { period, keys, query } = Request::read(&body)?;
+        let given: OfPeriod<'_> = parse(&query)?;
+        let range = period.narrow_object(filter(given.filter)?)?;
+        Ok::<_, Error>((Document::from_value(&range)?, keys))
+    });
+    let (range, keys) = read.await?;
+    if times_of(&range).is_none() {
+        let detail = "a period file has all that was stored in a period; give `since` and `until`, or a filter with only a range of $time";
+        return Err(Error::invalid(detail).into());
+    }
+    // The header is sent only if the collection exists, and such a name needs no escaping.
+    let disposition = format!("attachment; filename=\"{name}.period\"");
+    let begun = call.run(move |app: &App| {
+        PeriodWriter::begin(&app.db, &name, &range, recipient(app, keys.as_ref()))
+            .map_err(with_http_status)
+    });
+    let writer = begun.await?.on_one_thread();
+    let file = attachment::body(&call, move |_, out| {
+        writer.write(out, "the response".as_ref(), &|_, _| {}).map(drop)
+    });
+    let response = with(typed(PERIOD_MEDIA, file.await?), CONTENT_DISPOSITION, &disposition);
+    Ok(with(response, CACHE_CONTROL, "no-store"))
+}
+
+fn recipient<'a>(app: &App, keys: Option<&'a VerifierKeys>) -> Recipient<'a> {
+    Recipient { keys, is_served: app.attesting().is_some_and(|it| !it.witnesses.load().is_empty()) }
 }
 
 /// The code `unverified` has no HTTP status. Here it means that the keys in the request would not accept the file.

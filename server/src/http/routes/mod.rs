@@ -1,6 +1,8 @@
 //! The routes under `/v1` with their handlers, one module for each kind of resource.
 
 pub mod access;
+#[cfg(feature = "console")]
+mod attachment;
 mod changes;
 mod collections;
 #[cfg(feature = "console")]

@@ -28,6 +28,9 @@ pub struct Required {
     /// Time zone in which days begin, such as Europe/Zurich [default: UTC]
     #[arg(long, value_name = "ZONE")]
     time_zone: Option<String>,
+    /// Field with the time of the required period [default: the commit time]
+    #[arg(long, value_name = "FIELD")]
+    time: Option<String>,
     /// Required filter of a completeness proof
     #[arg(long, value_name = "JSON", conflicts_with = "key")]
     filter: Option<String>,
@@ -64,6 +67,7 @@ impl Required {
     /// `since` is the beginning of the required period.
     pub fn is_given(&self, since: Option<When>) -> bool {
         since.or(self.until).is_some()
+            || self.time.is_some()
             || self.filter.is_some()
             || self.newest
             || self.history
@@ -101,10 +105,17 @@ impl Required {
         check: impl FnOnce(AnswerOptions<'_>) -> Outcome<T>,
     ) -> Outcome<T> {
         let mut filter = self.filter.as_deref().map(parse_filter).transpose()?;
-        let period = Period::new(since, self.until, self.time_zone.clone());
-        // A period has all its revisions.
-        let history = self.history
-            || !period.is_open() && filter.is_none() && !self.totals && self.sum.is_none();
+        let period =
+            Period::new(since, self.until, self.time_zone.clone()).of_field(self.time.as_deref());
+        if self.time.is_some() && period.is_open() {
+            return Err(Error::invalid(
+                "--time names the field of a period; add --since or --until",
+            )
+            .into());
+        }
+        // A period of the log has all its revisions.
+        let is_of_log = !period.is_open() && period.field().is_none() && filter.is_none();
+        let history = self.history || is_of_log && !self.totals && self.sum.is_none();
         if !period.is_open() {
             filter = Some(period.narrow_object(filter.unwrap_or_default())?);
         }

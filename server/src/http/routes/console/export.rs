@@ -1,27 +1,21 @@
 //! The route that returns the matches of a filter as a file. The file is that of `blockdb export`.
 
-use std::io::{self, BufWriter, Write};
-
 use axum::http::Method;
 use axum::http::header::CONTENT_DISPOSITION;
 use blockdb::{Code, Error, LogBound, Result};
 use blockdb_transfer::steps::Export;
 use blockdb_transfer::{ExportOptions, FileFormat, When};
-use bytes::Bytes;
 use serde::Deserialize;
 use serde_json::json;
 use serde_json::value::RawValue;
-use tokio::sync::oneshot;
 
-use crate::app::App;
 use crate::http::answer::{CSV, NDJSON, typed, with};
 use crate::http::call::{Call, parse};
 use crate::http::formats::Format;
 use crate::http::route::{Answer, Route, on};
+use crate::http::routes::attachment;
 use crate::http::routes::queries::filter;
 use crate::http::schema::{self, binary, closed, fields, flag, named_or_null, or_null};
-use crate::http::stream::{self, PIECE_BYTES};
-use crate::requests::stream::Pieces;
 
 /// The routes of this module.
 pub fn routes() -> Vec<Route> {
@@ -95,43 +89,11 @@ async fn export(mut call: Call) -> Answer {
     let name = call.path("collection");
     // The header is sent only if the collection exists, and such a name needs no escaping.
     let disposition = format!("attachment; filename=\"{name}.{ending}\"");
-    let (begun, has_begun) = oneshot::channel();
-    let produce = move |app: &App, pieces: &Pieces<Bytes>| {
-        let mut out = BufWriter::with_capacity(PIECE_BYTES, Sender { pieces, begun: Some(begun) });
-        let written = Export::new(&app.db.collection(&name), &options).and_then(|mut export| {
-            export.write(&mut out)?;
-            export.finish()?;
-            out.flush().map_err(|error| Error::new(Code::Unavailable, error.to_string()))
-        });
-        // An error before the first piece becomes a problem document. A later one breaks the response off.
-        match out.into_parts().0.begun {
-            Some(begun) => begun.send(written).or(Ok(())),
-            None => written,
-        }
-    };
-    let pieces = call.app.stream(produce).await?;
-    has_begun.await.map_err(|_| call.app.ended_early())??;
-    Ok(with(typed(media, stream::body(pieces)), CONTENT_DISPOSITION, &disposition))
-}
-
-/// Sends each write as a piece of the response.
-struct Sender<'a> {
-    pieces: &'a Pieces<Bytes>,
-    /// Lets the response begin. `None` after the first piece.
-    begun: Option<oneshot::Sender<Result<()>>>,
-}
-
-impl Write for Sender<'_> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        if let Some(begun) = self.begun.take() {
-            // If the client has disconnected, `put` reports it.
-            let _ = begun.send(Ok(()));
-        }
-        self.pieces.put(Bytes::copy_from_slice(bytes)).map_err(io::Error::other)?;
-        Ok(bytes.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
+    let file = attachment::body(&call, move |app, out| {
+        let mut export = Export::new(&app.db.collection(&name), &options)?;
+        export.write(out)?;
+        export.finish()?;
         Ok(())
-    }
+    });
+    Ok(with(typed(media, file.await?), CONTENT_DISPOSITION, &disposition))
 }

@@ -1,12 +1,12 @@
 //! The period file: all leaves of a period with their documents, as a stream of any length. It has a mark, a frame with the head,
-//! frames with runs of leaves, and an empty frame. Each run has its own range proof, so a reader keeps only one of them.
+//! frames with runs of leaves, and an empty frame. Each run has its own range proof, so a reader need keep only one of them.
 //!
 //! `docs/internals/format/period.md` describes every byte.
 
 use minicbor::Decoder;
 
 use super::tally::Tally;
-use super::{PeriodVerdict, decode, encode};
+use super::{Period, PeriodVerdict, decode, encode};
 use crate::error::{Code, Error, Result};
 use crate::limits::BODY_BYTES_MAX;
 use crate::proof::answer::file::{read_hashes, written};
@@ -85,12 +85,92 @@ fn read_run(frame: &[u8]) -> Decoded<(Vec<RunLeaf<'_>>, RangeProof)> {
     Ok((leaves, proof))
 }
 
+/// The decoded leaves of a frame. Nothing is verified.
+#[derive(Debug)]
+struct Run<'a> {
+    shown: Vec<RunLeaf<'a>>,
+    leaves: Vec<LeafRef<'a>>,
+    proof: RangeProof,
+}
+
+impl<'a> Run<'a> {
+    fn read(frame: &'a [u8]) -> Result<Run<'a>> {
+        let (shown, proof) = read_run(frame)
+            .map_err(|error| violation(format!("a part of it is malformed: {error}")))?;
+        let mut leaves = Vec::with_capacity(shown.len());
+        for it in &shown {
+            leaves.push(decode_leaf(it.leaf)?);
+        }
+        Ok(Run { shown, leaves, proof })
+    }
+}
+
+/// The leaves of a frame that are in the signed log, with their genuine documents.
+#[derive(Debug)]
+pub struct VerifiedRun<'a>(Run<'a>);
+
+/// Gets the leaf and the body of each record of the period that has a document.
+pub type EachRecord<'a> = &'a mut dyn FnMut(&LeafRef<'_>, &[u8]) -> Result<()>;
+
+/// What a period file contains. It verifies no hash, so only the maker of a file uses it alone.
+#[derive(Debug)]
+pub struct StreamSummary(Tally);
+
+impl StreamSummary {
+    /// Begins after the head.
+    pub fn new(head: &Head) -> Result<StreamSummary> {
+        Tally::new(&head.question).map(StreamSummary)
+    }
+
+    /// Adds one or more whole frames, each with its length.
+    pub fn add_frames(&mut self, mut frames: &[u8]) -> Result<()> {
+        while !frames.is_empty() {
+            let next = frames.split_first_chunk().and_then(|(length, rest)| {
+                rest.split_at_checked(u32::from_be_bytes(*length) as usize)
+            });
+            let (frame, rest) = next.ok_or_else(|| violation("a part of it is cut off"))?;
+            self.add(&Run::read(frame)?, &mut |_, _| Ok(()))?;
+            frames = rest;
+        }
+        Ok(())
+    }
+
+    fn add(&mut self, run: &Run<'_>, each: EachRecord<'_>) -> Result<()> {
+        for (leaf, shown) in run.leaves.iter().zip(&run.shown) {
+            let body = shown.opening.map(|(_, body)| body);
+            match (self.0.add(leaf, body)?, body) {
+                (true, Some(body)) => each(leaf, body)?,
+                (true, None) => self.0.note_lacking(leaf),
+                (false, _) => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// The result. Fails if the file withholds a document or an erasure.
+    pub fn finish(self) -> Result<Period> {
+        if let Some(seq) = self.0.lacking().next() {
+            return Err(violation(format!(
+                "it leaves out the document of the record with seq {seq}, and shows no erasure of it"
+            )));
+        }
+        let period = self.0.finish()?;
+        if period.unopened_erasures > 0 {
+            return Err(Error::new(
+                Code::IntegrityViolation,
+                "it leaves out an erasure of the period",
+            ));
+        }
+        Ok(period)
+    }
+}
+
 /// The check of a period file. Its records are genuine as soon as they are passed on. Only [`StreamCheck::finish`] shows that they are all.
 #[derive(Debug)]
 pub struct StreamCheck {
     head: Head,
     signed: VerifiedCheckpoint,
-    tally: Tally,
+    summary: StreamSummary,
 }
 
 impl StreamCheck {
@@ -104,7 +184,7 @@ impl StreamCheck {
         }
         let signed = VerifiedCheckpoint::verify(&head.checkpoint, keys)
             .map_err(|error| in_part("checkpoint", error))?;
-        Ok(StreamCheck { tally: Tally::new(&head.question)?, head, signed })
+        Ok(StreamCheck { summary: StreamSummary::new(&head)?, head, signed })
     }
 
     /// The head.
@@ -117,58 +197,39 @@ impl StreamCheck {
         &self.signed
     }
 
-    /// Checks the content of a further frame. `each` gets the leaf and the body of each record of the period that has a document.
-    pub fn run(
-        &mut self,
-        frame: &[u8],
-        each: &mut dyn FnMut(&LeafRef<'_>, &[u8]) -> Result<()>,
-    ) -> Result<()> {
-        let (shown, proof) = read_run(frame)
-            .map_err(|error| violation(format!("a part of it is malformed: {error}")))?;
-        let first = shown.first().ok_or_else(|| violation("a part of it is empty"))?;
-        let first_seq = decode_leaf(first.leaf)?.seq;
+    /// Verifies the hashes in the content of a further frame. This is most of the work, and several threads can do it at once.
+    pub fn verify<'a>(&self, frame: &'a [u8]) -> Result<VerifiedRun<'a>> {
+        let run = Run::read(frame)?;
+        let first_seq = run.leaves.first().ok_or_else(|| violation("a part of it is empty"))?.seq;
         let Checkpoint { size, root, .. } = self.signed.checkpoint();
-        let hashes = batch::hash_leaves(shown.iter().map(|it| it.leaf));
-        verify_range(first_seq, &hashes, *size, &proof, root)?;
+        let hashes = batch::hash_leaves(run.shown.iter().map(|it| it.leaf));
+        verify_range(first_seq, &hashes, *size, &run.proof, root)?;
 
-        let openings = shown.iter().filter_map(|it| it.opening.as_ref());
+        let openings = run.shown.iter().filter_map(|it| it.opening.as_ref());
         let mut commitments =
             batch::commitments(openings.map(|(salt, body)| (salt, *body))).into_iter();
-        for (shown, seq) in shown.iter().zip(first_seq..) {
-            let leaf = decode_leaf(shown.leaf)?;
+        for ((leaf, shown), seq) in run.leaves.iter().zip(&run.shown).zip(first_seq..) {
             if leaf.seq != seq {
-                return Err(violation(format!("leaf {seq} states another position")));
+                return Err(violation(format!("the entry with seq {seq} states another position")));
             }
-            let body = shown.opening.map(|(_, body)| body);
-            if let Some(body) = body {
+            if let Some((_, body)) = shown.opening {
                 leaf.check_commitment(
                     &commitments.next().expect("each body has a commitment"),
                     body,
                 )?;
             }
-            match (self.tally.add(&leaf, body)?, body) {
-                (true, Some(body)) => each(&leaf, body)?,
-                (true, None) => self.tally.note_lacking(&leaf),
-                (false, _) => {}
-            }
         }
-        Ok(())
+        Ok(VerifiedRun(run))
+    }
+
+    /// Adds the next frame, which this check has verified.
+    pub fn add(&mut self, run: &VerifiedRun<'_>, each: EachRecord<'_>) -> Result<()> {
+        self.summary.add(&run.0, each)
     }
 
     /// Ends the check. Fails if the file withholds a document or an erasure.
     pub fn finish(self) -> Result<PeriodVerdict> {
-        if let Some(seq) = self.tally.lacking().next() {
-            return Err(violation(format!(
-                "it leaves out the document of the record with seq {seq}, and shows no erasure of it"
-            )));
-        }
-        let period = self.tally.finish()?;
-        if period.unopened_erasures > 0 {
-            return Err(Error::new(
-                Code::IntegrityViolation,
-                "it leaves out an erasure of the period",
-            ));
-        }
+        let period = self.summary.finish()?;
         let checkpoint = self.signed.checkpoint();
         Ok(PeriodVerdict {
             period,

@@ -390,6 +390,18 @@ class Collection internal constructor(val blocking: blockdb.sync.Collection, int
     /** Exports the log to the folder [dir] in the layout of C2SP tlog-tiles, for third-party tools. */
     suspend fun exportTlog(dir: String): TlogExport = calls.away { blocking.exportTlog(dir) }
 
+    /**
+     * Writes every revision and erasure of a period to a file, for [Database.checkPeriod]. [since] and [until] are days such as
+     * `2026-03-01`, or times in RFC 3339, and both are included. With the reader's file as [verifierKey], the proof satisfies it.
+     */
+    suspend fun provePeriod(
+        path: String,
+        since: String? = null,
+        until: String? = null,
+        timeZone: String? = null,
+        verifierKey: String? = null,
+    ): PeriodReport = calls.away { blocking.provePeriod(path, since, until, timeZone, verifierKey) }
+
     /** [Database.verify] for this collection. */
     suspend fun verify(
         verifierKey: String? = null,

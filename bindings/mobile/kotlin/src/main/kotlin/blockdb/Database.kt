@@ -373,6 +373,22 @@ class Database internal constructor(val blocking: blockdb.sync.Database) {
             )
         }
 
+        /**
+         * Checks a file of [Collection.provePeriod] offline. A file of another period or [collection], or one that ends too early,
+         * is `unverified`. The file [export] gets the proven records: JSON lines, or CSV by its name.
+         */
+        suspend fun checkPeriod(
+            path: String,
+            since: String? = null,
+            until: String? = null,
+            timeZone: String? = null,
+            verifierKey: String? = null,
+            collection: String? = null,
+            export: String? = null,
+        ): PeriodReport = loose.away {
+            blockdb.sync.Database.checkPeriod(path, since, until, timeZone, verifierKey, collection, export)
+        }
+
         /** Splits a receipt into files for third-party tools. Returns their contents by file name. */
         suspend fun unpack(receipt: ByteArray): Map<String, ByteArray> =
             loose.away { blockdb.sync.Database.unpack(receipt) }

@@ -96,7 +96,14 @@ data class RepairReport(val collections: List<RepairedCollection>)
 
 /** A repaired collection. */
 @Serializable
-data class RepairedCollection(val name: String, val records: Long, val indexes: Long, val lost: List<Lost> = emptyList())
+data class RepairedCollection(
+    val name: String,
+    val records: Long,
+    val indexes: Long,
+    val lost: List<Lost> = emptyList(),
+    /** The number of wrong bytes in the ledger that were corrected. */
+    val corrected: Long = 0,
+)
 
 /** Damaged leaves that a repair could not recover. [keys] lists their records, as far as they are known. */
 @Serializable
@@ -112,3 +119,20 @@ data class Lost(
 /** The result of exporting a log. */
 @Serializable
 data class TlogExport(val size: Long, val tiles: Long, val bundles: Long, val filesKept: Long, val bytes: Long)
+
+/** What a period file contains. */
+@Serializable
+data class PeriodReport(
+    /** The collection. */
+    val collection: String,
+    /** The number of revisions with a document. */
+    val records: Long,
+    /** The number of erased ones. */
+    val erased: Long,
+    /** The file is complete up to this time. */
+    val time: String,
+    /** What limits the file, such as an erasure or an early end. */
+    val warnings: List<String>,
+    /** The verdict of a check. A file that was only made has none. */
+    val assessment: Assessment? = null,
+)

@@ -26,6 +26,15 @@ class AnswersTest {
     }
 
     @Test
+    fun `a period file must be of the required period`() = withPayments { payments, key ->
+        payments.insertMany(listOf(customer))
+        val file = java.io.File.createTempFile("blockdb", ".period").apply { deleteOnExit() }.path
+        assertEquals(1L, payments.provePeriod(file, since = "2020-01-01").records)
+        assertEquals("proven", Database.checkPeriod(file, since = "2020-01-01", verifierKey = key).assessment?.standing)
+        assertFailsWith<BlockDBException.Unverified> { Database.checkPeriod(file, since = "2019-01-01", verifierKey = key) }
+    }
+
+    @Test
     fun `sums are exact, and operands keep their types`() = withPayments { payments, key ->
         val amounts = listOf(BigDecimal("1e29"), BigDecimal("1e-30"))
         payments.insertMany(amounts.map { customer + ("amount" to it) })

@@ -13,6 +13,7 @@ import blockdb.HoldInfo
 import blockdb.IndexInfo
 import blockdb.OnError
 import blockdb.Page
+import blockdb.PeriodReport
 import blockdb.Place
 import blockdb.Record
 import blockdb.TlogExport
@@ -22,6 +23,7 @@ import blockdb.crossing
 import blockdb.ffi.NativeDatabase
 import blockdb.ffi.NativeErasure
 import blockdb.ffi.NativeItem
+import blockdb.ffi.NativePeriod
 import blockdb.ffi.NativeQuestion
 import blockdb.ffi.NativeRange
 import blockdb.ffi.StopSign
@@ -341,6 +343,15 @@ class Collection internal constructor(internal val native: NativeDatabase, val n
 
     /** See [blockdb.Collection.due]. */
     fun due(days: Long = 0): DueRecords = report(perform("due", "days" to natural("days", days)))
+
+    /** See [blockdb.Collection.provePeriod]. */
+    fun provePeriod(
+        path: String,
+        since: String? = null,
+        until: String? = null,
+        timeZone: String? = null,
+        verifierKey: String? = null,
+    ): PeriodReport = report(crossing { native.provePeriod(name, path, NativePeriod(since, until, timeZone, verifierKey)) })
 
     /** See [blockdb.Collection.exportTlog]. */
     fun exportTlog(dir: String): TlogExport = report(crossing { native.exportTlog(name, dir) })

@@ -9,6 +9,7 @@ import blockdb.CollectionInfo
 import blockdb.EncryptionStatus
 import blockdb.ExpiryReport
 import blockdb.Index
+import blockdb.PeriodReport
 import blockdb.PublishedReport
 import blockdb.Recovery
 import blockdb.RepairReport
@@ -19,13 +20,14 @@ import blockdb.Tombstone
 import blockdb.VerifiedBackup
 import blockdb.VerifyReport
 import blockdb.crossing
-import blockdb.fieldsOf
 import blockdb.ffi.NativeDatabase
 import blockdb.ffi.NativeOptions
+import blockdb.ffi.NativePeriod
 import blockdb.ffi.NativeQuestion
 import blockdb.ffi.ReceiptOptions
 import blockdb.ffi.StopSign
 import blockdb.ffi.checkAnswerOffline
+import blockdb.ffi.checkPeriodOffline
 import blockdb.ffi.checkReceipt
 import blockdb.ffi.connectDatabase
 import blockdb.ffi.openDatabase
@@ -33,6 +35,7 @@ import blockdb.ffi.repairDatabase
 import blockdb.ffi.restoreDatabase
 import blockdb.ffi.unpackReceipt
 import blockdb.ffi.verifyDatabaseBackup
+import blockdb.fieldsOf
 import blockdb.operands
 import blockdb.report
 import blockdb.storedPaths
@@ -325,6 +328,20 @@ class Database internal constructor(private val native: NativeDatabase) : AutoCl
             val question = NativeQuestion(filter?.let { textOf(operands(it)) }, history, totals, sum, asOfSeq)
             val until = completeUntil?.let(::wordOf)
             return CheckedAnswer(crossing { checkAnswerOffline(answer, expected, question, auditor, audits, until) })
+        }
+
+        /** See [blockdb.Database.checkPeriod]. */
+        fun checkPeriod(
+            path: String,
+            since: String? = null,
+            until: String? = null,
+            timeZone: String? = null,
+            verifierKey: String? = null,
+            collection: String? = null,
+            export: String? = null,
+        ): PeriodReport {
+            val period = NativePeriod(since, until, timeZone, verifierKey)
+            return report(crossing { checkPeriodOffline(path, period, collection, export) })
         }
 
         /** See [blockdb.Database.unpack]. */

@@ -1,0 +1,46 @@
+//! Makes and checks period files.
+
+use std::path::PathBuf;
+
+use blockdb_evidence::{CheckPeriodOptions, PeriodOptions};
+use pyo3::prelude::*;
+
+use crate::argument::Arg;
+use crate::error::told;
+use crate::wait::{Given, Style};
+
+/// An optional text among the arguments.
+pub type Text = Arg<Option<String>>;
+
+/// Converts the arguments that both calls have.
+pub fn options(since: Text, until: Text, time_zone: Text, verifier_key: Text) -> PeriodOptions {
+    PeriodOptions {
+        since: since.0,
+        until: until.0,
+        time_zone: time_zone.0,
+        verifier_key: verifier_key.0,
+    }
+}
+
+/// `blockdb.check_period`
+#[pyfunction]
+#[allow(clippy::too_many_arguments, reason = "the arguments of the function in Python")]
+pub fn check_period(
+    py: Python<'_>,
+    path: Arg<PathBuf>,
+    since: Text,
+    until: Text,
+    time_zone: Text,
+    verifier_key: Text,
+    collection: Text,
+    export: Text,
+    awaited: Arg<bool>,
+) -> Given {
+    let options = CheckPeriodOptions {
+        period: options(since, until, time_zone, verifier_key),
+        collection: collection.0,
+        export: export.0.map(PathBuf::from),
+    };
+    Style::of(awaited.0)
+        .call(py, None, move || told(&blockdb_evidence::check_period(&path.0, &options)?))
+}
