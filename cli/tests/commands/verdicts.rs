@@ -260,7 +260,7 @@ fn verify_does_not_succeed_for_records_that_were_added_without_the_signing_key()
     put(&shell, "data", "p-1", 17, 1);
     let ran = verify();
     assert!(ran.status == 1 && ran.stdout.contains("no signature covers"), "{ran:?}");
-    assert!(!ran.stdout.contains("have signed the logs"), "{ran:?}");
+    assert!(!ran.stdout.contains("have signed the data"), "{ran:?}");
 }
 
 #[test]

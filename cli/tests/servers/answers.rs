@@ -196,7 +196,7 @@ fn a_statement_whose_record_is_erased_before_the_round_is_reported_and_not_signe
     let (hook, messages) = receive(&["204 No Content"]);
     let options = format!("{SIGNING} --webhook {hook}");
     let log = served.round(&options, 1);
-    assert!(log.contains(&format!("the statement in leaf {seq} was not checked")), "{log}");
+    assert!(log.contains(&format!("the statement at seq {seq} was not checked")), "{log}");
     assert_eq!(messages.join().unwrap()[0]["kind"], "unchecked");
     served.require_unsigned();
     assert_eq!(served.marked_files(), [] as [PathBuf; 0]);

@@ -170,7 +170,7 @@ fn require(collection: &Collection, keys: &VerifierKeys, witnessed: u64, size: u
     }
     let (name, required) = (collection.name(), keys.witnesses_min());
     let detail = format!(
-        "the required witnesses ({required}) have signed {witnessed} of the {size} leaves of {name:?}; they sign new \
+        "the required witnesses ({required}) have signed {witnessed} of the {size} entries of {name:?}; they sign new \
          records within seconds, so try again; if this lasts, they are not asked or they refuse this history"
     );
     Err(Error::new(Code::Unverified, detail))

@@ -22,6 +22,7 @@
 
 mod audits;
 mod checked;
+mod exporting;
 mod folder;
 mod memory;
 mod options;
@@ -46,6 +47,7 @@ use blockdb::{Code, Error, Result, Trust};
 use serde_json::json;
 
 use self::audits::Audits;
+pub use self::exporting::Exported;
 pub use self::folder::AuditorFolder;
 use self::memory::Memory;
 pub use self::options::MonitorOptions;
@@ -236,7 +238,7 @@ impl Monitor {
         self.announce(&raised)?;
         self.conclude_verdict(logs, is_first)?;
         if is_only || leaves > 0 {
-            self.log(Level::Info, &format!("{logs} logs are verified, with {leaves} new leaves"));
+            self.log(Level::Info, &format!("{logs} logs are verified, with {leaves} new entries"));
         }
         Ok(())
     }
@@ -374,6 +376,7 @@ impl Monitor {
                         copy.display()
                     ),
                 ),
+                Ok(Found::KeptAuditLog) => self.note_kept_audit_log(),
                 Ok(Found::Auditing) => pace = Pace::new(now_us),
                 Ok(Found::Audited { collection, findings }) => self.note_audit(&collection, &findings)?,
                 Ok(Found::Unaudited { collection }) => self.note_unaudited(collection),

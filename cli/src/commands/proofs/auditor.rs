@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use blockdb::proof::{KeyKind, LogName, VerifierKey, VerifierKeys};
 use blockdb::{Code, Error, Reason, Result};
-use blockdb_audit::monitor::{Address, AuditorFolder, MonitorOptions};
+use blockdb_audit::monitor::{Address, AuditorFolder, Exported, MonitorOptions};
 use blockdb_transfer::files::check_output;
 use clap::{Args, Subcommand};
 use serde_json::json;
@@ -132,7 +132,13 @@ impl Auditor {
                     .try_for_each(|it| output.line(&format!("accepted: {}", printable(it))))?)
             }
             Act::Export(folder) => {
-                let file = folder.open()?.export()?.to_string();
+                let Exported { text: file, shortened, .. } = folder.open()?.export()?;
+                for name in shortened {
+                    let text = format!(
+                        "the history of {name:?} is too long for this file, so an old proof of it fits only if you have checked it first"
+                    );
+                    note(cli.output, &text);
+                }
                 Ok(match output.is_json() {
                     true => output.object(&json!({ "file": file })),
                     false => output.raw(file.as_bytes()),

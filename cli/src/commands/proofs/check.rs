@@ -452,7 +452,7 @@ impl State {
             (Err(_), Some(held)) => {
                 let file = quoted(&self.path.to_string_lossy());
                 let text = format!(
-                    "it is not compared with the stored checkpoint: it has no consistency proof between its {size} leaves and the \
+                    "it is not compared with the stored checkpoint: it has no consistency proof between its {size} entries and the \
                      stored {held}; request a new one made with `blockdb prove --since {file}`"
                 );
                 assessment.require("history", Standing::Open, text);

@@ -29,7 +29,7 @@ use crate::interrupt;
 use crate::output::{Output, printable, progress_bar};
 
 const HEADINGS: [&str; 7] =
-    ["collection", "blocks", "leaves", "signed", "records", "bytes", "root"];
+    ["collection", "blocks", "entries", "signed", "records", "bytes", "root"];
 
 #[derive(Args, Debug, Default)]
 #[command(after_help = "\
@@ -87,7 +87,7 @@ impl Verify {
         let published = self.against.as_deref().filter(|place| is_place(place));
         let published = published.map(Published::list).transpose()?;
 
-        let progress = progress_bar(0, "{bar:30} {human_pos} of {human_len} leaves, {eta} left");
+        let progress = progress_bar(0, "{bar:30} {human_pos} of {human_len} entries, {eta} left");
         let report = self.verify(cli, &mut options, &|done, total| {
             progress.set_length(total);
             progress.set_position(done);
@@ -308,7 +308,7 @@ fn print_findings(output: &mut Output, report: &VerifyReport) -> std::io::Result
     if let Some(ErasedBy { seq, time, reason }) = &report.erased_by {
         let reason = printable(reason);
         output.line(&format!(
-            "erased: the record of the receipt, at {time}, by leaf {seq} of the log, because of: {reason}"
+            "erased: the record of the receipt, at {time}, at seq {seq}, because of: {reason}"
         ))?;
     }
     for what in &report.not_checked {

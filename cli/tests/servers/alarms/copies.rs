@@ -79,3 +79,32 @@ fn a_webhook_gets_the_user_and_the_password_of_its_url() {
     let expected = "authorization: Basic QWxhZGRpbjpvcGVuIHNlc2FtZQ==".to_owned();
     assert!(head.contains(&expected), "{head:?}");
 }
+
+#[test]
+fn a_copy_continues_after_a_restore_that_has_lost_only_events_of_the_audit_log() {
+    let shell = database();
+    shell.write("token", shell.ok("blockdb token create all --role auditor"));
+    shell.ok("blockdb auditor init --verifier-key auditor.key");
+    let round = |status: i32| {
+        let server = Server::start_with(&shell.path(""), &["--auth"]);
+        let remote = format!("blockdb --token-file token --db {}", server.url);
+        // The refusal is an event.
+        assert_ne!(shell.run(&format!("{remote} create other")).status, 0);
+        let ran = shell.run(&format!("{remote} monitor {} --once --copy copy", server.url));
+        server.terminate();
+        assert_eq!(ran.status, status, "{ran:?}");
+        ran.stdout
+    };
+    round(0);
+    shell.ok("blockdb backup saved");
+    round(0);
+    shell.ok("mv data lost && blockdb restore saved && cp -R lost/global_metadata/keys data/global_metadata/");
+    assert!(round(3).contains("as most restores do"));
+    shell.ok("blockdb auditor accept && blockdb erase users ada --reason test --yes && blockdb insert users --key bob '{}'");
+    assert!(round(0).contains("the copy keeps them and continues"));
+    assert!(
+        shell.files("copy").iter().all(|(_, bytes)| bytes.windows(6).all(|it| it != b"marked"))
+    );
+    shell.ok("blockdb --db again restore copy && blockdb --db again get users bob");
+    shell.ok("mv blockdb-auditor aside && blockdb --db again verify");
+}

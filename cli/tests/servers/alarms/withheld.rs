@@ -75,7 +75,7 @@ fn a_verified_scan_returns_no_record_after_a_withheld_document() {
             let after = records.find(|record| !record.as_ref().is_ok_and(|it| it.seq < 8));
             let error = after.unwrap().unwrap_err();
             assert_eq!(error.code(), Code::IntegrityViolation, "{error}");
-            assert!(error.detail().contains("leaf 8 of collection \"events\""), "{error}");
+            assert!(error.detail().contains("seq 8 of collection \"events\""), "{error}");
         }
         assert_eq!(scan(events, None, Some(7)).unwrap().len(), 6);
     });

@@ -4,8 +4,11 @@ use blockdb::proof::period::stream::{END_FRAME, STREAM_MARK};
 use blockdb::proof::{Reader, VerifierKeys};
 use blockdb::{AnswerOptions, Code, Db, doc};
 use blockdb_audit::monitor::{AuditorFolder, Monitor};
-use blockdb_evidence::PeriodReader;
+use blockdb_evidence::{
+    CheckPeriodOptions, PeriodOptions, PeriodReader, check_period, prove_period,
+};
 
+use crate::operator::withhold;
 use crate::shell::Shell;
 
 #[track_caller]
@@ -80,7 +83,7 @@ fn an_earlier_state_or_an_erasure_is_the_first_line_of_the_verdict() {
         &shell,
         "a.html --verifier-key log.key",
         0,
-        "warning below\ncompleteness\twarning: the file shows an earlier state",
+        "warning below\ncompleteness\twarning: the file shows an earlier state, that of 20",
     );
     check(&shell, r#"a.html --filter '{"customer":17}'"#, 1, "another query");
     shell.ok("blockdb erase pay p-1 --reason asked --yes");
@@ -129,7 +132,9 @@ fn the_folder_distinguishes_an_earlier_file_from_a_fork_without_the_database() {
         ran.status == 3 && ran.stdout.contains("that you have checked is of another history"),
         "{ran:?}"
     );
-    shell.ok("mv data gone");
+    shell.ok("mv data gone && blockdb auditor export > unchecked.key");
+    check(&shell, "data.receipt --verifier-key unchecked.key", 0, "verdict\tproven\n");
+    check(&shell, "fork.receipt --verifier-key unchecked.key", 1, "does not list its state");
     check(&shell, "data.receipt", 0, "verdict\tproven\n");
     check(&shell, "fork.receipt", 3, "another history");
     shell.ok("blockdb auditor export > later.key");
@@ -197,4 +202,47 @@ fn a_large_period_is_not_proven_without_any_of_its_parts_or_with_a_changed_byte(
         assert!(assess(&changed, filter).is_err(), "changed {start}");
         start = end;
     }
+}
+
+#[test]
+fn a_period_of_a_field_is_required_with_the_options_that_have_made_it() {
+    let shell = audited(Shell::new());
+    shell.ok("blockdb index create pay at '$time(at)' --provable");
+    shell.ok(r#"blockdb put pay p-1 '{"at":"2026-03-05T10:00:00Z"}'"#);
+    let march = "--since 2026-03-01 --until 2026-03-31";
+    let plain = shell.run(&format!("blockdb evidence pay {march} --time at -o a.html"));
+    assert!(plain.stderr.contains("a provable index has $time(at)"), "{plain:?}");
+    shell.ok(&format!("blockdb evidence pay {march} --time '$time(at)' -o a.html"));
+    check(&shell, &format!("a.html {march} --time '$time(at)'"), 0, "verdict\tproven\n");
+    check(&shell, "a.html --since 2026-02-01 --time '$time(at)'", 1, "another query");
+    check(&shell, &format!("a.html {march}"), 1, "another query");
+}
+
+#[test]
+fn a_period_takes_documents_of_changing_sizes_and_a_failure_keeps_the_earlier_file() {
+    let shell = Shell::new();
+    let db = Db::open(shell.path("data")).unwrap();
+    let events = db.create_collection("events", Default::default()).unwrap();
+    let bytes = |n: usize| if n % 100 < 8 { 700_000 } else { 10 };
+    events
+        .insert_many((0..300).map(|n| (format!("e-{n}"), doc! { "text": "x".repeat(bytes(n)) })))
+        .unwrap();
+    let period = PeriodOptions {
+        since: Some("2020-01-01".into()),
+        verifier_key: db.verifier_key().ok(),
+        ..Default::default()
+    };
+    let path = shell.path("all.period");
+    assert_eq!(prove_period(&events, &path, &period).unwrap().records, 300);
+
+    withhold(&db, "events", "e-250");
+    for path in [&path, &shell.path("new.period")] {
+        assert_eq!(
+            prove_period(&events, path, &period).unwrap_err().code(),
+            Code::IntegrityViolation
+        );
+    }
+    assert!(!shell.path("new.period").exists());
+    let options = CheckPeriodOptions { period, ..Default::default() };
+    assert_eq!(check_period(&path, &options).unwrap().records, 300);
 }

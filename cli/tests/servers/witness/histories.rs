@@ -144,7 +144,7 @@ fn each_defence_refuses_a_restore_that_has_lost_records_until_its_owner_accepts_
         3
     );
     let told = watched.shell.ok("blockdb check receipt --verifier-key auditor.key");
-    assert!(told.contains("by a restore at") && told.contains("the first 4 leaves"), "{told}");
+    assert!(told.contains("by a restore at") && told.contains("the first 4 entries"), "{told}");
 
     let line = advised_line(&watched.check("o-2", ""));
     assert_eq!(line, format!("accept {}", watched.origin()));

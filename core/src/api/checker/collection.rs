@@ -157,7 +157,7 @@ impl Checker<'_> {
         let (size, end) = (kept.size, signed.size);
         let contradiction = if size > end {
             format!(
-                "{what} is of {size} leaves, the log has {end}: it was rolled back, or this is an older copy"
+                "{what} is of {size} entries, the log has {end}: it was rolled back, or this is an older copy"
             )
         } else {
             let path = if size > 0 && size < end {
@@ -169,7 +169,7 @@ impl Checker<'_> {
                 return Ok(true);
             }
             format!(
-                "the first {size} leaves do not have the root of {what}: history was rewritten since, or it is of another history"
+                "the first {size} entries do not have the root of {what}: history was rewritten since, or it is of another history"
             )
         };
         let other = held.other_history(&signed.origin);
@@ -184,7 +184,7 @@ impl Checker<'_> {
         let first_seq = self.db.collection(name).block(block)?.first_seq;
         report
             .not_checked
-            .push(format!("{name}: the {first_seq} leaves before block {block} were not read"));
+            .push(format!("{name}: the {first_seq} entries before block {block} were not read"));
         Ok(first_seq)
     }
 

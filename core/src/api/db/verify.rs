@@ -184,7 +184,7 @@ impl Db {
             verdict.require(
                 "witnesses",
                 Standing::Open,
-                "witnesses cannot have seen leaves that are not signed",
+                "witnesses cannot have seen records that are not signed",
             );
         } else if is_complete && signed > 0 {
             verdict.require(

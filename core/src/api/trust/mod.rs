@@ -261,7 +261,7 @@ impl Trust {
                 Err(error) if denies_a_path(error.code()) => Err(match succession(from, to) {
                     Some((earlier, later)) => second_history(earlier, &later.origin),
                     None => violation(format!(
-                        "no consistency proof connects the {} leaves shown with the {} leaves held of {}, so \
+                        "no consistency proof connects the {} entries shown with the {} entries held of {}, so \
                          there was a rollback or a fork: {}",
                         to.size,
                         from.size,

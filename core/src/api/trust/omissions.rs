@@ -33,7 +33,7 @@ impl ProvenErasures {
 pub(crate) fn refuse_withheld(name: &str, missing: &Positions) -> Result<()> {
     let Some(seq) = missing.first() else { return Ok(()) };
     let detail = format!(
-        "the document of leaf {seq} of collection {name:?} is missing, and no erasure in the signed log names it; \
+        "the document at seq {seq} of collection {name:?} is missing, and no erasure in the signed log names it; \
          run `blockdb verify` on the database, and compare it with a backup"
     );
     Err(Error::new(Code::IntegrityViolation, detail))

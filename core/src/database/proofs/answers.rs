@@ -13,9 +13,9 @@ use crate::error::{Code, Error, Result};
 use crate::limits::{FRESH_US, PAGE_RECORDS_MAX};
 use crate::maps::{MapProver, show, types_line};
 use crate::proof::answer::{
-    Bound, Checker, Definition, Form, Head, Kinds, LogFacts, Question, period,
+    Bound, Checker, Definition, Form, Head, Kinds, LogFacts, Question, date_line, period,
 };
-use crate::proof::{Checkpoint, LeafKind, Note, root_at};
+use crate::proof::{Checkpoint, LeafKind, Note, NoteSignature, root_at};
 use crate::shard::environment::Durability;
 use crate::shard::maps::{Stated, StatementWriter};
 use crate::shard::state::View;
@@ -102,6 +102,9 @@ impl Prover<'_> {
             let (leaves, path) =
                 show(&collection.ledger, [collection.read(*seq)?].iter(), note.signed.size)?;
             lines.push(LogFacts::line(&leaves, &path));
+        }
+        if let Some(seq) = request.question.as_of_seq {
+            lines.push(date_of(&view, seq, note.signed.size)?);
         }
         if !lines.is_empty() {
             let mut signed = Note::parse(&note.text)?;
@@ -211,6 +214,18 @@ impl Prover<'_> {
         });
         Ok((page.encode(), cursor))
     }
+}
+
+/// The line that dates the state after `as_of_seq`: the last block header that no ignored record precedes, or else the first leaf.
+fn date_of(view: &View, as_of_seq: u64, size: u64) -> Result<NoteSignature> {
+    let collection = &view.collection;
+    let mut seq = (as_of_seq + 1).min(size - 1);
+    while seq > 0 && collection.read_leaf(seq)?.kind != LeafKind::BlockHeader {
+        seq -= 1;
+    }
+    let (mut leaves, path) = show(&collection.ledger, [collection.read(seq)?].iter(), size)?;
+    leaves[0].opening = None;
+    Ok(date_line(&leaves, &path))
 }
 
 /// The head for a checkpoint of `size` leaves, without its note.

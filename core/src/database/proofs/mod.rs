@@ -299,7 +299,7 @@ impl Prover<'_> {
         }
         if held.size > end {
             let detail = format!(
-                "the checkpoint in `since` has {} leaves of {origin}, but the log has only {end}: \
+                "the checkpoint in `since` has {} entries of {origin}, but the log has only {end}: \
                  it was rolled back",
                 held.size
             );
@@ -313,7 +313,7 @@ impl Prover<'_> {
             Error::new(
                 Code::IntegrityViolation,
                 format!(
-                    "the checkpoint in `since`, of {} leaves of {origin}, is of another history",
+                    "the checkpoint in `since`, of {} entries of {origin}, is of another history",
                     held.size
                 ),
             )

@@ -41,13 +41,13 @@ impl Held {
         let (name, collection) = (&view.descriptor.name, &view.collection);
         let mut fault = |what: &str| faults.push(Fault { seq: Some(*seq), ..self.fault(what) });
         if *seq >= view.end_seq {
-            fault("the log ends before the leaf of the receipt: it was rolled back");
+            fault("the log ends before the record of the receipt: it was rolled back");
             return Ok(());
         }
         let mut bytes = Vec::with_capacity(leaf.len());
         match collection.read(*seq).and_then(|leaf| leaf.encode(collection.id.0, &mut bytes)) {
             Ok(()) if bytes == *leaf => {}
-            Ok(()) => fault("the leaf differs from the one in the receipt: it was rewritten"),
+            Ok(()) => fault("the record differs from the one in the receipt: it was rewritten"),
             Err(error) => add_error(name, &collection.dir, error, faults)?,
         }
         match erased_by(view, *seq) {

@@ -240,20 +240,20 @@ impl Verification<'_> {
         match (stored, remembered) {
             (Some(stored), Some(last)) if stored.size < last.size => {
                 report.not_checked.push(replaced(&format!(
-                    "it covers {} leaves, but {} were signed later; the next signature replaces it",
+                    "it covers {} entries, but {} were signed later; the next signature replaces it",
                     stored.size, last.size
                 )));
             }
             (Some(stored), Some(last)) if stored.size == last.size && stored.root != last.root => {
                 fault(format!(
-                    "its root for {} leaves is not the one that was signed last",
+                    "its root for {} entries is not the one that was signed last",
                     last.size
                 ));
             }
             (Some(stored), last) if last.is_none_or(|last| last.size < stored.size) => {
                 let last = last.map_or(0, |last| last.size);
                 fault(format!(
-                    "it covers {} leaves, but log and restart point know of only {last}: they are \
+                    "it covers {} entries, but log and restart point know of only {last}: they are \
                      older",
                     stored.size
                 ));
@@ -339,7 +339,7 @@ impl SignatureCheck {
                 ));
             } else if *size > end_seq {
                 faults.push(fault(format!(
-                    "{what} is of {size} leaves, the log has {end_seq}: it was rolled back, or this \
+                    "{what} is of {size} entries, the log has {end_seq}: it was rolled back, or this \
                      is an older copy"
                 )));
             } else {
@@ -348,11 +348,11 @@ impl SignatureCheck {
                         signed_size = signed_size.max(own.then_some(*size));
                     }
                     Ok(Some(_)) => faults.push(fault(format!(
-                        "the first {size} leaves do not have the root of {what}: history was \
+                        "the first {size} entries do not have the root of {what}: history was \
                          rewritten since, or it is of another history"
                     ))),
                     Ok(None) if *size > sealed_seq && !self.is_behind => faults.push(fault(format!(
-                        "{what} is of {size} leaves, the blocks of the log have {sealed_seq}: it was \
+                        "{what} is of {size} entries, the blocks of the log have {sealed_seq}: it was \
                          rolled back, or this is an older copy"
                     ))),
                     Ok(None) => skip(format!(
@@ -383,7 +383,7 @@ impl SignatureCheck {
         if count > 0 {
             report
                 .not_checked
-                .push(format!("{name}: {count} leaves from {size} on are not signed yet"));
+                .push(format!("{name}: {count} entries from {size} on are not signed yet"));
         }
         // Closing signs all leaves. A running or killed process gets a grace period while blocks
         // arrive: one interval to sign, and another until the checkpoint file survives a power
@@ -411,7 +411,7 @@ impl SignatureCheck {
             && verification.options.verifier_keys.is_some()
         {
             let text = format!(
-                "no signature covers the last {count} leaves of {name:?}, so anyone with access to the folder can have added them"
+                "no signature covers the last {count} entries of {name:?}, so anyone with access to the folder can have added them"
             );
             report.assessment.mention("signature", proof::Standing::Open, text);
             // A process that was killed a moment ago signs them at its next start.
@@ -426,7 +426,7 @@ impl SignatureCheck {
         if overdue && live && !verification.writes_live() && !is_hidden {
             let seconds = length_us(self.unsigned.leaves) / 1_000_000;
             let what = format!(
-                "no checkpoint covers the leaves from {size} on, though they span {seconds} s: it \
+                "no checkpoint covers the entries from {size} on, though they span {seconds} s: it \
                  was removed, or nothing was signed (durability none, or the key was not available)"
             );
             faults.push(Fault::of_file(view, note_path(&view.collection), None, what));

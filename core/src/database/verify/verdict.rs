@@ -95,7 +95,7 @@ impl VerifyReport {
             ReportSource::Logs => verdict.require(
                 "records",
                 Proven,
-                "the records that the server has sent are those of its signed logs",
+                "the records that the server has sent are genuine and unchanged",
             ),
             ReportSource::Server => {
                 let text = "the server says that its files have no fault; give a verifier key to check its logs in this process";
@@ -115,7 +115,7 @@ impl VerifyReport {
         } else if self.collections.iter().any(|it| it.signed_size.is_some())
             && self.assessment.warnings().all(|it| it.topic != "signature" || !it.is_required)
         {
-            verdict.require("signature", Proven, "the verifier keys have signed the logs");
+            verdict.require("signature", Proven, "the verifier keys have signed the data");
         }
         let claims = options.claims()?;
         match claims.iter().filter(|it| it.argument != EXPECT).count() {

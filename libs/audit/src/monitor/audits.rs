@@ -183,7 +183,7 @@ impl Monitor {
                 String::new()
             };
             Some(format!(
-                "the statement in leaf {seq} {what}{more}, so its proven results can be incomplete: {why}"
+                "the statement at seq {seq} {what}{more}, so its proven results can be incomplete: {why}"
             ))
         };
         let (false_one, unchecked_one) =

@@ -29,14 +29,6 @@ impl AuditorFolder {
         replace_file(&*Host::real().vfs, &path, note.as_bytes())
     }
 
-    /// [`AuditorFolder::file`] for a reader without this folder. It also has the checkpoints of the checked files that are in the
-    /// verified history, so these files stay proven with it.
-    pub fn export(&self) -> Result<VerifierKeys> {
-        let mut keys = self.file()?;
-        self.add_checked(&mut keys)?;
-        Ok(keys)
-    }
-
     /// Adds the remembered checkpoints to `keys`, except for those that a revocation has made invalid.
     pub(super) fn add_checked(&self, keys: &mut VerifierKeys) -> Result<()> {
         for KeptCheckpoint { checkpoint, note } in self.checked()? {

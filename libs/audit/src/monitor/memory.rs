@@ -75,7 +75,7 @@ fn read(path: &Path) -> Result<State> {
         return Err(Error::new(Code::Unsupported, detail));
     }
     serde_json::from_slice(&bytes).map_err(|error| {
-        let what = format!("{error}; if you remove the file, all leaves are verified again");
+        let what = format!("{error}; if you remove the file, all records are verified again");
         Error::corrupt(path, 0, what)
     })
 }

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use blockdb::hosting::system::{Access, Host, found, read_found, replace_file};
 use blockdb::hosting::text::hex;
 use blockdb::proof::batch::LeafBatch;
+use blockdb::proof::keys::SeenState;
 use blockdb::proof::{Checkpoint, Frontier, Hash, Leaf, LeafKind, hash_leaf};
 use blockdb::{Error, Result};
 use serde::{Deserialize, Serialize};
@@ -122,6 +123,34 @@ impl Roots {
         };
         let json = serde_json::to_vec(&stored).expect("numbers always serialize");
         replace_file(vfs, &self.path.with_extension("json"), &json)
+    }
+
+    /// The number of stored roots.
+    pub fn count(&self) -> u64 {
+        self.entries
+    }
+
+    /// The newest `count` of the stored states. `origin` is that of this log.
+    pub fn newest(&self, origin: &str, count: u64) -> Result<Vec<SeenState>> {
+        let path = self.path.with_extension("roots");
+        let mut entries = vec![[0; ENTRY_BYTES]; count as usize];
+        if count > 0 {
+            let offset = (self.entries - count) * ENTRY_BYTES as u64;
+            let read = self
+                .host
+                .vfs
+                .open(&path, Access::Read)
+                .and_then(|file| file.read_exact_at(entries.as_flattened_mut(), offset));
+            read.map_err(|error| Error::storage("read", &path, error).note(REPAIR))?;
+        }
+        let state = |entry: &[u8; ENTRY_BYTES]| {
+            Some(SeenState::of(
+                origin,
+                u64::from_be_bytes(*entry.first_chunk()?),
+                entry.last_chunk()?,
+            ))
+        };
+        Ok(entries.iter().filter_map(state).collect())
     }
 
     /// Whether the log has had the size and the root of `checkpoint`. `None` if fewer leaves are stored.

@@ -49,6 +49,8 @@ pub enum Found {
     Judged(Judged),
     /// The copy has begun to keep removed documents, which its state of this time has.
     Kept { copy: PathBuf, state: Timestamp },
+    /// The copy keeps the audit log from before a restore, instead of the new one.
+    KeptAuditLog,
     /// The audit of the statements of a collection has made progress.
     Auditing,
     /// The new statements of a collection were audited.

@@ -148,6 +148,14 @@ impl Monitor {
         if is_urgent { self.announce(&raised) } else { Ok(()) }
     }
 
+    /// Warns once in a round that the copy does not follow the audit log any more.
+    pub(super) fn note_kept_audit_log(&mut self) {
+        let text = "a restore has lost events of _audit; the copy keeps them and continues with all records, but only a new copy gets the later events";
+        if self.found.warnings().all(|it| it.text != text) {
+            self.found.mention("restores", Standing::Open, text);
+        }
+    }
+
     /// Warns of a key rotation. `line` is the new key.
     pub(super) fn note_newer_key(&mut self, line: &str) {
         let how = if self.settings.is_some() {

@@ -164,7 +164,7 @@ impl VerifiedCheckpoint {
             let origin = &checkpoint.origin;
             return Err(match revoked {
                 Some(until) => violation(format!(
-                    "the key that signed {} leaves of {origin} was revoked after {until}",
+                    "the key that signed {} entries of {origin} was revoked after {until}",
                     checkpoint.size
                 )),
                 None => Error::because(
@@ -271,13 +271,13 @@ pub fn compare(
     }
     if let Some(proof) = proof.filter(|proof| proof.held_size != held.size) {
         return Err(violation(format!(
-            "the consistency proof is for a checkpoint of {} leaves, but you hold one of {}",
+            "the consistency proof is for a checkpoint of {} entries, but you hold one of {}",
             proof.held_size, held.size
         )));
     }
     let (old, new, progress) = match shown.size.cmp(&held.size) {
         Ordering::Equal if shown.root != held.root && !bug!("fork_of_one_size_passes") => {
-            let detail = format!("two roots for {} leaves of {}: a fork", held.size, held.origin);
+            let detail = format!("two roots for {} entries of {}: a fork", held.size, held.origin);
             return Err(violation(detail));
         }
         Ordering::Equal if proof.is_none() => return Ok(Progress::Same),
@@ -287,7 +287,7 @@ pub fn compare(
     };
     let Some(proof) = proof else {
         return Err(violation(format!(
-            "no consistency proof connects the {} leaves shown with the {} leaves of the checkpoint \
+            "no consistency proof connects the {} entries shown with the {} entries of the checkpoint \
              that you hold; request one for this checkpoint",
             shown.size, held.size
         )));

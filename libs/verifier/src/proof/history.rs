@@ -189,7 +189,7 @@ pub fn second_history(earlier: &Checkpoint, later: &str) -> Error {
     Error::because(
         Reason::OtherHistory,
         format!(
-            "the log {later} replaces {origin}, but does not contain its {size} signed leaves: a restore has lost records, or \
+            "the log {later} replaces {origin}, but does not contain its {size} signed entries: a restore has lost records, or \
              the collection was dropped and created again; if the operator has explained this, add the line `{line}` to the \
              file with the verifier keys"
         ),

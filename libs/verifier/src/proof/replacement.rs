@@ -114,11 +114,11 @@ impl fmt::Display for Replacement {
         match self {
             Replacement::Restored { earlier, size, time } => write!(
                 f,
-                "{earlier}, by a restore at {time}: it continues the first {size} leaves of that log, and no later ones"
+                "{earlier}, by a restore at {time}: it continues the first {size} entries of that log, and no later ones"
             ),
             Replacement::Recovered { earlier, size, time } => write!(
                 f,
-                "{earlier}, by a recovery at {time}: it continues the first {size} leaves of that log, and no later ones"
+                "{earlier}, by a recovery at {time}: it continues the first {size} entries of that log, and no later ones"
             ),
             Replacement::Created { earlier: Some(earlier) } => {
                 write!(f, "{earlier}, which was dropped: it began empty and does not continue that log")

@@ -1,8 +1,11 @@
 //! Opens the copy of a monitor, and completes it with the collections that the round has not followed.
 
+use blockdb::hosting::CollectionId;
+use blockdb::hosting::access::AUDIT_NAME;
 use blockdb::hosting::backups::{Finding, Mirror};
 use blockdb::hosting::checker::{SignedLog, judge_time, kept};
 use blockdb::hosting::collections::SYSTEM_NAME;
+use blockdb::proof::LogName;
 use blockdb::{BackupReport, Code, CollectionInfo, Error, Options, Result};
 
 use super::{Found, Running, id_of};
@@ -34,7 +37,27 @@ impl Running<'_> {
         }
     }
 
-    /// Closes the copy without a change, because it has leaves that the log `origin` does not have. The logs are still
+    /// Whether the copy has events of the audit log that a restore has lost. Most restores lose some. The copy then keeps them as
+    /// evidence, and continues with all other logs.
+    pub(super) fn keeps_audit_log(&self, id: CollectionId, log: &SignedLog) -> Result<bool> {
+        let is_replaced =
+            log.name == AUDIT_NAME && LogName::of(&log.checkpoint().origin).number > 1;
+        let Some(copy) = self.copy.as_ref().filter(|_| is_replaced) else { return Ok(false) };
+        let copied = copy.size(id);
+        let mut has_lost = copied > log.checkpoint().size;
+        if !has_lost {
+            log.leaves(copied.saturating_sub(1)..copied, &mut |leaves| {
+                has_lost = leaves.iter().any(|leaf| copy.is_contradicted_by(leaf));
+                Ok(())
+            })?;
+        }
+        if has_lost {
+            self.report(Found::KeptAuditLog)?;
+        }
+        Ok(has_lost)
+    }
+
+    /// Closes the copy without a change, because it has entries that the log `origin` does not have. The logs are still
     /// verified.
     pub(super) fn close_outdated_copy(&mut self, origin: &str) {
         let detail = format!(

@@ -23,6 +23,8 @@ pub struct Following {
     known: u64,
     /// `None` unless the folder is that of an auditor.
     roots: Option<Roots>,
+    /// Whether a copy takes its leaves.
+    is_copied: bool,
     /// Whether its leaves are of another collection than the listed one, so that they must not be judged.
     is_foreign: bool,
 }
@@ -87,7 +89,8 @@ impl LogMemory for Running<'_> {
     fn resume(&mut self, log: &SignedLog) -> Result<Resumed> {
         let Checkpoint { ref origin, size, .. } = *log.checkpoint();
         let id = self.listed[&log.name];
-        let copied = self.copy.as_ref().map(|copy| copy.size(id));
+        let is_copied = !self.keeps_audit_log(id, log)?;
+        let copied = self.copy.as_ref().filter(|_| is_copied).map(|copy| copy.size(id));
         let is_followed = self.is_followed(&log.name);
         let stored = self.task.sizes.get(origin).copied().filter(|_| is_followed);
         let is_continued = self.task.has_checkpoints && log.observed.progress.is_some();
@@ -96,11 +99,11 @@ impl LogMemory for Running<'_> {
             // The file with the checkpoints was lost, so the verified leaves could belong to another history.
             Some(_) => 0,
             None if is_followed => 0,
-            None => copied.unwrap_or(0).min(size),
+            None => copied.unwrap_or(size).min(size),
         };
         if size < stored.unwrap_or(0) || log.observed.progress == Some(Progress::Behind) {
             let detail = format!(
-                "the server shows an older checkpoint, of {size} leaves; it has shown a newer one before"
+                "the server shows an older checkpoint, of {size} entries; it has shown a newer one before"
             );
             return Err(Error::new(Code::Unavailable, detail));
         }
@@ -127,7 +130,7 @@ impl LogMemory for Running<'_> {
             }
             first_seq = first_seq.min(roots.size());
         }
-        self.following = Some(Following { id, known, roots, is_foreign: false });
+        self.following = Some(Following { id, known, roots, is_copied, is_foreign: false });
         Ok(Resumed { first_seq, new_seq })
     }
 
@@ -141,9 +144,13 @@ impl LogMemory for Running<'_> {
         if let Some(roots) = &mut following.roots {
             leaves.iter().for_each(|it| roots.add(&it.leaf));
         }
+        let is_copied = following.is_copied;
         let mut bytes = if leaves.is_empty() { SEARCHED_AT_ONCE * LEAF_BYTES } else { 0 };
         for VerifiedLeaf { leaf, opening } in leaves {
             bytes += LEAF_BYTES + opening.as_ref().map_or(0, |(_, body)| body.len() as u64);
+            if !is_copied {
+                continue;
+            }
             if self.copy.as_ref().is_some_and(|copy| copy.is_contradicted_by(&leaf)) {
                 self.close_outdated_copy(&log.checkpoint().origin);
             }

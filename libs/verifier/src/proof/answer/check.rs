@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
+use super::dated::proven_date;
 use super::expected::{Expected, Fate};
 use super::page::{Log, check_runs, value_of};
 use super::{
@@ -58,6 +59,8 @@ pub struct Claim {
     pub map: u64,
     /// The time of the last leaf before `covered`, in microseconds since 1970.
     pub time_us: i64,
+    /// The time up to which an answer with `as_of_seq` is complete, if it proves one.
+    pub as_of_us: Option<i64>,
     /// The leaves from the statement's end up to this position contain no record and no erasure.
     pub covered: u64,
     /// The number of erased records of the collection. Index maps and maps of personal keys leave them out.
@@ -288,6 +291,7 @@ impl Checker {
             },
             map: head.map,
             time_us: leaves[(covered - end) as usize].time_us,
+            as_of_us: proven_date(&head.checkpoint, &log, head.question.as_of_seq)?,
             covered,
             erased,
             facts: LogFacts::of_note(&head.checkpoint, &log, end)?,
@@ -347,7 +351,7 @@ impl Checker {
             let place = place.filter(|place| self.rest.contains(place));
             if place.is_some() && is_asked && leaf.seq >= self.claim.statement.end {
                 let detail = format!(
-                    "the completeness proof is older than the record of the receipt, leaf {}, and so lacks it; request a new one",
+                    "the completeness proof is older than the record of the receipt, seq {}, and so lacks it; request a new one",
                     leaf.seq
                 );
                 return Err(Error::new(Code::Unverified, detail));
@@ -425,7 +429,7 @@ impl Checker {
             self.expected.as_ref().filter(|_| self.lacks_expected)
         {
             let found = format!(
-                "the record of the receipt, leaf {seq}, belongs in the result and is missing"
+                "the record of the receipt, seq {seq}, belongs in the result and is missing"
             );
             return Err(match *is_erasable && self.claim.erased > 0 {
                 true => Error::new(

@@ -56,7 +56,7 @@ impl Expected<'_> {
         let (earlier, log) = (LogName::of(&receipt.origin), LogName::of(&checkpoint.origin));
         let leaves = receipt.leaf.seq.saturating_add(1);
         if earlier == log && receipt.size == checkpoint.size && receipt.root != checkpoint.root {
-            return Err(self.contradiction(&format!("both have {} leaves", receipt.size)));
+            return Err(self.contradiction(&format!("both have {} entries", receipt.size)));
         }
         if earlier.name == log.name && earlier.number > log.number {
             let detail = format!(
@@ -91,7 +91,7 @@ impl Expected<'_> {
             let is_ordered = leaf.key.is_none() || seq.cmp(&leaf.seq) == other.cmp(&revision);
             if seq == leaf.seq || !is_ordered {
                 return Err(self.contradiction(&format!(
-                    "the receipt has revision {revision} of {key:?} in leaf {}, and the result has another record as revision {other} of \
+                    "the receipt has revision {revision} of {key:?} at seq {}, and the result has another record as revision {other} of \
                      {:?} in leaf {seq}",
                     leaf.seq, found.key
                 )));
@@ -113,7 +113,7 @@ impl Expected<'_> {
     pub fn replaced(self) -> Error {
         let (earlier, log) = (&self.receipt.origin, &self.checkpoint.origin);
         let detail = format!(
-            "the log {earlier} was replaced by {log}, which lacks the record of the receipt, leaf {}: a restore has lost it, or the \
+            "the log {earlier} was replaced by {log}, which lacks the record of the receipt, seq {}: a restore has lost it, or the \
              collection was dropped and created again",
             self.receipt.leaf.seq
         );

@@ -22,6 +22,7 @@
 mod amount;
 mod audited;
 mod check;
+mod dated;
 mod definition;
 mod erased;
 mod expected;
@@ -39,6 +40,7 @@ mod types;
 pub use amount::{Amount, Sum, Totals};
 pub use audited::{Audited, Auditor};
 pub use check::{AnswerOptions, AnswerVerdict, Checker, Claim, OTHER_QUESTION, check_answer};
+pub use dated::date_line;
 pub use definition::{Definition, Kinds};
 pub use erased::erasure_line;
 pub(crate) use erased::proven_erasure;

@@ -220,7 +220,7 @@ impl Period {
             self.seqs.contains(&leaf.seq).then(|| &head.leaves[(leaf.seq - first.seq) as usize]);
         let is_asked = times_of(&self.question.filter).is_some_and(|it| it.contains(&leaf.time_us))
             && self.question.as_of_seq.is_none_or(|seq| leaf.seq <= seq);
-        let lacks = format!("the period lacks the record of the receipt, leaf {}", leaf.seq);
+        let lacks = format!("the period lacks the record of the receipt, seq {}", leaf.seq);
         match shown {
             Some(shown) if shown.leaf == leaf.encode() => {
                 match self.records.contains(&leaf.seq) || !is_asked {

@@ -92,10 +92,14 @@ impl Reader<'_> {
         let claim = &verdict.claim;
         let options = asked.unwrap_or_default();
         let time = Timestamp::from_micros(claim.time_us);
-        let end = claim.earlier_position().map_or(time.to_string(), |seq| format!("seq {seq}"));
-        if let Some(seq) = claim.earlier_position().filter(|seq| options.as_of_seq != Some(*seq)) {
+        let end = match (claim.earlier_position(), claim.as_of_us.map(Timestamp::from_micros)) {
+            (None, _) => time.to_string(),
+            (Some(seq), Some(date)) => format!("{date} (seq {seq})"),
+            (Some(seq), None) => format!("seq {seq}"),
+        };
+        if claim.earlier_position().is_some_and(|seq| options.as_of_seq != Some(seq)) {
             let text = format!(
-                "the file shows an earlier state than that of {time}: it ignores all that was stored after seq {seq}, so matching records can be missing"
+                "the file shows an earlier state, that of {end}, so it lacks matching records that were stored between then and {time}"
             );
             assessment.mention("completeness", Standing::Open, text);
         }
@@ -107,8 +111,8 @@ impl Reader<'_> {
         if let Some(note) = self.held(&verdict.checkpoint.origin, options.log.since) {
             let held = Checkpoint::parse_text(Note::parse(note)?.text())?.size;
             // A result stays true for its own time. The newest revision of a key, and a named checkpoint, ask for the present.
-            let is_kept =
-                self.keys.checkpoints().iter().any(|it| it.checkpoint == verdict.checkpoint);
+            let is_kept = self.keys.has_seen(&verdict.checkpoint)
+                || self.keys.checkpoints().iter().any(|it| it.checkpoint == verdict.checkpoint);
             let is_of_its_time = (self.memory.is_some()
                 || is_kept && verdict.checkpoint.size < held)
                 && options.log.since.or(options.log.key).is_none()

@@ -11,7 +11,7 @@ use crate::proof::{
     VerifiedCheckpoint, VerifierKeys, violation,
 };
 
-const OLDER_THAN_KEY_FILE: &str = "the file is older than your key file, so use the key file for which it was made, or one that the auditor has exported after checking it";
+const OLDER_THAN_KEY_FILE: &str = "the file is older than your key file, which does not list its state; ask the auditor to check it, and then for a new key file";
 
 /// The person or program that checks a file. Write it as `Reader { collection, ..Reader::new(keys) }`, because it can get more fields.
 #[derive(Clone, Copy, Debug)]
@@ -145,7 +145,7 @@ impl<'a> Reader<'a> {
         let origin = &shown.checkpoint.origin;
         let newest = self.keys.checkpoint_for(origin);
         let mut is_connected = false;
-        let mut is_contained = false;
+        let mut is_contained = self.keys.has_seen(shown.checkpoint);
         for kept in self.keys.checkpoints_of(origin) {
             let (_, progress) = self.compare(&kept.note, shown)?;
             is_connected |= progress.is_some() && Some(kept) == newest;

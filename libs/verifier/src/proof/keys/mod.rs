@@ -12,6 +12,7 @@
 
 mod file;
 mod kept;
+mod seen;
 mod trusted;
 mod witness;
 
@@ -31,6 +32,7 @@ use crate::bugs::bug;
 use crate::error::{Error, Result};
 
 pub use kept::KeptCheckpoint;
+pub use seen::SeenState;
 pub use trusted::VerifierKeys;
 pub use witness::WitnessKey;
 

@@ -1,15 +1,16 @@
 //! The file of verifier keys that a caller trusts, and the choice of the keys for a log.
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 use std::fmt;
 
 use super::kept::KeptCheckpoint;
-use super::{KeyKind, ML_DSA_44_TYPE, VerifierKey, split_text};
+use super::{KeyKind, ML_DSA_44_TYPE, SeenState, VerifierKey, split_text};
 use crate::error::{Error, Result};
 use crate::limits::VERIFIER_KEYS_MAX;
 use crate::proof::history::{Acceptance, LogName};
 use crate::proof::text::decimal;
-use crate::proof::{VerifiedCheckpoint, violation};
+use crate::proof::{Checkpoint, VerifiedCheckpoint, violation};
 
 /// The keys that a caller trusts: keys of databases and logs, keys for COSE receipts, and keys of
 /// witnesses.
@@ -37,6 +38,8 @@ pub struct VerifierKeys {
     witnesses_min: usize,
     /// The checkpoints that every log must continue.
     checkpoints: Vec<KeptCheckpoint>,
+    /// The earlier states of their logs.
+    seen: BTreeSet<SeenState>,
 }
 
 /// There is room for an ML-DSA-44 key in lines of 40 characters.
@@ -65,6 +68,7 @@ impl VerifierKeys {
             text.lines().map(|line| line.trim_start_matches('\u{FEFF}').trim()).collect();
         let mut read = 0;
         for (number, &line) in lines.iter().enumerate() {
+            keys.seen.extend(SeenState::parse(line));
             if number < read || line.is_empty() || line.starts_with('#') {
                 continue;
             }
@@ -224,6 +228,15 @@ impl VerifierKeys {
         all.max_by_key(|it| (LogName::of(&it.checkpoint.origin).number, it.checkpoint.size))
     }
 
+    /// Whether the file lists `shown` as an earlier state of the history of its own checkpoints.
+    pub fn has_seen(&self, shown: &Checkpoint) -> bool {
+        let Checkpoint { origin, size, root, .. } = shown;
+        let number = |origin: &str| LogName::of(origin).number;
+        self.checkpoint_for(origin)
+            .is_some_and(|it| number(origin) <= number(&it.checkpoint.origin))
+            && self.seen.contains(&SeenState::of(origin, *size, root))
+    }
+
     /// Adds a signed checkpoint. Fails unless one of these keys has signed it.
     pub fn keep(&mut self, note: &str) -> Result<()> {
         let checkpoint = VerifiedCheckpoint::verify(note, self)?.checkpoint().clone();
@@ -326,7 +339,7 @@ impl VerifierKeys {
 }
 
 impl fmt::Display for VerifierKeys {
-    /// Writes the lines that [`VerifierKeys::parse`] reads, without keys of unknown types.
+    /// Writes the lines that [`VerifierKeys::parse`] reads, without keys of unknown types and earlier states.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for key in &self.keys {
             match key.until {

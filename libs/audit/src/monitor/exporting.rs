@@ -1,0 +1,47 @@
+//! The auditor's file for a reader without the folder.
+
+use blockdb::Result;
+use blockdb::proof::LogName;
+
+use super::roots::Roots;
+use super::{AuditorFolder, memory};
+
+/// The earlier states in a file. They take about 5 MB, so that it still fits into a mail or a request.
+const STATES_MAX: u64 = 100_000;
+
+/// The result of [`AuditorFolder::export`].
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Exported {
+    /// The content of the file.
+    pub text: String,
+    /// The collections whose oldest states it leaves out. A file of such a state fits only if the folder has checked it.
+    pub shortened: Vec<String>,
+}
+
+impl AuditorFolder {
+    /// [`AuditorFolder::file`] with the earlier states of the verified history and of the checked files, so that files of these states
+    /// stay proven with it.
+    pub fn export(&self) -> Result<Exported> {
+        let mut keys = self.file()?;
+        self.add_checked(&mut keys)?;
+        let mut exported = Exported { text: keys.to_string(), shortened: Vec::new() };
+        let mut logs = Vec::new();
+        for origin in memory::read_state(&self.path)?.logs.into_keys() {
+            logs.push((Roots::open(&self.path, &origin)?, origin));
+        }
+
+        // Each log gets an equal share, and the longer ones also get what the shorter ones do not need.
+        logs.sort_by_key(|(roots, _)| roots.count());
+        let mut room = STATES_MAX;
+        for (place, (roots, origin)) in logs.iter().enumerate() {
+            let count = roots.count().min(room / (logs.len() - place) as u64);
+            room -= count;
+            exported.text.extend(roots.newest(origin, count)?.iter().map(|it| it.line()));
+            if count < roots.count() {
+                exported.shortened.push(LogName::of(origin).collection().to_owned());
+            }
+        }
+        Ok(exported)
+    }
+}
