@@ -3,13 +3,14 @@
 use std::ops::Deref;
 use std::sync::OnceLock;
 
-use blockdb::{Collection, Object, Result};
+use blockdb::proof::answer::followed;
+use blockdb::{Collection, LogBound, Object, Result, Warning};
 use blockdb_transfer::period::COMMIT_TIME;
 use blockdb_transfer::{When, period};
 use clap::Args;
 
 use crate::args::parsed;
-use crate::output::{Format, note};
+use crate::output::{Format, note, warn};
 
 /// A period of commit times. The default is all time.
 #[derive(Args, Clone, Debug, Default)]
@@ -48,6 +49,9 @@ pub struct EventPeriod {
     /// The field that the period has limited. `None` means the commit time.
     #[arg(skip)]
     used: OnceLock<Option<String>>,
+    /// What the history of a followed table does not cover of it.
+    #[arg(skip)]
+    warnings: OnceLock<Vec<Warning>>,
 }
 
 impl EventPeriod {
@@ -55,12 +59,21 @@ impl EventPeriod {
     pub fn narrow(&self, collection: &Collection, filter: Object) -> Result<Object> {
         let period = self.period.by(collection, self.time.as_deref())?;
         self.used.get_or_init(|| period.field().map(str::to_owned));
+        if period.field() == Some(followed::TIME) && !period.is_open() {
+            let (first, last) = period.times()?;
+            let [first, last] = [first, last].map(|it| it.map_or(LogBound::Open, LogBound::from));
+            let warnings = collection.warnings_between(first, last)?;
+            self.warnings.get_or_init(|| warnings);
+        }
         period.narrow_object(filter)
     }
 
     /// Reports the clock of a query if the user has not named it. The commit time is the usual one, so it is only named
     /// for an empty result.
     pub fn note(&self, is_empty: bool, format: Format) {
+        if let Some(warnings) = self.warnings.get() {
+            return warn(format, warnings);
+        }
         match self.used.get().filter(|_| self.time.is_none() && !self.period.is_open()) {
             Some(Some(field)) => note(
                 format,

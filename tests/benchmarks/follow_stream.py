@@ -60,7 +60,10 @@ def main() -> None:
     parser.add_argument("builds", nargs="+")
     parser.add_argument("--rounds", type=int, default=4)
     parser.add_argument(
-        "--size", type=int, default=12, help="seconds of pgbench, and large transactions"
+        "--size",
+        type=int,
+        default=12,
+        help="seconds of pgbench, and large transactions",
     )
     options = parser.parse_args()
     with tempfile.TemporaryDirectory() as name:

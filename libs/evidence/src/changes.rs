@@ -2,11 +2,21 @@
 
 use std::collections::BTreeMap;
 
-use blockdb::proof::answer::followed::{CHANGE, MIGRATED, changed_columns};
-use blockdb::{Document, Object, Record, Result, Value};
+use blockdb::proof::answer::followed::{CHANGE, MIGRATED, TIME, changed_columns};
+use blockdb::{Collection, Document, Object, Record, Result, Value};
 
 use crate::CheckedEvidence;
 use crate::reader::completeness::Completeness;
+
+/// Turns the filter of a `period` into one of PostgreSQL's commits, if the collection follows a table.
+pub fn in_commit_times(collection: &Collection, period: Document) -> Result<Document> {
+    match period.try_to_object()?.remove("$time") {
+        Some(range) if collection.describe()?.settings.is_followed() => {
+            Document::from_value(&Object::from_iter([(TIME, range)]))
+        }
+        _ => Ok(period),
+    }
+}
 
 /// The record with the earlier values of its changed columns in `_change.before`, and with all those that a migration has changed in
 /// `_change.migrated`.

@@ -10,11 +10,11 @@ use blockdb::proof::answer::followed;
 use blockdb::proof::period::any_times_of;
 use blockdb::{Code, Db, Document, Error, LogBound, Timestamp};
 use blockdb_evidence::{PeriodWriter, Selection, collect_for};
-use blockdb_transfer::files::check_output;
+use blockdb_transfer::files::{check_output, write_with};
 use blockdb_transfer::similar;
 use clap::Args;
 
-use crate::args::{Cli, Moment};
+use crate::args::{Cli, Moment, quoted};
 use crate::commands::proofs::prove::{delivered, recipient};
 use crate::commands::records::find::parse_filter;
 use crate::exit::{Failure, Outcome};
@@ -125,6 +125,10 @@ impl Evidence {
             delivered(Made { lacks_witnesses: evidence.lacks_witnesses, proof: evidence }, cli);
         if let Some(period) = evidence.period.as_ref().filter(|it| it.is_unfinished()) {
             let end = Timestamp::from_micros(period.time_us);
+            let what = match period.is_of_source() {
+                true => "change of the period that the history covers",
+                false => "revision and erasure of the period",
+            };
             note(
                 cli.output,
                 &format!(
@@ -173,7 +177,7 @@ impl Evidence {
         let write = |db: &Db| {
             let writer = PeriodWriter::begin(db, &self.name, &filter, recipient(db, keys))?;
             match path {
-                Some(path) => files::write_with(path, |file| writer.write(file, path, &progress)),
+                Some(path) => write_with(path, |file| writer.write(file, path, &progress)),
                 None => writer.write(output.writer(), Path::new("standard output"), &progress),
             }
         };
@@ -237,10 +241,7 @@ impl Evidence {
             let end = Timestamp::from_micros(period.time_us);
             rows.push(vec![
                 "complete".to_owned(),
-                match period.is_of_source() {
-true => format!("the file has every change of the period that the history covers, up to {end}"),
-false => format!("the file has every revision and erasure of the period, up to {end}"),
-},
+                format!("the file has every {what}, up to {end}"),
             ]);
             if period.erased.records() > 0 {
                 rows.push(vec!["erased".to_owned(), period.erased.records().to_string()]);
@@ -290,6 +291,17 @@ false => format!("the file has every revision and erasure of the period, up to {
         if let Some(why) = made.as_ref().ok().and_then(|made| made.unanswered.as_ref()) {
             let lack = "the file does not prove that no other record matches";
             note(cli.output, &format!("{lack}: {}", why.detail));
+            if let Some(read) = self.period.field().map(|field| format!("$time({field})"))
+                && collection.indexes()?.iter().any(|it| it.provable && it.fields.contains(&read))
+            {
+                note(
+                    cli.output,
+                    &format!(
+                        "a provable index has {read}, so give --time {} here and to check",
+                        quoted(&read)
+                    ),
+                );
+            }
         }
         made
     }

@@ -85,6 +85,7 @@ impl Prover<'_> {
         name: &str,
         filter: &Document,
         cursor: &mut PeriodCursor,
+        stop_seq: Option<u64>,
     ) -> Result<Vec<u8>> {
         self.scope.check_open()?;
         let asked = PeriodTimes::of(filter)?;
@@ -111,7 +112,8 @@ impl Prover<'_> {
         };
         let mut frames = Vec::new();
         if cursor.next_seq < cursor.end_seq {
-            let mut run = read_run(&view, cursor.next_seq, cursor.end_seq)?;
+            let stop_seq = stop_seq.unwrap_or(u64::MAX).clamp(cursor.next_seq + 1, cursor.end_seq);
+            let mut run = read_run(&view, cursor.next_seq, stop_seq)?;
             if asked.is_of_source {
                 append_earlier(&view, &asked, &mut run, cursor.size, &mut frames)?;
             }

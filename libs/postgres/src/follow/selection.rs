@@ -159,10 +159,14 @@ impl Selection {
                 }
                 _ => continue,
             };
-            match meant {
-   Some(name) => self.refusals.push(format!("the excluded {exclusion} does not exist; did you mean {}? If a migration will add it, end its name with *", shown(name))),
-   None => self.notes.push(format!("the exclusion {exclusion} matches nothing yet; it holds for what a migration adds")),
-  }
+            match meant.map(|name| shown(name)) {
+                Some(name) => self.refusals.push(format!(
+                    "the excluded {exclusion} does not exist; did you mean {name}? If a migration will add it, end its name with *"
+                )),
+                None => self.notes.push(format!(
+                    "the exclusion {exclusion} matches nothing yet; it holds for what a migration adds"
+                )),
+            }
         }
     }
 
@@ -210,10 +214,35 @@ impl Selection {
         for Described { table, .. } in
             found.iter().filter(|it| !listing.names.contains(&it.table.name))
         {
-            if self.exclusions.iter().any(|it| it.skips(&table.name)) || self.is_skipped(table) {
+            let is_named = self.exclusions.iter().any(|it| it.skips(&table.name));
+            if !is_named {
+                self.release_shadow(known, table);
+            }
+            if is_named || self.is_skipped(table) {
                 self.skipped.insert((table.name.clone(), table.oid));
             }
         }
+    }
+
+    /// Ends the exclusion of a shadow table that has taken the name of its followed original.
+    fn release_shadow(&mut self, known: &Source, table: &Table) {
+        let mut originals = known
+            .tables
+            .iter()
+            .filter(|it| it.table.oid != table.oid && it.has_name(&table.name))
+            .peekable();
+        let former = self.skipped.iter().find(|it| it.1 == table.oid && it.0 != table.name);
+        let Some((former, _)) = former.filter(|_| originals.peek().is_some()) else { return };
+        if self.skipped.iter().any(|it| it.0 == table.name)
+            || originals.all(|it| it.table.shared_columns(table).is_empty())
+        {
+            let reason = format!(
+                "it was excluded as {former}; exclude it under its new name, or name it in the list of tables"
+            );
+            return self.leave_out(&table.name, &reason);
+        }
+        let without_oid = |(name, oid)| (name, if oid == table.oid { 0 } else { oid });
+        self.skipped = std::mem::take(&mut self.skipped).into_iter().map(without_oid).collect();
     }
 
     pub fn is_skipped(&self, table: &Table) -> bool {
@@ -362,6 +391,9 @@ fn entry(
         followed.has_personal_keys |= entry.has_personal_keys;
         let collections = entry.predecessors.iter().chain([&entry.collection]);
         followed.predecessors.extend(collections.filter(|it| **it != followed.collection).cloned());
+    }
+    for namesake in known.tables.iter().filter(|it| head.is_none() && it.has_name(&table.name)) {
+        followed.inherit_exclusions(namesake);
     }
     followed.retired_at = None;
     followed

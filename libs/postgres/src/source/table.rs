@@ -15,6 +15,9 @@ pub(crate) struct Table {
     pub file: u32,
     /// In the order of their numbers, which is also their order in the stream.
     pub columns: Vec<Column>,
+    /// The highest number that a column has had. Earlier versions did not store it.
+    #[serde(default)]
+    pub last_number: Option<i16>,
     /// The columns of the key, in the same order.
     pub key: Vec<String>,
     /// The columns of the key in the order of its index, each with the schema of its operators.
@@ -161,6 +164,13 @@ impl Table {
         })
     }
 
+    /// Whether a column was added and dropped again before the later definition `new`. Rows can have had its default meanwhile.
+    fn has_missed_column(&self, new: &Table) -> bool {
+        self.last_number.zip(new.last_number).is_some_and(|(known, last)| {
+            (known + 1..=last).any(|number| new.column(number).is_none())
+        })
+    }
+
     /// Compares this definition with a later one. Stored rows may have fields with the `former_names`.
     pub fn drift(&self, new: &Table, former_names: &BTreeSet<String>) -> Drift {
         let is_rewritten = self.file != new.file;
@@ -182,14 +192,17 @@ impl Table {
         let has_other_key =
             self.key != new.key || (!self.order.is_empty() && self.order != new.order);
         let sizes = |table: &Table| (table.columns.len(), table.partitions.len());
-        let rest =
-            if has_other_key || !self.has_partitions_of(new) || self.converted(new).count() > 0 {
-                Drift::Rows
-            } else if sizes(self) != sizes(new) {
-                Drift::Definition
-            } else {
-                Drift::None
-            };
+        let rest = if has_other_key
+            || self.has_missed_column(new)
+            || !self.has_partitions_of(new)
+            || self.converted(new).count() > 0
+        {
+            Drift::Rows
+        } else if sizes(self) != sizes(new) {
+            Drift::Definition
+        } else {
+            Drift::None
+        };
         columns.fold(rest, Drift::max)
     }
 }

@@ -88,3 +88,16 @@ fn a_byte_that_the_encoding_leaves_undefined_is_stored() {
     running.until(|_| !pair.document("t", "2").is_null());
     assert_eq!(["1", "2"].map(|key| pair.row("t", key)["v"].clone()), ["€\u{81}"; 2]);
 }
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn an_excluded_shadow_table_continues_the_history_after_its_swap() {
+    let pair = Pair::with("CREATE TABLE t (id int PRIMARY KEY, n int, password text)");
+    let exclude = vec!["t.password".into(), "t_shadow.*".into()];
+    let mut running = pair.follow_with(Settings { exclude, ..pair.settings("public.*") });
+    pair.sql("ALTER TABLE t RENAME password TO pw; CREATE TABLE t_shadow (LIKE t INCLUDING ALL); INSERT INTO t_shadow VALUES (1, 1, 'S')");
+    pair.cover(&mut running, "t");
+    pair.sql("BEGIN; ALTER TABLE t RENAME TO old; ALTER TABLE t_shadow RENAME TO t; COMMIT");
+    running.until(|_| !pair.document("t", "1").is_null());
+    assert_eq!(pair.row("t", "1"), json!({"id": 1, "n": 1}));
+}

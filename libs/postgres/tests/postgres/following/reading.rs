@@ -105,6 +105,12 @@ fn earlier_states_and_proofs_have_the_times_and_gaps_of_postgres() {
     drop(pair.follow("t"));
     assert_has(&warnings(migrated), &["a migration may have changed rows of t"]);
     assert!(!warnings(commit(&pair, "SELECT")).contains("a migration"));
+
+    // No look at the catalog sees this column.
+    let filled = commit(&pair, "ALTER TABLE t ADD brief int DEFAULT 1");
+    pair.sql("ALTER TABLE t DROP brief");
+    pair.cover(&mut pair.follow("t"), "t");
+    assert_has(&warnings(filled), &["a migration may have changed rows of t"]);
 }
 
 #[test]

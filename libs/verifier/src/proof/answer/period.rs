@@ -59,7 +59,9 @@ pub fn times_of(filter: &Document) -> Option<RangeInclusive<i64>> {
 
 /// [`times_of`] for a range of PostgreSQL's commit times, which a followed collection can prove.
 pub fn source_times_of(filter: &Document) -> Option<RangeInclusive<i64>> {
-    range_of(filter, followed::TIME, |_| None)
+    [followed::TIME, "$time(_change.time)"]
+        .into_iter()
+        .find_map(|field| range_of(filter, field, |_| None))
 }
 
 /// The times of a period of either kind.
@@ -255,7 +257,7 @@ impl Period {
         let is_asked = self.times().contains(&leaf.time_us)
             && !(self.is_of_source() && self.earlier.contains_key(&leaf.seq))
             && self.question.as_of_seq.is_none_or(|seq| leaf.seq <= seq);
-        let lacks = format!("the period lacks the record of the receipt, leaf {}", leaf.seq);
+        let lacks = format!("the period lacks the record of the receipt, seq {}", leaf.seq);
         match shown {
             Some(shown) if shown.leaf == leaf.encode() => {
                 match self.records.contains(&leaf.seq) || !is_asked {
