@@ -116,9 +116,9 @@ fn an_answer_ends_at_its_position_and_can_be_required_up_to_a_time() {
     shell.ok("blockdb checkpoint pay > held");
     shell.ok(&format!("blockdb prove pay {OF_17} --since held --as-of-seq 1 -o early"));
     let early = "early --verifier-key log.key";
-    check(&shell, early, 0, "it ignores all that was stored after seq 1");
+    check(&shell, early, 0, "(seq 1), so it lacks matching records");
     check(&shell, &format!("{early} --since held"), 1, "complete only for 2 entries");
-    check(&shell, &format!("{early} --since held --as-of-seq 1"), 0, "up to seq 1");
+    check(&shell, &format!("{early} --since held --as-of-seq 1"), 0, "Z (seq 1)");
     check(&shell, &format!("{early} --complete-until 1h"), 1, "you need a result");
 
     shell.ok(&format!("blockdb prove pay {OF_17} -o answer"));
