@@ -6,8 +6,6 @@ import inspect
 import warnings
 from datetime import datetime
 
-from blockdb.results.reading import time
-
 
 class QueryWarning(UserWarning):
     """A read has left values out, has a misspelt field, or is not covered by a history."""
@@ -28,21 +26,25 @@ class QueryWarning(UserWarning):
     """The end of that period."""
 
 
+def _time(text: str | None) -> datetime | None:
+    return datetime.fromisoformat(text.replace("Z", "+00:00")) if text else None
+
+
 def warn(
     message: str,
     field: str,
     count: int,
     is_exact: bool,
-    code: str,
-    since: str | None,
-    until: str | None,
+    code: str = "unknown_field",
+    since: str | None = None,
+    until: str | None = None,
 ) -> None:
     """Emits a `QueryWarning` at the line that has called the package."""
     warning = QueryWarning(message)
     warning.field, warning.count, warning.is_exact = field, count, is_exact
     warning.code = code
-    warning.since = time(since) if since else None
-    warning.until = time(until) if until else None
+    warning.since = _time(since)
+    warning.until = _time(until)
     frame, level = inspect.currentframe(), 1
     while frame is not None and frame.f_globals.get("__name__", "").startswith("blockdb."):
         frame, level = frame.f_back, level + 1

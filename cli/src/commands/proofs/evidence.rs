@@ -125,10 +125,6 @@ impl Evidence {
             delivered(Made { lacks_witnesses: evidence.lacks_witnesses, proof: evidence }, cli);
         if let Some(period) = evidence.period.as_ref().filter(|it| it.is_unfinished()) {
             let end = Timestamp::from_micros(period.time_us);
-            let what = match period.is_of_source() {
-                true => "change of the period that the history covers",
-                false => "revision and erasure of the period",
-            };
             note(
                 cli.output,
                 &format!(
@@ -239,6 +235,10 @@ impl Evidence {
         rows.push(vec!["witnesses".to_owned(), witnesses]);
         if let Some(period) = &evidence.period {
             let end = Timestamp::from_micros(period.time_us);
+            let what = match period.is_of_source() {
+                true => "change of the period that the history covers",
+                false => "revision and erasure of the period",
+            };
             rows.push(vec![
                 "complete".to_owned(),
                 format!("the file has every {what}, up to {end}"),
