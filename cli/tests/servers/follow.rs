@@ -90,10 +90,22 @@ fn the_example_of_the_guide_works_and_shows_no_password() {
         shell.ok(&format!("blockdb {history}")).contains("12.50")
     });
     assert_eq!(shell.ok(&format!("blockdb {compare}")), "tables: 2, rows: 1, differences: 0\n");
-    let notes = || shell.run("blockdb evidence orders --all-revisions -o 42.html").stderr;
-    assert!(!notes().contains("another program"));
-    shell.ok(r#"blockdb put orders 42 '{"id":42,"total":"25"}'"#);
-    assert!(notes().contains("another program than follow has written 1 of these records"));
+    assert!(shell.run("blockdb put orders 42 '{}'").stderr.contains("only follow writes to it"));
+
+    // A program that imitates the follower makes a difference.
+    assert!(follower.terminate().success());
+    let position = shell.json("get postgres.blockdb_shop position", 0).remove(0);
+    let writes = serde_json::json!([
+        {"op": "put", "collection": "orders", "key": "42", "document": {"id": 42, "total": "25"}},
+        {"op": "put", "collection": "postgres.blockdb_shop", "key": "position", "document": position["document"]},
+    ]);
+    shell.write("writes.json", writes.to_string());
+    shell.ok("blockdb txn writes.json");
+    let logged = log(&shell).len();
+    let follower = start(&shell, follow);
+    wait_without_error(&shell, "it has started again", || {
+        log(&shell)[logged..].contains("following")
+    });
     let compared = shell.run(&format!("blockdb {compare}"));
     assert_eq!(
         (compared.status, compared.stdout.lines().next()),
@@ -331,7 +343,7 @@ fn an_earlier_state_warns_if_an_erased_revision_may_have_replaced_it() {
     let warns = |day: u8| {
         let ran = shell.run(&format!("blockdb get t 1 --as-of 2020-01-0{day}T12:00:00Z"));
         assert_eq!(ran.status, 0, "{ran:?}");
-        ran.stderr.contains("revision 2 is erased")
+        ran.stderr.contains("of t is erased")
     };
     assert!(!warns(2));
     shell.ok("blockdb erase t 1 --revision 2 --reason asked --yes");

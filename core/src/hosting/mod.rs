@@ -62,6 +62,7 @@ pub mod backups {
 pub mod collections {
     pub use crate::collection::descriptor::{HOLDS, Hold, ImportProfile};
     pub use crate::collection::name::{is_reserved, validate_name};
+    pub use crate::collection::owner::accepts_all;
     pub use crate::collection::query::network::Network;
     pub use crate::collection::query::words::{Phrase, QUOTES, WORDS};
     pub use crate::collection::query::{
@@ -73,11 +74,12 @@ pub mod collections {
     pub use crate::collection::{Descriptor, SYSTEM_NAME, Status};
 }
 
-/// The rules by which `verify` and the monitor judge erasures, drops and restores.
-pub mod judge {
+/// The checker of signed logs that serves `verify` and the monitor, and its rules for erasures, drops and restores.
+pub mod checker {
+    pub use crate::api::checker::{Checker, LogMemory, Resumed, SignedLog};
     pub use crate::database::verify::judge::{
-        Event, Judge, Judged, ReadLeaves, Reading, Rules, Sources, Waiting, Watch, Watches,
-        describe_replacement, judge_time, kept,
+        Event, Judge, Judged, ReadLeaves, Rules, Sources, Tally, Waiting, Watch, Watches,
+        judge_time, kept,
     };
 }
 

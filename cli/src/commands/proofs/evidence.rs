@@ -7,20 +7,19 @@ use blockdb::hosting::collections::FieldPath;
 use blockdb::hosting::system::Host;
 use blockdb::proof::VerifierKeys;
 use blockdb::proof::answer::followed;
-use blockdb::proof::period::times_of;
+use blockdb::proof::period::any_times_of;
 use blockdb::{Code, Db, Document, Error, LogBound, Timestamp};
 use blockdb_evidence::{PeriodWriter, Selection, collect_for};
-use blockdb_transfer::files::check_output;
+use blockdb_transfer::files::{check_output, write_with};
 use blockdb_transfer::similar;
 use clap::Args;
 
-use crate::args::{Cli, Moment};
+use crate::args::{Cli, Moment, quoted};
 use crate::commands::proofs::prove::{delivered, recipient};
 use crate::commands::records::find::parse_filter;
-use crate::commands::records::source::Source;
 use crate::exit::{Failure, Outcome};
 use crate::files;
-use crate::output::{Output, note, note_types, progress_bar};
+use crate::output::{Output, note, note_types, progress_bar, warn};
 use crate::period::LogPeriod;
 
 #[derive(Args, Debug)]
@@ -77,15 +76,10 @@ impl Evidence {
         let path = Some(self.out.as_path()).filter(|out| *out != Path::new("-"));
         path.map(check_output).transpose()?;
         let filter = parse_filter(&self.filter)?;
-        // The range of the log that a period proves can lack changes that were stored late.
         let is_of_source = self.period.time.is_none()
             && !self.period.is_open()
-            && Source::of(&cli.open_to_read()?, &self.name, cli.output)?.is_followed();
-        if is_of_source {
-            let sentence = "the period is that of PostgreSQL's commits, and --all-revisions adds deleted rows; \
-                            --time '$time' proves all that BlockDB has stored in it";
-            note(cli.output, sentence);
-        } else if !self.period.is_open() {
+            && cli.open_to_read()?.collection(&self.name).describe()?.settings.is_followed();
+        if !is_of_source && !self.period.is_open() {
             self.period.note(&cli.open_to_read()?.collection(&self.name), cli.output)?;
         }
         let selection = Selection {
@@ -100,8 +94,9 @@ impl Evidence {
             limit: self.limit,
             as_of: self.moment.as_of.clone(),
             as_of_seq: self.moment.as_of_seq,
-            all_revisions: self.all_revisions,
+            all_revisions: self.all_revisions || is_of_source,
         };
+        self.warn_of_coverage(cli)?;
         let keys = self.verifier_key.as_ref().map(VerifierKeys::from_file).transpose()?;
         let extension = path.and_then(Path::extension).map(|it| it.to_ascii_lowercase());
         let is_named = |name: &str| extension.as_ref().is_some_and(|it| it == name);
@@ -140,6 +135,23 @@ impl Evidence {
         path.map_or(Ok(()), |path| self.summarize(evidence, path, cli, output))
     }
 
+    /// Prints what the history of a followed table does not cover of the selection.
+    fn warn_of_coverage(&self, cli: &Cli) -> Outcome {
+        let db = cli.open_to_read()?;
+        let collection = db.collection(&self.name);
+        let (first, last) = self.period.times()?;
+        let moment = self.moment.read()?;
+        let warnings = match self.period.is_open() && !self.all_revisions {
+            true => collection.warnings_at(moment)?,
+            false => collection.warnings_between(
+                first.map_or(LogBound::Open, LogBound::from),
+                last.map_or(moment, LogBound::from),
+            )?,
+        };
+        warn(cli.output, &warnings);
+        Ok(())
+    }
+
     /// Writes the period file for the filter `period`, to `path` or to standard output.
     fn period_file(
         &self,
@@ -161,7 +173,7 @@ impl Evidence {
         let write = |db: &Db| {
             let writer = PeriodWriter::begin(db, &self.name, &filter, recipient(db, keys))?;
             match path {
-                Some(path) => files::write_with(path, |file| writer.write(file, path, &progress)),
+                Some(path) => write_with(path, |file| writer.write(file, path, &progress)),
                 None => writer.write(output.writer(), Path::new("standard output"), &progress),
             }
         };
@@ -181,13 +193,7 @@ impl Evidence {
             let now = Timestamp::from_micros(Host::real().clock.wall_us());
             collect_for(db, &self.name, selection, now, recipient(db, keys))
         };
-        let explain = |db: &Db, made| {
-            let source = Source::of(db, &self.name, cli.output)?;
-            source.note_missing(LogBound::Open, self.moment.read()?)?;
-            let made = self.explain(db, selection, made, cli)?;
-            source.note_other_writers(&made.without_commit);
-            Ok::<_, blockdb::Error>(made)
-        };
+        let explain = |db: &Db, made| self.explain(db, selection, made, cli);
         // A missing signature or statement needs write access.
         let already = |db: &Db| match collect(db) {
             // The witnesses must be asked after a writer has added the leaves of this proof.
@@ -229,9 +235,13 @@ impl Evidence {
         rows.push(vec!["witnesses".to_owned(), witnesses]);
         if let Some(period) = &evidence.period {
             let end = Timestamp::from_micros(period.time_us);
+            let what = match period.is_of_source() {
+                true => "change of the period that the history covers",
+                false => "revision and erasure of the period",
+            };
             rows.push(vec![
                 "complete".to_owned(),
-                format!("the file has every revision and erasure of the period, up to {end}"),
+                format!("the file has every {what}, up to {end}"),
             ]);
             if period.erased.records() > 0 {
                 rows.push(vec!["erased".to_owned(), period.erased.records().to_string()]);
@@ -281,6 +291,17 @@ impl Evidence {
         if let Some(why) = made.as_ref().ok().and_then(|made| made.unanswered.as_ref()) {
             let lack = "the file does not prove that no other record matches";
             note(cli.output, &format!("{lack}: {}", why.detail));
+            if let Some(read) = self.period.field().map(|field| format!("$time({field})"))
+                && collection.indexes()?.iter().any(|it| it.provable && it.fields.contains(&read))
+            {
+                note(
+                    cli.output,
+                    &format!(
+                        "a provable index has {read}, so give --time {} here and to check",
+                        quoted(&read)
+                    ),
+                );
+            }
         }
         made
     }
@@ -290,5 +311,5 @@ impl Evidence {
 fn whole_period(selection: &Selection) -> blockdb::Result<Option<Document>> {
     let Selection { filter, sort, limit, as_of, as_of_seq, .. } = selection;
     let is_whole = sort.is_empty() && limit.is_none() && as_of.is_none() && as_of_seq.is_none();
-    Ok(Some(Document::from_value(filter)?).filter(|it| is_whole && times_of(it).is_some()))
+    Ok(Some(Document::from_value(filter)?).filter(|it| is_whole && any_times_of(it).is_some()))
 }

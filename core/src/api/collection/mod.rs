@@ -3,6 +3,7 @@
 
 mod admin;
 mod answers;
+mod followed;
 mod growth;
 mod imports;
 mod proofs;
@@ -63,6 +64,12 @@ pub struct Collection {
 impl Collection {
     pub(crate) fn new(engine: Arc<dyn Engine>, trust: Arc<Trust>, name: &str) -> Self {
         Collection { engine, trust, name: name.to_owned() }
+    }
+
+    /// A handle of its database.
+    #[doc(hidden)]
+    pub fn db(&self) -> crate::api::Db {
+        crate::api::Db { engine: self.engine.clone(), trust: self.trust.clone() }
     }
 
     pub(crate) fn perform<O: Operation>(&self, operation: &O) -> Result<O::Answer> {

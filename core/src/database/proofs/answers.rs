@@ -12,10 +12,11 @@ use crate::disk::fields::Field;
 use crate::error::{Code, Error, Result};
 use crate::limits::{FRESH_US, PAGE_RECORDS_MAX};
 use crate::maps::{MapProver, show, types_line};
+use crate::proof::answer::followed::Coverage;
 use crate::proof::answer::{
-    Bound, Checker, Definition, Form, Head, Kinds, LogFacts, Question, period,
+    Bound, Checker, Definition, Form, Head, Kinds, LogFacts, Question, date_line, period,
 };
-use crate::proof::{Checkpoint, LeafKind, Note, root_at};
+use crate::proof::{Checkpoint, LeafKind, Note, NoteSignature, root_at};
 use crate::shard::environment::Durability;
 use crate::shard::maps::{Stated, StatementWriter};
 use crate::shard::state::View;
@@ -103,6 +104,9 @@ impl Prover<'_> {
                 show(&collection.ledger, [collection.read(*seq)?].iter(), note.signed.size)?;
             lines.push(LogFacts::line(&leaves, &path));
         }
+        if let Some(seq) = request.question.as_of_seq {
+            lines.push(date_of(&view, seq, note.signed.size)?);
+        }
         if !lines.is_empty() {
             let mut signed = Note::parse(&note.text)?;
             lines.into_iter().try_for_each(|line| signed.put(line))?;
@@ -132,16 +136,30 @@ impl Prover<'_> {
 
     /// A statement that is complete for `view`. One from before `since_us` is used only if no new one can be made. The answer
     /// shows its time.
-    fn statement(&self, view: &View, since_us: i64) -> Result<Arc<Stated>> {
-        match view.current_statement()? {
+    fn statement(&self, view: &View, mut since_us: i64) -> Result<Arc<Stated>> {
+        let coverage = self.scope.coverage(&view.descriptor.name)?;
+        let current = view.current_statement()?;
+        // The follower of a quiet table advances without a new leaf.
+        if let Some(current) = &current
+            && current.facts.as_ref().and_then(|(_, facts)| facts.coverage.as_ref())
+                != coverage.as_ref()
+        {
+            since_us = since_us.max(current.time_us + 1);
+        }
+        match current {
             Some(current) if current.time_us >= since_us => Ok(current),
             current => self
-                .new_statement(view, since_us)
+                .new_statement(view, since_us, coverage.as_ref())
                 .or_else(|error| current.filter(|_| cannot_refresh(&error)).ok_or(error)),
         }
     }
 
-    fn new_statement(&self, view: &View, since_us: i64) -> Result<Arc<Stated>> {
+    fn new_statement(
+        &self,
+        view: &View,
+        since_us: i64,
+        coverage: Option<&Coverage>,
+    ) -> Result<Arc<Stated>> {
         if self.shard.env.read_only {
             let detail = "the newest records are in no statement, and a database that was opened read-only cannot make one; \
                           open it for writing, or ask for the last statement with `last`";
@@ -150,7 +168,7 @@ impl Prover<'_> {
         if self.shard.env.durability == Durability::None {
             return Err(unsigned_mode());
         }
-        StatementWriter::new(self.shard, view).state(since_us)
+        StatementWriter::new(self.shard, view).state(since_us, coverage)
     }
 
     /// The newest statement that witnesses have cosigned, or else the newest one.
@@ -211,6 +229,18 @@ impl Prover<'_> {
         });
         Ok((page.encode(), cursor))
     }
+}
+
+/// The line that dates the state after `as_of_seq`: the last block header that no ignored record precedes, or else the first leaf.
+fn date_of(view: &View, as_of_seq: u64, size: u64) -> Result<NoteSignature> {
+    let collection = &view.collection;
+    let mut seq = (as_of_seq + 1).min(size - 1);
+    while seq > 0 && collection.read_leaf(seq)?.kind != LeafKind::BlockHeader {
+        seq -= 1;
+    }
+    let (mut leaves, path) = show(&collection.ledger, [collection.read(seq)?].iter(), size)?;
+    leaves[0].opening = None;
+    Ok(date_line(&leaves, &path))
 }
 
 /// The head for a checkpoint of `size` leaves, without its note.

@@ -15,6 +15,7 @@ pub mod export_tlog;
 pub mod keyring;
 mod period;
 pub mod period_file;
+mod period_range;
 pub mod range;
 pub(super) mod replacement;
 pub mod timestamps;
@@ -299,7 +300,7 @@ impl Prover<'_> {
         }
         if held.size > end {
             let detail = format!(
-                "the checkpoint in `since` has {} leaves of {origin}, but the log has only {end}: \
+                "the checkpoint in `since` has {} entries of {origin}, but the log has only {end}: \
                  it was rolled back",
                 held.size
             );
@@ -313,7 +314,7 @@ impl Prover<'_> {
             Error::new(
                 Code::IntegrityViolation,
                 format!(
-                    "the checkpoint in `since`, of {} leaves of {origin}, is of another history",
+                    "the checkpoint in `since`, of {} entries of {origin}, is of another history",
                     held.size
                 ),
             )

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use blockdb::hosting::judge::{Event, Judged, describe_replacement};
-use blockdb::proof::{Assessment, LogName, Standing};
+use blockdb::hosting::checker::{Event, Judged};
+use blockdb::proof::{Assessment, Standing};
 use blockdb::{Error, Result, Timestamp};
 
 use super::{Level, Monitor, Purpose};
@@ -81,17 +81,7 @@ impl Monitor {
         }
         let state = &self.memory.state;
         for watch in state.watches.values().filter(|it| state.is_verified(&it.origin)) {
-            let log = LogName::of(&watch.origin);
-            if log.number > 1 && !log.collection().starts_with('_') {
-                let is_accepted = keys.separates(LogName { number: log.number - 1, ..log }, log);
-                let add = if is_accepted { Assessment::limit } else { Assessment::mention };
-                add(
-                    &mut verdict,
-                    "restores",
-                    Standing::Open,
-                    describe_replacement(log.collection(), watch),
-                );
-            }
+            watch.assess_replacement(&watch.origin, keys, &mut verdict);
         }
         if let Some(settings) = &mut self.settings {
             settings.sift(&mut verdict);
@@ -156,6 +146,14 @@ impl Monitor {
             raised.extend(self.memory.state.note_broken_rule(name, detail, self.memory.now_us()));
         }
         if is_urgent { self.announce(&raised) } else { Ok(()) }
+    }
+
+    /// Warns once in a round that the copy does not follow the audit log any more.
+    pub(super) fn note_kept_audit_log(&mut self) {
+        let text = "a restore has lost events of _audit; the copy keeps them and continues with all records, but only a new copy gets the later events";
+        if self.found.warnings().all(|it| it.text != text) {
+            self.found.mention("restores", Standing::Open, text);
+        }
     }
 
     /// Warns of a key rotation. `line` is the new key.

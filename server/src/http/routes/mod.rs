@@ -1,6 +1,8 @@
 //! The routes under `/v1` with their handlers, one module for each kind of resource.
 
 pub mod access;
+#[cfg(feature = "console")]
+mod attachment;
 mod changes;
 mod collections;
 #[cfg(feature = "console")]
@@ -19,6 +21,7 @@ mod steps;
 pub mod tags;
 mod tlog;
 pub mod transactions;
+pub mod warnings;
 
 use super::formats::with_variants;
 use super::route::Route;
