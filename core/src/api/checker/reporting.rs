@@ -168,7 +168,7 @@ impl Found {
             report.note_not_compared(SERVER, "no collection could be read".to_owned(), false);
         }
         report.collections.cold_sort_by(|a, b| a.name.cmp(&b.name));
-        let rest = "the tables, indexes and dropped collections of the server; `verify` without keys and files asks the server for them";
+        let rest = "the tables, indexes and dropped collections of the server, which only the server itself can read and verify";
         report.not_checked.push(rest.to_owned());
     }
 

@@ -23,7 +23,7 @@ impl Whole<'_> {
         if matches!(error.code(), Code::InvalidArgument | Code::CollectionNotFound) {
             return Err(error);
         }
-        let remembered = Error::new(error.code(), error.detail());
+        let remembered = error.again();
         self.report = Err(error);
         Ok(remembered)
     }
