@@ -14,6 +14,8 @@ struct Fields {
     collection: String,
     since: String,
     until: String,
+    /// The field whose times the days limit. Empty for the commit time.
+    time: String,
     filter: String,
 }
 
@@ -54,14 +56,15 @@ impl Asked {
                 Some(Document::from_json(json).map_err(|it| it.within("the filter"))?.to_object())
             }
         };
-        let is_period = filter.is_none() && !times.is_empty();
+        let field = if fields.time.is_empty() { "$time" } else { &fields.time };
+        let is_period = filter.is_none() && !times.is_empty() && field == "$time";
         if !times.is_empty() {
-            if filter.as_ref().is_some_and(|it| it.contains("$time")) {
-                return Err(Error::invalid(
-                    "the filter has $time, and days are given too; use one of them",
-                ));
+            if filter.as_ref().is_some_and(|it| it.contains(field)) {
+                return Err(Error::invalid(format!(
+                    "the filter has {field}, and days are given too; use one of them"
+                )));
             }
-            filter.get_or_insert_with(Object::new).insert("$time", Value::Object(times));
+            filter.get_or_insert_with(Object::new).insert(field, Value::Object(times));
         }
         let filter = filter.as_ref().map(Document::from_value).transpose()?;
         Ok(Asked { collection: fields.collection, filter, is_period, now_us })

@@ -13,7 +13,7 @@ export type Verdict =
   | 'unreadable'
 
 /** What the reader requires of a file. */
-export type Asked = Partial<Record<'collection' | 'since' | 'until' | 'filter', string>>
+export type Asked = Partial<Record<'collection' | 'since' | 'until' | 'time' | 'filter', string>>
 
 /** All that the verdict says about one topic. */
 export interface Line {

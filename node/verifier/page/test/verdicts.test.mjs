@@ -102,6 +102,7 @@ test('a page requires the collection, the period and the filter that its reader 
     ['march.html', { ...march, collection: 'orders' }, 'other-query'],
     ['march.html', { ...march, until: '2001-03-31+01:00' }, 'other-query'],
     ['march.html', { since: 'March' }, 'unclear'],
+    ['march.html', { ...march, time: 'at' }, 'other-query'],
     ['unfinished.html', { ...march, until: '2999-03-31' }, 'open'],
     ['plain.html', { filter: '{}' }, 'proven'],
     ['plain.html', { filter: '{"$key": "p-1"}' }, 'other-query'],
