@@ -46,7 +46,12 @@ Example:
 
 Run it when the operator has explained what verify has reported. It prints what
 it has accepted. Later restores and drops are reported again.")]
-    Accept(Folder),
+    Accept {
+        /// The new log that the check of a file has named, if your folder has no database
+        log: Option<String>,
+        #[command(flatten)]
+        folder: Folder,
+    },
     /// Print the auditor's file, for pages and for makers of proofs
     #[command(after_help = "\
 Example:
@@ -119,8 +124,8 @@ impl Auditor {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
         match &self.act {
             Act::Init(init) => init.run(cli, output),
-            Act::Accept(folder) => {
-                let accepted = folder.open()?.accept()?;
+            Act::Accept { log, folder } => {
+                let accepted = folder.open()?.accept(log.as_deref())?;
                 if output.is_json() {
                     return Ok(output.object(&json!({ "accepted": accepted }))?);
                 }
@@ -231,8 +236,9 @@ pub fn advised(failure: Failure, folder: &AuditorFolder) -> Failure {
             "the file is of another history than the one that you have verified; `blockdb verify` shows whether a restore or a drop \
              explains this; otherwise keep the file and your folder, which prove that the operator has signed both",
         ),
-        Some(Reason::OtherHistory) => Error::because(Reason::OtherHistory, error.detail())
-            .note("then give that file to `blockdb auditor init --verifier-key`"),
+        Some(Reason::OtherHistory) => Error::because(Reason::OtherHistory, error.detail()).note(
+            "with your folder, run such a line as a command instead: `blockdb auditor accept LOG`",
+        ),
         _ => return failure,
     })
 }

@@ -142,6 +142,12 @@ impl Check {
         // A file for another query is not a forgery, so it gets a verdict and status 1.
         let Some(assessment) = Assessment::of_other_question(error) else { return checked };
         verdict::show(output, &assessment, Vec::new())?;
+        if self.period_start().is_some() {
+            note(
+                output.format(),
+                "if the file was made with --time-zone or --time, give the same here",
+            );
+        }
         verdict::finish(output, &assessment)
     }
 

@@ -101,7 +101,7 @@ fn a_copy_continues_after_a_restore_that_has_lost_only_events_of_the_audit_log()
     shell.ok("mv data lost && blockdb restore saved && cp -R lost/global_metadata/keys data/global_metadata/");
     assert!(round(3).contains("as most restores do"));
     shell.ok("blockdb auditor accept && blockdb erase users ada --reason test --yes && blockdb insert users --key bob '{}'");
-    assert!(round(0).contains("the copy keeps them and continues"));
+    assert!(round(0).contains("the copy keeps them"));
     assert!(
         shell.files("copy").iter().all(|(_, bytes)| bytes.windows(6).all(|it| it != b"marked"))
     );

@@ -73,11 +73,14 @@ fn an_older_copy_fails_and_cannot_be_accepted() {
         scene.expect(0, PLAIN);
         scene.shell.ok("mv data newer && mv older data");
         scene.expect(3, "an older copy");
-        scene.accept();
-        scene.expect(3, "an older copy");
+        assert!(scene.shell.run("blockdb auditor accept").stderr.contains("cannot be accepted"));
         if scene.way != Way::Monitor {
             scene.expect_with("--verifier-key log.key", 0, "warning: nothing is remembered");
         }
+        scene.shell.ok("mv data older && mv newer data");
+        scene.expect(3, "was an older copy then");
+        scene.accept();
+        scene.expect(0, PLAIN);
     });
 }
 

@@ -162,6 +162,16 @@ fn a_folder_without_a_database_remembers_the_files_that_it_has_checked() {
     ));
     check(&shell, "b.period", 0, "only grew");
     check(&shell, "a.period", 0, "a part of the history");
+
+    shell.ok("blockdb --db older backup saved && mv data lost && blockdb restore saved");
+    shell.ok(&format!(
+        "cp -R lost/global_metadata/keys data/global_metadata/ && blockdb {make} -o c.period"
+    ));
+    check(&shell, "c.period", 3, "blockdb auditor accept LOG");
+    assert_eq!(shell.run("blockdb auditor accept pay").status, 2);
+    let note = shell.ok("blockdb checkpoint pay");
+    shell.ok(&format!("blockdb auditor accept '{}'", note.lines().next().unwrap()));
+    check(&shell, "c.period", 0, "was restored");
 }
 
 #[test]

@@ -116,12 +116,28 @@ impl AuditorFolder {
 
     /// Accepts the restores, drops and broken rules that the last verdict has reported, and closes its alarms. Returns a sentence about
     /// each. A log that still contradicts itself raises its alarm again.
-    pub fn accept(&mut self) -> Result<Vec<String>> {
+    ///
+    /// `named` is the origin of a further replacing log, which a refused file has shown. An older copy is `precondition_failed`.
+    pub fn accept(&mut self, named: Option<&str>) -> Result<Vec<String>> {
         let mut memory = Memory::open(&self.path, Host::real().clock)?;
         if let Some(current) = Settings::read(&self.path)? {
             self.settings = current;
         }
-        let reported = std::mem::take(&mut self.settings.reported);
+        if memory.state.has_older_copy() {
+            let detail = "the last verdict has found an older copy of the database, which cannot be accepted; when the operator has brought the newer data back, run `blockdb verify` first";
+            return Err(Error::new(Code::PreconditionFailed, detail));
+        }
+        let mut reported = std::mem::take(&mut self.settings.reported);
+        if let Some(origin) = named {
+            let mut keys = self.settings.trusted()?;
+            keys.add_rule(&format!("accept {origin}"))?;
+            if keys.logs(origin).is_empty() {
+                return Err(Error::invalid(format!(
+                    "{origin:?} is not a log of your database; copy it from the message of `blockdb check`"
+                )));
+            }
+            reported.replacing.insert(origin.to_owned());
+        }
         let name = |origin: &str| format!("{:?}", LogName::of(origin).collection());
         let mut sentences = Vec::new();
         sentences.extend(reported.replacing.iter().map(|it| {

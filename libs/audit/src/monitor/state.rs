@@ -10,6 +10,8 @@ use serde::{Deserialize, Serialize};
 
 /// The subject of failures that concern no single log. Names of collections have no spaces.
 pub const SERVER: &str = "the server";
+/// The failure of a log that was rolled back. Unlike a restore, this cannot be accepted.
+pub const OLDER_COPY: &str = "the database is an older copy, which lacks entries that you have verified; the operator must bring the newer data back";
 /// The version of the state file.
 pub const VERSION: u32 = 1;
 /// Limit of [`Log::unchecked`].
@@ -127,6 +129,11 @@ impl State {
     /// Whether the last round could not verify something.
     pub fn has_failures(&self) -> bool {
         !self.failures.is_empty()
+    }
+
+    /// Whether the last round has found an older copy of the database.
+    pub fn has_older_copy(&self) -> bool {
+        self.failures.values().any(|it| it.why == OLDER_COPY)
     }
 
     /// Whether the last round has verified the log `origin`.
@@ -317,6 +324,12 @@ impl State {
                 Kind::Contradiction => ("history", Standing::Failed),
                 Kind::Retention => ("rules", Standing::Failed),
                 Kind::Absence | Kind::Unchecked | Kind::Erasure => ("history", Standing::Open),
+            };
+            let detail = match detail == OLDER_COPY && self.is_verified(subject) {
+                true => {
+                    "the database was an older copy then, and has had the newer data again since"
+                }
+                false => detail,
             };
             let subject = LogName::of(subject).collection();
             assessment.require(topic, standing, format!("{subject}, noticed at {since}: {detail}"));

@@ -150,7 +150,7 @@ impl Monitor {
 
     /// Warns once in a round that the copy does not follow the audit log any more.
     pub(super) fn note_kept_audit_log(&mut self) {
-        let text = "a restore has lost events of _audit; the copy keeps them and continues with all records, but only a new copy gets the later events";
+        let text = "a restore has lost events of _audit; the copy keeps them, so only a new copy gets the later events";
         if self.found.warnings().all(|it| it.text != text) {
             self.found.mention("restores", Standing::Open, text);
         }

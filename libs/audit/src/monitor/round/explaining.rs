@@ -4,6 +4,7 @@ use blockdb::proof::{Checkpoint, KeyKind, LogName, VerifiedCheckpoint, VerifierK
 use blockdb::{Code, Collection, Error, Reason, Result};
 
 use super::{Found, Running};
+use crate::monitor::state::OLDER_COPY;
 
 impl Running<'_> {
     /// The logs that the auditor has verified, or has a checkpoint of.
@@ -58,6 +59,11 @@ impl Running<'_> {
                 "your file has a checkpoint of it; if your token is not for it, add --ignore",
             ));
         }
+        if self.db.is_embedded() && error.code() == Code::NotFound {
+            return Ok(
+                error.note("the operator signs it with `blockdb verifier-key --checkpoints`")
+            );
+        }
         if !self.task.is_of_auditor || error.code() != Code::IntegrityViolation {
             return Ok(error);
         }
@@ -73,8 +79,7 @@ impl Running<'_> {
         let log = LogName::of(&shown.origin);
         let is_shorter = self.task.sizes.get(&shown.origin).is_some_and(|size| shown.size < *size);
         if is_shorter || self.task.options.ignore.contains(&shown.origin) {
-            let detail = "the database is an older copy, which lacks entries that you have verified; the operator must bring the newer data back";
-            return Ok(Error::new(Code::IntegrityViolation, detail));
+            return Ok(Error::new(Code::IntegrityViolation, OLDER_COPY));
         }
         if error.reason() != Some(Reason::OtherHistory) {
             return Ok(error);
@@ -89,7 +94,7 @@ impl Running<'_> {
                 "a restore has lost the newest entries of this log of the database itself, as most restores do"
             }
             false => {
-                "it lacks entries that you have verified: it was restored from an earlier backup, or dropped and created again"
+                "it lacks entries that you have verified: it was restored from an earlier backup, which can also undo erasures, or dropped and created again"
             }
         };
         Ok(Error::because(Reason::OtherHistory, detail))
