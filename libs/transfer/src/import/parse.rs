@@ -1,27 +1,25 @@
 //! Parses the texts of an input into documents. It rejects invalid documents, but does not access the collection.
 
+mod batch;
+mod content;
 mod dates;
 mod keep;
 
 use std::sync::Arc;
 
-use blockdb::document::mistake::explain;
 use blockdb::{Document, Error, Object, Result};
-use serde::Deserialize;
-use serde_json::value::RawValue;
 
+pub use self::batch::{Batch, Item, Mark};
 pub use self::dates::DateRewrite;
 use super::batches::Open;
-use super::dots;
-use super::exports::{self, Kind, dynamodb, journald, mongodb};
+use super::exports::Kind;
 use super::identity::{ContentKeys, Hasher};
 use super::keys::KeyField;
 use super::rejected::{InputLine, Rejection};
 use super::row::{Row, Sheet};
-use super::state::position::{Position, Reached};
 use super::times::Times;
 use crate::advice::KEY_FIELD;
-use crate::input::{Cells, ESCAPED_NOTE, Structure, escape_invalid};
+use crate::input::{Cells, ESCAPED_NOTE};
 use crate::setup::Setup;
 
 /// Options for reading the input.
@@ -54,144 +52,6 @@ pub struct Parse {
     pub hasher: Option<Hasher>,
     /// Whether documents without a key get one from their content.
     pub compares_rows: bool,
-}
-
-/// A document and its position in the input.
-#[derive(Debug)]
-pub struct Item {
-    /// The line in which the document begins.
-    pub line: InputLine,
-    /// Its number among the documents of the file, from 1.
-    pub number: u64,
-    /// A place in the file that does not depend on options: the line of a row, and otherwise `number`.
-    pub position: u64,
-    /// The key, if the input contains it.
-    pub key: Option<String>,
-    /// The revision number, if the input contains records; otherwise 1.
-    pub revision: u64,
-    /// Whether the input numbers its revisions, as an export does.
-    pub is_numbered: bool,
-    /// Whether the export may have left out earlier revisions.
-    pub is_partial: bool,
-    pub document: Document,
-    /// The cells, if the input is a table that is compared with stored records.
-    pub row: Option<Box<Row>>,
-}
-
-impl Item {
-    /// The key, unless it is missing or invalid.
-    pub fn valid_key(&self) -> Option<&str> {
-        self.key.as_deref().filter(|key| blockdb::document::validate_key(key).is_ok())
-    }
-
-    /// Whether the item comes from an export with all revisions, so that it keeps its number.
-    pub fn is_whole(&self) -> bool {
-        self.is_numbered && !self.is_partial
-    }
-
-    /// Whether the item is a row of a table with the column `$key`.
-    pub fn is_exported_row(&self) -> bool {
-        self.row.as_ref().is_some_and(|row| row.is_export())
-    }
-}
-
-/// Documents to be committed together.
-#[derive(Debug, Default)]
-pub struct Batch {
-    pub items: Vec<Item>,
-    /// Rejected documents.
-    pub rejected: Vec<Rejection>,
-    /// The line in which the last document of the batch begins.
-    pub last_line: u64,
-    /// Number of rounded decimals.
-    pub rounded: u64,
-    /// The field that contains the key.
-    pub key_field: Option<String>,
-    /// Whether keys are hashes of several fields, or of whole documents.
-    pub has_content_keys: bool,
-    /// The first table that begins in this batch.
-    pub table: Option<Box<Structure>>,
-    /// Notes for the user about the inputs.
-    pub notes: Vec<String>,
-    /// Names of the formats of the inputs.
-    pub formats: Vec<&'static str>,
-    /// The position in each file after its last document in the batch, if positions are stored.
-    pub reached: Vec<Reached>,
-    /// How the tables are read that begin in this batch, by the id of their content, if positions are stored.
-    pub tables: Vec<(String, Structure)>,
-    /// The setup of the exported collection, if the batch has the first record of an export.
-    pub setup: Option<Box<Setup>>,
-    /// Size of the encoded documents.
-    pub bytes: usize,
-}
-
-/// The content of a batch at one moment.
-#[derive(Debug)]
-pub struct Mark {
-    items: usize,
-    rejected: usize,
-    rounded: u64,
-    reached: usize,
-    bytes: usize,
-}
-
-impl Batch {
-    /// Number of documents, including the rejected ones.
-    pub fn len(&self) -> usize {
-        self.items.len() + self.rejected.len()
-    }
-
-    /// Whether there is nothing to store or to report.
-    pub fn is_empty(&self) -> bool {
-        self.len() == 0 && self.reached.is_empty()
-    }
-
-    /// Adds a note, unless it is there.
-    pub fn note(&mut self, sentence: String) {
-        if !self.notes.contains(&sentence) {
-            self.notes.push(sentence);
-        }
-    }
-
-    /// Adds the name of a format, unless it is there.
-    pub fn add_format(&mut self, name: &'static str) {
-        if !self.formats.contains(&name) {
-            self.formats.push(name);
-        }
-    }
-
-    /// Sets the position after the last document of a file. `content` is the id of its content.
-    pub fn reach(&mut self, file: usize, content: &str, position: Position, head: &[u64]) {
-        match self.reached.last_mut() {
-            Some(last) if last.file == file => {
-                last.position = position;
-                head.clone_into(&mut last.head);
-            }
-            _ => {
-                let (content, head) = (content.to_owned(), head.to_vec());
-                self.reached.push(Reached { file, content, position, head });
-            }
-        }
-    }
-
-    /// Marks the present end of the batch.
-    pub fn mark(&self) -> Mark {
-        Mark {
-            items: self.items.len(),
-            rejected: self.rejected.len(),
-            rounded: self.rounded,
-            reached: self.reached.len(),
-            bytes: self.bytes,
-        }
-    }
-
-    /// Removes everything after `mark`.
-    pub fn cut(&mut self, mark: &Mark) {
-        self.items.truncate(mark.items);
-        self.rejected.truncate(mark.rejected);
-        self.reached.truncate(mark.reached);
-        (self.rounded, self.bytes) = (mark.rounded, mark.bytes);
-    }
 }
 
 /// The parser of one input, with what it has learned from earlier documents.
@@ -423,125 +283,4 @@ impl Reading {
         });
         Ok(())
     }
-
-    /// Parses one text of the input. In a bulk request, it may be an action instead of a document.
-    pub fn read(&self, text: &[u8]) -> Result<Parsed> {
-        self.read_valid(text).or_else(|error| match escape_invalid(text, r"\\") {
-            Some(text) => Ok(Parsed { is_escaped: true, ..self.read_valid(text.as_bytes())? }),
-            None => Err(error),
-        })
-    }
-
-    fn read_valid(&self, text: &[u8]) -> Result<Parsed> {
-        let kind = self.kind.unwrap_or_else(|| Kind::of(text));
-        let content = match kind {
-            Kind::Records => self.record(text)?,
-            Kind::Journal => Content::Refused(exports::journal()),
-            Kind::Converted => Content::Refused(exports::converted_table()),
-            Kind::Hits | Kind::Rows => {
-                let (key, document) = exports::wrapped(kind, text)?;
-                self.converted(key, document.get().as_bytes())?
-            }
-            Kind::Entries => match exports::resource(text)? {
-                None => Content::Nothing,
-                Some((key, resource)) => {
-                    // A key field that the user has named comes first.
-                    let key = key.filter(|_| self.keys.name().is_none());
-                    self.converted(key, resource.get().as_bytes())?
-                }
-            },
-            Kind::DynamoDb => self.converted(None, dynamodb::convert(text)?.as_bytes())?,
-            Kind::Systemd => match journald::convert(text) {
-                Some(text) => self.converted(None, text.as_bytes())?,
-                None => self.converted(None, text)?,
-            },
-            Kind::Bulk if self.action.is_none() => Content::Action(exports::bulk_key(text)?),
-            Kind::Documents | Kind::MongoDb | Kind::Bulk => self.converted(None, text)?,
-            Kind::Table if self.has_keys => {
-                let row: RowWithKey<'_> = serde_json::from_slice(text)
-                    .map_err(|error| Error::invalid(error.to_string()))?;
-                let (document, rounded) = self.document(row.document.get().as_bytes())?;
-                Content::Document { key: row.key, document, rounded }
-            }
-            Kind::Table => {
-                let (document, rounded) = self.document(text)?;
-                Content::Document { key: None, document, rounded }
-            }
-        };
-        Ok(Parsed { kind, content, is_escaped: false, row: None })
-    }
-
-    /// Reads a document, and converts values of MongoDB in it.
-    fn converted(&self, key: Option<String>, text: &[u8]) -> Result<Content> {
-        let converted = if self.parse.as_is { None } else { mongodb::convert(text)? };
-        let text = converted.as_ref().map_or(text, String::as_bytes);
-        let (document, rounded) = self.document(text)?;
-        Ok(Content::Document { key, document, rounded })
-    }
-
-    fn record(&self, text: &[u8]) -> Result<Content> {
-        let record: RecordLine<'_> = serde_json::from_slice(text).map_err(|error| {
-            let cause = explain(text, &error);
-            Error::invalid(format!("this is not a record as export writes it: {cause}"))
-        })?;
-        let (document, rounded) = self.document(record.document.get().as_bytes())?;
-        let revision = record.revision.unwrap_or(1);
-        let setup = record.setup.map(Box::new);
-        Ok(Content::Record {
-            key: record.key,
-            revision,
-            is_partial: record.partial,
-            document,
-            rounded,
-            setup,
-        })
-    }
-
-    fn document(&self, text: &[u8]) -> Result<(Document, u64)> {
-        let (document, rounded) = keep::read(text, &self.parse)?;
-        Ok((self.adapted(document)?, rounded))
-    }
-
-    /// Like [`Reading::read`], for a row without a key that is already a document.
-    pub fn read_row(&self, document: Document) -> Result<Parsed> {
-        let content =
-            Content::Document { key: None, document: self.adapted(document)?, rounded: 0 };
-        Ok(Parsed { kind: Kind::Table, content, is_escaped: false, row: None })
-    }
-
-    /// Nests names with dots on request, and converts times if the schema of the collection asks for timestamps.
-    fn adapted(&self, document: Document) -> Result<Document> {
-        let document = match self.parse.expands_dots {
-            true => dots::expand(document.try_to_object()?)?.try_into()?,
-            false => document,
-        };
-        let document = match &self.parse.dates {
-            Some(dates) => dates.apply(document)?,
-            None => document,
-        };
-        match &self.parse.times {
-            Some(times) => times.convert(document),
-            None => Ok(document),
-        }
-    }
-}
-
-/// A row of a table that `export` has written. A row that was added later has no key.
-#[derive(Deserialize)]
-struct RowWithKey<'a> {
-    key: Option<String>,
-    #[serde(borrow)]
-    document: &'a RawValue,
-}
-
-/// The fields of an exported record that are imported.
-#[derive(Deserialize)]
-struct RecordLine<'a> {
-    key: String,
-    revision: Option<u64>,
-    #[serde(default)]
-    partial: bool,
-    #[serde(borrow)]
-    document: &'a RawValue,
-    setup: Option<Setup>,
 }

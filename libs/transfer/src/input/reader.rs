@@ -10,6 +10,7 @@
 //! of the same document, so reading ends there.
 
 mod ahead;
+mod buffer;
 mod lists;
 mod mistakes;
 mod nesting;
@@ -29,9 +30,8 @@ use super::encoding::{Encoding, Transcoder};
 use super::packing::unpack;
 use super::table::{Structure, Table, TableOptions};
 use super::watched::Watched;
-use super::{DOCUMENT_TEXT_BYTES_MAX, READ_BYTES, code_page, format, logs};
+use super::{DOCUMENT_TEXT_BYTES_MAX, READ_BYTES, format, logs};
 
-use nesting::Nesting;
 use tables::Layout;
 
 pub use ahead::ReadAhead;
@@ -39,8 +39,6 @@ pub use lists::Place;
 
 /// Begins each document of a text sequence (RFC 7464), which `jq --seq` writes.
 const RECORD_SEPARATOR: u8 = 0x1E;
-/// Capacity that the buffer keeps after a long document.
-const BUFFER_BYTES_KEPT: usize = 4 << 20;
 
 /// An iterator-like reader for the documents of an input.
 pub struct Documents {
@@ -148,18 +146,6 @@ impl Documents {
             waiting_row: None,
             is_waiting,
         })
-    }
-
-    /// At least `length` bytes of the unread text, unless it ends or cannot be read. Also returns whether no more follow.
-    pub(super) fn unread(&mut self, length: usize) -> (&[u8], bool) {
-        while self.buffer.len() - self.start < length && matches!(self.fill(), Ok(true)) {}
-        let text = &self.buffer[self.start..];
-        (text, text.len() < length)
-    }
-
-    /// Leaves out `length` bytes of the unread text.
-    pub(super) fn skip(&mut self, length: usize) {
-        self.start += length;
     }
 
     /// Whether a read waits for input. The value changes while documents are read.
@@ -317,25 +303,6 @@ impl Documents {
         Ok((number, Err(error)))
     }
 
-    /// The length of the line at `start` without the line end. Returns `None` if the line exceeds the maximum length
-    /// of a document.
-    fn line_length(&mut self) -> Result<Option<usize>> {
-        let mut searched = 0;
-        loop {
-            let rest = &self.buffer[self.start..];
-            if let Some(found) = memchr::memchr(b'\n', &rest[searched..]) {
-                return Ok(Some(searched + found).filter(|length| *length <= self.text_bytes_max));
-            }
-            searched = rest.len();
-            if searched > self.text_bytes_max {
-                return Ok(None);
-            }
-            if !self.fill()? {
-                return Ok(Some(searched));
-            }
-        }
-    }
-
     /// Finds the end of the value at `start`, reading as much input as necessary.
     fn find_end(&mut self) -> Result<End> {
         loop {
@@ -362,25 +329,6 @@ impl Documents {
             let wanted = text.len() * 2;
             self.fill_to(wanted)?;
         }
-    }
-
-    /// Reads until the unread text has the length `wanted`, or until it contains the end of the value at `start`. Returns
-    /// false if there is no more input.
-    fn fill_to(&mut self, wanted: usize) -> Result<bool> {
-        let mut nesting = Nesting::default();
-        let mut followed = self.buffer.len() - self.start;
-        let is_open = nesting.end_in(&self.buffer[self.start..]).is_none();
-        let mut has_read = false;
-        while self.fill()? {
-            has_read = true;
-            let text = &self.buffer[self.start..];
-            let has_end = is_open && nesting.end_in(&text[followed..]).is_some();
-            if has_end || text.len() >= wanted {
-                break;
-            }
-            followed = text.len();
-        }
-        Ok(has_read)
     }
 
     /// Whether the bracket at `start` opens an array of documents: it is followed by an object, or it is an empty
@@ -419,85 +367,6 @@ impl Documents {
                 return Ok(None);
             }
         }
-    }
-
-    /// Consumes a line of this length and its line end.
-    fn take_line(&mut self, length: usize) {
-        let has_end = self.start + length < self.buffer.len();
-        self.start += length + usize::from(has_end);
-        self.line += u64::from(has_end);
-        self.is_within_line = false;
-    }
-
-    /// Consumes a text that ends within a line.
-    fn take(&mut self, length: usize) {
-        let text = &self.buffer[self.start..self.start + length];
-        self.line += memchr::memchr_iter(b'\n', text).count() as u64;
-        self.start += length;
-        self.is_within_line = true;
-    }
-
-    /// Reads more input into the buffer. Returns false at the end.
-    fn fill(&mut self) -> Result<bool> {
-        if self.has_ended {
-            return Ok(false);
-        }
-        self.buffer.drain(..self.start);
-        self.start = 0;
-        if self.buffer.len() < READ_BYTES {
-            self.buffer.shrink_to(BUFFER_BYTES_KEPT);
-        }
-        let length = self.buffer.len();
-        let read = loop {
-            match self.source.fill_buf() {
-                Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                Ok(bytes) => {
-                    self.buffer.extend_from_slice(bytes);
-                    break Ok(bytes.len());
-                }
-                Err(error) => break Err(error),
-            }
-        };
-        let read = read.map_err(|error| {
-            let operation = match self.line {
-                1 => "reading the first line".to_owned(),
-                line => format!("reading on after line {}", line - 1),
-            };
-            Error::storage(&operation, &self.name, error)
-        })?;
-        self.source.consume(read);
-        self.has_ended = read == 0;
-        let is_beginning = self.has_lines.is_none() && length < READ_BYTES;
-        if is_beginning
-            && matches!(without_mark(&self.buffer).trim_ascii_start().first(), Some(b'{' | b'['))
-        {
-            self.detect_code_page(true)?;
-        }
-        Ok(read > 0)
-    }
-
-    /// Converts the unread text and the rest of the input, if they are in a code page.
-    fn detect_code_page(&mut self, is_json: bool) -> Result<()> {
-        if self.is_declared {
-            return Ok(());
-        }
-        let text = &self.buffer[self.start..];
-        let Some(encoding) = code_page::detect(text, is_json, self.has_ended, &self.table_options)?
-        else {
-            return Ok(());
-        };
-        self.notes.push(format!("the input is not UTF-8, and is read as {}", encoding.name()));
-        let unread = self.buffer.split_off(self.start);
-        let length = unread.len();
-        let rest = std::mem::replace(&mut self.source, Box::new(std::io::empty()));
-        let converted = Transcoder::new(Cursor::new(unread).chain(rest), encoding);
-        self.source = Box::new(BufReader::with_capacity(READ_BYTES, converted));
-        self.encoding = encoding;
-        self.is_declared = true;
-        // Callers keep offsets into the unread text, so it must not become shorter.
-        let had_ended = std::mem::take(&mut self.has_ended);
-        while (had_ended || self.buffer.len() - self.start < length) && self.fill()? {}
-        Ok(())
     }
 }
 
